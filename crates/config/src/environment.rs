@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use super::error::{ConfigError, Location, did_you_mean};
 use super::locate::KeyPath;
-use super::schema::{Config, Kind, SECTIONS, TOP, kind_of, section};
-use super::shape::{LISTS, check_text, unknown, words};
+use super::schema::{Config, Kind, SECTIONS, TOP_LEVEL, kind_of, section};
+use super::shape::{NODE_LIST_KEYS, check_text, key_names, unknown_key_message};
 
 /// Environment variables by name. They are passed around as a value, so that tests need not modify
 /// the process's environment.
@@ -35,7 +35,11 @@ const SEPARATOR: &str = "__";
 
 /// Applies the settings in `env` to `config`. Variables with an unknown setting or a wrong value
 /// are ignored and added to `errors`.
-pub(super) fn lay_over(mut config: Config, env: &Env, errors: &mut Vec<ConfigError>) -> Config {
+pub(super) fn apply_variables(
+    mut config: Config,
+    env: &Env,
+    errors: &mut Vec<ConfigError>,
+) -> Config {
     let mut settings = config::Map::new();
     for name in env.keys() {
         let Some(key) = name.strip_prefix(PREFIX).and_then(|rest| rest.strip_prefix(SEPARATOR))
@@ -48,7 +52,7 @@ pub(super) fn lay_over(mut config: Config, env: &Env, errors: &mut Vec<ConfigErr
                 config.source.variables.insert(path, name.clone());
                 settings.insert(name.clone(), value.to_owned());
             }
-            Err(message) => errors.push(refusal(name, message)),
+            Err(message) => errors.push(variable_error(name, message)),
         }
     }
     if settings.is_empty() {
@@ -61,14 +65,14 @@ pub(super) fn lay_over(mut config: Config, env: &Env, errors: &mut Vec<ConfigErr
             Config { machines, seeds, source, ..merged }
         }
         Err(error) => {
-            errors.push(refusal(&format!("{PREFIX}{SEPARATOR}*"), error.to_string()));
+            errors.push(variable_error(&format!("{PREFIX}{SEPARATOR}*"), error.to_string()));
             config
         }
     }
 }
 
 /// Builds an error that points to the environment variable `name`.
-fn refusal(name: &str, message: String) -> ConfigError {
+fn variable_error(name: &str, message: String) -> ConfigError {
     ConfigError { place: Location::Variable(name.to_owned()), key: String::new(), message }
 }
 
@@ -94,34 +98,35 @@ fn merge_variables(
 /// not allowed.
 fn check_variable(key: &str, value: &str) -> Result<KeyPath, String> {
     let Some((name, key)) = key.split_once(SEPARATOR) else {
-        let kind = kind_of(TOP, key).ok_or_else(|| not_at_the_top(key))?;
+        let kind = kind_of(TOP_LEVEL, key).ok_or_else(|| not_top_level_message(key))?;
         check_text(key, value, kind)?;
         return Ok(KeyPath::top(key));
     };
-    if LISTS.contains(&name) {
+    if NODE_LIST_KEYS.contains(&name) {
         return Err(format!("{name} can only be set in the file; list them there"));
     }
     let Some(known) = section(name) else {
         let sections = SECTIONS.iter().map(|(known, _)| *known);
         return Err(format!("unknown section `{name}`{}", did_you_mean(name, sections)));
     };
-    let kind: Kind = kind_of(known, key).ok_or_else(|| unknown(key, &words(known)))?;
+    let kind: Kind =
+        kind_of(known, key).ok_or_else(|| unknown_key_message(key, &key_names(known)))?;
     check_text(key, value, kind)?;
     Ok(KeyPath::top(name).key(key))
 }
 
 /// Returns the error message for a variable that has no section, although `key` is not a top-level
 /// setting.
-fn not_at_the_top(key: &str) -> String {
+fn not_top_level_message(key: &str) -> String {
     match section(key) {
         Some(known) => format!(
             "`{key}` is a section; write {PREFIX}{SEPARATOR}{}{SEPARATOR} followed by one of {}",
             key.to_uppercase(),
-            words(known).join(", ").to_uppercase()
+            key_names(known).join(", ").to_uppercase()
         ),
-        None if LISTS.contains(&key) => {
+        None if NODE_LIST_KEYS.contains(&key) => {
             format!("{key} can only be set in the file; list them there")
         }
-        None => unknown(key, &words(TOP)),
+        None => unknown_key_message(key, &key_names(TOP_LEVEL)),
     }
 }

@@ -60,7 +60,7 @@ pub struct ConfigErrors(Vec<ConfigError>);
 impl ConfigErrors {
     /// Returns `Ok` if `errors` is empty. Otherwise returns the errors, sorted by their position in
     /// the file, with those from variables and the command line last.
-    pub(super) fn none_of(mut errors: Vec<ConfigError>) -> Result<(), Self> {
+    pub(super) fn ok_if_empty(mut errors: Vec<ConfigError>) -> Result<(), Self> {
         if errors.is_empty() {
             return Ok(());
         }

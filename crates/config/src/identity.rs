@@ -8,11 +8,11 @@ use paxosd_core::types::{NodeId, Role, RoleError};
 use super::environment::{Env, variable};
 use super::error::{ConfigError, ConfigErrors, Location, did_you_mean};
 use super::locate::KeyPath;
-use super::rules::{not_a_host, not_a_label, socket};
+use super::rules::{host_and_port, host_error, not_a_label};
 use super::schema::{Config, NodeConfig};
 
 /// The monitor port of a node that the file does not list, unless `PAXOSD_MONITOR_PORT` sets it.
-const MONITOR_PORT: u16 = 8000;
+const DEFAULT_MONITOR_PORT: u16 = 8000;
 
 /// A node to contact first through gossip. Seeds never affect which acceptors vote.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,10 +34,11 @@ pub(super) fn seeds(env: &Env, errors: &mut Vec<ConfigError>) -> Vec<Seed> {
     for entry in entries.filter(|entry| !entry.is_empty()) {
         match parse_seed(entry) {
             Ok(seed) => seeds.push(seed),
-            Err(wrong) => errors.push(refusal(
+            Err(reason) => errors.push(error_at(
                 Location::Variable(SEED_NODES.to_owned()),
                 format!(
-                    "`{entry}`: {wrong}; write id:role:host:port, such as 1:proposer:proposer1:3001"
+                    "`{entry}`: {reason}; write id:role:host:port, such as \
+                     1:proposer:proposer1:3001"
                 ),
             )),
         }
@@ -58,8 +59,8 @@ fn parse_seed(entry: &str) -> Result<Seed, String> {
     };
     let (id, role, host, port) = parts().ok_or("it must have four parts")?;
     let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
-    if let Some(wrong) = not_a_host(host) {
-        return Err(wrong);
+    if let Some(reason) = host_error(host) {
+        return Err(reason);
     }
     Ok(Seed {
         id: parse_id(id)?,
@@ -87,13 +88,13 @@ fn parse_role(text: &str) -> Result<Role, String> {
     text.to_ascii_lowercase().parse().map_err(|error: RoleError| error.to_string())
 }
 
-fn refusal(location: Location, message: String) -> ConfigError {
+fn error_at(location: Location, message: String) -> ConfigError {
     ConfigError { place: location, key: String::new(), message }
 }
 
 /// A source of this process's node name, in order of precedence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Says {
+enum NameSource {
     /// The `--name` flag.
     Flag,
     /// The environment variable with this name.
@@ -102,7 +103,7 @@ enum Says {
     File,
 }
 
-impl Says {
+impl NameSource {
     fn location(self, config: &Config) -> Location {
         match self {
             Self::Flag => Location::CommandLine,
@@ -112,7 +113,7 @@ impl Says {
     }
 }
 
-impl fmt::Display for Says {
+impl fmt::Display for NameSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Flag => f.write_str("--name"),
@@ -145,7 +146,7 @@ const NODE_ROLE: &str = "NODE_ROLE";
 const PORT: &str = "PORT";
 
 /// The environment variables that say which node a process is.
-pub(super) const IDENTITY: [&str; 4] = [PAXOSD_NAME, NODE_ID, NODE_ROLE, PORT];
+pub(super) const IDENTITY_VARIABLES: [&str; 4] = [PAXOSD_NAME, NODE_ID, NODE_ROLE, PORT];
 
 /// Reads and parses the variable `name`. Adds an error if it is invalid.
 fn read<T>(
@@ -156,8 +157,8 @@ fn read<T>(
 ) -> Option<T> {
     match parse(variable(env, name)?) {
         Ok(value) => Some(value),
-        Err(wrong) => {
-            errors.push(refusal(Location::Variable(name.to_owned()), wrong));
+        Err(reason) => {
+            errors.push(error_at(Location::Variable(name.to_owned()), reason));
             None
         }
     }
@@ -179,18 +180,18 @@ impl Config {
         let mut errors = Vec::new();
         let variables = NodeVariables::read(env, &mut errors);
         let name = self.agreed_name(name_flag, env, &mut errors);
-        ConfigErrors::none_of(errors)?;
+        ConfigErrors::ok_if_empty(errors)?;
         let node = match (name, variables.id) {
             (_, Some(id)) => match self.node(id) {
-                Some(node) => confirmed_name(node, name)?,
-                None => return self.joining(id, name, &variables, env),
+                Some(node) => check_name_matches(node, name)?,
+                None => return self.joining_node(id, name, &variables, env),
             },
-            (Some((says, name)), None) => {
-                self.named(name).ok_or_else(|| self.unlisted(says, name))?
+            (Some((source, name)), None) => {
+                self.named(name).ok_or_else(|| self.unlisted_node_error(source, name))?
             }
-            (None, None) => return Err(self.nameless().into()),
+            (None, None) => return Err(self.no_identity_error().into()),
         };
-        confirm(node, &variables)?;
+        check_role_and_port(node, &variables)?;
         Ok(node.clone())
     }
 
@@ -201,42 +202,42 @@ impl Config {
         flag: Option<&'a str>,
         env: &'a Env,
         errors: &mut Vec<ConfigError>,
-    ) -> Option<(Says, &'a str)> {
+    ) -> Option<(NameSource, &'a str)> {
         let sources = [
-            (Says::Flag, flag),
-            (Says::Variable(PAXOSD_NAME), variable(env, PAXOSD_NAME)),
-            (Says::File, self.name.as_deref()),
+            (NameSource::Flag, flag),
+            (NameSource::Variable(PAXOSD_NAME), variable(env, PAXOSD_NAME)),
+            (NameSource::File, self.name.as_deref()),
         ];
-        let mut given = sources.into_iter().filter_map(|(says, name)| Some((says, name?)));
+        let mut given = sources.into_iter().filter_map(|(source, name)| Some((source, name?)));
         let (first, name) = given.next()?;
         for (other, other_name) in given.filter(|(_, other_name)| *other_name != name) {
             let message = format!(
-                "{first} says `{name}`, but {other} says `{other_name}`; make them equal, or set only \
-                 one"
+                "{first} says `{name}`, but {other} says `{other_name}`; make them equal, or set \
+                 only one"
             );
-            errors.push(refusal(other.location(self), message));
+            errors.push(error_at(other.location(self), message));
         }
         Some((first, name))
     }
 
     /// Builds the configuration of node `id`, which is not in the file and joins by gossip, from
     /// the environment.
-    fn joining(
+    fn joining_node(
         &self,
         id: NodeId,
-        name: Option<(Says, &str)>,
+        name: Option<(NameSource, &str)>,
         variables: &NodeVariables,
         env: &Env,
     ) -> Result<NodeConfig, ConfigErrors> {
         let refuse = |variable: &str, message: String| {
-            Err(refusal(Location::Variable(variable.to_owned()), message).into())
+            Err(error_at(Location::Variable(variable.to_owned()), message).into())
         };
-        if let Some((says, name)) = name
+        if let Some((source, name)) = name
             && let Some(node) = self.named(name)
         {
             let message = format!(
-                "{says} says `{name}`, which has id {}, but {NODE_ID} says {id}; make them equal, \
-                 or set only one",
+                "{source} says `{name}`, which has id {}, but {NODE_ID} says {id}; make them \
+                 equal, or set only one",
                 node.id
             );
             return refuse(NODE_ID, message);
@@ -252,20 +253,20 @@ impl Config {
         let host = variable(env, PAXOSD_HOST).unwrap_or(&name).to_owned();
         let mut errors = Vec::new();
         let monitor_port =
-            read(env, PAXOSD_MONITOR_PORT, &mut errors, parse_port).unwrap_or(MONITOR_PORT);
+            read(env, PAXOSD_MONITOR_PORT, &mut errors, parse_port).unwrap_or(DEFAULT_MONITOR_PORT);
         let node = NodeConfig { name, id, role, host, api_port, monitor_port };
-        errors.extend(self.cannot_join(&node));
-        ConfigErrors::none_of(errors)?;
+        errors.extend(self.join_errors(&node));
+        ConfigErrors::ok_if_empty(errors)?;
         Ok(node)
     }
 
     /// Returns an error for each reason why `node`, which is not in the file, cannot join.
-    fn cannot_join(&self, node: &NodeConfig) -> Vec<ConfigError> {
+    fn join_errors(&self, node: &NodeConfig) -> Vec<ConfigError> {
         let refuse =
-            |variable: &str, message| refusal(Location::Variable(variable.to_owned()), message);
+            |variable: &str, message| error_at(Location::Variable(variable.to_owned()), message);
         let mut errors = Vec::new();
-        errors.extend(not_a_label(&node.name).map(|wrong| refuse(PAXOSD_NAME, wrong)));
-        errors.extend(not_a_host(&node.host).map(|wrong| refuse(PAXOSD_HOST, wrong)));
+        errors.extend(not_a_label(&node.name).map(|reason| refuse(PAXOSD_NAME, reason)));
+        errors.extend(host_error(&node.host).map(|reason| refuse(PAXOSD_HOST, reason)));
         if self.machines.iter().any(|machine| !machine.has_node_ports()) {
             let message = "machines with shared ports accept no node that the file does not list; \
                            add a machine to the file instead";
@@ -287,7 +288,7 @@ impl Config {
                 if [other.api_port, other.monitor_port].contains(&port) {
                     let message = format!(
                         "{} is the address of {}; write another port",
-                        socket(&node.host, port),
+                        host_and_port(&node.host, port),
                         other.name
                     );
                     errors.push(refuse(variable, message));
@@ -298,13 +299,13 @@ impl Config {
     }
 
     /// Builds the error for a node `name` that is not in the file.
-    fn unlisted(&self, says: Says, name: &str) -> ConfigError {
-        refusal(says.location(self), self.lists_no(name))
+    fn unlisted_node_error(&self, source: NameSource, name: &str) -> ConfigError {
+        error_at(source.location(self), self.unknown_node_message(name))
     }
 
     /// Returns the message for an unknown node `name`, with a suggestion or the list of valid
     /// names.
-    pub(super) fn lists_no(&self, name: &str) -> String {
+    pub(super) fn unknown_node_message(&self, name: &str) -> String {
         if self.machine(name).is_some() {
             return format!("`{name}` is a machine; name it only with --name or {PAXOSD_NAME}");
         }
@@ -314,7 +315,7 @@ impl Config {
     }
 
     /// Builds the error for a process that no source identifies.
-    fn nameless(&self) -> ConfigError {
+    fn no_identity_error(&self) -> ConfigError {
         let mut listed: Vec<&str> = self.machines.iter().map(|it| it.name.as_str()).collect();
         if listed.is_empty() {
             listed.extend(self.nodes.iter().map(|node| node.name.as_str()));
@@ -323,7 +324,7 @@ impl Config {
             "paxosd must know which node this is; add --name with one of {}, or set {PAXOSD_NAME}",
             listed.join(", ")
         );
-        refusal(Location::CommandLine, message)
+        error_at(Location::CommandLine, message)
     }
 }
 
@@ -332,15 +333,15 @@ const PAXOSD_MONITOR_PORT: &str = "PAXOSD_MONITOR_PORT";
 
 /// Returns `node`, which `NODE_ID` selected, or an error if another source gives a different
 /// `name`.
-fn confirmed_name<'a>(
+fn check_name_matches<'a>(
     node: &'a NodeConfig,
-    name: Option<(Says, &str)>,
+    name: Option<(NameSource, &str)>,
 ) -> Result<&'a NodeConfig, ConfigError> {
     match name {
-        Some((says, name)) if name != node.name => Err(refusal(
+        Some((source, name)) if name != node.name => Err(error_at(
             Location::Variable(NODE_ID.to_owned()),
             format!(
-                "{says} says `{name}`, but {NODE_ID} says {}, which is `{}`; make them equal, \
+                "{source} says `{name}`, but {NODE_ID} says {}, which is `{}`; make them equal, \
                  or set only one",
                 node.id, node.name
             ),
@@ -350,10 +351,10 @@ fn confirmed_name<'a>(
 }
 
 /// Checks that `NODE_ROLE` and `PORT`, if set, match `node`.
-fn confirm(node: &NodeConfig, variables: &NodeVariables) -> Result<(), ConfigErrors> {
+fn check_role_and_port(node: &NodeConfig, variables: &NodeVariables) -> Result<(), ConfigErrors> {
     let mut errors = Vec::new();
     let mut refuse = |variable: &str, message: String| {
-        errors.push(refusal(Location::Variable(variable.to_owned()), message));
+        errors.push(error_at(Location::Variable(variable.to_owned()), message));
     };
     if let Some(role) = variables.role.filter(|role| *role != node.role) {
         let message = format!(
@@ -369,5 +370,5 @@ fn confirm(node: &NodeConfig, variables: &NodeVariables) -> Result<(), ConfigErr
         );
         refuse(PORT, message);
     }
-    ConfigErrors::none_of(errors)
+    ConfigErrors::ok_if_empty(errors)
 }

@@ -23,29 +23,29 @@
 //! - `table` substitutes the log's table of machines for the machines in the file.
 //! - `locate`, `source` and `error` find where a value was written, and report it in errors.
 
+mod callers;
 mod change;
+mod default_names;
 mod environment;
 mod error;
 mod formed;
 mod identity;
-mod joins;
+mod join_marker;
+mod lenient;
 mod locate;
 mod machines;
 mod origin;
 mod ports;
+mod process;
 mod rules;
 mod schema;
-mod separate;
 mod shape;
 mod sizes;
 mod source;
 mod table;
 mod text;
-mod together;
 mod units;
 mod url;
-mod usual_names;
-mod written;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -103,19 +103,19 @@ impl Config {
     pub fn parse(file: String, text: String, env: &Env) -> Result<Self, ConfigErrors> {
         let source = SourceText { file, text, ..SourceText::default() };
         let document: Value =
-            serde_yaml::from_str(&source.text).map_err(|error| unreadable(&source, &error))?;
-        ConfigErrors::none_of(shape::check(&document, &source))?;
+            serde_yaml::from_str(&source.text).map_err(|error| yaml_error(&source, &error))?;
+        ConfigErrors::ok_if_empty(shape::check(&document, &source))?;
         // Deserialize from the text and not from `document`, where a name such as 1.10 has already
         // become a number.
         let mut config: Self =
-            serde_yaml::from_str(&source.text).map_err(|error| unreadable(&source, &error))?;
+            serde_yaml::from_str(&source.text).map_err(|error| yaml_error(&source, &error))?;
         config.source = source;
-        ConfigErrors::none_of(config.expand_machines())?;
+        ConfigErrors::ok_if_empty(config.expand_machines())?;
         let mut errors = Vec::new();
-        let mut config = environment::lay_over(config, env, &mut errors);
+        let mut config = environment::apply_variables(config, env, &mut errors);
         config.seeds = identity::seeds(env, &mut errors);
         errors.extend(rules::check(&config));
-        ConfigErrors::none_of(errors)?;
+        ConfigErrors::ok_if_empty(errors)?;
         Ok(config)
     }
 
@@ -146,7 +146,7 @@ impl Config {
             node.host = IpAddr::from(Ipv4Addr::LOCALHOST).to_string();
             node.monitor_port = monitor_port;
         }
-        ConfigErrors::none_of(rules::check(&dev))?;
+        ConfigErrors::ok_if_empty(rules::check(&dev))?;
         Ok(dev)
     }
 
@@ -238,16 +238,16 @@ pub fn check(path: &Path, env: &Env) -> Result<String, ConfigErrors> {
     let config = Config::load(path, env)?;
     let counts: Vec<String> = [Role::Proposer, Role::Acceptor, Role::Learner, Role::Client]
         .into_iter()
-        .map(|role| counted(config.with_role(role).count(), role.as_str()))
+        .map(|role| pluralize(config.with_role(role).count(), role.as_str()))
         .collect();
     let acceptors = config.acceptors();
     let acceptor_count = acceptors.len();
     // The rules have checked that there is an acceptor, so there is a majority.
     let quorum_size = Quorum::majority(acceptors).map_or(0, |quorum| quorum.phase2());
-    let nodes = counted(config.nodes.len(), "node");
+    let nodes = pluralize(config.nodes.len(), "node");
     let nodes = match config.machines.len() {
         0 => nodes,
-        count => format!("{} with {nodes}", counted(count, "machine")),
+        count => format!("{} with {nodes}", pluralize(count, "machine")),
     };
     Ok(format!("ok: {nodes} ({}), quorum {quorum_size} of {acceptor_count}", counts.join(", ")))
 }
@@ -255,10 +255,10 @@ pub fn check(path: &Path, env: &Env) -> Result<String, ConfigErrors> {
 /// Reads the file at `path`, and decodes it from UTF-8 or UTF-16.
 fn read(path: &Path) -> Result<String, ConfigErrors> {
     let file = path.display().to_string();
-    let refusal = |location, message| ConfigError { place: location, key: String::new(), message };
+    let error_at = |location, message| ConfigError { place: location, key: String::new(), message };
     let bytes = fs::read(path).map_err(|error| {
         let message = format!("cannot be read: {error}; write the path of a YAML file");
-        refusal(Location::File { file: file.clone() }, message)
+        error_at(Location::File { file: file.clone() }, message)
     })?;
     // The YAML reader skips a byte order mark, so it can stay in the text.
     let encoding = match Encoding::marked(&bytes) {
@@ -268,28 +268,28 @@ fn read(path: &Path) -> Result<String, ConfigErrors> {
     let text = encoding.decode(&bytes).map_err(|NotText { at, .. }| {
         if encoding != Encoding::Utf8 {
             let message = format!("the file is not valid UTF-16 at byte {at}; save it as UTF-8");
-            return refusal(Location::File { file }, message);
+            return error_at(Location::File { file }, message);
         }
         let before = String::from_utf8_lossy(bytes.get(..at).unwrap_or_default());
         let line = before.split('\n').count();
         let column = before.chars().rev().take_while(|letter| *letter != '\n').count() + 1;
         let message = "this character is not UTF-8, perhaps because the file was saved in an older \
                        encoding of Windows (ANSI); save it as UTF-8";
-        refusal(Location::Line { file, line, column }, message.to_owned())
+        error_at(Location::Line { file, line, column }, message.to_owned())
     })?;
     Ok(text)
 }
 
 /// Formats a count with its noun, such as `1 node` or `3 nodes`.
-fn counted(count: usize, what: &str) -> String {
+fn pluralize(count: usize, what: &str) -> String {
     if count == 1 { format!("1 {what}") } else { format!("{count} {what}s") }
 }
 
 /// Builds the error for a text that is not valid YAML, with a hint at the cause if one is found.
-fn unreadable(source: &SourceText, error: &serde_yaml::Error) -> ConfigErrors {
+fn yaml_error(source: &SourceText, error: &serde_yaml::Error) -> ConfigErrors {
     let file = source.file.clone();
     let position = error.location().map(|position| (position.line(), position.column()));
-    let hint = unseen(&source.text, position.map(|(line, _)| line));
+    let hint = find_invisible_mistake(&source.text, position.map(|(line, _)| line));
     let location = match position.or(hint.map(|(line, _)| (line, 1))) {
         Some((line, column)) => Location::Line { file, line, column },
         None => Location::File { file },
@@ -301,7 +301,7 @@ fn unreadable(source: &SourceText, error: &serde_yaml::Error) -> ConfigErrors {
 
 /// Looks for a mistake that is hard to see in an editor, and returns its line number and a hint.
 /// Checks `error_line` and the line before it, or every line if the parser gave no position.
-fn unseen(text: &str, error_line: Option<usize>) -> Option<(usize, &'static str)> {
+fn find_invisible_mistake(text: &str, error_line: Option<usize>) -> Option<(usize, &'static str)> {
     let is_near =
         |line| error_line.is_none_or(|error_line| line == error_line || line + 1 == error_line);
     let lines = (1..).zip(text.lines()).filter(|(line, _)| is_near(*line));

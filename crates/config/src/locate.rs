@@ -112,10 +112,10 @@ impl<'de> Visitor<'de> for Walk<'_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
-        let Some((Step::Item(wanted), rest)) = self.0.split_first() else {
+        let Some((Step::Item(wanted_index), rest)) = self.0.split_first() else {
             return Err(A::Error::custom("found"));
         };
-        for _ in 0..*wanted {
+        for _ in 0..*wanted_index {
             if items.next_element::<IgnoredAny>()?.is_none() {
                 return Ok(());
             }

@@ -7,17 +7,17 @@ use paxosd_core::types::{NodeId, Role};
 use serde::Deserialize;
 
 use super::error::ConfigError;
+use super::lenient;
 use super::locate::KeyPath;
-use super::rules::{not_a_host, not_a_label};
+use super::rules::{host_error, not_a_label};
 use super::schema::{Config, Kind, NodeConfig, Settings};
 use super::source::SourceText;
 use super::url::Url;
-use super::written;
 
 /// The roles of a machine's nodes, in the order used by `ids`, `api_ports` and `monitor_ports`.
 pub(super) const ROLES: [Role; 4] = [Role::Proposer, Role::Acceptor, Role::Learner, Role::Client];
 
-const PORT: Kind = Kind::Number { least: 1, most: 65_535 };
+const PORT: Kind = Kind::Number { min: 1, max: 65_535 };
 
 /// A machine that runs a proposer, an acceptor, a learner and a client. Each four-item array has
 /// one item for each of these nodes, in that order.
@@ -30,43 +30,43 @@ pub struct MachineConfig {
     pub host: String,
     /// The number with which the names of the machine's nodes end, and from which their ids are
     /// derived. Default: the first of `ids`.
-    #[serde(default, deserialize_with = "written::read")]
+    #[serde(default, deserialize_with = "lenient::read")]
     pub number: Option<u64>,
     /// The ids of the machine's nodes, if they are not derived from `number`.
-    #[serde(default, deserialize_with = "written::read")]
+    #[serde(default, deserialize_with = "lenient::read")]
     pub ids: Option<[u64; 4]>,
     /// The port for callers. Default: 6001.
-    #[serde(default, deserialize_with = "written::read")]
+    #[serde(default, deserialize_with = "lenient::read")]
     pub port: Option<u16>,
     /// The port for the other machines. Default: 7001.
-    #[serde(default, deserialize_with = "written::read")]
+    #[serde(default, deserialize_with = "lenient::read")]
     pub peer_port: Option<u16>,
     /// A port that serves only health, metrics and logs.
-    #[serde(default, deserialize_with = "written::read")]
+    #[serde(default, deserialize_with = "lenient::read")]
     pub monitor_port: Option<u16>,
     /// The API ports of the machine's nodes, if each node has its own port.
-    #[serde(default, deserialize_with = "written::read")]
+    #[serde(default, deserialize_with = "lenient::read")]
     pub api_ports: Option<[u16; 4]>,
     /// The monitor ports of the machine's nodes, if each node has its own. Default: 8001 to 8004.
-    #[serde(default, deserialize_with = "written::read")]
+    #[serde(default, deserialize_with = "lenient::read")]
     pub monitor_ports: Option<[u16; 4]>,
     /// The machine's name in etcd's member list. Default: `name`.
-    #[serde(default, deserialize_with = "written::read")]
+    #[serde(default, deserialize_with = "lenient::read")]
     pub member_name: Option<String>,
     /// The machine's client URLs in etcd's member list. Default: built from `host` and `port`.
-    #[serde(default, deserialize_with = "written::read")]
+    #[serde(default, deserialize_with = "lenient::read")]
     pub client_urls: Vec<String>,
     /// With `callers.separate`: the URLs at which the machine listens for callers, instead of
     /// `port`.
-    #[serde(default, deserialize_with = "written::read")]
+    #[serde(default, deserialize_with = "lenient::read")]
     pub listen_urls: Vec<String>,
     /// With `callers.separate`: the URLs at which the machine listens for other machines. They
     /// still connect to `host` and `peer_port`.
-    #[serde(default, deserialize_with = "written::read")]
+    #[serde(default, deserialize_with = "lenient::read")]
     pub peer_listen_urls: Vec<String>,
     /// With `callers.separate`: the URLs at which the machine listens for monitoring, instead of
     /// `monitor_port`.
-    #[serde(default, deserialize_with = "written::read")]
+    #[serde(default, deserialize_with = "lenient::read")]
     pub monitor_listen_urls: Vec<String>,
 }
 
@@ -79,7 +79,7 @@ impl MachineConfig {
     pub(super) const SETTINGS: Settings = &[
         ("name", Kind::Text),
         ("host", Kind::Text),
-        ("number", Kind::Number { least: 1, most: 999_999 }),
+        ("number", Kind::Number { min: 1, max: 999_999 }),
     ];
 
     /// The optional fields of a machine, apart from those in `PER_ROLE`.
@@ -95,11 +95,8 @@ impl MachineConfig {
     ];
 
     /// The optional fields that are lists with one value for each role.
-    pub(super) const PER_ROLE: Settings = &[
-        ("ids", Kind::Number { least: 1, most: 99 }),
-        ("api_ports", PORT),
-        ("monitor_ports", PORT),
-    ];
+    pub(super) const PER_ROLE: Settings =
+        &[("ids", Kind::Number { min: 1, max: 99 }), ("api_ports", PORT), ("monitor_ports", PORT)];
 
     /// The number with which the names of the machine's nodes end.
     #[must_use]
@@ -178,7 +175,7 @@ impl Config {
     /// under the key that the user wrote, and not once for each of four nodes.
     pub(super) fn expand_machines(&mut self) -> Vec<ConfigError> {
         self.nodes.extend(self.machines.iter().flat_map(|machine| machine.nodes(&self.machines)));
-        let mut checker = Checked::of(&self.source);
+        let mut checker = MachineChecker::of(&self.source);
         for (position, machine) in self.machines.iter().enumerate() {
             let path = KeyPath::top("machines").item(position);
             checker.check_name(&path, machine, self.named(&machine.name).is_some());
@@ -192,7 +189,7 @@ impl Config {
 
 /// Validates machines one after another, and records the names, numbers, ids and ports that the
 /// earlier machines use.
-struct Checked<'a> {
+struct MachineChecker<'a> {
     source: &'a SourceText,
     names: BTreeSet<&'a str>,
     /// The machine numbers in use, each with the name of its machine.
@@ -204,7 +201,7 @@ struct Checked<'a> {
     errors: Vec<ConfigError>,
 }
 
-impl<'a> Checked<'a> {
+impl<'a> MachineChecker<'a> {
     fn of(source: &'a SourceText) -> Self {
         Self {
             source,
@@ -227,7 +224,7 @@ impl<'a> Checked<'a> {
         let taken = is_taken
             .then(|| format!("a machine or a node is already called `{name}`; write another name"));
         self.refuse(&path.key("name"), not_a_label(name).or(taken));
-        self.refuse(&path.key("host"), not_a_host(&machine.host));
+        self.refuse(&path.key("host"), host_error(&machine.host));
     }
 
     fn check_nodes(&mut self, path: &KeyPath, machine: &'a MachineConfig) {
@@ -245,7 +242,7 @@ impl<'a> Checked<'a> {
     }
 
     fn check_ports(&mut self, path: &KeyPath, machine: &'a MachineConfig, config: &Config) {
-        if let Some((key, message)) = machine.port_fault() {
+        if let Some((key, message)) = machine.port_error() {
             self.refuse(&path.key(key), Some(message));
         }
         let mut ports = BTreeSet::from(machine.api_ports_among(&config.machines));

@@ -20,7 +20,7 @@ const MONITOR_PORTS: [u16; 4] = [8001, 8002, 8003, 8004];
 
 /// Keeps nominal addresses unique when machines share a host. On all but the lowest-numbered
 /// machine, each node adds this offset and its id to its default port.
-const GUEST_OFFSET: u16 = 100;
+const SHARED_HOST_PORT_OFFSET: u16 = 100;
 
 /// The default port at which machines connect to each other.
 const PEER_PORT: u16 = 7001;
@@ -92,14 +92,14 @@ impl MachineConfig {
             other.host.eq_ignore_ascii_case(&self.host) && other.number() < self.number()
         };
         let needs_offset = !self.has_node_ports() && all.iter().any(precedes_on_host);
-        if needs_offset { self.guest_ports() } else { self.node_api_ports() }
+        if needs_offset { self.offset_ports() } else { self.node_api_ports() }
     }
 
     /// Returns the nominal ports for a machine that shares its host with a lower-numbered machine.
-    fn guest_ports(&self) -> [u16; 4] {
+    fn offset_ports(&self) -> [u16; 4] {
         let mut ports = API_PORTS;
         for (port, id) in ports.iter_mut().zip(self.node_ids()) {
-            *port += GUEST_OFFSET + u16::try_from(id).unwrap_or(0);
+            *port += SHARED_HOST_PORT_OFFSET + u16::try_from(id).unwrap_or(0);
         }
         let [proposer, acceptor, learner, client] = ports;
         [proposer, acceptor, learner, self.port.unwrap_or(client)]
@@ -120,7 +120,7 @@ impl MachineConfig {
     }
 
     /// Checks that the machine uses no port twice. Returns the offending key and an error message.
-    pub(super) fn port_fault(&self) -> Option<(&'static str, String)> {
+    pub(super) fn port_error(&self) -> Option<(&'static str, String)> {
         if self.port.is_some() && self.api_ports.is_some() {
             let message = "`api_ports` already sets the port for callers; remove one of them";
             return Some(("port", message.to_owned()));
@@ -209,7 +209,7 @@ impl Config {
         // When the first machine of a host is removed, the next machine keeps its offset ports
         // until it restarts, so try those too.
         find(&|machine| machine.api_ports_among(&self.machines))
-            .or_else(|| find(&MachineConfig::guest_ports))
+            .or_else(|| find(&MachineConfig::offset_ports))
     }
 
     /// Returns the URLs at which callers reach `machine`: its `client_urls`, or else one URL
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_reach_each_other_at_the_peer_port_even_if_the_file_lacks_the_machine() {
+    fn nodes_reach_each_other_at_the_peer_port_even_on_an_unlisted_machine() {
         let config = config();
         for (from, host, port, endpoint) in [
             ("ha", "HB", 4001, Some("2380/acceptor")),

@@ -19,11 +19,11 @@ const PER_VALUE_BYTES: u64 = 16;
 
 /// The minimum number of segments that `journal.max_bytes` must allow. With fewer, the journal
 /// could not delete one segment while it fills another.
-const SEGMENTS_LEAST: u64 = 4;
+const SEGMENTS_MIN: u64 = 4;
 
 /// Returns an error for each rule that `config` breaks.
 pub(super) fn check(config: &Config) -> Vec<ConfigError> {
-    let mut rules = Rules { config, errors: Vec::new() };
+    let mut rules = RuleChecker { config, errors: Vec::new() };
     rules.check_top_level();
     rules.check_nodes();
     rules.check_addresses();
@@ -33,14 +33,14 @@ pub(super) fn check(config: &Config) -> Vec<ConfigError> {
     rules.check_access();
     rules.check_etcd_version();
     rules.check_cors_origins();
-    for (path, message) in config.separation_faults() {
+    for (path, message) in config.callers_errors() {
         rules.refuse(&path, message);
     }
     rules.errors
 }
 
 /// Runs the checks on `config`, and collects their errors.
-struct Rules<'a> {
+struct RuleChecker<'a> {
     config: &'a Config,
     errors: Vec<ConfigError>,
 }
@@ -57,31 +57,31 @@ macro_rules! setting {
         Setting {
             section: stringify!($section),
             key: stringify!($key),
-            value: wide($config.$section.$key),
+            value: to_u64($config.$section.$key),
         }
     };
 }
 
 /// Converts a size to `u64`, so that settings of different integer types can be compared.
-fn wide(size: impl TryInto<u64>) -> u64 {
+fn to_u64(size: impl TryInto<u64>) -> u64 {
     size.try_into().unwrap_or(u64::MAX)
 }
 
-impl Rules<'_> {
+impl RuleChecker<'_> {
     fn refuse(&mut self, path: &KeyPath, message: String) {
         self.errors.push(self.config.source.error(path, message));
     }
 
-    /// Checks that `setting` is at least `least`. `why` explains this number in the error.
-    fn at_least(&mut self, setting: &Setting, least: u64, why: &str) {
-        if setting.value < least {
-            let message = format!("{} is too small; write at least {least} ({why})", setting.value);
+    /// Checks that `setting` is at least `min`. `why` explains this number in the error.
+    fn check_at_least(&mut self, setting: &Setting, min: u64, why: &str) {
+        if setting.value < min {
+            let message = format!("{} is too small; write at least {min} ({why})", setting.value);
             self.refuse(&KeyPath::top(setting.section).key(setting.key), message);
         }
     }
 
     /// Checks that `setting` is not larger than `limit`.
-    fn within(&mut self, setting: &Setting, limit: &Setting) {
+    fn check_at_most(&mut self, setting: &Setting, limit: &Setting) {
         if setting.value > limit.value {
             let message = format!(
                 "{} is more than {1}.{2} ({3}); write at most {3}, or raise {1}.{2}",
@@ -94,11 +94,11 @@ impl Rules<'_> {
     /// Checks that a payload of `setting` bytes fits into a message of `frame` bytes. The message
     /// also needs `ENVELOPE_BYTES` for its own fields, and a ninth of the rest for the overhead of
     /// each command. A message that is too large could never be sent.
-    fn within_frame(&mut self, setting: &Setting, frame: &Setting) {
-        let most = frame.value.saturating_sub(ENVELOPE_BYTES) / 9 * 8;
-        if setting.value > most {
+    fn check_fits_frame(&mut self, setting: &Setting, frame: &Setting) {
+        let max = frame.value.saturating_sub(ENVELOPE_BYTES) / 9 * 8;
+        if setting.value > max {
             let message = format!(
-                "{} is too large; write at most {most}, or raise {}.{}",
+                "{} is too large; write at most {max}, or raise {}.{}",
                 setting.value, frame.section, frame.key
             );
             self.refuse(&KeyPath::top(setting.section).key(setting.key), message);
@@ -106,23 +106,23 @@ impl Rules<'_> {
     }
 
     /// Checks that `setting` is larger than `limit`.
-    fn above(&mut self, setting: &Setting, limit: &Setting) {
+    fn check_above(&mut self, setting: &Setting, limit: &Setting) {
         let why = format!("more than {}.{}", limit.section, limit.key);
-        self.at_least(setting, limit.value.saturating_add(1), &why);
+        self.check_at_least(setting, limit.value.saturating_add(1), &why);
     }
 
     /// Checks the cluster's name, `data_dir` and `listen_address`.
     fn check_top_level(&mut self) {
         let cluster = &self.config.cluster.name;
-        if let Some(wrong) = not_a_label(cluster) {
-            self.refuse(&KeyPath::top("cluster").key("name"), wrong);
+        if let Some(message) = not_a_label(cluster) {
+            self.refuse(&KeyPath::top("cluster").key("name"), message);
         }
         if self.config.data_dir.as_os_str().is_empty() {
             let message = "no directory is given; write one, such as `./data`".to_owned();
             self.refuse(&KeyPath::top("data_dir"), message);
         }
-        if let Some(wrong) = self.config.listen_address.as_deref().and_then(not_a_host) {
-            self.refuse(&KeyPath::top("listen_address"), wrong);
+        if let Some(message) = self.config.listen_address.as_deref().and_then(host_error) {
+            self.refuse(&KeyPath::top("listen_address"), message);
         }
     }
 
@@ -133,8 +133,8 @@ impl Rules<'_> {
         let config = self.config;
         for (position, node) in config.nodes.iter().enumerate() {
             let path = config.node_path(position);
-            if let Some(wrong) = not_a_label(&node.name) {
-                self.refuse(&path.key("name"), wrong);
+            if let Some(message) = not_a_label(&node.name) {
+                self.refuse(&path.key("name"), message);
             }
             if !names.insert(node.name.as_str()) {
                 let message =
@@ -149,8 +149,8 @@ impl Rules<'_> {
                 );
                 self.refuse(&path.key("id"), message);
             }
-            if let Some(wrong) = not_a_host(&node.host) {
-                self.refuse(&path.key("host"), wrong);
+            if let Some(message) = host_error(&node.host) {
+                self.refuse(&path.key("host"), message);
             }
         }
     }
@@ -172,7 +172,7 @@ impl Rules<'_> {
                 if let Some(first) = taken.get(&address) {
                     let message = format!(
                         "{} is already the {first}; write another port or host",
-                        socket(&node.host, port)
+                        host_and_port(&node.host, port)
                     );
                     let plural = if config.machines.is_empty() { "" } else { "s" };
                     self.refuse(
@@ -180,7 +180,7 @@ impl Rules<'_> {
                         message,
                     );
                 } else {
-                    taken.insert(address, user);
+                    taken.insert(address, owner);
                 }
             }
         }
@@ -202,18 +202,24 @@ impl Rules<'_> {
     fn check_timeouts(&mut self) {
         let config = self.config;
         let heartbeat = setting!(config, election.heartbeat_ms);
-        self.at_least(
+        self.check_at_least(
             &setting!(config, election.timeout_ms),
             heartbeat.value.saturating_mul(2),
             "twice election.heartbeat_ms",
         );
-        self.within(&setting!(config, client.retry_ms), &setting!(config, client.timeout_ms));
-        self.within(&setting!(config, learner.gap_ms), &setting!(config, learner.fill_after_ms));
+        self.check_at_most(
+            &setting!(config, client.retry_ms),
+            &setting!(config, client.timeout_ms),
+        );
+        self.check_at_most(
+            &setting!(config, learner.gap_ms),
+            &setting!(config, learner.fill_after_ms),
+        );
         let suspect = setting!(config, gossip.suspect_ms);
         let dead = setting!(config, gossip.dead_ms);
-        self.above(&suspect, &setting!(config, gossip.interval_ms));
-        self.above(&dead, &suspect);
-        self.above(&setting!(config, gossip.forget_ms), &dead);
+        self.check_above(&suspect, &setting!(config, gossip.interval_ms));
+        self.check_above(&dead, &suspect);
+        self.check_above(&setting!(config, gossip.forget_ms), &dead);
     }
 
     /// Checks that the TLS settings are complete, and that nodes can still authenticate each other
@@ -303,40 +309,40 @@ impl Rules<'_> {
         let request = setting!(config, limits.request_bytes);
         let frame = setting!(config, limits.frame_bytes_max);
         let segment = setting!(config, journal.segment_bytes);
-        self.within(&setting!(config, limits.value_bytes), &request);
+        self.check_at_most(&setting!(config, limits.value_bytes), &request);
         if config.etcd.write_bytes > Etcd::default().write_bytes {
-            self.within(&setting!(config, etcd.write_bytes), &request);
+            self.check_at_most(&setting!(config, etcd.write_bytes), &request);
         }
-        self.at_least(
+        self.check_at_least(
             &frame,
-            wide(config.limits.request_values)
+            to_u64(config.limits.request_values)
                 .saturating_mul(PER_VALUE_BYTES)
                 .saturating_add(request.value)
                 .saturating_add(ENVELOPE_BYTES),
             "room for limits.request_bytes and limits.request_values",
         );
         // Each record must fit into one segment, so the largest request must too.
-        self.within(&frame, &segment);
-        self.within_frame(&setting!(config, proposer.batch_bytes_max), &frame);
-        self.within_frame(&setting!(config, acceptor.promise_page_bytes), &frame);
-        self.within(&setting!(config, acceptor.turn_bytes_max), &segment);
-        self.at_least(
+        self.check_at_most(&frame, &segment);
+        self.check_fits_frame(&setting!(config, proposer.batch_bytes_max), &frame);
+        self.check_fits_frame(&setting!(config, acceptor.promise_page_bytes), &frame);
+        self.check_at_most(&setting!(config, acceptor.turn_bytes_max), &segment);
+        self.check_at_least(
             &setting!(config, journal.max_bytes),
-            segment.value.saturating_mul(SEGMENTS_LEAST),
+            segment.value.saturating_mul(SEGMENTS_MIN),
             "four times journal.segment_bytes",
         );
-        self.at_least(
+        self.check_at_least(
             &setting!(config, proposer.queue_bytes_max),
             request.value,
             "limits.request_bytes, because the largest request must fit into the queue",
         );
-        self.within(
+        self.check_at_most(
             &setting!(config, proposer.batch_commands_max),
             &setting!(config, proposer.queue_commands_max),
         );
         let window = setting!(config, proposer.window_slots);
-        self.within(&window, &setting!(config, acceptor.accept_window_slots));
-        self.within(&window, &setting!(config, learner.window_slots));
+        self.check_at_most(&window, &setting!(config, acceptor.accept_window_slots));
+        self.check_at_most(&window, &setting!(config, learner.window_slots));
     }
 }
 
@@ -358,12 +364,12 @@ pub fn not_a_label(name: &str) -> Option<String> {
 }
 
 /// Formats `host:port`, with brackets around an IPv6 address.
-pub(super) fn socket(host: &str, port: u16) -> String {
+pub(super) fn host_and_port(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
 /// Checks that `host` is a DNS name or an IP address. Returns the error message if not.
-pub(super) fn not_a_host(host: &str) -> Option<String> {
+pub(super) fn host_error(host: &str) -> Option<String> {
     let is_label = |label: &str| {
         let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "-_".contains(letter);
         (1..=63).contains(&label.len())

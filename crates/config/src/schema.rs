@@ -15,16 +15,16 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use super::change::Changes;
 use super::identity::Seed;
+use super::lenient;
 use super::locate::KeyPath;
 use super::machines::MachineConfig;
 use super::source::SourceText;
-use super::written;
 
 /// Which values a setting can have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// A whole number from `least` to `most`.
-    Number { least: u64, most: u64 },
+    /// A whole number from `min` to `max`.
+    Number { min: u64, max: u64 },
     /// `true` or `false`.
     Flag,
     /// Any string.
@@ -37,7 +37,7 @@ pub(super) enum Kind {
 
 /// When a running node uses a changed setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum When {
+pub(super) enum TakesEffect {
     /// Immediately.
     Now,
     /// At the node's next restart. Until then the node keeps the old value.
@@ -50,8 +50,8 @@ pub(super) enum When {
 pub(super) type Settings = &'static [(&'static str, Kind)];
 
 macro_rules! kind {
-    ($least:literal..=$most:literal) => {
-        Kind::Number { least: $least, most: $most }
+    ($min:literal..=$max:literal) => {
+        Kind::Number { min: $min, max: $max }
     };
     (flag) => {
         Kind::Flag
@@ -69,13 +69,13 @@ macro_rules! kind {
 
 macro_rules! when {
     (now) => {
-        When::Now
+        TakesEffect::Now
     };
     (next_start) => {
-        When::NextStart
+        TakesEffect::NextStart
     };
     (never) => {
-        When::Never
+        TakesEffect::Never
     };
 }
 
@@ -121,7 +121,7 @@ macro_rules! section {
                         while let Some(key) = map.next_key::<String>()? {
                             match key.as_str() {
                                 $(stringify!($key) => {
-                                    let setting = written::Setting::named(&key);
+                                    let setting = lenient::SettingSeed::named(&key);
                                     section.$key = map.next_value_seed(setting)?;
                                 })+
                                 _ => return Err(M::Error::unknown_field(&key, KEYS)),
@@ -153,7 +153,7 @@ macro_rules! section {
                 changes: &mut Changes<'_>,
             ) -> Self {
                 Self {
-                    $($key: changes.setting(
+                    $($key: changes.merge_setting(
                         &path.key(stringify!($key)),
                         when!($when),
                         &self.$key,
@@ -292,7 +292,7 @@ section! {
         requests_kept: usize = 10_000, [1..=10_000_000], now;
         /// The version that etcd's API reports, for clients that refuse unknown versions. The
         /// setting has no other effect.
-        #[serde(skip_serializing_if = "is_usual_etcd_version")]
+        #[serde(skip_serializing_if = "is_default_etcd_version")]
         etcd_version: String = ETCD_VERSION.to_owned(), [text], now;
     }
 }
@@ -301,7 +301,7 @@ section! {
 const ETCD_VERSION: &str = "3.6.4";
 
 /// Keeps the default version out of a serialized file, because older binaries reject the setting.
-fn is_usual_etcd_version(version: &str) -> bool {
+fn is_default_etcd_version(version: &str) -> bool {
     version == ETCD_VERSION
 }
 
@@ -598,10 +598,10 @@ pub struct NodeConfig {
     /// for each connection.
     pub host: String,
     /// The port for requests and for the other nodes.
-    #[serde(deserialize_with = "written::read")]
+    #[serde(deserialize_with = "lenient::read")]
     pub api_port: u16,
     /// The port for health checks and metrics. It accepts no writes.
-    #[serde(deserialize_with = "written::read")]
+    #[serde(deserialize_with = "lenient::read")]
     pub monitor_port: u16,
 }
 
@@ -705,7 +705,7 @@ fn data_dir() -> PathBuf {
 }
 
 /// The settings at the top of the file, outside any section.
-pub(super) const TOP: Settings =
+pub(super) const TOP_LEVEL: Settings =
     &[("name", kind!(text)), ("data_dir", kind!(text)), ("listen_address", kind!(text))];
 
 /// The sections of the file, with their settings.
@@ -746,7 +746,7 @@ mod id {
     use serde::de::Error;
     use serde::{Deserializer, Serializer};
 
-    use crate::written::Written;
+    use crate::lenient::Lenient;
 
     #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde hands a reference")]
     pub(super) fn serialize<S: Serializer>(id: &NodeId, out: S) -> Result<S::Ok, S::Error> {

@@ -6,19 +6,19 @@
 use serde_yaml::{Mapping, Value};
 
 use super::error::{ConfigError, did_you_mean};
+use super::lenient;
 use super::locate::KeyPath;
 use super::machines::{MachineConfig, ROLES};
-use super::schema::{Kind, NodeConfig, SECTIONS, Settings, TOP, kind_of, section};
+use super::schema::{Kind, NodeConfig, SECTIONS, Settings, TOP_LEVEL, kind_of, section};
 use super::source::SourceText;
 use super::units::Unit;
-use super::written;
 
 /// The top-level keys of the two ways to list the nodes.
-pub(super) const LISTS: [&str; 2] = ["nodes", "machines"];
+pub(super) const NODE_LIST_KEYS: [&str; 2] = ["nodes", "machines"];
 
 /// Returns an error for each unknown setting in `document`, and for each value that is not allowed.
 pub(super) fn check(document: &Value, source: &SourceText) -> Vec<ConfigError> {
-    let mut shape = Shape { source, errors: Vec::new() };
+    let mut shape = ShapeChecker { source, errors: Vec::new() };
     match document {
         Value::Mapping(top) => shape.check_top_level(top),
         Value::Null => shape.refuse(
@@ -31,19 +31,22 @@ pub(super) fn check(document: &Value, source: &SourceText) -> Vec<ConfigError> {
         | Value::Sequence(_)
         | Value::Tagged(_) => shape.refuse(
             &KeyPath::default(),
-            format!("{} is not a configuration; write settings such as `nodes:`", shown(document)),
+            format!(
+                "{} is not a configuration; write settings such as `nodes:`",
+                display_value(document)
+            ),
         ),
     }
     shape.errors
 }
 
 /// Walks the YAML document, and collects an error for each invalid setting.
-struct Shape<'a> {
+struct ShapeChecker<'a> {
     source: &'a SourceText,
     errors: Vec<ConfigError>,
 }
 
-impl Shape<'_> {
+impl ShapeChecker<'_> {
     fn refuse(&mut self, path: &KeyPath, message: String) {
         self.errors.push(self.source.error(path, message));
     }
@@ -59,13 +62,13 @@ impl Shape<'_> {
                 self.check_machines(&path, value);
             } else if let Some(known) = section(key) {
                 self.check_settings(&path, value, known);
-            } else if let Some(kind) = kind_of(TOP, key) {
+            } else if let Some(kind) = kind_of(TOP_LEVEL, key) {
                 self.check_value(&path, value, kind);
             } else {
-                self.refuse(&path, unknown(key, &top_words()));
+                self.refuse(&path, unknown_key_message(key, &top_level_keys()));
             }
         }
-        match LISTS.map(|list| top.contains_key(list)) {
+        match NODE_LIST_KEYS.map(|list| top.contains_key(list)) {
             [false, false] => {
                 let message = "`nodes` is missing; list the nodes of the cluster".to_owned();
                 self.refuse(&root, message);
@@ -86,10 +89,10 @@ impl Shape<'_> {
             if let Value::Mapping(fields) = machine {
                 self.check_machine(&path.item(position), fields);
             } else {
-                let wrong = format!("{} is not a machine", shown(machine));
+                let problem = format!("{} is not a machine", display_value(machine));
                 self.refuse(
                     &path.item(position),
-                    format!("{wrong}; write it like {MACHINE_EXAMPLE}"),
+                    format!("{problem}; write it like {MACHINE_EXAMPLE}"),
                 );
             }
         }
@@ -105,24 +108,28 @@ impl Shape<'_> {
             } else if let Some(kind) = kind_of(MachineConfig::PER_ROLE, key) {
                 self.check_per_role_list(&path, value, kind);
             } else {
-                let known = [single.map(words).concat(), words(MachineConfig::PER_ROLE)].concat();
-                self.refuse(&path, unknown(key, &known));
+                let known =
+                    [single.map(key_names).concat(), key_names(MachineConfig::PER_ROLE)].concat();
+                self.refuse(&path, unknown_key_message(key, &known));
             }
         }
         let number = fields.get("number").filter(|_| !fields.contains_key("ids"));
         let number =
             number.and_then(|value| value.as_u64().or_else(|| value.as_str()?.trim().parse().ok()));
         if let Some(number) = number.filter(|number| *number > MachineConfig::NUMBER_MAX) {
-            let most = MachineConfig::NUMBER_MAX;
+            let max = MachineConfig::NUMBER_MAX;
             let message =
-                format!("{number} is over {most}; add four free ids, like `ids: [5, 6, 7, 8]`");
+                format!("{number} is over {max}; add four free ids, like `ids: [5, 6, 7, 8]`");
             self.refuse(&path.key("number"), message);
         }
         for (key, kind) in MachineConfig::SETTINGS {
             let is_present =
                 fields.contains_key(*key) || *key == "number" && fields.contains_key("ids");
             if !is_present {
-                self.refuse(path, format!("`{key}` is missing; write {}", wanted(key, *kind)));
+                self.refuse(
+                    path,
+                    format!("`{key}` is missing; write {}", describe_valid_values(key, *kind)),
+                );
             }
         }
     }
@@ -141,8 +148,10 @@ impl Shape<'_> {
 
     fn check_nodes(&mut self, path: &KeyPath, value: &Value) {
         let Value::Sequence(nodes) = value else {
-            let message =
-                format!("{} is not a list of nodes; begin each node with `- `", shown(value));
+            let message = format!(
+                "{} is not a list of nodes; begin each node with `- `",
+                display_value(value)
+            );
             return self.refuse(path, message);
         };
         for (position, node) in nodes.iter().enumerate() {
@@ -150,14 +159,15 @@ impl Shape<'_> {
             let Value::Mapping(fields) = node else {
                 self.refuse(
                     &path,
-                    format!("{} is not a node; write it like {NODE_EXAMPLE}", shown(node)),
+                    format!("{} is not a node; write it like {NODE_EXAMPLE}", display_value(node)),
                 );
                 continue;
             };
             self.check_settings(&path, node, NodeConfig::SETTINGS);
             for (key, kind) in NodeConfig::SETTINGS {
                 if !fields.contains_key(*key) {
-                    let message = format!("`{key}` is missing; write {}", wanted(key, *kind));
+                    let message =
+                        format!("`{key}` is missing; write {}", describe_valid_values(key, *kind));
                     self.refuse(&path, message);
                 }
             }
@@ -175,10 +185,10 @@ impl Shape<'_> {
             | Value::String(_)
             | Value::Sequence(_)
             | Value::Tagged(_) => {
-                let list = words(known).join(", ");
+                let list = key_names(known).join(", ");
                 let message = format!(
                     "{} is not a section; write one or more of its settings: {list}",
-                    shown(value)
+                    display_value(value)
                 );
                 return self.refuse(path, message);
             }
@@ -188,7 +198,7 @@ impl Shape<'_> {
             let path = path.key(key);
             match kind_of(known, key) {
                 Some(kind) => self.check_value(&path, value, kind),
-                None => self.refuse(&path, unknown(key, &words(known))),
+                None => self.refuse(&path, unknown_key_message(key, &key_names(known))),
             }
         }
     }
@@ -209,11 +219,11 @@ impl Shape<'_> {
             // reads it as a string.
             | (Kind::Text, Value::String(_) | Value::Number(_) | Value::Bool(_)) => Ok(()),
             (Kind::Number { .. } | Kind::Flag | Kind::Text | Kind::Texts | Kind::Word(_), _) => {
-                Err(format!("{} is not valid", shown(value)))
+                Err(format!("{} is not valid", display_value(value)))
             }
         };
-        if let Err(wrong) = fits {
-            self.refuse(path, format!("{wrong}; write {}", wanted(key, kind)));
+        if let Err(problem) = fits {
+            self.refuse(path, format!("{problem}; write {}", describe_valid_values(key, kind)));
         }
     }
 
@@ -221,7 +231,10 @@ impl Shape<'_> {
     /// string.
     fn key_name<'k>(&mut self, path: &KeyPath, key: &'k Value) -> Option<&'k str> {
         if key.as_str().is_none() {
-            self.refuse(path, format!("{} is not the name of a setting; write a word", shown(key)));
+            self.refuse(
+                path,
+                format!("{} is not the name of a setting; write a word", display_value(key)),
+            );
         }
         key.as_str()
     }
@@ -242,41 +255,41 @@ pub(super) fn check_text(key: &str, text: &str, kind: Kind) -> Result<(), String
         }
         Kind::Flag | Kind::Word(_) | Kind::Text | Kind::Texts => Ok(()),
     };
-    fits.map_err(|wrong| format!("{wrong}; write {}", wanted(key, kind)))
+    fits.map_err(|problem| format!("{problem}; write {}", describe_valid_values(key, kind)))
 }
 
 /// Whether `text` is a valid flag or one of the allowed words.
 fn is_allowed(text: &str, kind: Kind) -> bool {
     match kind {
-        Kind::Flag => written::flag(text).is_some(),
-        Kind::Word(words) => words.iter().any(|word| written::is_word(text, word)),
+        Kind::Flag => lenient::parse_flag(text).is_some(),
+        Kind::Word(words) => words.iter().any(|word| lenient::is_word(text, word)),
         Kind::Number { .. } | Kind::Text | Kind::Texts => false,
     }
 }
 
 fn check_number(key: &str, text: &str, kind: Kind) -> Result<(), String> {
-    in_range(written::number(text, Unit::of_setting(key))?, kind)
+    in_range(lenient::parse_number(text, Unit::of_setting(key))?, kind)
 }
 
 fn in_range(number: u64, kind: Kind) -> Result<(), String> {
     match kind {
-        Kind::Number { least, .. } if number < least => Err(format!("{number} is below {least}")),
-        Kind::Number { most, .. } if number > most => Err(format!("{number} is over {most}")),
+        Kind::Number { min, .. } if number < min => Err(format!("{number} is below {min}")),
+        Kind::Number { max, .. } if number > max => Err(format!("{number} is over {max}")),
         Kind::Number { .. } | Kind::Flag | Kind::Text | Kind::Texts | Kind::Word(_) => Ok(()),
     }
 }
 
 /// Describes the valid values of `key`, to follow "write" in an error message.
-fn wanted(key: &str, kind: Kind) -> String {
+fn describe_valid_values(key: &str, kind: Kind) -> String {
     match kind {
-        Kind::Number { least, most } => {
+        Kind::Number { min, max } => {
             let noun = match key {
                 "id" => "an id",
                 "port" | "api_port" | "peer_port" | "monitor_port" => "a port",
                 _ => "a whole number",
             };
             let with_unit = Unit::of_setting(key).map(|unit| format!(", or {}", unit.example()));
-            format!("{noun} from {least} to {most}{}", with_unit.unwrap_or_default())
+            format!("{noun} from {min} to {max}{}", with_unit.unwrap_or_default())
         }
         Kind::Flag => "true or false".to_owned(),
         Kind::Word(words) => format!("one of {}", words.join(", ")),
@@ -295,7 +308,7 @@ fn wanted(key: &str, kind: Kind) -> String {
 
 /// Returns the error message for an unknown `key`. The message names the section that has such a
 /// key, or else suggests one of the `known` keys.
-pub(super) fn unknown(key: &str, known: &[&str]) -> String {
+pub(super) fn unknown_key_message(key: &str, known: &[&str]) -> String {
     let elsewhere: Vec<String> = SECTIONS
         .iter()
         .filter(|(_, known)| kind_of(known, key).is_some())
@@ -309,18 +322,18 @@ pub(super) fn unknown(key: &str, known: &[&str]) -> String {
 }
 
 /// The names that are allowed at the top of the file.
-pub(super) fn top_words() -> Vec<&'static str> {
+pub(super) fn top_level_keys() -> Vec<&'static str> {
     let sections = SECTIONS.iter().map(|(name, _)| *name);
-    TOP.iter().map(|(key, _)| *key).chain(LISTS).chain(sections).collect()
+    TOP_LEVEL.iter().map(|(key, _)| *key).chain(NODE_LIST_KEYS).chain(sections).collect()
 }
 
 /// The names of the settings in `known`.
-pub(super) fn words(known: Settings) -> Vec<&'static str> {
+pub(super) fn key_names(known: Settings) -> Vec<&'static str> {
     known.iter().map(|(key, _)| *key).collect()
 }
 
 /// Formats a YAML value for an error message.
-fn shown(value: &Value) -> String {
+fn display_value(value: &Value) -> String {
     match value {
         Value::Null => "nothing".to_owned(),
         Value::Bool(flag) => format!("`{flag}`"),

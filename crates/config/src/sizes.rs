@@ -6,7 +6,7 @@ use super::Config;
 
 /// Bytes that a message or a segment needs in addition to a single command. The largest part is the
 /// summary at the start of a segment, which names up to 99 members.
-const AROUND_COMMAND_BYTES: usize = 8 << 10;
+const COMMAND_OVERHEAD_BYTES: usize = 8 << 10;
 
 impl Config {
     /// How large the transactions of this node's callers may be.
@@ -20,6 +20,6 @@ impl Config {
     /// nodes, and also into a segment, because no segment is smaller than a message.
     #[must_use]
     pub const fn command_bytes_max(&self) -> usize {
-        self.limits.frame_bytes_max.saturating_sub(AROUND_COMMAND_BYTES)
+        self.limits.frame_bytes_max.saturating_sub(COMMAND_OVERHEAD_BYTES)
     }
 }

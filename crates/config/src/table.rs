@@ -54,7 +54,7 @@ impl Config {
     #[doc(hidden)]
     #[must_use]
     pub fn with_machines(&self, lines: &[Machine]) -> Self {
-        self.checked_with(lines).0
+        self.replace_machines(lines).0
     }
 
     /// Returns the first error message that this configuration would have with the machines
@@ -62,7 +62,7 @@ impl Config {
     #[doc(hidden)]
     #[must_use]
     pub fn fault_with(&self, lines: &[Machine]) -> Option<String> {
-        let (config, errors) = self.checked_with(lines);
+        let (config, errors) = self.replace_machines(lines);
         errors.into_iter().chain(rules::check(&config)).next().map(|it| it.message)
     }
 
@@ -87,9 +87,9 @@ impl Config {
     }
 
     /// Returns this configuration with the machines `lines`, and the mistakes in those machines.
-    fn checked_with(&self, lines: &[Machine]) -> (Self, Vec<ConfigError>) {
+    fn replace_machines(&self, lines: &[Machine]) -> (Self, Vec<ConfigError>) {
         let machine = |line: &Machine| {
-            MachineConfig::of_line(
+            MachineConfig::from_table_entry(
                 line,
                 self.machines.iter().find(|listed| listed.number() == line.number),
             )
@@ -109,7 +109,7 @@ impl MachineConfig {
     #[doc(hidden)]
     #[must_use]
     pub fn id_groups() -> Vec<[NodeId; 4]> {
-        (1..=Self::NUMBER_MAX).filter_map(|number| typed(Self::ids_of(number))).collect()
+        (1..=Self::NUMBER_MAX).filter_map(|number| to_node_ids(Self::ids_of(number))).collect()
     }
 
     /// Returns the `ids` that a file must list for the table entry `line`, or `None` if they can be
@@ -129,7 +129,7 @@ impl MachineConfig {
             number: self.number(),
             name: self.name.clone(),
             member_name: self.member_name.clone(),
-            nodes: typed(self.node_ids())?,
+            nodes: to_node_ids(self.node_ids())?,
             address: PeerAddress { host: self.host.clone(), port },
             caller_port: self.port,
             monitor_port: self.monitor_port,
@@ -138,7 +138,7 @@ impl MachineConfig {
 
     /// Converts a table entry to a machine, taking the URLs from the same machine `in_file`, if
     /// any.
-    fn of_line(line: &Machine, in_file: Option<&Self>) -> Self {
+    fn from_table_entry(line: &Machine, in_file: Option<&Self>) -> Self {
         let [listen_urls, peer_listen_urls, monitor_listen_urls] = in_file
             .map(|machine| machine.listen_lists().map(|(_, urls)| urls.clone()))
             .unwrap_or_default();
@@ -183,7 +183,7 @@ impl Url {
 }
 
 /// Converts four numbers to node ids. Returns `None` if one is out of range.
-fn typed(ids: [u64; 4]) -> Option<[NodeId; 4]> {
+fn to_node_ids(ids: [u64; 4]) -> Option<[NodeId; 4]> {
     let [proposer, acceptor, learner, client] = ids.map(|id| NodeId::new(id).ok());
     Some([proposer?, acceptor?, learner?, client?])
 }

@@ -24,7 +24,7 @@ fn parse(text: &str, variables: &[(&str, &str)]) -> Result<Config, ConfigErrors>
 }
 
 /// Returns the errors for `text`, one per line, or an empty string if it is valid.
-fn refusals(text: &str, variables: &[(&str, &str)]) -> String {
+fn errors_for(text: &str, variables: &[(&str, &str)]) -> String {
     parse(text, variables).map_or_else(|errors| errors.to_string(), |_| String::new())
 }
 
@@ -143,15 +143,15 @@ mod a_rule {
 
     /// Appends `more` to `SMALL` and checks the errors, in order. `more` begins at line 5.
     fn assert_appended_errors(more: &str, expected: &[&str]) {
-        let told = refusals(&format!("{SMALL}{more}"), &[]);
-        assert_eq!(told.lines().collect::<Vec<_>>(), expected, "{more}");
+        let message = errors_for(&format!("{SMALL}{more}"), &[]);
+        assert_eq!(message.lines().collect::<Vec<_>>(), expected, "{more}");
     }
 
     /// Checks the errors for `SMALL` with `from` replaced by `to`.
     fn assert_altered_errors(from: &str, to: &str, expected: &[&str]) {
         assert!(SMALL.contains(from), "{from}");
-        let told = refusals(&SMALL.replacen(from, to, 1), &[]);
-        assert_eq!(told.lines().collect::<Vec<_>>(), expected, "{from} -> {to}");
+        let message = errors_for(&SMALL.replacen(from, to, 1), &[]);
+        assert_eq!(message.lines().collect::<Vec<_>>(), expected, "{from} -> {to}");
     }
 
     #[test]
@@ -249,7 +249,7 @@ mod a_rule {
     }
 
     #[test]
-    fn refuses_a_node_that_is_none() {
+    fn refuses_an_invalid_node() {
         for (from, to, expected) in [
             (
                 "id: 2",
@@ -450,7 +450,7 @@ mod a_rule {
     }
 
     #[test]
-    fn lets_no_node_ask_for_tokens_that_the_others_lack() {
+    fn requires_a_node_key_when_callers_need_tokens() {
         assert_appended_errors(
             "api: {tokens_file: t.yaml}\n",
             &["c.yaml:5:7: api.tokens_file: the nodes could not authenticate each other; write \
@@ -459,7 +459,7 @@ mod a_rule {
     }
 
     #[test]
-    fn wants_all_files_of_tls_or_none() {
+    fn requires_all_tls_files_or_none() {
         let error = "c.yaml:5:1: tls: key_file is missing; TLS needs ca_file, certificate_file and \
                      key_file";
         assert_appended_errors("tls: {ca_file: ca.crt, certificate_file: a.crt}\n", &[error]);
@@ -502,11 +502,11 @@ mod a_rule {
     }
 }
 
-mod a_file_that_people_wrote_in_another_way {
+mod a_file_with_other_spellings {
     use super::*;
 
     #[test]
-    fn means_the_same_where_only_one_thing_can_be_meant() {
+    fn is_accepted_if_the_meaning_is_unambiguous() {
         let text = SMALL
             .replace("id: 1", "id: '1'")
             .replace("role: proposer", "role: Proposer")
@@ -561,13 +561,13 @@ mod a_file_that_people_wrote_in_another_way {
         let path = dir.path().join("c.yaml");
         let refused = |bytes: &[u8]| {
             fs::write(&path, bytes).unwrap();
-            let told = Config::load(&path, &Env::new()).unwrap_err().to_string();
-            told.strip_prefix(path.to_str().unwrap()).unwrap().to_owned()
+            let message = Config::load(&path, &Env::new()).unwrap_err().to_string();
+            message.strip_prefix(path.to_str().unwrap()).unwrap().to_owned()
         };
         let ansi = [SMALL.as_bytes(), b"# gr\xF6\xDFe\n"].concat();
-        let told = refused(&ansi);
-        assert!(told.starts_with(":5:5: this character is not UTF-8"), "{told}");
-        assert!(told.ends_with("save it as UTF-8"), "{told}");
+        let message = refused(&ansi);
+        assert!(message.starts_with(":5:5: this character is not UTF-8"), "{message}");
+        assert!(message.ends_with("save it as UTF-8"), "{message}");
         assert_eq!(
             refused(b"\xFF\xFEa\0b"),
             ": the file is not valid UTF-16 at byte 4; save it as UTF-8"
@@ -579,7 +579,7 @@ mod the_address_to_listen_at {
     use super::*;
 
     #[test]
-    fn is_every_one_unless_the_host_is_the_loopback_or_the_setting_names_another() {
+    fn is_the_wildcard_unless_the_host_is_loopback_or_listen_address_is_set() {
         let config = shipped();
         let mut node = config.nodes[0].clone();
         for (host, listens_at) in [
@@ -600,22 +600,22 @@ mod the_address_to_listen_at {
     }
 
     #[test]
-    fn is_refused_where_it_is_no_host() {
-        let told = refusals(&format!("{SMALL}listen_address: http://10.0.0.9\n"), &[]);
-        assert!(told.starts_with(
+    fn is_refused_if_it_is_not_a_valid_host() {
+        let message = errors_for(&format!("{SMALL}listen_address: http://10.0.0.9\n"), &[]);
+        assert!(message.starts_with(
             "c.yaml:5:1: listen_address: `http://10.0.0.9` is not a valid \
              host"
         ));
-        let told = refusals(SMALL, &[("PAXOSD__LISTEN_ADDRESS", "10.0.0.9:80")]);
-        assert!(told.starts_with("environment variable PAXOSD__LISTEN_ADDRESS: "), "{told}");
+        let message = errors_for(SMALL, &[("PAXOSD__LISTEN_ADDRESS", "10.0.0.9:80")]);
+        assert!(message.starts_with("environment variable PAXOSD__LISTEN_ADDRESS: "), "{message}");
     }
 }
 
-mod a_text_that_is_no_configuration {
+mod an_invalid_file {
     use super::*;
 
     #[test]
-    fn is_refused_where_the_reader_stumbles() {
+    fn is_refused_at_the_position_of_the_mistake() {
         for (text, expected) in [
             ("", "c.yaml:1:1: the file is empty; write at least `nodes:` with the nodes"),
             ("- a\n", "c.yaml:1:1: a list is not a configuration; write settings such as `nodes:`"),
@@ -634,8 +634,8 @@ mod a_text_that_is_no_configuration {
             ("nodes: [\n", "c.yaml:2:1: this is not valid YAML: "),
             ("name: a\nname: b\n", "c.yaml:1:1: this is not valid YAML: duplicate"),
         ] {
-            let told = refusals(text, &[]);
-            assert!(told.starts_with(expected), "{text:?}: {told}");
+            let message = errors_for(text, &[]);
+            assert!(message.starts_with(expected), "{text:?}: {message}");
         }
     }
 
@@ -650,15 +650,18 @@ mod a_text_that_is_no_configuration {
             ),
             ("```yaml\nnodes: []\n```\n", "1:1", "line 1 is Markdown, not YAML; remove it"),
         ] {
-            let told = refusals(text, &[]);
-            assert!(told.starts_with(&format!("c.yaml:{at}")) && told.ends_with(cause), "{told}");
+            let message = errors_for(text, &[]);
+            assert!(
+                message.starts_with(&format!("c.yaml:{at}")) && message.ends_with(cause),
+                "{message}"
+            );
         }
     }
 
     #[test]
     fn is_refused_when_it_is_not_there() {
-        let told = check(Path::new("no/such.yaml"), &Env::new()).unwrap_err().to_string();
-        assert!(told.starts_with("no/such.yaml: cannot be read: "), "{told}");
+        let message = check(Path::new("no/such.yaml"), &Env::new()).unwrap_err().to_string();
+        assert!(message.starts_with("no/such.yaml: cannot be read: "), "{message}");
     }
 }
 
@@ -723,8 +726,8 @@ mod the_environment {
                  election.heartbeat_ms)",
             ),
         ] {
-            let told = refusals(SMALL, &[(name, value)]);
-            assert_eq!(told, format!("environment variable {name}: {expected}"));
+            let message = errors_for(SMALL, &[(name, value)]);
+            assert_eq!(message, format!("environment variable {name}: {expected}"));
         }
     }
 
@@ -742,7 +745,7 @@ mod the_environment {
     }
 
     #[test]
-    fn is_refused_where_a_seed_is_none() {
+    fn is_refused_for_an_invalid_seed() {
         for (entry, wrong) in [
             ("p1:3001", "it must have four parts"),
             ("0:proposer:p1:3001", "`0` is not an id from 1 to 99"),
@@ -755,7 +758,7 @@ mod the_environment {
             ),
         ] {
             assert_eq!(
-                refusals(SMALL, &[("SEED_NODES", entry)]),
+                errors_for(SMALL, &[("SEED_NODES", entry)]),
                 format!(
                     "environment variable SEED_NODES: `{entry}`: {wrong}; write id:role:host:port, \
                      such as 1:proposer:proposer1:3001"
@@ -769,7 +772,7 @@ mod a_scalar {
     use super::*;
 
     #[test]
-    fn stays_the_text_that_it_is() {
+    fn stays_a_string_even_if_it_looks_like_a_number() {
         let text = format!(
             "{SMALL}data_dir: 1.10\nlog: {{level: off}}\ncluster: {{name: 007}}\nelection:\n"
         );
@@ -911,7 +914,7 @@ mod a_node {
     }
 
     #[test]
-    fn of_development_clashes_when_two_share_a_port() {
+    fn in_a_development_cluster_must_not_share_a_port() {
         let shared = SMALL.replace("5001", "4001");
         let config = parse(&shared, &[]).unwrap();
         assert_eq!(

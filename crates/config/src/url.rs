@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
-use super::rules::{not_a_host, socket};
+use super::rules::{host_and_port, host_error};
 
 /// A URL at which a machine listens or is reached, such as `https://10.0.0.1:2379`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -53,7 +53,7 @@ impl FromStr for Url {
             let host = in_brackets.or((!host.contains(':')).then_some(host))?;
             let port = port.parse().ok().filter(|port| *port > 0)?;
             let url = Self { is_https: scheme == "https", host: host.to_owned(), port };
-            (scheme == url.scheme() && not_a_host(host).is_none()).then_some(url)
+            (scheme == url.scheme() && host_error(host).is_none()).then_some(url)
         };
         read().ok_or_else(|| {
             format!("`{text}` is not valid; write http://HOST:PORT or https://HOST:PORT")
@@ -63,7 +63,7 @@ impl FromStr for Url {
 
 impl fmt::Display for Url {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}://{}", self.scheme(), socket(&self.host, self.port))
+        write!(f, "{}://{}", self.scheme(), host_and_port(&self.host, self.port))
     }
 }
 

@@ -15,7 +15,7 @@ use super::error::{ConfigError, ConfigErrors};
 use super::locate::KeyPath;
 use super::machines::MachineConfig;
 use super::rules;
-use super::schema::{Config, NodeConfig, When};
+use super::schema::{Config, NodeConfig, TakesEffect};
 use super::source::SourceText;
 
 /// The outcome of applying a changed file to a running node.
@@ -47,28 +47,28 @@ pub(super) struct Changes<'a> {
 impl Changes<'_> {
     /// Records the change of one setting, if its value has changed, and returns the value to use
     /// from now on.
-    pub(super) fn setting<T: Clone + PartialEq + Serialize>(
+    pub(super) fn merge_setting<T: Clone + PartialEq + Serialize>(
         &mut self,
         path: &KeyPath,
-        when: When,
+        when: TakesEffect,
         old: &T,
         new: &T,
     ) -> T {
         if old == new {
             return old.clone();
         }
-        let old_text = shown(old);
-        let new_text = shown(new);
+        let old_text = display_value(old);
+        let new_text = display_value(new);
         match when {
-            When::Now => {
+            TakesEffect::Now => {
                 self.taken.push(format!("{path}: {old_text} -> {new_text}"));
                 new.clone()
             }
-            When::NextStart => {
+            TakesEffect::NextStart => {
                 self.waiting.push(format!("{path}: {old_text} -> {new_text}"));
                 old.clone()
             }
-            When::Never => {
+            TakesEffect::Never => {
                 let message = format!(
                     "{old_text} cannot change to {new_text}, because it was fixed when the cluster \
                      was formed; write {old_text} again"
@@ -85,7 +85,7 @@ impl Changes<'_> {
 }
 
 /// Formats a setting's value for a message, as the file would spell it.
-fn shown(value: &impl Serialize) -> String {
+fn display_value(value: &impl Serialize) -> String {
     let text = serde_json::to_string(value).unwrap_or_default();
     if text == "null" { "not set".to_owned() } else { text.trim_matches('"').to_owned() }
 }
@@ -100,16 +100,16 @@ impl Config {
         &self,
         new: &Self,
         me: &NodeConfig,
-        its: &NodeConfig,
+        new_me: &NodeConfig,
     ) -> Result<Followed, ConfigErrors> {
         let source = &new.source;
         let mut changes =
             Changes { source, taken: Vec::new(), waiting: Vec::new(), refused: Vec::new() };
-        let config = self.merged(new, me, its, &mut changes);
+        let config = self.merged(new, me, new_me, &mut changes);
         let Changes { taken, mut waiting, refused, .. } = changes;
-        ConfigErrors::none_of(refused)?;
+        ConfigErrors::ok_if_empty(refused)?;
         // Each file satisfies the rules on its own, but a mix of old and new values may not.
-        let Err(conflict) = ConfigErrors::none_of(rules::check(&config)) else {
+        let Err(conflict) = ConfigErrors::ok_if_empty(rules::check(&config)) else {
             return Ok(Followed { config, taken, waiting, conflict: None });
         };
         waiting.extend(taken);
@@ -123,7 +123,7 @@ impl Config {
         &self,
         new: &Self,
         me: &NodeConfig,
-        its: &NodeConfig,
+        new_me: &NodeConfig,
         changes: &mut Changes<'_>,
     ) -> Self {
         let Self {
@@ -158,15 +158,20 @@ impl Config {
         Self {
             name: new.name.clone(),
             seeds: new.seeds.clone(),
-            data_dir: changes.setting(&top("data_dir"), When::NextStart, data_dir, &new.data_dir),
-            listen_address: changes.setting(
+            data_dir: changes.merge_setting(
+                &top("data_dir"),
+                TakesEffect::NextStart,
+                data_dir,
+                &new.data_dir,
+            ),
+            listen_address: changes.merge_setting(
                 &top("listen_address"),
-                When::NextStart,
+                TakesEffect::NextStart,
                 listen_address,
                 &new.listen_address,
             ),
             cluster: cluster.follow(&new.cluster, &top("cluster"), changes),
-            nodes: self.merged_nodes(new, me, its, changes),
+            nodes: self.merged_nodes(new, me, new_me, changes),
             machines: self.merged_machines(new, me, changes),
             election: election.follow(&new.election, &top("election"), changes),
             proposer: proposer.follow(&new.proposer, &top("proposer"), changes),
@@ -224,9 +229,9 @@ impl Config {
             changes.refuse(&new.list_path().item(position), message);
         }
         let mut after_restart = |key, old_port, new_port| {
-            changes.setting(
+            changes.merge_setting(
                 &KeyPath::top(&machine.name).key(key),
-                When::NextStart,
+                TakesEffect::NextStart,
                 old_port,
                 new_port,
             )
@@ -241,7 +246,12 @@ impl Config {
             .map(|old| old.listen_lists().map(|(_, urls)| urls.clone()))
             .unwrap_or_default();
         for ((key, urls), old_urls) in machine.listen_lists().into_iter().zip(&old_lists) {
-            changes.setting(&KeyPath::top(&machine.name).key(key), When::NextStart, old_urls, urls);
+            changes.merge_setting(
+                &KeyPath::top(&machine.name).key(key),
+                TakesEffect::NextStart,
+                old_urls,
+                urls,
+            );
         }
         [machine.listen_urls, machine.peer_listen_urls, machine.monitor_listen_urls] = old_lists;
         machines
@@ -253,16 +263,16 @@ impl Config {
         &self,
         new: &Self,
         me: &NodeConfig,
-        its: &NodeConfig,
+        new_me: &NodeConfig,
         changes: &mut Changes<'_>,
     ) -> Vec<NodeConfig> {
         let list = new.list_path();
-        if (its.id, &its.name, its.role) != (me.id, &me.name, me.role) {
+        if (new_me.id, &new_me.name, new_me.role) != (me.id, &me.name, me.role) {
             let message = format!(
                 "this node is {}, and cannot become {}; restore its name, id and role, or give a \
                  new node a new id",
                 describe(me),
-                describe(its)
+                describe(new_me)
             );
             changes.refuse(&list, message);
         }
@@ -288,9 +298,9 @@ impl Config {
                 // has left the host. Keep the old port: nothing listens there, and the other nodes
                 // can still resolve it.
                 let node = NodeConfig { api_port: me.api_port, ..node.clone() };
-                return changes.node(&path, true, old_node, &node);
+                return changes.merge_node(&path, true, old_node, &node);
             }
-            changes.node(&path, node.id == me.id, old_node, node)
+            changes.merge_node(&path, node.id == me.id, old_node, node)
         });
         nodes.collect()
     }
@@ -305,7 +315,7 @@ impl Config {
 impl Changes<'_> {
     /// Records the changes to one node, and returns the entry to use from now on. Another node's
     /// new address applies at once. This node's own new address (`is_me`) applies after a restart.
-    fn node(
+    fn merge_node(
         &mut self,
         path: &KeyPath,
         is_me: bool,
@@ -317,15 +327,15 @@ impl Changes<'_> {
             let message = format!("{} cannot change its role; write {role} again", describe(old));
             self.refuse(&path.key("role"), message);
         }
-        let when = if is_me { When::NextStart } else { When::Now };
+        let when = if is_me { TakesEffect::NextStart } else { TakesEffect::Now };
         let node_key = KeyPath::top(name);
         NodeConfig {
             id: *id,
             role: *role,
-            name: self.setting(&node_key.key("name"), When::Now, name, &new.name),
-            host: self.setting(&node_key.key("host"), when, host, &new.host),
-            api_port: self.setting(&node_key.key("api_port"), when, api_port, &new.api_port),
-            monitor_port: self.setting(
+            name: self.merge_setting(&node_key.key("name"), TakesEffect::Now, name, &new.name),
+            host: self.merge_setting(&node_key.key("host"), when, host, &new.host),
+            api_port: self.merge_setting(&node_key.key("api_port"), when, api_port, &new.api_port),
+            monitor_port: self.merge_setting(
                 &node_key.key("monitor_port"),
                 when,
                 monitor_port,

@@ -27,8 +27,8 @@ fn follow_from(more: &str, changed: &str, name: &str) -> Result<Followed, String
     let running = parse(&format!("{FILE}{more}"));
     let new = parse(changed);
     let me = running.named(name).unwrap();
-    let its = new.identify(Some(name), &Env::new()).map_err(|errors| errors.to_string())?;
-    running.follow(&new, me, &its).map_err(|errors| errors.to_string())
+    let new_me = new.identify(Some(name), &Env::new()).map_err(|errors| errors.to_string())?;
+    running.follow(&new, me, &new_me).map_err(|errors| errors.to_string())
 }
 
 /// Returns what the proposer does when its file changes from `FILE` to `changed`.
@@ -99,9 +99,9 @@ fn a_change_of_a_fixed_setting_is_refused_with_its_location() {
         "c.yaml:1:11: cluster.name: paxos cannot change to other, because it was fixed when the \
          cluster was formed; write paxos again"
     );
-    let told = refusal(&format!("{FILE}limits:\n  session_window: 5\n  sessions_max: 7\n"));
-    let locations: Vec<&str> = told.lines().filter_map(|line| line.split(": ").next()).collect();
-    assert_eq!(locations, ["c.yaml:8:3", "c.yaml:9:3"], "{told}");
+    let message = refusal(&format!("{FILE}limits:\n  session_window: 5\n  sessions_max: 7\n"));
+    let locations: Vec<&str> = message.lines().filter_map(|line| line.split(": ").next()).collect();
+    assert_eq!(locations, ["c.yaml:8:3", "c.yaml:9:3"], "{message}");
 }
 
 #[test]
@@ -115,17 +115,20 @@ fn an_acceptor_can_be_replaced_but_no_node_changes_its_role() {
     let file = altered("a1, id: 2", "a9, id: 9").replace("host: a1", "host: a9");
     let taken = follow(&file).unwrap().taken;
     assert_eq!(taken, ["nodes: a1 (acceptor, id 2) removed", "nodes: a9 (acceptor, id 9) added"]);
-    let told = refusal(&altered("role: client", "role: acceptor"));
+    let message = refusal(&altered("role: client", "role: acceptor"));
     assert_eq!(
-        told,
+        message,
         "c.yaml:6:23: nodes[3].role: c1 (client, id 4) cannot change its role; write client again"
     );
 }
 
 #[test]
 fn a_name_keeps_its_id() {
-    let told = refusal(&altered("c1, id: 4", "c1, id: 9"));
-    assert_eq!(told, "c.yaml:6:16: nodes[3].id: c1 (client, id 4) cannot get another id; write 4");
+    let message = refusal(&altered("c1, id: 4", "c1, id: 9"));
+    assert_eq!(
+        message,
+        "c.yaml:6:16: nodes[3].id: c1 (client, id 4) cannot get another id; write 4"
+    );
 }
 
 #[test]
@@ -161,15 +164,15 @@ fn a_node_uses_its_own_new_address_after_a_restart() {
 
 #[test]
 fn a_node_cannot_become_another_one() {
-    let told = follow_from("", &altered("c1, id: 4", "c2, id: 4"), "c1").unwrap_err();
-    assert!(told.contains("c.yaml lists no node `c1`"), "{told}");
+    let message = follow_from("", &altered("c1, id: 4", "c2, id: 4"), "c1").unwrap_err();
+    assert!(message.contains("c.yaml lists no node `c1`"), "{message}");
     // The name alone would make it another node.
     let swapped = altered("c1, id: 4, role: client, host: c1", "c2, id: 4, role: client, host: c2")
         + &ANOTHER.replace("n5", "c1");
-    let told = follow_from("", &swapped.replace("ROLE", "client"), "c1").unwrap_err();
+    let message = follow_from("", &swapped.replace("ROLE", "client"), "c1").unwrap_err();
     assert!(
-        told.contains("nodes: this node is c1 (client, id 4), and cannot become c1 (client"),
-        "{told}"
+        message.contains("nodes: this node is c1 (client, id 4), and cannot become c1 (client"),
+        "{message}"
     );
 }
 

@@ -31,12 +31,12 @@ impl Config {
     /// effect.
     pub fn agrees_with(&self, epoch: &Epoch) -> Result<(), ConfigErrors> {
         // If the epoch has a table of machines, the file's list is allowed to lag behind it.
-        let nodes = self.unlike_nodes(epoch).filter(|_| epoch.machines.is_none());
-        ConfigErrors::none_of(nodes.chain(self.unlike_limits(epoch)).collect())
+        let nodes = self.node_mismatches(epoch).filter(|_| epoch.machines.is_none());
+        ConfigErrors::ok_if_empty(nodes.chain(self.limit_mismatches(epoch)).collect())
     }
 
     /// Returns an error for each node whose membership or role in the file contradicts `epoch`.
-    fn unlike_nodes(&self, epoch: &Epoch) -> impl Iterator<Item = ConfigError> {
+    fn node_mismatches(&self, epoch: &Epoch) -> impl Iterator<Item = ConfigError> {
         let list = self.list_path();
         let mut errors = Vec::new();
         for (position, node) in (0..).zip(&self.nodes) {
@@ -78,7 +78,7 @@ impl Config {
     }
 
     /// Returns an error for each fixed limit whose value in the file differs from that in `epoch`.
-    fn unlike_limits(&self, epoch: &Epoch) -> impl Iterator<Item = ConfigError> {
+    fn limit_mismatches(&self, epoch: &Epoch) -> impl Iterator<Item = ConfigError> {
         let here = self.log_limits();
         let formed = epoch.limits;
         let limits = [

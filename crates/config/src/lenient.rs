@@ -14,7 +14,7 @@ use super::units::Unit;
 
 /// Parses `text` as a number of `unit`, or as a plain number if there is no unit. The error is a
 /// message for the user.
-pub(super) fn number(text: &str, unit: Option<Unit>) -> Result<u64, String> {
+pub(super) fn parse_number(text: &str, unit: Option<Unit>) -> Result<u64, String> {
     match unit {
         Some(unit) => unit.read(text),
         None => text.trim().parse().map_err(|_| format!("`{text}` is not valid")),
@@ -22,7 +22,7 @@ pub(super) fn number(text: &str, unit: Option<Unit>) -> Result<u64, String> {
 }
 
 /// Parses `true` or `false`, ignoring case and surrounding whitespace.
-pub(super) fn flag(text: &str) -> Option<bool> {
+pub(super) fn parse_flag(text: &str) -> Option<bool> {
     text.trim().to_ascii_lowercase().parse().ok()
 }
 
@@ -32,71 +32,74 @@ pub(super) fn is_word(text: &str, word: &str) -> bool {
 }
 
 /// A type of setting that can be deserialized from any accepted spelling.
-pub(super) trait Written: Sized {
+pub(super) trait Lenient: Sized {
     /// Reads a value in any accepted spelling.
     fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error>;
 
     /// Like `read`, for a setting with the given unit. Only numbers use the unit.
-    fn read_in<'de, D: Deserializer<'de>>(from: D, _: Option<Unit>) -> Result<Self, D::Error> {
+    fn read_with_unit<'de, D: Deserializer<'de>>(
+        from: D,
+        _: Option<Unit>,
+    ) -> Result<Self, D::Error> {
         Self::read(from)
     }
 }
 
 /// A serde seed that deserializes one setting in the unit that the setting's name implies.
-pub(super) struct Setting<T>(Option<Unit>, PhantomData<T>);
+pub(super) struct SettingSeed<T>(Option<Unit>, PhantomData<T>);
 
-impl<T> Setting<T> {
+impl<T> SettingSeed<T> {
     pub(super) fn named(name: &str) -> Self {
         Self(Unit::of_setting(name), PhantomData)
     }
 }
 
-impl<'de, T: Written> DeserializeSeed<'de> for Setting<T> {
+impl<'de, T: Lenient> DeserializeSeed<'de> for SettingSeed<T> {
     type Value = T;
 
     fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<T, D::Error> {
-        T::read_in(from, self.0)
+        T::read_with_unit(from, self.0)
     }
 }
 
 /// Deserializes a field of a node or a machine. Used in `#[serde(deserialize_with)]`.
-pub(super) fn read<'de, T: Written, D: Deserializer<'de>>(from: D) -> Result<T, D::Error> {
+pub(super) fn read<'de, T: Lenient, D: Deserializer<'de>>(from: D) -> Result<T, D::Error> {
     T::read(from)
 }
 
-impl Written for String {
+impl Lenient for String {
     fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         Self::deserialize(from)
     }
 }
 
-impl Written for bool {
+impl Lenient for bool {
     fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        match from.deserialize_any(AnyScalar)? {
+        match from.deserialize_any(ScalarVisitor)? {
             Scalar::Flag(value) => Ok(value),
             Scalar::Number(number) => {
                 Err(D::Error::custom(format!("{number} is not true or false")))
             }
-            Scalar::Text(text) => flag(&text)
+            Scalar::Text(text) => parse_flag(&text)
                 .ok_or_else(|| D::Error::custom(format!("`{text}` is not true or false"))),
         }
     }
 }
 
-macro_rules! written_numbers {
+macro_rules! lenient_numbers {
     ($($type:ty)+) => {$(
-        impl Written for $type {
+        impl Lenient for $type {
             fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-                Self::read_in(from, None)
+                Self::read_with_unit(from, None)
             }
 
-            fn read_in<'de, D: Deserializer<'de>>(
+            fn read_with_unit<'de, D: Deserializer<'de>>(
                 from: D,
                 unit: Option<Unit>,
             ) -> Result<Self, D::Error> {
-                let found = match from.deserialize_any(AnyScalar)? {
+                let found = match from.deserialize_any(ScalarVisitor)? {
                     Scalar::Number(value) => Some(value),
-                    Scalar::Text(text) => number(&text, unit).ok(),
+                    Scalar::Text(text) => parse_number(&text, unit).ok(),
                     Scalar::Flag(_) => None,
                 };
                 let fits = found.and_then(|value| value.try_into().ok());
@@ -106,29 +109,32 @@ macro_rules! written_numbers {
     )+};
 }
 
-written_numbers!(u16 u64 usize);
+lenient_numbers!(u16 u64 usize);
 
-impl<T: Written> Written for Option<T> {
+impl<T: Lenient> Lenient for Option<T> {
     fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        Self::read_in(from, None)
+        Self::read_with_unit(from, None)
     }
 
-    fn read_in<'de, D: Deserializer<'de>>(from: D, unit: Option<Unit>) -> Result<Self, D::Error> {
-        T::read_in(from, unit).map(Some)
+    fn read_with_unit<'de, D: Deserializer<'de>>(
+        from: D,
+        unit: Option<Unit>,
+    ) -> Result<Self, D::Error> {
+        T::read_with_unit(from, unit).map(Some)
     }
 }
 
-impl Written for Vec<String> {
+impl Lenient for Vec<String> {
     fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        from.deserialize_any(Texts)
+        from.deserialize_any(StringListVisitor)
     }
 }
 
 /// A visitor for a list of strings. Also accepts one comma-separated string, which is how an
 /// environment variable gives a list.
-struct Texts;
+struct StringListVisitor;
 
-impl<'de> Visitor<'de> for Texts {
+impl<'de> Visitor<'de> for StringListVisitor {
     type Value = Vec<String>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -145,7 +151,7 @@ impl<'de> Visitor<'de> for Texts {
     }
 }
 
-impl<T: Written> Written for [T; 4] {
+impl<T: Lenient> Lenient for [T; 4] {
     fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         Ok(<[Item<T>; 4]>::deserialize(from)?.map(|Item(item)| item))
     }
@@ -154,15 +160,15 @@ impl<T: Written> Written for [T; 4] {
 /// An item of a list, in any accepted spelling.
 struct Item<T>(T);
 
-impl<'de, T: Written> Deserialize<'de> for Item<T> {
+impl<'de, T: Lenient> Deserialize<'de> for Item<T> {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         T::read(from).map(Self)
     }
 }
 
-macro_rules! written_words {
+macro_rules! lenient_enums {
     ($($type:ty)+) => {$(
-        impl Written for $type {
+        impl Lenient for $type {
             fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
                 let text = String::deserialize(from)?.trim().to_ascii_lowercase();
                 let text: StringDeserializer<D::Error> = text.into_deserializer();
@@ -172,7 +178,7 @@ macro_rules! written_words {
     )+};
 }
 
-written_words!(LogLevel LogFormat TlsMode);
+lenient_enums!(LogLevel LogFormat TlsMode);
 
 /// A YAML scalar, before it is converted to the setting's type.
 enum Scalar {
@@ -182,9 +188,9 @@ enum Scalar {
 }
 
 /// A visitor that accepts a boolean, a non-negative integer or a string.
-struct AnyScalar;
+struct ScalarVisitor;
 
-impl Visitor<'_> for AnyScalar {
+impl Visitor<'_> for ScalarVisitor {
     type Value = Scalar;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

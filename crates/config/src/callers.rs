@@ -41,24 +41,25 @@ impl Config {
 
     /// Returns the path and message of each mistake in the `callers` section and in the machines'
     /// listen URLs.
-    pub(super) fn separation_faults(&self) -> Vec<(KeyPath, String)> {
-        let section_error =
-            self.callers_fault().map(|message| (KeyPath::top("callers"), message.to_owned()));
+    pub(super) fn callers_errors(&self) -> Vec<(KeyPath, String)> {
+        let section_error = self
+            .callers_section_error()
+            .map(|message| (KeyPath::top("callers"), message.to_owned()));
         let mut errors = Vec::from_iter(section_error);
         for (position, machine) in self.machines.iter().enumerate() {
             for (key, urls) in machine.listen_lists() {
-                let error = Url::all_in(urls).find_map(|url| self.listen_fault(key, &url));
-                let error = error.or_else(|| mixed_schemes(urls));
+                let error = Url::all_in(urls).find_map(|url| self.listen_url_error(key, &url));
+                let error = error.or_else(|| mixed_schemes_error(urls));
                 errors.extend(
                     error.map(|message| (self.list_path().item(position).key(key), message)),
                 );
             }
         }
-        faults
+        errors
     }
 
     /// Returns the message for the first mistake in the `callers` section, if any.
-    fn callers_fault(&self) -> Option<&'static str> {
+    fn callers_section_error(&self) -> Option<&'static str> {
         let Callers { separate, certificate_file, key_file, ca_file, common_names, .. } =
             &self.callers;
         let peers_encrypt = !self.tls.ca_file.is_empty() && self.tls.mode == TlsMode::Required;
@@ -87,7 +88,7 @@ impl Config {
     }
 
     /// Returns an error message if `url` is not allowed in the machine's list `key`.
-    fn listen_fault(&self, key: &str, url: &Url) -> Option<String> {
+    fn listen_url_error(&self, key: &str, url: &Url) -> Option<String> {
         if !self.callers.separate {
             Some("this needs callers.separate; without it, write listen_address".to_owned())
         } else if key == "peer_listen_urls" {
@@ -103,7 +104,7 @@ impl Config {
 
 /// Returns an error message if `urls` has the same address with both http and https. etcd can serve
 /// both on one port, but paxosd cannot.
-fn mixed_schemes(urls: &[String]) -> Option<String> {
+fn mixed_schemes_error(urls: &[String]) -> Option<String> {
     let is_also_https = |url: &Url| {
         Url::all_in(urls)
             .any(|other| other.is_https && (&other.host, other.port) == (&url.host, url.port))

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::environment::{Env, variable};
 use super::error::{ConfigError, ConfigErrors, Location};
-use super::identity::IDENTITY;
+use super::identity::IDENTITY_VARIABLES;
 use super::locate::KeyPath;
 use super::schema::{Config, NodeConfig};
 
@@ -24,9 +24,9 @@ impl Config {
                 self.source.file,
                 hosts.into_iter().collect::<Vec<_>>().join(", ")
             );
-            return Err(refusal(message).into());
+            return Err(command_line_error(message).into());
         }
-        self.is_nobody(&nodes, env)?;
+        self.check_no_single_identity(&nodes, env)?;
         Ok(nodes)
     }
 
@@ -40,9 +40,11 @@ impl Config {
         let mut chosen = BTreeSet::new();
         for name in names {
             if self.named(name).is_none() {
-                errors.push(refusal(self.lists_no(name)));
+                errors.push(command_line_error(self.unknown_node_message(name)));
             } else if !chosen.insert(name.as_str()) {
-                errors.push(refusal(format!("`{name}` is given twice; write each name once")));
+                errors.push(command_line_error(format!(
+                    "`{name}` is given twice; write each name once"
+                )));
             }
         }
         let is_chosen = |node: &&NodeConfig| chosen.contains(node.name.as_str());
@@ -51,13 +53,13 @@ impl Config {
             && let Some(other) =
                 rest.iter().find(|node| !node.host.eq_ignore_ascii_case(&first.host))
         {
-            errors.push(refusal(format!(
+            errors.push(command_line_error(format!(
                 "{} is on the host {}, but {} is on {}; all nodes of a process must have one host",
                 first.name, first.host, other.name, other.host
             )));
         }
-        ConfigErrors::none_of(errors)?;
-        self.is_nobody(&nodes, env)?;
+        ConfigErrors::ok_if_empty(errors)?;
+        self.check_no_single_identity(&nodes, env)?;
         Ok(nodes)
     }
 
@@ -77,7 +79,7 @@ impl Config {
             if !machine.has_node_ports() {
                 let name = &machine.name;
                 let message = format!("the nodes of {name} share their ports; write --name {name}");
-                return Err(refusal(message).into());
+                return Err(command_line_error(message).into());
             }
             machine.peer_port = None;
             machine.monitor_port = None;
@@ -87,12 +89,16 @@ impl Config {
 
     /// If the process runs several `nodes`, checks that no variable or `name` setting identifies it
     /// as a single node.
-    fn is_nobody(&self, nodes: &[NodeConfig], env: &Env) -> Result<(), ConfigErrors> {
+    fn check_no_single_identity(
+        &self,
+        nodes: &[NodeConfig],
+        env: &Env,
+    ) -> Result<(), ConfigErrors> {
         if nodes.len() < 2 {
             return Ok(());
         }
         let message = |what: &str| format!("{what} names one node, but this process runs several");
-        let mut errors: Vec<ConfigError> = IDENTITY
+        let mut errors: Vec<ConfigError> = IDENTITY_VARIABLES
             .into_iter()
             .filter(|name| variable(env, name).is_some())
             .map(|name| ConfigError {
@@ -105,11 +111,11 @@ impl Config {
             let message = message("`name`") + "; remove this line";
             errors.push(self.source.error(&KeyPath::top("name"), message));
         }
-        ConfigErrors::none_of(errors)
+        ConfigErrors::ok_if_empty(errors)
     }
 }
 
-fn refusal(message: String) -> ConfigError {
+fn command_line_error(message: String) -> ConfigError {
     ConfigError { place: Location::CommandLine, key: String::new(), message }
 }
 
@@ -157,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn what_names_one_node_does_not_fit_several() {
+    fn a_single_node_identity_is_refused_for_a_process_with_several_nodes() {
         let env = Env::from([("PAXOSD_NAME".to_owned(), "a".to_owned())]);
         let why = names(config("").on_host("one", &env)).unwrap_err();
         assert!(why.contains("PAXOSD_NAME") && why.contains("this process runs several"), "{why}");

@@ -13,13 +13,13 @@ impl Config {
     #[must_use]
     pub fn usual_name(&self, id: NodeId) -> Option<String> {
         let all_have_default_names =
-            self.nodes.iter().all(|node| name_of(node.id).as_ref() == Some(&node.name));
-        name_of(id).filter(|_| all_have_default_names && !self.machines.is_empty())
+            self.nodes.iter().all(|node| default_name(node.id).as_ref() == Some(&node.name));
+        default_name(id).filter(|_| all_have_default_names && !self.machines.is_empty())
     }
 }
 
 /// Returns the name that node `id` has on a machine whose ids are derived from its number.
-fn name_of(id: NodeId) -> Option<String> {
+fn default_name(id: NodeId) -> Option<String> {
     let position = usize::from(id.get()).checked_sub(1)?;
     Some(format!("{}{}", ROLES.get(position % ROLES.len())?, position / ROLES.len() + 1))
 }
