@@ -66,7 +66,7 @@ impl TryFrom<String> for TableEpoch {
     fn try_from(text: String) -> Result<Self, Self::Error> {
         let epoch =
             STANDARD.decode(text).ok().and_then(|bytes| Batch::from_bytes(bytes.into()).sealed());
-        epoch.and_then(Self::new).ok_or("this is no epoch with a table of machines")
+        epoch.and_then(Self::new).ok_or("this is not an epoch with a table of machines")
     }
 }
 

@@ -157,7 +157,8 @@ pub fn has_state_aside(dir: &Path) -> bool {
 /// Durably links or copies a segment or value file of `dir` into quarantine, so that its data
 /// survives when the log deletes the original. Does nothing if the file is missing.
 pub(super) fn link_into_quarantine(dir: &Path, file: Generation) -> Result<(), DiskError> {
-    let (from, to) = (path_of(dir, FileId::Log(file)), path_of(dir, FileId::Aside(file)));
+    let from = path_of(dir, FileId::Log(file));
+    let to = path_of(dir, FileId::Aside(file));
     let exists = from.try_exists().map_err(DiskError::io("find", &from))?;
     let Some(folder) = to.parent().filter(|_| exists) else { return Ok(()) };
     make_directory(folder)?;

@@ -31,7 +31,7 @@ const SLOTS_PER_PART: usize = 16;
 #[derive(Debug, thiserror::Error)]
 pub enum SurvivorsError {
     /// A given directory neither belongs to a node nor contains a node's directory.
-    #[error("{path} is no directory of an acceptor or learner, and has none in it")]
+    #[error("{path} is not the directory of an acceptor or learner, and contains none")]
     NoNode {
         /// The directory.
         path: PathBuf,
@@ -64,7 +64,7 @@ pub enum SurvivorsError {
         other: PathBuf,
     },
     /// A majority of the acceptors has survived, so the old cluster can continue without recovery.
-    #[error("{here} of {all} acceptors are here: that is a majority, so they can go on")]
+    #[error("{here} of {all} acceptors are here: that is a majority, so no recovery is needed")]
     Majority {
         /// The number of surviving acceptors.
         here: usize,

@@ -167,7 +167,7 @@ impl Snapshot {
     fn decode(&self, mut state: Decoder) -> Result<Checkpoint, DiskError> {
         let damaged = || DiskError::Damaged {
             path: self.path.clone(),
-            reason: "it is not as it was written, or a later version wrote it".into(),
+            reason: "its contents are corrupt, or a later version wrote it".into(),
         };
         for offset in (0..self.length).step_by(READ_BYTES) {
             state.add(&self.part(offset, READ_BYTES)?).map_err(|_| damaged())?;

@@ -243,7 +243,7 @@ fn salvage(folder: &Path) -> Result<Option<(Acceptor, Vec<Record>)>, DiskError> 
         .map_err(|error| damaged(error.to_string()))?;
     let state = Acceptor::salvaged(config_of(identity, storage), records.clone()).ok();
     // Votes are meaningless without the record of the epoch in which they were cast.
-    Ok(state.filter(|it| it.epoch().is_some()).map(|state| (state, records)))
+    Ok(state.filter(|state| state.epoch().is_some()).map(|state| (state, records)))
 }
 
 /// Opens the journal of an acceptor.

@@ -94,7 +94,7 @@ fn read_start(dir: &Path) -> Result<Option<LogStart>, DiskError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(DiskError::io("read", &path)(error)),
     };
-    let reason = "it is not as it was written".to_owned();
+    let reason = "its contents are corrupt".to_owned();
     LogStart::decode(&bytes).map(Some).ok_or(DiskError::Damaged { path, reason })
 }
 

@@ -117,7 +117,7 @@ impl Segments {
         let noted_end = end_marker.end();
         let recycler = Recycler::start(&pool, end_marker, end)?;
         recycler.submit(Job::Prepare)?;
-        // A repair may have replaced files that the reader still has open.
+        // The reader outlives a reopening, and the files that it has open may have been replaced.
         reader.close(|_| true);
         // If the end marker names a segment that is missing, list it anyway. The journal then sees
         // a truncated segment, and reports the loss.
