@@ -2,10 +2,10 @@
 
 import { visible } from "./dom.js";
 
-/** A function takes only so many arguments. */
+/** Bytes are converted in chunks, because a function call takes a limited number of arguments. */
 const CHUNK_BYTES = 8192;
 
-/** The bytes of `text` in UTF-8. */
+/** Returns the UTF-8 bytes of `text`. */
 export function fromText(text) {
     const array = new TextEncoder().encode(text);
     let bytes = "";
@@ -15,23 +15,23 @@ export function fromText(text) {
     return bytes;
 }
 
-/** The field `name` of an answer, which has it as text or in base64. */
+/** Returns the bytes of the field `name` of a response, which has them as text or in base64. */
 export function field(object, name) {
     return name in object ? fromText(object[name]) : atob(object[`${name}_base64`] ?? "");
 }
 
-/** `bytes` as a part of a URL. */
+/** Percent-encodes `bytes` for use in a URL. */
 export function toUrl(bytes) {
     return bytes.replace(/[^\w./~-]/g, (byte) => `%${hex(byte)}`);
 }
 
-/** The bytes that a part of a URL stands for. */
+/** Decodes a percent-encoded part of a URL into bytes. */
 export function fromUrl(text) {
     const byte = (_, digits) => String.fromCharCode(parseInt(digits, 16));
     return fromText(text).replace(/%([0-9a-f]{2})/gi, byte);
 }
 
-/** `bytes` as text, or null if they are not UTF-8. A byte order mark stays. */
+/** Decodes `bytes` as UTF-8, or returns null if they are invalid. Keeps a byte order mark. */
 export function utf8(bytes) {
     const array = new Uint8Array(bytes.length);
     for (let at = 0; at < bytes.length; at++) array[at] = bytes.charCodeAt(at);
@@ -42,22 +42,22 @@ export function utf8(bytes) {
     }
 }
 
-/** `bytes` as text. If they are not UTF-8, all but ASCII are written as \x escapes. */
+/** Returns `bytes` as text. If they are not UTF-8, non-ASCII bytes become \x escapes. */
 export function toText(bytes) {
     return utf8(bytes) ?? toAscii(bytes);
 }
 
-/** `bytes` with all but printable ASCII written as \x escapes. */
+/** Returns `bytes` with everything but printable ASCII written as \x escapes. */
 export function toAscii(bytes) {
     return bytes.replace(/[^ -~]/g, (byte) => `\\x${hex(byte)}`);
 }
 
-/** `bytes` as one line for people, cut after `most` characters. */
+/** Returns `bytes` as one line for display, truncated after `most` characters. */
 export function toLine(bytes, most = 200) {
     return cut(visible(toText(bytes)), most);
 }
 
-/** `text`, or its first `most` characters and an ellipsis. */
+/** Truncates `text` after `most` characters, and adds an ellipsis if it was longer. */
 export function cut(text, most) {
     return text.length > most ? `${text.slice(0, most)}…` : text;
 }

@@ -5,9 +5,9 @@ const EDITS_MAX = 1000;
 const STEPS_MAX = 3_000_000;
 
 /**
- * Compares two arrays of lines. Returns `blocks`, in order: each has the lines that are `equal`, and
- * then those that are `removed` and `added`. If the search gave up, `isCoarse` is true, and all
- * between the first and the last difference counts as replaced.
+ * Compares two arrays of lines. Returns `blocks`, in order: each has the lines that are `equal`,
+ * and then those that are `removed` and `added`. If the search gave up, `isCoarse` is true, and
+ * everything between the first and the last difference is reported as replaced.
  */
 export function compare(old, fresh) {
     const [head, tail] = commonEnds(old, fresh);
@@ -25,7 +25,10 @@ export function compare(old, fresh) {
     return { blocks, isCoarse: runs === null };
 }
 
-/** How many items two arrays or strings share at their start, and then at their end. */
+/**
+ * Returns the lengths of the common prefix and the common suffix of two arrays or strings. The two
+ * never overlap.
+ */
 export function commonEnds(a, b) {
     const most = Math.min(a.length, b.length);
     let [head, tail] = [0, 0];
@@ -35,8 +38,9 @@ export function commonEnds(a, b) {
 }
 
 /**
- * The runs of equal lines along a shortest edit, or null if that is too much work. This is Myers's
- * greedy algorithm: `furthest` has the path that gets furthest on each diagonal x - y.
+ * Returns the runs of equal lines along a shortest edit script, or null if that is too much work.
+ * This is Myers's greedy algorithm: `furthest` has the path that gets furthest on each diagonal x -
+ * y.
  */
 function equalRuns(a, b) {
     const furthest = new Map([[1, { x: 0, run: null }]]);

@@ -1,18 +1,21 @@
-// Shows the difference between two values. However large they are, it shows a bounded part.
+// Shows the difference between two values. The output is bounded, however large the values are.
 
 import { toAscii, utf8 } from "./bytes.js";
 import { commonEnds, compare } from "./compare.js";
 import { element, visible } from "./dom.js";
 import { count, say } from "./words.js";
 
-/** The most rows in all, and the most removed or added lines in one place. */
+/** The maximum number of rows in total, and of removed or added lines in one block. */
 const ROWS_MAX = 300;
 const BLOCK_LINES_MAX = 100;
 
 /** The equal lines that are shown on each side of a change. */
 const CONTEXT_LINES = 2;
 
-/** The most characters of a line or of its changed part, and those on each side of that part. */
+/**
+ * The maximum number of characters shown of a line or its changed part, and of the context on each
+ * side of that part.
+ */
 const LINE_CHARS_MAX = 300;
 const CONTEXT_CHARS = 60;
 
@@ -48,7 +51,7 @@ function spellText(text) {
     return text.replace(/[^\t]+/g, visible);
 }
 
-/** The ellipsis of a cut line is not one of its bytes. */
+/** Escapes non-ASCII bytes, but keeps the ellipsis that marks a truncated line. */
 function spellBytes(bytes) {
     return bytes.replace(/[^…]+/g, toAscii);
 }
@@ -66,7 +69,7 @@ function equalRows(lines, isFirst, isLast, spell) {
     return [...lines.slice(0, head).map(row), gap, ...lines.slice(head + skipped).map(row)];
 }
 
-/** Rows for `lines`, each with a mark where it differs from its counterpart among `others`. */
+/** Returns rows for `lines`, each marked where it differs from its counterpart in `others`. */
 function changedRows(tag, lines, others, spell) {
     const label = say(tag === "ins" ? "difference_added" : "difference_removed");
     const rows = lines.slice(0, BLOCK_LINES_MAX).map((line, at) => {
@@ -78,7 +81,7 @@ function changedRows(tag, lines, others, spell) {
     return more > 0 ? [...rows, note(say("difference_more", { count: count(more) }))] : rows;
 }
 
-/** The part of `line` that differs from `other`, marked, with what stands around it. */
+/** Returns the part of `line` that differs from `other` as a mark, with the text around it. */
 function marked(line, other, spell) {
     const [head, tail] = commonEnds(line, other);
     const [from, to] = [boundary(line, head, -1), boundary(line, line.length - tail, 1)];
@@ -91,12 +94,12 @@ function marked(line, other, spell) {
     ];
 }
 
-/** The first `most` characters of `text`, with an ellipsis if there are more. */
+/** Returns the first `most` characters of `text`, with an ellipsis if there are more. */
 function start(text, most) {
     return text.length > most ? `${text.slice(0, boundary(text, most, -1))}…` : text;
 }
 
-/** `at`, moved by `step` if it would split a surrogate pair. */
+/** Returns the position `at`, moved by `step` if it would split a surrogate pair. */
 function boundary(text, at, step) {
     return /[\udc00-\udfff]/.test(text.charAt(at)) ? at + step : at;
 }

@@ -1,16 +1,16 @@
 // Small helpers to build the page. Text is always set as text, never as HTML.
 
-/** How long a message stays. */
+/** How long a message from `notify` stays visible. */
 const NOTICE_MS = 7000;
 
-/** The element of the page with this id. */
+/** Returns the element with this id. */
 export function byId(id) {
     return document.getElementById(id);
 }
 
 /**
- * An element with a class and content. Strings among `children` become text; null and undefined
- * are left out.
+ * Creates an element with a class and content. Strings among `children` become text, and null and
+ * undefined are skipped.
  */
 export function element(name, className, ...children) {
     const made = document.createElement(name);
@@ -19,14 +19,14 @@ export function element(name, className, ...children) {
     return made;
 }
 
-/** An SVG element with attributes. */
+/** Creates an SVG element with attributes. */
 export function svg(name, attributes = {}) {
     const made = document.createElementNS("http://www.w3.org/2000/svg", name);
     for (const [key, value] of Object.entries(attributes)) made.setAttribute(key, value);
     return made;
 }
 
-/** A button that does `act`. */
+/** Creates a button that calls `act` when it is clicked. */
 export function button(className, text, act) {
     const made = element("button", className, text);
     made.type = "button";
@@ -34,12 +34,12 @@ export function button(className, text, act) {
     return made;
 }
 
-/** Sets the text of `node` if it is another one, so that a screen reader hears changes only. */
+/** Sets the text of `node` only if it differs, so that a screen reader announces only changes. */
 export function setText(node, text) {
     if (node.textContent !== text) node.textContent = text;
 }
 
-/** Sets the text of `node`, with what stands between backticks as code. */
+/** Sets the text of `node`, and formats the parts between backticks as code. */
 export function setProse(node, text) {
     if (node.dataset.text === text) return;
     node.dataset.text = text;
@@ -48,10 +48,10 @@ export function setProse(node, text) {
 }
 
 /**
- * Makes the children of `parent` match `items`. An element is kept as long as its item is there, so
- * focus, selection and hover stay where they are.
+ * Makes the children of `parent` match `items`. An element is reused as long as its item exists,
+ * which preserves focus, selection and hover.
  *
- * `make(item)` returns a new element, and `update(element, item)` writes what can change.
+ * `make(item)` returns a new element, and `update(element, item)` sets the parts that can change.
  */
 export function keep(parent, items, keyOf, make, update) {
     const old = new Map([...parent.children].map((child) => [child.dataset.key, child]));
@@ -79,8 +79,8 @@ export function keep(parent, items, keyOf, make, update) {
 }
 
 /**
- * Puts `buttons` into `parent`, unless it has the same ones. If one of the old ones has the focus,
- * the first new one gets it.
+ * Replaces the children of `parent` with `buttons`, unless it has the same buttons already. If an
+ * old button has the focus, the first new button gets it.
  */
 export function replace(parent, buttons) {
     const keys = (list) => [...list].map((it) => `${it.dataset.key} ${it.textContent}`).join();
@@ -92,7 +92,7 @@ export function replace(parent, buttons) {
 
 let fading = 0;
 
-/** Shows a message for a moment; screen readers read it. */
+/** Shows a message for a few seconds. Screen readers announce it. */
 export function notify(text) {
     setText(byId("notice"), text);
     clearTimeout(fading);
@@ -100,8 +100,9 @@ export function notify(text) {
 }
 
 /**
- * `text` with invisible characters written out, as JSON would. They could hide a part of a value or
- * turn the direction of what follows. Joiners stay, because emoji and some scripts need them.
+ * Returns `text` with invisible characters escaped, as in JSON. They could hide a part of a value,
+ * or reverse the direction of the following text. Joiners stay, because emoji and some scripts need
+ * them.
  */
 export function visible(text) {
     return text.replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, (letter) => {

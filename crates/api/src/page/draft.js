@@ -11,10 +11,10 @@ import { fromText, toAscii, utf8 } from "./bytes.js";
 import { visible } from "./dom.js";
 import { say } from "./words.js";
 
-/** Characters that a field hides or changes. Joiners are not among them, as in `visible`. */
+/** Characters that a text field hides or changes. As in `visible`, joiners are exempt. */
 const HIDDEN = /(?![\n\t\u200c\u200d])[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu;
 
-/** The simplest draft that holds `bytes`: its `form` and its `text`. */
+/** Returns the simplest draft that can represent `bytes`: its `form` and its `text`. */
 export function toDraft(bytes) {
     const text = utf8(bytes);
     if (text !== null && text.search(HIDDEN) < 0) return { form: "text", text };
@@ -25,13 +25,13 @@ export function toDraft(bytes) {
     return { form: "escapes", text: escaped(bytes) };
 }
 
-/** The bytes of a draft. Throws an error for people if an escape is wrong. */
+/** Returns the bytes of a draft. Throws an error with a message for the user on a bad escape. */
 export function fromDraft({ form, text }) {
     if (form === "escapes") return unescaped(text);
     return fromText(form === "crlf" ? text.replaceAll("\n", "\r\n") : text);
 }
 
-/** `bytes` with escapes. Line feeds and tabs stay as they are. */
+/** Returns `bytes` in the form "escapes". Line feeds and tabs stay as they are. */
 export function escaped(bytes) {
     const doubled = bytes.replaceAll("\\", "\\\\");
     const text = utf8(doubled);
@@ -39,12 +39,15 @@ export function escaped(bytes) {
     return text.replace(HIDDEN, (letter) => toAscii(fromText(letter)));
 }
 
-/** `bytes` with escapes, for a field of one line. */
+/** Returns `bytes` in the form "escapes", for a single-line field. */
 export function escapedLine(bytes) {
     return escaped(bytes).replace(/[\n\t]/g, toAscii);
 }
 
-/** The bytes that `text` with escapes stands for. Throws an error for people if one is wrong. */
+/**
+ * Converts `text` with escapes into bytes. Throws an error with a message for the user on a bad
+ * escape.
+ */
 export function unescaped(text) {
     const bytes = fromText(text);
     return bytes.replace(/\\(?:x([0-9a-fA-F]{2})|(\\))?/g, (_, digits, backslash, at) => {

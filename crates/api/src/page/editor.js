@@ -1,6 +1,6 @@
 // The dialog that creates, edits, restores or deletes a key. Each write has the condition that the
-// key is still as the person saw it. If it is not, the dialog shows the current value and keeps what
-// the person typed.
+// key is still as the user saw it. If the key has changed, the dialog shows the current value and
+// keeps what the user typed.
 
 import { field, fromText, toLine } from "./bytes.js";
 import { showDifference, showNote } from "./difference.js";
@@ -11,7 +11,7 @@ import { readKey, transaction, write } from "./store.js";
 import { NAME_CHARS_MAX, facts, showValue } from "./version.js";
 import { count, say } from "./words.js";
 
-/** The difference follows the typing after this pause. */
+/** The displayed difference is updated after the user has stopped typing for this long. */
 const TYPING_MS = 250;
 
 const dialog = byId("editor");
@@ -19,13 +19,16 @@ const nameField = byId("editor-name");
 const valueField = byId("editor-value");
 const message = byId("editor-message");
 
-/** The last answer of `GET /caller`. It only decides what is offered: the node checks each write. */
+/**
+ * The last response of `GET /caller`. It only decides which actions the page offers. The node
+ * checks each write itself.
+ */
 let caller = null;
 let onWritten = null;
 let typing = 0;
 
 /**
- * What the dialog does, or null while it is closed:
+ * The state of the dialog, or null while it is closed:
  *
  *   kind        "create", "edit", "restore" or "delete"
  *   name        the key; for "create", the name that was last sent
@@ -40,12 +43,12 @@ let typing = 0;
  */
 let task = null;
 
-/** `written(name)` hears of each key that was changed. */
+/** Registers `written(name)`, which is called after each change of a key. */
 export function start(written) {
     onWritten = written;
 }
 
-/** Takes the permissions from an answer of `GET /caller`. */
+/** Stores the caller's permissions from a response of `GET /caller`. */
 export function permit(answer) {
     caller = answer;
 }
@@ -57,7 +60,7 @@ export function mayWrite(prefix) {
     return !isLimited || caller.prefixes.some((root) => prefix.startsWith(fromText(root)));
 }
 
-/** Asks for a new key, whose name begins with `prefix` at first. */
+/** Opens the dialog for a new key, with `prefix` as the initial name. */
 export function create(prefix) {
     nameField.value = escapedLine(prefix);
     begin({ kind: "create", name: prefix, base: null }, nameField);
@@ -68,12 +71,12 @@ export function edit(name, base) {
     begin({ kind: "edit", name, base }, valueField);
 }
 
-/** Asks whether to write the value of the version `old` again. */
+/** Asks the user whether to write the value of the version `old` again. */
 export function restore(name, base, old) {
     begin({ kind: "restore", name, base, old }, byId("editor-cancel"));
 }
 
-/** Asks whether to delete the key `name`. */
+/** Asks the user whether to delete the key `name`. */
 export function remove(name, base) {
     begin({ kind: "delete", name, base }, byId("editor-cancel"));
 }
@@ -101,7 +104,10 @@ function setDraft({ form, text }) {
     setText(byId("editor-value-note"), form === "text" ? "" : say(`${form}_note`));
 }
 
-/** The bytes to write, or null to delete. Throws an error for people if an escape is wrong. */
+/**
+ * Returns the bytes to write, or null to delete the key. Throws an error with a message for the
+ * user on a bad escape.
+ */
 function wanted() {
     if (task.kind === "delete") return null;
     if (task.kind === "restore") return field(task.old, "value");
@@ -134,8 +140,8 @@ function showChanges() {
     }
 }
 
-// The button that overwrites is in another place than the one that saves, so that a second click or
-// a repeated key press cannot overwrite a value that nobody has looked at.
+// The overwrite button is in a different place than the save button, so that a second click or a
+// repeated key press cannot overwrite a value that the user has not seen.
 function showButtons() {
     const { kind, base, isConflict, isDirty, isSending, unknown } = task;
     const [force, cancel, submit] = ["force", "cancel", "submit"].map((it) => byId(`editor-${it}`));
@@ -186,17 +192,17 @@ function newName() {
     return name;
 }
 
-/** `current` is the key as it was read after a conflict, or null. */
+/** Handles the result of a write. `current` is the key as re-read after a conflict, or null. */
 function onResult({ outcome, revision, reason }, current, value) {
     const act = value === null ? "delete" : "put";
     if (outcome === "applied") return finish(say(`${act}_done`, { revision: count(revision) }));
     if (current && (current.version && field(current.version, "value")) === value) {
         return finish(say(`${act}_already`));
     }
-    // A refused retry says nothing about the attempt before it.
+    // A refused retry does not show that an earlier attempt with an unknown outcome failed too.
     const fate = say(task.unknown ? "write_earlier" : "write_none");
     if (current) return onConflict(current.version, fate);
-    // The person has decided to overwrite, so a retry needs no second decision.
+    // The user has already decided to overwrite, so a retry needs no second confirmation.
     if (outcome === "unknown" && task.isConflict) {
         task.isConflict = false;
         byId("editor-submit").focus();
@@ -241,8 +247,8 @@ byId("editor-form").addEventListener("submit", (event) => {
     if (task.isConflict) message.focus();
     else send();
 });
-// The second half of a double click may hit a button that has just appeared. It would confirm a
-// question that nobody has read, or discard a draft.
+// Ignore the second click of a double click, which may hit a button that has just appeared. It
+// would confirm a question that the user has not read, or discard a draft.
 dialog.addEventListener(
     "click",
     (event) => {
@@ -258,7 +264,7 @@ byId("editor-cancel").addEventListener("click", () => {
 });
 
 nameField.addEventListener("input", () => {
-    // A conflict was about the key with the earlier name.
+    // Any conflict concerned the key with the previous name, so reset it.
     Object.assign(task, { base: null, hadLease: false, isConflict: false, isDirty: true });
     setText(message, "");
     show();

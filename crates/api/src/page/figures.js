@@ -11,14 +11,14 @@ const HEIGHT = 28;
 
 const rates = { writes: [], reads: [] };
 
-/** Takes the rates of `cluster` into the curves; once for each state that the node sends. */
+/** Appends the rates of `cluster` to the curves. Call once for each state that the node sends. */
 export function add(cluster) {
     rates.writes.push(cluster.rates?.writes_per_s ?? 0);
     rates.reads.push(cluster.rates?.reads_per_s ?? 0);
     for (const curve of Object.values(rates)) curve.splice(0, curve.length - CURVE);
 }
 
-/** Shows the figures of `cluster`; `term` is the leader's, or undefined. */
+/** Shows the figures of `cluster`. `term` is the current leader's term, or undefined. */
 export function show(cluster, term, now) {
     const told = cluster.rates ?? {};
     rate("writes", told.writes_per_s, told.write_ms);

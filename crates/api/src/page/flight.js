@@ -1,19 +1,20 @@
-// Draws the path of a value from node to node, slowly enough for an eye to follow.
+// Animates the path of a value from node to node, slowly enough to follow. One animation, of a
+// write or an election, is called a "way".
 
 import { byId, element, keep, setText, svg } from "./dom.js";
 
 const MOVE_MS = 900;
 const REST_MS = 450;
-/** How long a step stays where the reader wants no motion. */
+/** How long a step is shown if the user prefers reduced motion. */
 const STILL_MS = 1800;
-/** How long the end of a way stays. */
+/** How long the last picture of an animation stays. */
 const END_MS = 1600;
-/** A frame that took longer than this comes from a page that was hidden. */
+/** A frame counts for at most this time. A longer frame means that the page was hidden. */
 const FRAME_MS_MAX = 1000;
-/** How often the page looks for the next way. */
+/** How often the page polls for the next animation. */
 const LOOK_MS = 200;
 
-/** How far from the nodes a way around them runs. */
+/** The distance in pixels between the nodes and a line that goes around them. */
 const ASIDE = 10;
 
 const stage = byId("stage");
@@ -22,7 +23,7 @@ const steps = byId("steps");
 const calm = matchMedia("(prefers-reduced-motion: reduce)");
 
 let isPaused = false;
-/** Whether the way that plays must end now, because a more important one waits. */
+/** Whether the current animation must end now, because a more important one is waiting. */
 let isCut = false;
 /** The lines on the stage: `{line, from, to}`. */
 let drawn = [];
@@ -30,20 +31,22 @@ let drawn = [];
 // The nodes move when the window or their texts change.
 new ResizeObserver(() => drawn.forEach(lay)).observe(stage);
 
-/** Stops all motion, or lets it go on. */
+/** Pauses the animation if `whether` is true, and resumes it otherwise. */
 export function pause(whether) {
     isPaused = whether;
 }
 
-/** Ends the way that plays now, so that the next one begins. */
+/** Ends the current animation, so that the next one starts. */
 export function cut() {
     isCut = true;
 }
 
 /**
- * Plays ways for as long as the page is open. `next(wasCut)` returns the next one or null, each time
- * another; `wasCut` tells that the last one did not come to its end. A way has a `title` and `steps`, and each step has a `text`, `legs` (pairs of names of
- * nodes) and `active` (names of nodes).
+ * Plays animations for as long as the page is open. `next(wasCut)` returns a new animation, or
+ * null. `wasCut` says whether the previous one was interrupted.
+ *
+ * An animation has a `title` and `steps`. Each step has a `text`, `legs` (pairs of node names) and
+ * `active` (node names).
  */
 export async function play(next) {
     let wasCut = false;
@@ -51,12 +54,12 @@ export async function play(next) {
         isCut = false;
         const way = isPaused ? null : next(wasCut);
         if (way) wasCut = await playOne(way);
-        // Not `time`: an idle page draws no frames.
+        // Use a timer instead of `time()`, so that an idle page requests no animation frames.
         await new Promise((done) => setTimeout(done, LOOK_MS));
     }
 }
 
-/** Returns whether the way was cut. */
+/** Plays one animation. Returns whether it was interrupted. */
 async function playOne(way) {
     for (const [at, step] of way.steps.entries()) {
         describe(way, at);
@@ -82,7 +85,7 @@ async function playOne(way) {
     return isCut;
 }
 
-/** Shows the texts of a way; those before `current` are done. */
+/** Shows the captions of an animation, and marks the steps before `current` as done. */
 function describe(way, current) {
     setText(byId("way-title"), way.title);
     const items = way.steps.map((step, at) => ({ at, text: step.text }));
@@ -104,7 +107,7 @@ function draw(from, to) {
     const nodes = [...stage.querySelectorAll("[data-node]")];
     const [start, end] = [from, to].map((name) => nodes.find((it) => it.dataset.node === name));
     if (!start || !end) return null;
-    // With a length of 1, a part of the line is drawn however long it is.
+    // With `pathLength` 1, the dash offset is a fraction of the line, whatever its real length.
     const line = svg("path", { class: "thread", pathLength: 1 });
     const drawing = { line, dot: svg("circle", { r: 5, class: "dot" }), start, end };
     lay(drawing);
@@ -131,8 +134,9 @@ function move({ line, dot }, part) {
 }
 
 /**
- * The path from one node to another: a curve to a neighbouring lane, else a way around. It begins
- * and ends at the edge of the lane, so that it does not cross other nodes.
+ * Returns the SVG path from one node to another: a curve to a neighbouring lane, or else a route
+ * around the lanes. The path starts and ends at the edge of a lane, so that it crosses no other
+ * nodes.
  */
 function route(start, end) {
     const [a, b] = [place(start), place(end)];
@@ -145,14 +149,14 @@ function route(start, end) {
         return `M${x1} ${a.y}C${middle} ${a.y} ${middle} ${b.y} ${x2} ${b.y}`;
     }
     if (isNear) {
-        // It turns above the title of the lower lane, and passes straight behind that.
+        // The line bends above the title of the lower lane, and passes straight behind the title.
         const [y1, y2] = isForth ? [a.bottom, b.head] : [a.head, b.bottom];
         const middle = (y1 + y2) / 2;
         const turn = `C${a.x} ${middle} ${b.x} ${middle} ${b.x} ${y2}`;
         return isForth ? `M${a.x} ${y1}${turn}V${b.top}` : `M${a.x} ${a.top}V${y1}${turn}`;
     }
     if (a.lane === b.lane) {
-        // Out of the lane and back into it.
+        // Both nodes are in one lane, so the line leaves the lane and returns.
         const [x, y] = [a.right + ASIDE, a.bottom + ASIDE];
         return isWide
             ? bent([a.right, a.y], [x, a.y], [x, b.y], [b.right, b.y])
@@ -166,7 +170,7 @@ function route(start, end) {
     return bent([a.x, a.bottom], [a.x, y1], [rail, y1], [rail, y2], [b.x, y2], [b.x, b.bottom]);
 }
 
-/** A path through corners, which it rounds. */
+/** Returns an SVG path through the given points, with rounded corners. */
 function bent(start, ...corners) {
     const end = corners.pop();
     const towards = ([x, y], [toX, toY]) => {
@@ -181,13 +185,16 @@ function bent(start, ...corners) {
     return `M${start.join(" ")}${turns.join("")}L${end.join(" ")}`;
 }
 
-/** Whether the lanes lie beside each other, and not one below the other. */
+/** Whether the lanes are laid out side by side, and not stacked. */
 function areSideBySide() {
     const [first, second] = stage.querySelectorAll(".lane");
     return first.offsetTop === second.offsetTop;
 }
 
-/** Where a node is: its centre, the number and top of its lane, and the edges of the nodes there. */
+/**
+ * Returns the position of a node: its centre, the index and top of its lane, and the edges of that
+ * lane's nodes.
+ */
 function place(node) {
     const frame = stage.getBoundingClientRect();
     const card = node.getBoundingClientRect();
@@ -205,7 +212,10 @@ function place(node) {
     };
 }
 
-/** Waits for `ms` in which nobody has paused, and calls `draw` with the part that has passed. */
+/**
+ * Waits for `ms` of unpaused time. Calls `draw` in each frame with the elapsed fraction, from 0 to
+ * 1.
+ */
 function time(ms, draw = () => {}) {
     return new Promise((done) => {
         let passed = 0;

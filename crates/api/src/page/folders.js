@@ -1,4 +1,4 @@
-// The keys and folders below a prefix, a page at a time, and the links that lead to other prefixes.
+// Lists the keys and folders below a prefix, one page at a time, with links to other prefixes.
 
 import { field, toLine } from "./bytes.js";
 import { byId, element, keep, setText } from "./dom.js";
@@ -6,8 +6,8 @@ import { linkTo } from "./place.js";
 import { count, say } from "./words.js";
 
 /**
- * Shows `page`, an answer of `GET /keys`, or null if the caller may not read the prefix. `roots` are
- * the prefixes of the caller.
+ * Shows `page`, a response of `GET /keys`. `page` is null if the caller may not read the prefix.
+ * `roots` are the prefixes to which the caller is limited.
  */
 export function show(page, { prefix, after, key }, roots) {
     showLinks(byId("roots"), roots.map((root) => [root, toLine(root)]));
@@ -24,7 +24,7 @@ export function show(page, { prefix, after, key }, roots) {
     byId("page-next").href = linkTo({ after: children.at(-1)?.path ?? "" });
 }
 
-/** The folders that lead to `prefix` and that the caller may read, each with its name. */
+/** Returns the breadcrumbs for `prefix`: each readable folder above it, with its name. */
 function trail(prefix, roots) {
     const steps = [["", say("all_keys")]];
     for (const name of prefix.match(/[^/]*\/|[^/]+$/g) ?? []) {

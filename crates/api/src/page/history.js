@@ -1,4 +1,4 @@
-// Remembers events for the page: how each slot was decided, who led, and what each node did.
+// Stores recent events for the page: how each slot was decided, who led, and what each node did.
 
 const SLOTS_MAX = 300;
 const EVENTS_OF_NODE_MAX = 30;
@@ -7,11 +7,11 @@ const LEADERS_MAX = 50;
 /** The last two digits of a ballot are the id of its leader. */
 const IDS = 100;
 
-/** Reports of the same within this time are one. */
+/** Reports of the same event within this time are merged. */
 const SAME_MS = 20_000;
 const NEWS_MAX = 50;
 
-/** The kinds of events that people should know about. Elections have a list of their own. */
+/** The kinds of events that appear in the news list. Elections have their own list. */
 const NEWS = new Set([
     "stepped-down",
     "restarted",
@@ -36,31 +36,37 @@ const NEWS = new Set([
     "access-invalid",
 ]);
 
-/** A node that was cut off says this of all others, so it is news only if a second node says it. */
+/**
+ * A node that is cut off reports these events about all other nodes. So they become news only if a
+ * second node reports them too.
+ */
 const HEARSAY = new Set(["dead", "revived"]);
 
-/** The way of a slot: the kinds of its events, in the order of those with the same millisecond. */
+/** The order of a slot's events that have the same timestamp, by their kind. */
 const RANK = { propose: 0, accept: 1, chosen: 2, learn: 3, deliver: 4, answer: 5 };
 
-/** The id of the proposer that leads with `ballot`. */
+/** Returns the id of the proposer that owns `ballot`. */
 export function leaderOf(ballot) {
     return ballot % IDS;
 }
 
-/** Events, sorted by what they belong to. */
+/** Recent events, indexed by slot, node and ballot. */
 export class History {
-    /** The way of each slot, by its number. */
+    /** A `Slot` for each recent slot number. */
     #slots = new Map();
     /** The newest events of each node, by its name. */
     #nodes = new Map();
-    /** Each leader with its ballot, and since when it leads. */
+    /** For each ballot: its leader, and the time of the election. */
     #leaders = new Map();
-    /** Which acceptors promised to follow a ballot. */
+    /** For each ballot: the names of the acceptors that promised it. */
     #promises = new Map();
     #news = [];
     #seen = new Set();
 
-    /** Takes an event. Returns false if it is known: a new connection repeats the newest ones. */
+    /**
+     * Adds an event. Returns false for a duplicate, which is common because a new connection
+     * repeats the newest events.
+     */
     add(event) {
         const at = Date.parse(event.at);
         const key = `${event.node} ${event.seq} ${at}`;
@@ -77,14 +83,17 @@ export class History {
         return true;
     }
 
-    /** Notes that `name` leads with `ballot`, probably since `at`. Its own event knows better. */
+    /**
+     * Records that `name` leads with `ballot`, since the estimated time `at`. The leader's own
+     * "elected" event overrides this estimate.
+     */
     leads(ballot, name, at) {
         if (!this.#leaders.has(ballot)) this.#elected(ballot, name, at);
     }
 
     /**
-     * All leaders, the oldest first, each with `until`; the newest one has none. The highest ballot
-     * leads: who is elected with a lower one after that never led anybody.
+     * Returns the terms of all leaders, oldest first. Each has an end time `until`, which is null
+     * for the newest. A proposer that was elected after a higher ballot never led, and is omitted.
      */
     leaders() {
         const terms = [];
@@ -97,29 +106,29 @@ export class History {
         return terms;
     }
 
-    /** The names of the acceptors that promised to follow `ballot`. */
+    /** Returns the names of the acceptors that promised `ballot`. */
     promises(ballot) {
         return [...(this.#promises.get(ballot) ?? [])].sort();
     }
 
-    /** The newest events of a node, the newest first. */
+    /** Returns the recent events of a node, newest first. */
     eventsOf(node) {
         return [...(this.#nodes.get(node) ?? [])].sort((a, b) => b.at - a.at || b.seq - a.seq);
     }
 
-    /** What people should know, the newest first. */
+    /** Returns up to `limit` confirmed events for the news list, newest first. */
     news(limit) {
         const sure = this.#news.filter((event) => event.isSure);
         return sure.sort((a, b) => b.at - a.at).slice(0, limit);
     }
 
-    /** The newest slots, the oldest first. */
+    /** Returns the newest `limit` slots, oldest first. */
     slots(limit) {
         const numbers = [...this.#slots.keys()].sort((a, b) => a - b);
         return numbers.slice(-limit).map((number) => this.#slots.get(number));
     }
 
-    /** The way of one slot, if it is known. */
+    /** Returns the `Slot` with this number, or undefined if no event of it is stored. */
     slot(number) {
         return this.#slots.get(number);
     }
@@ -139,7 +148,7 @@ export class History {
         return slot;
     }
 
-    /** Many nodes report the same; the first report counts. */
+    /** Adds an event to the news. If several nodes report the same event, the first is kept. */
     #report(event) {
         const about = (it) => `${it.kind} ${it.peer ?? it.node} ${it.ballot}`;
         const isSame = (it) => about(it) === about(event) && Math.abs(it.at - event.at) < SAME_MS;
@@ -168,25 +177,25 @@ export class History {
     }
 }
 
-/** What happened to one slot. */
+/** The events of one slot, and the state that they imply. */
 export class Slot {
-    /** The ballot that counts: a later leader can propose the slot again. */
+    /** The highest ballot seen for this slot. A later leader can propose the slot again. */
     ballot = null;
-    /** Who proposed it with this ballot, and when. */
+    /** The node that proposed the slot with this ballot, and the time of the proposal. */
     leader = null;
     proposedAt = null;
     /** When each acceptor voted, by name. */
     votes = new Map();
     chosenAt = null;
-    /** When each learner delivered it, by name. */
+    /** When each learner delivered the slot, by name. */
     delivered = new Map();
     /** The highest index of the list after this slot. */
     index = null;
-    /** How many values it added to the list. Older learners do not tell. */
+    /** How many values the slot added to the list. Older learners do not report this. */
     values = null;
     /** The revision of the keys after this slot, if it changed any. */
     revision = null;
-    /** The node that answered whoever wrote the value, and when. */
+    /** The node that responded to the writer, and the time of the response. */
     answeredBy = null;
     answeredAt = null;
     events = [];
@@ -227,28 +236,28 @@ export class Slot {
         }
     }
 
-    /** How long the write took, in milliseconds, as far as the events tell. */
+    /** The milliseconds from the proposal to the response, or null if either event is missing. */
     get took() {
         if (this.proposedAt === null || this.answeredAt === null) return null;
         return Math.max(0, this.answeredAt - this.proposedAt);
     }
 
-    /** Whether it changed keys, and added nothing to the list. */
+    /** Whether the slot changed keys, and added nothing to the list. */
     get isOfKeys() {
         return this.revision !== null && this.values === 0;
     }
 
-    /** Whether a majority has voted for it. */
+    /** Whether a majority has voted for the slot. */
     get isChosen() {
         return this.chosenAt !== null || this.delivered.size > 0;
     }
 
-    /** Whether it is decided, delivered, and answered to somebody who wrote a value. */
+    /** Whether the proposal, a delivery and the response to the writer have all been seen. */
     get isWhole() {
         return this.leader !== null && this.delivered.size > 0 && this.answeredBy !== null;
     }
 
-    /** All events, in order of time. */
+    /** Returns all events of the slot in chronological order. */
     story() {
         return [...this.events].sort((a, b) => a.at - b.at || RANK[a.kind] - RANK[b.kind]);
     }

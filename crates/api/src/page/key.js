@@ -1,4 +1,4 @@
-// One key: its value, its changes as they happen, and the buttons that change it.
+// Shows one key: its value, its changes as they happen, and the buttons that change it.
 
 import { toLine, toUrl } from "./bytes.js";
 import { byId, setText } from "./dom.js";
@@ -9,17 +9,26 @@ import { NAME_CHARS_MAX, facts, showValue } from "./version.js";
 import { Versions } from "./versions.js";
 import { say } from "./words.js";
 
-/** A key may change thousands of times a second. The page shows the changes together. */
+/**
+ * Changes are collected for this time before redrawing, because a key may change thousands of times
+ * a second.
+ */
 const GATHER_MS = 100;
 
 /** The open key: its `name`, its newest `version` (null if absent), `versions`, and the `stream`. */
 let open = null;
 let gathering = 0;
 
-/** The `name` and `version` on the screen. A write depends on these, not on a newer, unseen version. */
+/**
+ * The `name` and `version` on the screen. Writes are conditional on this version, and not on a
+ * newer one that the user has not seen.
+ */
 let shown = null;
 
-/** Opens the key `name`, or none if that is empty. If it is open, only mends a broken stream. */
+/**
+ * Opens and watches the key `name`, or closes the open key if `name` is empty. If the key is
+ * already open, only reconnects a broken stream.
+ */
 export async function follow(name) {
     if (open?.name === name && open.stream && open.stream.readyState !== EventSource.CLOSED) return;
     close();
@@ -36,7 +45,7 @@ export async function follow(name) {
     show();
 }
 
-/** Ends the stream. */
+/** Closes the open key, and stops watching it. */
 export function close() {
     open?.stream?.close();
     open = null;

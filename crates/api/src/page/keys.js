@@ -1,11 +1,11 @@
-// The page that shows the keys. It makes the same calls as any program, with the rights of its
-// reader. This file reads the store again and again, and hands the answers on:
+// The page that shows the keys. It makes the same calls as any other client, with the permissions
+// of its user. This file polls the store, and passes the responses to:
 //
 //   folders.js  the keys below a prefix     leases.js    leases and locks
 //   key.js      one key, live               versions.js  its history
 //   editor.js   changes a key
 //
-// Each answer is one short page, so the size of the store does not matter.
+// Each response is one short page, so the size of the store does not matter.
 
 import { fromText, toLine, toText, toUrl } from "./bytes.js";
 import { byId, setText, visible } from "./dom.js";
@@ -21,11 +21,11 @@ import { bytes, count, names, percent, say } from "./words.js";
 /** The pause between two reads of the store. */
 const PAUSE_MS = 2000;
 
-/** The most keys of one page, and the most leases and locks. */
+/** The maximum number of keys on one page, and of leases and locks. */
 const KEYS_MAX = 25;
 const ROWS_MAX = 10;
 
-/** Counts the reads, so that a late answer to an earlier one is dropped. */
+/** Numbers the refreshes, so that a late response to an earlier refresh is ignored. */
 let round = 0;
 let timer = 0;
 
@@ -46,7 +46,9 @@ async function refresh() {
     if (mine === round) timer = setTimeout(refresh, PAUSE_MS);
 }
 
-/** Reads all that the page shows. The rights come first, because they may have changed. */
+/**
+ * Fetches all data that the page shows. The permissions come first, because they may have changed.
+ */
 async function read() {
     const caller = await get("../caller");
     const roots = [...caller.prefixes, ...caller.read_prefixes].map(fromText);
@@ -97,7 +99,7 @@ function showStore(store) {
     }
 }
 
-/** Says whether the page is up to date. `error` is why it is not, or null. */
+/** Shows whether the page is up to date. `error` is the reason why it is not, or null. */
 function showConnection(error) {
     byId("connection").className = error ? "" : "is-live";
     setText(byId("connection"), say(error ? "keys_old" : "live"));

@@ -1,4 +1,4 @@
-// The nodes, in a lane for each role, and the sheet that shows one of them in detail.
+// Shows the nodes, in one lane for each role, and the side panel with the details of one node.
 
 import { button, byId, element, keep, notify, replace, setText, visible } from "./dom.js";
 import { told } from "./news.js";
@@ -6,13 +6,13 @@ import * as sheet from "./sheet.js";
 import { post } from "./source.js";
 import { clock, count, known, milliseconds, say } from "./words.js";
 
-/** The roles in the order in which a value meets them. */
+/** The roles, in the order in which a value passes through them. */
 const ROLES = ["client", "proposer", "acceptor", "learner"];
 
 /** A lane with more nodes than this shows them smaller. */
 const LARGE_MAX = 6;
 
-/** What can be done to a node in a state; `null` is any other state. */
+/** The actions that are offered for a node in each state. `null` stands for all other states. */
 const ACTS = {
     down: ["start"],
     paused: ["resume", "kill"],
@@ -20,13 +20,16 @@ const ACTS = {
     null: ["pause", "kill"],
 };
 
-/** How long the disk of each acceptor took, when it was last measured: nothing is while it idles. */
+/**
+ * The last measured sync time of each acceptor's disk. It is stored because an idle acceptor
+ * reports none.
+ */
 const syncs = new Map();
 
-/** The nodes that wait for an order to be carried out. */
+/** The names of the nodes for which a control request is in flight. */
 const busy = new Set();
 
-/** Shows all nodes of `cluster`; `history` knows what they did. */
+/** Shows all nodes of `cluster`. `history` has their recent events. */
 export function show(cluster, history) {
     for (const { name, sync_ms: ms } of cluster.nodes) if (ms) syncs.set(name, ms);
     for (const role of ROLES) {
@@ -38,13 +41,13 @@ export function show(cluster, history) {
     }
 }
 
-/** The buttons that control `node`, where the page may control nodes. */
+/** Returns the buttons that control `node`, or none if this page cannot control nodes. */
 export function controls(node, cluster) {
     if (!cluster.controls) return [];
     return (ACTS[node.state] ?? ACTS.null).map((act) => control(act, node.name));
 }
 
-/** A button that tells `paxosd dev` to do `act` to a node. */
+/** Returns a button that asks `paxosd dev` to apply the action `act` to a node. */
 export function control(act, name) {
     const made = button(`act act-${act}`, say(act), () => order(act, name));
     made.dataset.key = `${act} ${name}`;
@@ -52,7 +55,7 @@ export function control(act, name) {
     return made;
 }
 
-/** Tells `paxosd dev` to do `act` to a node. */
+/** Asks `paxosd dev` to apply the action `act` to a node. */
 export async function order(act, name) {
     if (busy.has(name)) return;
     busy.add(name);
@@ -98,7 +101,7 @@ function state(node) {
     return text.startsWith("state_") ? node.state : text;
 }
 
-/** The one number that says most about a node of its role. */
+/** Returns the most informative figure for a node of this role, as text. */
 function note(node) {
     if (!node.healthy) return "";
     if (syncs.has(node.name)) return say("disk", { ms: milliseconds(syncs.get(node.name)) });
@@ -112,7 +115,7 @@ function note(node) {
     return "";
 }
 
-/** What the sheet shows of a node. */
+/** Returns the content of the side panel for a node. */
 function describe(name, history) {
     const node = current.nodes.find((it) => it.name === name) ?? { name, state: "down", role: "" };
     const events = history.eventsOf(name).slice(0, 12);
@@ -139,7 +142,7 @@ function describe(name, history) {
     };
 }
 
-/** A link to the page of another node; it has an address of its own. */
+/** Returns a link to another node's page, or null unless `url` is an HTTP or HTTPS URL. */
 export function link(url, text = url) {
     if (!/^https?:\/\//.test(url ?? "")) return null;
     const made = element("a", "", text);

@@ -1,9 +1,9 @@
-// The buttons that choose the language, and the texts of a page that never change.
+// Sets up the language buttons, and translates the static texts of a page.
 
 import { byId, setText } from "./dom.js";
 import { say, speak, tag } from "./words.js";
 
-/** Writes the fixed texts and calls `show`: now, and whenever the reader chooses a language. */
+/** Translates the static texts and calls `show`, now and whenever the user picks a language. */
 export function offerLanguages(show) {
     for (const choice of document.querySelectorAll("[data-language]")) {
         choice.addEventListener("click", () => {

@@ -1,4 +1,4 @@
-// Who led when: a band of time, and the same as a list.
+// Shows which proposer led when, as a timeline and as a list.
 
 import { byId, element, keep, setText } from "./dom.js";
 import { leaderOf } from "./history.js";
@@ -8,14 +8,14 @@ const BAND_MS_MAX = 10 * 60_000;
 const BAND_MS_MIN = 60_000;
 const LISTED = 5;
 
-/** What a name needs in the band. */
+/** The width that a name needs in the timeline: the padding, and the width of each letter. */
 const PADDING_PX = 23;
 const LETTER_PX = 8;
 
-/** As many colours as page.css has for leaders. */
+/** The number of colours that page.css defines for leaders. */
 const COLOURS = 6;
 
-/** Shows the leaders of `history` until `now`; `leader` is who leads now, or null. */
+/** Shows the leaders in `history` up to the time `now`. `leader` is the current one, or null. */
 export function show(history, leader, now) {
     const terms = history.leaders().map((term) => ({ ...term, until: term.until ?? now }));
     byId("leaders-none").hidden = terms.length > 0;

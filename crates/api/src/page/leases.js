@@ -1,19 +1,19 @@
-// The leases and the locks that have keys below a prefix.
+// Shows the leases and the locks that have keys below a prefix.
 
 import { field, toLine } from "./bytes.js";
 import { byId, element, keep, setText } from "./dom.js";
 import { linkTo } from "./place.js";
 import { count, say, span } from "./words.js";
 
-/** The most characters of a holder's or a waiter's name. */
+/** The maximum number of characters shown of a holder's or a waiter's name. */
 const OWNER_CHARS_MAX = 60;
 
-/** Shows an answer of `GET /store/leases`, or nothing if it is null. */
+/** Shows a response of `GET /store/leases`, or nothing if `page` is null. */
 export function showLeases(page) {
     showRows("leases", page, (lease) => lease.id, updateLease);
 }
 
-/** Shows an answer of `GET /store/locks`, or nothing if it is null. */
+/** Shows a response of `GET /store/locks`, or nothing if `page` is null. */
 export function showLocks(page) {
     showRows("locks", page, (lock) => field(lock, "name"), updateLock);
 }
@@ -30,7 +30,7 @@ function makeRow() {
     return element("li", "", title, element("span", "aside"), element("span", "below"));
 }
 
-/** A row links to `key`, if there is one. */
+/** Sets the texts of a row. The title links to `key`, if there is one. */
 function updateRow(row, key, title, aside, below) {
     const [link, ...notes] = row.children;
     if (key) link.href = linkTo({ key: field(key, "key") });
@@ -56,7 +56,10 @@ function updateLock(row, lock) {
     updateRow(row, holder, toLine(field(lock, "name")), aside, below);
 }
 
-/** Who has written a key of a queue. The locks of etcd's clients have no value that says so. */
+/**
+ * Names the owner of a key in a lock's queue by the key's value. etcd's clients leave the value
+ * empty, so the lease id is used then.
+ */
 function owner(key) {
     return toLine(field(key, "value"), OWNER_CHARS_MAX) || say("lease_id", { id: key.lease });
 }

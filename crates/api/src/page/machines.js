@@ -1,11 +1,11 @@
-// The machines of a cluster, if its configuration has them. The nodes are in the lanes below.
+// Shows the machines of a cluster, if its configuration has any. lanes.js shows their nodes.
 
 import { byId, element, keep, setText } from "./dom.js";
 import { names, say } from "./words.js";
 
 const SILENT = ["down", "no answer"];
 
-/** The name of the machine that runs the node `name`, or undefined. */
+/** Returns the name of the machine that runs the node `name`, or undefined. */
 export function machineOf(cluster, name) {
     return cluster.machines?.find((machine) => machine.nodes.includes(name))?.name;
 }

@@ -5,7 +5,7 @@ import { clock, sayEvent } from "./words.js";
 
 const SHOWN = 5;
 
-/** What `event` says; the nodes of `cluster` have the name of the other node that it is about. */
+/** Returns the text of `event`. `cluster` supplies the name of the peer that it concerns. */
 export function told(event, cluster) {
     const peer = cluster.nodes.find((node) => node.id === event.peer);
     return visible(sayEvent(event, peer?.name));

@@ -21,23 +21,26 @@ import * as values from "./values.js";
 import { Ways } from "./ways.js";
 import { clock, count, say, sayFinding, tag } from "./words.js";
 
-/** Events come many at a time; the strip shows them together. */
+/** Events arrive in bursts, so they are collected for this time before redrawing. */
 const GATHER_MS = 250;
 
-/** Older news than this are no longer called live. A short break is not worth a word. */
+/**
+ * After a lost connection, the page warns once its data is this old. A shorter interruption needs
+ * no warning.
+ */
 const OLD_MS = 3000;
 
-/** So many buttons fit beside a finding. */
+/** The maximum number of buttons beside a finding. */
 const ACTS_MAX = 4;
 
 const history = new History();
 const ways = new Ways(history, flight.cut);
 
-/** The newest state of the cluster, and when it came. */
+/** The newest state of the cluster, and when it arrived. */
 let cluster = null;
 let cameAt = 0;
 let isConnected = false;
-/** What the clock of the node is ahead of this one. */
+/** How far the node's clock is ahead of the browser's, in milliseconds. */
 let ahead = 0;
 let gathering = 0;
 let isPaused = false;
@@ -45,7 +48,7 @@ let isPaused = false;
 const now = () => Date.now() + ahead;
 
 function onCluster(next) {
-    // Another cluster has other slots and values: nothing that is known here is true there.
+    // A different cluster has different slots and values, so discard everything by reloading.
     if (cluster?.epoch && next.epoch && cluster.epoch !== next.epoch) location.reload();
     ahead = Date.parse(next.at) - Date.now();
     cameAt = Date.now();
@@ -81,7 +84,7 @@ function onConnected(whether) {
     if (!whether) setTimeout(showConnection, OLD_MS);
 }
 
-/** Shows everything anew. */
+/** Redraws the whole page. */
 function show() {
     showConnection();
     if (!cluster) return;
@@ -92,7 +95,7 @@ function show() {
     showFindings();
     lanes.show(cluster, history);
     values.show(cluster);
-    // Until the first way is drawn.
+    // Show a placeholder until the first animation starts.
     if (byId("steps").childElementCount === 0) setText(byId("way-title"), say("way_waits"));
     const last = history.leaders().at(-1);
     const term = last?.name === cluster.leader?.name ? last : undefined;
@@ -124,12 +127,12 @@ function showConnection() {
     byId("lost-others").replaceChildren(...links.filter(Boolean).map((it) => element("li", "", it)));
 }
 
-/** The machine of the leader, or else the leader itself. */
+/** Returns the name of the leader's machine, or of the leader itself if there are no machines. */
 function leaderName(state) {
     return machines.machineOf(state, state.leader.name) ?? state.leader.name;
 }
 
-/** One sentence that says how the cluster is. */
+/** Shows the headline, which sums up the state of the cluster. */
 function showHeadline() {
     const { leader, nodes, quorum, findings } = cluster;
     const worst = ["error", "warning"].find((it) => findings.some((found) => found.severity === it));
@@ -184,7 +187,7 @@ function showMotion() {
     setText(byId("motion"), say(isPaused ? "play_motion" : "pause_motion"));
 }
 
-/** Only the API port of a client node serves the keys. */
+/** Points the link to the page of the keys at a client node, whose API port serves the keys. */
 function showViews() {
     const isHere = cluster.send === "send" && !cluster.controls;
     const client = cluster.nodes.find((node) => node.role === "client" && node.healthy);

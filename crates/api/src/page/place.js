@@ -1,15 +1,16 @@
-// What the page of the keys shows. It is in the address, so that links and the back button work.
+// The navigation state of the page of the keys. It is stored in the URL's fragment, so that links
+// and the back button work.
 
 import { fromUrl, toUrl } from "./bytes.js";
 
-/** The `prefix`, the key `after` which the list begins, and the open `key`. All are bytes. */
+/** Returns the `prefix`, the key `after` which the list starts, and the open `key`, as bytes. */
 export function place() {
     const pairs = location.hash.slice(1).split("&").map((pair) => pair.split("="));
     const part = (name) => fromUrl(pairs.find(([it]) => it === name)?.[1] ?? "");
     return { prefix: part("prefix"), after: part("after"), key: part("key") };
 }
 
-/** The link to the current place with these `changes`. */
+/** Returns a link to the current navigation state, with `changes` applied. */
 export function linkTo(changes) {
     const parts = Object.entries({ ...place(), ...changes }).filter(([, bytes]) => bytes !== "");
     return `#${parts.map(([name, bytes]) => `${name}=${toUrl(bytes)}`).join("&")}`;

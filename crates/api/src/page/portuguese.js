@@ -1,9 +1,9 @@
-// What nodes say about findings and events, in Brazilian Portuguese. They say it in English themselves.
+// The texts of findings and events in Brazilian Portuguese. The nodes supply the English texts.
 
-/** Names that a sentence lists one by one. */
+/** The maximum number of names that a sentence lists one by one. */
 const NAMES_MAX = 6;
 
-/** Names as a list that ends in `last`: "a, b e c". */
+/** Formats names as a list, with the conjunction `last` before the final name: "a, b e c". */
 function list(names, last = "e") {
     if (names.length < 2) return names.join();
     const isLong = names.length > NAMES_MAX;
@@ -12,15 +12,15 @@ function list(names, last = "e") {
     return `${most.join(", ")} ${last} ${end}`;
 }
 
-/** Chooses a form by the number of nodes. */
+/** Chooses the singular or the plural by the number of nodes. */
 const fits = (nodes, one, many) => (nodes.length === 1 ? one : many);
 
 const all = (nodes) => list(nodes.map((node) => node.name));
 
-/** The machines of `nodes`, each once; a node without a machine stands for itself. */
+/** Returns the distinct machines of `nodes`. A node without a machine stands for itself. */
 const whole = (nodes) => [...new Set(nodes.map((node) => node.machine ?? node.name))];
 
-/** What a command calls a node: its name, or its id if nobody knows the name. */
+/** Returns how a command line refers to a node: by name, or by id if its name is unknown. */
 const argument = (node) => (node.name.includes(" ") ? node.id : node.name);
 
 const SILENT = ["down", "no answer"];
@@ -43,7 +43,7 @@ function because(nodes, one, many) {
     return list(said);
 }
 
-/** How to get `nodes` back, or one of them: "Inicie a ou b." */
+/** Returns the advice on how to bring back `nodes`, or one of them: "Inicie a ou b." */
 function start(nodes, last = "e") {
     const silent = nodes.filter((node) => [...SILENT, "paused"].includes(node.state));
     if (silent.length === 0) return "Abra os nós para ver os motivos.";
@@ -52,7 +52,10 @@ function start(nodes, last = "e") {
     return `${verb} ${list(whole(silent), last)}.`;
 }
 
-/** For each kind of finding: what is wrong, and what to do, told of its nodes and its number. */
+/**
+ * For each kind of finding: a function of its nodes and its number that returns what is wrong, and
+ * what to do.
+ */
 export const FINDINGS = {
     no_quorum: (nodes) => [
         `Nada pode ser gravado, porque ${because(nodes, "não vota", "não votam")}.`,

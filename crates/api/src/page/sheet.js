@@ -1,4 +1,4 @@
-// The sheet at the side that shows one node or one slot in detail.
+// The side panel ("sheet") that shows the details of one node or one slot.
 
 import { byId, element, keep, replace, setText } from "./dom.js";
 
@@ -15,9 +15,9 @@ sheet.addEventListener("close", () => {
 });
 
 /**
- * Opens the sheet. `describe()` returns what it shows now: `title`, `facts` (rows of a label and a
- * text or element), `story` (a title and rows of a time and a text) and `actions` (buttons). It is
- * called again with each `refresh`.
+ * Opens the sheet. `describe()` returns its current content: `title`, `facts` (rows of a label and
+ * a text or element), `story` (a title, and rows of a time and a text) and `actions` (buttons).
+ * Each `refresh` calls `describe` again.
  */
 export function open(describe) {
     render = describe;
@@ -31,7 +31,7 @@ export function close() {
     sheet.close();
 }
 
-/** Shows what has changed. */
+/** Updates the content of the sheet, if it is open. */
 export function refresh() {
     if (!render) return;
     const { title, facts, story, actions } = render();

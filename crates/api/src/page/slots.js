@@ -1,4 +1,4 @@
-// The strip of the newest slots, and the sheet that shows how one was decided.
+// Shows the strip of the newest slots, and the side panel that explains how a slot was decided.
 
 import { button, byId, element, keep, setText, visible } from "./dom.js";
 import { leaderOf } from "./history.js";
@@ -8,7 +8,7 @@ import { clock, count, known, names, say } from "./words.js";
 
 const SHOWN = 24;
 
-/** So near to its end, the strip shows the newest slot. */
+/** The strip follows new slots while it is scrolled to within this distance of its end. */
 const END_PX = 40;
 
 /** More votes than this are shown as a number, not as dots. */
@@ -16,13 +16,13 @@ const DOTS_MAX = 9;
 
 const strip = byId("slots");
 
-/** Whether the reader points at the strip or moves through it; then it must not run away. */
+/** Whether the pointer or the keyboard focus is in the strip. The strip must not move then. */
 let isHeld = false;
 
 /** The newest state of the cluster. */
 let current = null;
 
-/** Lets the reader hold the strip, and calls `refresh` when it is free again. */
+/** Freezes the strip while the user is in it, and calls `refresh` when the user leaves. */
 export function start(refresh) {
     const hold = (whether) => () => {
         isHeld = whether;
@@ -35,12 +35,12 @@ export function start(refresh) {
     strip.addEventListener("focusout", hold(false));
 }
 
-/** Shows the newest slots. `replay(slot)` shows the way of one again. */
+/** Shows the newest slots. `replay(slot)` plays the animation of a slot again. */
 export function show(cluster, history, replay) {
     current = cluster;
     const slots = history.slots(SHOWN + 1);
     byId("slots-none").hidden = slots.length > 0;
-    // Who has scrolled back looks at older slots.
+    // A user who has scrolled back is looking at older slots, so leave the strip alone.
     const isAtEnd = strip.scrollLeft + strip.clientWidth > strip.scrollWidth - END_PX;
     if (isHeld || !isAtEnd) return;
     const acceptors = cluster.nodes.filter((node) => node.role === "acceptor").length;
@@ -51,7 +51,10 @@ export function show(cluster, history, replay) {
     strip.scrollLeft = strip.scrollWidth;
 }
 
-/** Whether a slot has written nothing. Older learners tell that only by an index that does not grow. */
+/**
+ * Whether a slot has written nothing. With older learners, the only sign is that its index equals
+ * that of the slot `before`.
+ */
 function isEmpty(slot, before) {
     if (slot.values !== null) return slot.values === 0 && slot.revision === null;
     if (slot.index === 0) return true;
@@ -92,7 +95,7 @@ function dots(have, all) {
     return Array.from({ length: all }, (_, at) => element("i", at < have ? "vote" : "vote is-missing"));
 }
 
-/** What the sheet shows of a slot. */
+/** Returns the content of the side panel for a slot. */
 function describe(slot, replay) {
     const acceptors = current.nodes.filter((node) => node.role === "acceptor").length;
     const start = slot.story()[0]?.at;

@@ -1,22 +1,23 @@
-// The connection to the node: one stream that brings events and the state of the cluster, and calls.
+// The connection to the node: one stream with the events and the state of the cluster, and helpers
+// for single requests.
 
-/** The longest pause between two tries to connect, and the first one. */
+/** The longest pause between two attempts to connect, and the first pause. */
 const PAUSE_MS_MAX = 10_000;
 const PAUSE_MS_MIN = 500;
 
 /** The node sends its state each second. After this long without it, the connection is dead. */
 const SILENCE_MS_MAX = 8_000;
 
-/** A node waits 30 seconds for a body, and then some seconds for the outcome. */
+/** The timeout of a POST. A node waits 30 s for the body, and some seconds for the outcome. */
 const POST_MS_MAX = 45_000;
 
 /**
- * Listens to `cluster/events` and connects again whenever that ends.
+ * Listens to `cluster/events`, and reconnects whenever the stream ends.
  *
- * While nobody sees the page it is not connected: a browser opens only six connections to one node,
- * and a node does no work for a page that nobody looks at.
+ * A hidden page disconnects, because a browser opens only six connections to one node, and a node
+ * should do no work for a page that is not visible.
  *
- * `on` has three functions: `cluster(document)`, `event(event)` and `connected(whether)`.
+ * `on` has three callbacks: `cluster(document)`, `event(event)` and `connected(whether)`.
  */
 export function listen(on) {
     let stream = null;
@@ -65,8 +66,8 @@ export function listen(on) {
 }
 
 /**
- * Posts JSON to a path beside this page: `body` is an object, or its JSON as text. Returns the status
- * and the JSON of the answer; the status is 0 if no answer came.
+ * Posts JSON to a path relative to this page. `body` is an object, or JSON text. Returns the status
+ * and the JSON body of the response. The status is 0 if no response arrived.
  */
 export async function post(path, body, headers = {}) {
     try {
@@ -83,15 +84,15 @@ export async function post(path, body, headers = {}) {
 }
 
 /**
- * A new idempotency key. `crypto.randomUUID` exists only on pages that came over HTTPS or from this
- * machine.
+ * Returns a new idempotency key. `crypto.randomUUID` is not used, because it exists only on pages
+ * that were loaded over HTTPS or from localhost.
  */
 export function randomKey() {
     const numbers = crypto.getRandomValues(new Uint32Array(4));
     return `page-${[...numbers].map((number) => number.toString(16).padStart(8, "0")).join("")}`;
 }
 
-/** Parses JSON. The ids of leases become text, because a number cannot have all their digits. */
+/** Parses JSON. Lease ids become strings, because a number cannot hold all their digits. */
 export function parse(text) {
     const isId = (name, value) => (name === "id" || name === "lease") && typeof value === "number";
     return JSON.parse(text, (name, value, context) =>
@@ -100,8 +101,8 @@ export function parse(text) {
 }
 
 /**
- * Gets JSON from a path beside this page. Throws an error with the reason that the node gives, and
- * with its `status`.
+ * Fetches JSON from a path relative to this page. On failure, throws an error with the node's
+ * reason as its message, and the HTTP `status`.
  */
 export async function get(path) {
     const answer = await fetch(path, { signal: AbortSignal.timeout(SILENCE_MS_MAX) }).catch(() => null);
@@ -113,7 +114,7 @@ export async function get(path) {
     throw Object.assign(error, { status: answer.status });
 }
 
-/** What a problem document says to people. */
+/** Returns the message for the user from a problem document. */
 export function reasonOf(status, { error, detail = error ?? String(status), hint }) {
     return hint ? `${detail}; ${hint}` : detail;
 }

@@ -10,16 +10,16 @@ const field = byId("send-value");
 const submit = byId("send-submit");
 const result = byId("send-result");
 
-/** Where values are posted to, or null. */
+/** The path to which values are posted, or null if this port accepts none. */
 let path = null;
 
-/** The value that was sent last without a clear answer, and its key. */
+/** The last value whose write has not succeeded, with its idempotency key. */
 let open = null;
 
-/** Whether a question for names has no answer yet. */
+/** Whether a request for the names of values is in flight. */
 let isAsking = false;
 
-/** Lets the form send; `stored(slot)` hears of each value that was written. */
+/** Sets up the form. `stored(slot)` is called for each value that was written. */
 export function start(stored) {
     form.addEventListener("submit", (event) => {
         event.preventDefault();
@@ -32,7 +32,7 @@ export function start(stored) {
     });
 }
 
-/** Shows the newest values of `cluster`, and the form where this port can write. */
+/** Shows the newest values of `cluster`, and the form if this port accepts values. */
 export function show(cluster) {
     path = cluster.send ?? null;
     form.hidden = path === null;
@@ -42,7 +42,10 @@ export function show(cluster) {
     if (path === "send" && !cluster.controls) showNames();
 }
 
-/** Asks this client node for the names of the new rows. After a failure, the next survey asks again. */
+/**
+ * Fetches the names of the new rows' values from this client node. After a failure, the next survey
+ * triggers another attempt.
+ */
 async function showNames() {
     const rows = [...byId("values").querySelectorAll("[data-unasked]")];
     if (isAsking || rows.length === 0) return;
@@ -64,7 +67,7 @@ async function send(stored) {
         field.focus();
         return;
     }
-    // The same key for the same value, so that a second try never writes it twice.
+    // Reuse the idempotency key for the same value, so that a retry never writes it twice.
     if (open?.value !== value) open = { value, key: randomKey() };
     tell("", say("sending"));
     submit.disabled = true;
@@ -73,7 +76,7 @@ async function send(stored) {
     submit.disabled = false;
     if (answer.body.ok) {
         open = null;
-        // The reader may have typed on.
+        // The user may have continued to type.
         if (field.value === value) field.value = "";
         const took = milliseconds(performance.now() - began);
         tell("is-good", say("sent", { index: count(answer.body.index), took }));

@@ -1,14 +1,14 @@
-// Describes one version of a key, as the node sends it: its value and its facts.
+// Formats one version of a key, as the node sends it: its value and its metadata.
 
 import { cut, field, toAscii } from "./bytes.js";
 import { setText, visible } from "./dom.js";
 import { bytes, count, say } from "./words.js";
 
-/** The most characters of a value that are shown, and of a value in a list. */
+/** The maximum number of characters shown of a value, on its own and in a list. */
 const VALUE_CHARS_MAX = 10_000;
 const SUMMARY_CHARS_MAX = 80;
 
-/** The most characters of a key's name that are shown. */
+/** The maximum number of characters shown of a key's name. */
 export const NAME_CHARS_MAX = 1000;
 
 /** Shows the value of `version` in `node`. Hides `node` if `version` is null or its value empty. */
@@ -18,12 +18,12 @@ export function showValue(node, version) {
     setText(node, text.replace(/[^\n\t]+/g, visible));
 }
 
-/** The start of the value, on one line. */
+/** Returns the start of the value, on one line. */
 export function summary(version) {
     return visible(valueText(version, SUMMARY_CHARS_MAX).replace(/[\n\t]/g, " "));
 }
 
-/** The size, the revisions and the lease, as sentences. */
+/** Describes the size, the revisions and the lease of a version in sentences. */
 export function facts(version) {
     const isText = "value" in version;
     const size = isText ? new Blob([version.value]).size : field(version, "value").length;

@@ -14,7 +14,7 @@ const PAGE_VERSIONS = 10;
 export class Versions {
     #name;
     #list = [];
-    /** The list keeps only this many, because a key may change thousands of times a second. */
+    /** The maximum length of the list. A key may change thousands of times a second. */
     #countMax = 0;
     /** The list has every version from this revision on. */
     #from;
@@ -25,8 +25,9 @@ export class Versions {
     #restorer;
 
     /**
-     * An empty history of the key `name`, whose changes from the revision `from` on come through
-     * `add`. `restorer(version)` returns a function that restores that version, or null if it cannot.
+     * Creates an empty history of the key `name`. Changes from the revision `from` on must be
+     * passed to `add`. `restorer(version)` returns a function that restores that version, or null
+     * if that is not possible.
      */
     constructor(name, from, restorer) {
         this.#name = name;
@@ -34,7 +35,7 @@ export class Versions {
         this.#restorer = restorer;
     }
 
-    /** Adds a change that the watch has brought. */
+    /** Adds a change that arrived from the watch. */
     add(change) {
         this.#list.unshift({ ...change, at: Date.now() });
         if (this.#list.length <= this.#countMax) return;
@@ -52,7 +53,8 @@ export class Versions {
         try {
             const page = await readHistory(this.#name, before, PAGE_VERSIONS);
             this.#error = null;
-            // New changes have pushed out the versions that this page would follow.
+            // New changes have evicted the end of the list meanwhile. Appending this page would
+            // leave a gap.
             if (before !== this.#from) return;
             this.#list.push(...page.versions);
             this.#countMax = Math.max(this.#countMax, this.#list.length);
@@ -115,7 +117,7 @@ export class Versions {
         else showDifference(difference, before, field(version, "value"));
     }
 
-    /** The value that `version` replaced, or null if that is no longer kept. */
+    /** Returns the value that `version` replaced, or null if that value is compacted. */
     async #valueBefore({ version, revision }) {
         if (version === 1) return "";
         const listed = revision >= this.#from && this.#list.find((it) => it.revision < revision);
@@ -145,7 +147,7 @@ function makeRow(version) {
     return element("li", "", opener);
 }
 
-/** An older node has no history, and answers 404. */
+/** Returns the message for a failed read. An older node has no history, and responds with 404. */
 function failure(error) {
     if (error.status === 404) return say("versions_unavailable");
     return say("versions_failed", { reason: visible(error.message || say("no_answer")) });

@@ -1,52 +1,53 @@
-// Chooses which write or election the page animates next, and writes its caption.
+// Chooses which write or election the page animates next, and writes the captions. One such
+// animation is called a "way".
 
 import { leaderOf } from "./history.js";
 import { clock, count, milliseconds, names, say } from "./words.js";
 
-/** An election that is older than this is history, and is not shown again. */
+/** An election that is older than this is not animated. */
 const NEWS_MS = 5000;
 
-/** The last votes for a slot may come so long after its first event. */
+/** How long after a slot's first event its last votes may still arrive. */
 const SETTLE_MS = 400;
 
-/** How long a wanted way may take to become whole. Under load, a slot may never be shown. */
+/** How long to wait for all events of a requested slot. Under load, they may never arrive. */
 const TIMEOUT_MS = 4000;
 
-/** Longer lists of names are told as a number. */
+/** A list with more names than this is shown as a count. */
 const NAMED_MAX = 4;
 
-/** So many slots between two ways mean that values were left out. */
+/** If at least this many slots lie between two animations, the caption says that it is a sample. */
 const SKIPPED_MIN = 3;
 
-/** Above so many writes a second, the node leaves out the events of some slots. */
+/** Above this many writes per second, the node omits the events of some slots. */
 const BUSY_PER_S = 10;
 
-/** More lines than this between two lanes are thinned out. */
+/** With more lines than this between two lanes, only some are drawn. */
 const LINES_MAX = 40;
 
-/** Chooses the ways for the stage. */
+/** Chooses the animations that flight.js plays. */
 export class Ways {
     #history;
     #cluster = null;
     #cut;
-    /** A slot or an election that goes before all others, and until when. */
+    /** A slot or an election to animate before all others. For a slot, `until` is the deadline. */
     #wanted = null;
     #lastSlot = 0;
-    /** The slot that is shown now; null during an election. */
+    /** The slot that is being animated, or null during an election. */
     #shown = null;
 
-    /** `cut()` ends the way that plays. */
+    /** `cut()` ends the current animation. */
     constructor(history, cut) {
         this.#history = history;
         this.#cut = cut;
     }
 
-    /** Takes the newest state of the cluster. */
+    /** Stores the newest state of the cluster. */
     see(cluster) {
         this.#cluster = cluster;
     }
 
-    /** Shows this slot now, as soon as its way is whole. */
+    /** Interrupts the current animation, and shows `slot` as soon as its events are complete. */
     want(slot) {
         this.#wanted = { slot, until: performance.now() + TIMEOUT_MS };
         this.#cut();
@@ -60,8 +61,8 @@ export class Ways {
     }
 
     /**
-     * The next way, or null while there is nothing new. A slot that an election has interrupted
-     * (`wasCut`) comes again, unless there is a newer one.
+     * Returns the next animation, or null while there is nothing new. A slot whose animation was
+     * interrupted (`wasCut`) is shown again, unless there is a newer slot.
      */
     next(wasCut) {
         if (!this.#cluster) return null;
@@ -82,7 +83,10 @@ export class Ways {
         return this.#write(slot, isSampled);
     }
 
-    /** About how many slots since the last way are not shown. Those of the leases' clock do not count. */
+    /**
+     * Estimates how many slots were skipped since the last animation. Slots that only advance the
+     * clock of the leases are not counted.
+     */
     #skippedBefore(slot) {
         const isBusy = this.#cluster.rates?.writes_per_s > BUSY_PER_S;
         if (isBusy) return slot.number - this.#lastSlot - 1;
@@ -121,7 +125,7 @@ export class Ways {
             },
             { text: say("step_answer", facts), legs: [[first, client]], active: [first] },
         ];
-        // A value can also come through the leader itself.
+        // Omit the first step if the value was written at the leader itself.
         const shown = client === leader ? steps.slice(1) : steps;
         const took = slot.took === 0 ? `< ${milliseconds(1)}` : milliseconds(slot.took);
         const title = say("way_of", { slot: facts.slot, time: clock(slot.answeredAt), took });
@@ -169,7 +173,10 @@ function isSettled(slot) {
     return performance.now() - slot.seenAt >= SETTLE_MS;
 }
 
-/** Each of `some` with each of `others`; where that is too much to see, each of them once. */
+/**
+ * Pairs each of `some` with each of `others`. If that gives too many lines, returns just enough
+ * pairs to include every node.
+ */
 function pairs(some, others) {
     if (some.length * others.length <= LINES_MAX) {
         return some.flatMap((one) => others.map((other) => [one, other]));

@@ -1,4 +1,4 @@
-// What the page says, in English and in Brazilian Portuguese.
+// The texts of the pages, in English and in Brazilian Portuguese, and the formatting of numbers.
 
 import { EVENTS, FINDINGS } from "./portuguese.js";
 
@@ -412,7 +412,7 @@ const TEXTS = {
 
 let language = chosen();
 
-/** The language of the page: what the reader chose before, else what the browser prefers. */
+/** Returns the page's language: the user's earlier choice, or else the browser's preference. */
 function chosen() {
     const kept = stored();
     if (kept) return kept;
@@ -425,35 +425,36 @@ function stored() {
         const kept = localStorage.getItem(STORED);
         return kept === "pt" || kept === "en" ? kept : null;
     } catch {
-        // Some browsers forbid it, for example in a private window.
+        // Some browsers forbid local storage, for example in a private window.
         return null;
     }
 }
 
-/** The tag of the language, as `lang` and `Intl` want it. */
+/** Returns the language tag for `lang` and `Intl`. */
 export function tag() {
     return language === "pt" ? "pt-BR" : "en";
 }
 
-/** Speaks another language from now on, and in this browser also next time. */
+/** Switches the language, and stores the choice in this browser. */
 export function speak(next) {
     language = next === "pt" ? "pt" : "en";
     try {
         localStorage.setItem(STORED, language);
     } catch {
-        // It holds until the page is closed.
+        // Without local storage, the choice lasts until the page is closed.
     }
 }
 
-/** The text `key`, with `{name}` replaced by `facts.name`. */
+/** Returns the text `key`, with each `{name}` replaced by `facts.name`. */
 export function say(key, facts = {}) {
     const text = TEXTS[key]?.[language === "pt" ? 1 : 0] ?? key;
     return text.replace(/\{(\w+)\}/g, (all, name) => String(facts[name] ?? all));
 }
 
 /**
- * What is wrong and what to do about it: `{text, advice}`; `nodes` are those that the finding names.
- * `isForeign` tells that it is in English though the page is not.
+ * Returns `{text, advice}` for a finding: what is wrong, and what to do about it. `nodes` are the
+ * nodes that the finding names. `isForeign` is true if the texts are in English although the page
+ * is not.
  */
 export function sayFinding(finding, nodes) {
     const { text, advice = "" } = finding;
@@ -463,37 +464,37 @@ export function sayFinding(finding, nodes) {
     return { text: said, advice: todo, isForeign: false };
 }
 
-/** What an event says; `peer` is the name of the other node that it is about, if it is about one. */
+/** Returns the text of an event. `peer` is the name of the other node that it concerns, if any. */
 export function sayEvent(event, peer) {
     const portuguese = language === "pt" && EVENTS[event.kind];
     return portuguese ? portuguese({ ...event, peer: peer ?? "outro nó" }) : event.text;
 }
 
-/** Names as a list in a sentence: "a, b and c". */
+/** Formats names as a list in a sentence: "a, b and c". */
 export function names(list) {
     return new Intl.ListFormat(tag(), { type: "conjunction" }).format(list);
 }
 
-/** A number as people write it. */
+/** Formats a number for the page's language. */
 export function count(number) {
     if (number === null || number === undefined) return say("none");
     const digits = number < 10 && !Number.isInteger(number) ? 1 : 0;
     return new Intl.NumberFormat(tag(), { maximumFractionDigits: digits }).format(number);
 }
 
-/** The same, but null where there is no number. */
+/** Formats a number like `count`, but returns null if there is no number. */
 export function known(number) {
     return number === null || number === undefined ? null : count(number);
 }
 
-/** Milliseconds as people say them. */
+/** Formats a time in milliseconds for display. */
 export function milliseconds(ms) {
     if (ms === null || ms === undefined) return say("none");
     if (ms >= 1000) return unit(ms / 1000, "second", 1);
     return unit(ms, "millisecond", ms < 10 ? 1 : 0);
 }
 
-/** A span of time in its two largest units: "3 h 12 min". */
+/** Formats a duration in its two largest units: "3 h 12 min". */
 export function span(ms) {
     const seconds = Math.max(0, Math.floor(ms / 1000));
     const parts = [
@@ -508,7 +509,7 @@ export function span(ms) {
     return shown.map(([number, name]) => unit(number, name, 0)).join(" ");
 }
 
-/** Bytes as people say them. */
+/** Formats a size in bytes for display. */
 export function bytes(number) {
     if (number < 1000) return unit(number, "byte", 0);
     if (number < 1_000_000) return unit(number / 1000, "kilobyte", 0);
@@ -516,7 +517,7 @@ export function bytes(number) {
     return unit(number / 1_000_000_000, "gigabyte", 1);
 }
 
-/** A part of a whole, in percent. */
+/** Formats a fraction as a percentage. */
 export function percent(part) {
     return new Intl.NumberFormat(tag(), { style: "percent" }).format(part);
 }
@@ -528,7 +529,7 @@ function unit(number, name, digits) {
     return new Intl.NumberFormat(tag(), style).format(number);
 }
 
-/** The time of day; with the date if it was another day. */
+/** Formats the time of day, with the date if it is not today. */
 export function clock(ms) {
     const date = new Date(ms);
     const isToday = date.toDateString() === new Date().toDateString();
