@@ -1,5 +1,11 @@
-//! Lets a call in: asks the guard, confirms the node's copy of the users where that matters, and
-//! checks the options.
+//! Decides whether a request may run: authorizes its caller, and checks its options.
+//!
+//! The table of users lives in the log, but the `Guard` authorizes callers against this node's
+//! copy, which can be out of date. A revoked user must be rejected all the same, and a new user
+//! must be admitted. So each call is protected in one of the ways in [`Check`] (ADR 0052).
+//!
+//! Two terms recur here. A *pass* is a number that changes whenever its user may have lost a
+//! permission. To *confirm* the users is to update this node's copy by a linearizable lookup.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,48 +26,53 @@ use tracing::info;
 
 use super::etcd::{Format, demands_leader};
 use super::request::{is_linearizable, timeout_of};
-use super::routes::{ADMINISTER, Endpoint};
+use super::routes::{ADMINISTER, Endpoint, RouteTarget};
 use super::{audit, options};
 
-/// How long a call that needs no quorum waits for newer users.
+/// How long a call that works without a quorum waits for this node's copy of the users to be
+/// updated. After this time, the call continues with the old copy.
 pub(super) const PATIENCE: Duration = Duration::from_millis(500);
 
+/// Receives a new `Guard` whenever the tokens, certificates or users change.
 type Guards = watch::Receiver<Arc<Guard>>;
 
-/// What keeps a revoked user from a call.
+/// How a call is protected against a revoked user whom this node's copy of the users still lists.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Check {
-    /// Its requests carry a pass, which the learners check.
+    /// The call's commands and lookups carry the user's pass, which the learners check.
     Pass,
-    /// The node confirms its copy of the users first.
+    /// The node updates its copy of the users by a linearizable lookup before it runs the call.
     Confirm,
-    /// The same, unless the caller asks for a stale read.
+    /// Like `Confirm`, unless the caller requests a stale read.
     ConfirmUnlessStale,
-    /// Only the node's copy, because the call must work without a quorum.
+    /// The node trusts its local copy of the users, because the call must work without a quorum.
     Copy,
 }
 
-/// Checks that the caller may make this call, by the newest of `guards`.
+/// Checks that the caller may make this call, according to the newest guard in `guards`, and makes
+/// the request's query canonical. Logs and audits a refusal by the guard.
 pub(super) async fn admit(
     shared: &Shared,
     guards: &mut Guards,
-    route @ (needs, endpoint): (Needs, Endpoint),
+    route @ RouteTarget { needs, endpoint }: RouteTarget,
     request: &mut Request<Incoming>,
 ) -> Result<Admission, Denial> {
     let authorized = guards.borrow_and_update().authorize(needs, request);
     let mut admission = match authorized {
         Ok(admission) => admission,
-        // In boxes, so that other calls need not carry their memory.
+        // The rare paths are boxed, so that they do not enlarge the future of every call.
         Err(denial) => Box::pin(reconsider(shared, guards, route, request, denial)).await?,
     };
     read_options(shared, endpoint, &admission.caller, request)?;
-    // The lines of a stream are not sent again with a newer pass.
-    let has_lines = endpoint == Endpoint::Send && is_ndjson(request.headers());
-    let check = if has_lines { Check::Confirm } else { check_of(endpoint) };
+    // The lines of an NDJSON stream are not resubmitted with a newer pass after a refusal, so the
+    // users must be confirmed before the first line.
+    let is_line_stream = endpoint == Endpoint::Send && is_ndjson(request.headers());
+    let check = if is_line_stream { Check::Confirm } else { check_of(endpoint) };
     if matches!(check, Check::Confirm | Check::ConfirmUnlessStale) && !needs.is_open() {
         if shared.access.depends_on_users(&admission) && !check.takes_copy(request) {
             match Box::pin(confirm(shared, guards, route, request)).await {
-                // Recovery from a lost quorum begins with a snapshot. It is a stale read then.
+                // Recovery from a lost quorum starts with a snapshot. So a node that is cut off
+                // serves the snapshot as a stale read, with the users that it knows.
                 Err(Denial::Other(problem))
                     if endpoint == Endpoint::Etcd(Rpc::Snapshot)
                         && problem.status().is_server_error()
@@ -71,7 +82,7 @@ pub(super) async fn admit(
         }
         admission.is_unchecked = is_unchecked(shared, route, &admission, request);
     } else if matches!(endpoint, Endpoint::LookUpKeys | Endpoint::ScanRange) {
-        // Only a node may name a pass.
+        // These lookups contain a pass, and only a node is trusted to supply one.
         admission.is_unchecked = admission.caller != Caller::Node;
     }
     refuse_unchecked(shared, &admission)?;
@@ -86,6 +97,8 @@ pub(super) async fn admit(
     Ok(admission)
 }
 
+/// Returns how `endpoint` is protected against revoked users. The default is `Confirm`, which is
+/// always safe.
 #[expect(clippy::wildcard_enum_match_arm, reason = "a new call gets the safe way")]
 #[rustfmt::skip]
 const fn check_of(endpoint: Endpoint) -> Check {
@@ -111,17 +124,20 @@ const fn check_of(endpoint: Endpoint) -> Check {
 }
 
 impl Check {
+    /// Returns whether `request` is authorized by the local copy of the users, without confirming
+    /// it.
     fn takes_copy(self, request: &Request<Incoming>) -> bool {
         let is_stale = || matches!(is_linearizable(Query::of(request.uri())), Ok(false));
         self == Self::Copy || self == Self::ConfirmUnlessStale && is_stale()
     }
 }
 
-/// The guard has refused a call. Its caller may be a user that this node does not know yet.
+/// Authorizes a refused call again with newer users. The caller may be a new user, or have a new
+/// login, that this node's copy does not contain yet.
 async fn reconsider(
     shared: &Shared,
     guards: &mut Guards,
-    route @ (needs, endpoint): (Needs, Endpoint),
+    route @ RouteTarget { needs, endpoint }: RouteTarget,
     request: &mut Request<Incoming>,
     denial: Denial,
 ) -> Result<Admission, Denial> {
@@ -132,61 +148,68 @@ async fn reconsider(
     if !check_of(endpoint).takes_copy(request) {
         return confirm(shared, guards, route, request).await;
     }
+    // The call must work without a quorum, so wait only briefly. A failed update is an error only
+    // if the old copy cannot judge the caller.
     let confirmed = confirm_users(shared, guard.unknown_login(request), PATIENCE).await;
     let guard = guards.borrow_and_update().clone();
     if guard.table().is_none() || guard.unknown_login(request).is_some() {
-        confirmed.map_err(|it| unconfirmed(shared, it, route, request))?;
+        confirmed.map_err(|error| unconfirmed(shared, error, route.endpoint, request))?;
     }
     decide(shared, &guard, route, request).await
 }
 
-/// Decides by every change of the users that was answered before.
+/// Updates this node's copy of the users with every change that has completed so far, and then
+/// authorizes the call.
 async fn confirm(
     shared: &Shared,
     guards: &mut Guards,
-    route: (Needs, Endpoint),
+    route: RouteTarget,
     request: &mut Request<Incoming>,
 ) -> Result<Admission, Denial> {
     let login = shared.access.guard().unknown_login(request);
     let timeout = timeout_of(&shared.config(), Query::of(request.uri()));
-    let patience = timeout.unwrap_or(Duration::MAX).min(shared.client_timeout());
-    let waits = matches!(route, (_, Endpoint::Etcd(_)))
+    let wait_max = timeout.unwrap_or(Duration::MAX).min(shared.client_timeout());
+    let waits_out_outage = matches!(route.endpoint, Endpoint::Etcd(_))
         && !demands_leader(Format::of(request.headers()), request.headers());
-    let confirmed = confirm_users_patiently(shared, (login, patience), waits).await;
-    confirmed.map_err(|it| unconfirmed(shared, it, route, request))?;
+    let confirmed = confirm_users_patiently(shared, (login, wait_max), waits_out_outage).await;
+    confirmed.map_err(|error| unconfirmed(shared, error, route.endpoint, request))?;
     let guard = guards.borrow_and_update().clone();
     decide(shared, &guard, route, request).await
 }
 
-/// Clients of etcd decide by its texts whether to try again, and where.
+/// Returns the error for a call whose users could not be confirmed. A call of etcd's API gets
+/// etcd's own error text, by which clients decide whether to retry, and where.
 fn unconfirmed(
     shared: &Shared,
     error: CallError,
-    (_, endpoint): (Needs, Endpoint),
+    endpoint: Endpoint,
     request: &Request<Incoming>,
 ) -> Problem {
     let Endpoint::Etcd(_) = endpoint else { return error.into() };
-    let demands =
+    let has_no_leader =
         shared.is_cut_off() && demands_leader(Format::of(request.headers()), request.headers());
-    let text = if demands { "etcdserver: no leader" } else { "etcdserver: request timed out" };
+    let text =
+        if has_no_leader { "etcdserver: no leader" } else { "etcdserver: request timed out" };
     Problem::from(error).detail(text)
 }
 
-/// Asks `guard` for the last time.
+/// Makes the final decision with `guard`, and reports a refusal.
 async fn decide(
     shared: &Shared,
     guard: &Guard,
-    route @ (needs, _): (Needs, Endpoint),
+    route: RouteTarget,
     request: &mut Request<Incoming>,
 ) -> Result<Admission, Denial> {
-    match guard.authorize(needs, request) {
+    match guard.authorize(route.needs, request) {
         Ok(admission) => Ok(admission),
         Err(denial) => Err(report(shared, route, request, denial).await),
     }
 }
 
-/// While the users are enabled, a node that does not check them must not be a way in. Repeat this
-/// after the call: the learner may have caught up meanwhile.
+/// Rejects a call whose caller was not checked against the users, if authentication is enabled. A
+/// node without `api.users` must not become a way around authentication.
+///
+/// Repeat this check after a read, because the learner may have learned of `auth enable` meanwhile.
 pub(super) fn refuse_unchecked(shared: &Shared, admission: &Admission) -> Result<(), Problem> {
     let are_enabled = || log_demands_users(shared) || shared.access.guard().are_users_enabled();
     if admission.is_unchecked && are_enabled() {
@@ -196,10 +219,12 @@ pub(super) fn refuse_unchecked(shared: &Shared, admission: &Admission) -> Result
     }
 }
 
-/// Whether this node does not check users, or the node that asks this learner does not.
+/// Returns whether the original caller was not checked against the table of users: either this node
+/// runs without `api.users`, or the node that forwards the call to this learner does. A caller from
+/// the token file needs no such check.
 fn is_unchecked(
     shared: &Shared,
-    (needs, endpoint): (Needs, Endpoint),
+    RouteTarget { needs, endpoint }: RouteTarget,
     admission: &Admission,
     request: &Request<Incoming>,
 ) -> bool {
@@ -212,32 +237,33 @@ fn is_unchecked(
     }
 }
 
-/// Logs a refusal, and returns it.
+/// Logs and audits `denial`, and returns it.
 async fn report(
     shared: &Shared,
-    route @ (needs, endpoint): (Needs, Endpoint),
+    route @ RouteTarget { needs, endpoint }: RouteTarget,
     request: &mut Request<Incoming>,
     denial: Denial,
 ) -> Denial {
     if needs == Needs::Node {
         tell_refused(shared, request, &denial.clone().into());
     }
-    // Nodes try their links and their gossip again and again.
+    // Nodes retry their links and their gossip constantly, which would flood the audit trail.
     if !matches!(endpoint, Endpoint::Peer | Endpoint::Gossip) {
         audit::refused(&shared.access, route, request, &denial).await;
     }
     denial
 }
 
-/// Makes the query canonical, and refuses options that `endpoint` would ignore.
+/// Makes the query canonical, and rejects options that `endpoint` would ignore (ADR 0050).
 fn read_options(
     shared: &Shared,
     endpoint: Endpoint,
     caller: &Caller,
     request: &mut Request<Incoming>,
 ) -> Result<(), Problem> {
-    // A client node has checked the rights of its caller. An older one did that by its own
-    // reading of the query, so the learner must read the same.
+    // Leave a forwarded query as it is. The client node has checked its caller's permissions, and
+    // an older client node did so without decoding the query. If the learner read the query
+    // differently, it could return keys that were not checked.
     let is_forwarded = || matches!(caller, Caller::Node) && shared.me.role == Role::Learner;
     if request.uri().query().is_some() && !is_forwarded() && !shared.config().api.literal_plus {
         Query::make_canonical(request.uri_mut())?;
@@ -245,7 +271,7 @@ fn read_options(
     options::check(endpoint, request)
 }
 
-/// Logs that a node may not link to this one. Without TLS, the other node's log is enough.
+/// Logs that another node's link was refused. Without TLS, the other node's own log is enough.
 fn tell_refused(shared: &Shared, request: &Request<Incoming>, problem: &Problem) {
     let Some(certificates) = shared.access.tls().now() else { return };
     if let Some(node) = link::caller(request.headers()) {

@@ -1,4 +1,5 @@
-//! Puts refusals into the audit trail, and the calls whose route says what they do.
+//! Writes to the audit trail: refused calls, and calls whose route alone identifies the action,
+//! such as backups and administrative calls.
 
 use std::sync::Arc;
 
@@ -6,7 +7,7 @@ use hyper::body::Incoming;
 use hyper::{Request, Response, StatusCode, Uri};
 use paxosd_etcd::Rpc;
 use paxosd_http::access::{Admission, Denial};
-use paxosd_http::{Body, Caller, Needs, Problem, Query, called_from};
+use paxosd_http::{Body, Caller, Problem, Query, called_from};
 use paxosd_node::access::Access;
 use paxosd_node::audit::{Line, Origin, quoted};
 use percent_encoding::percent_decode_str;
@@ -15,27 +16,33 @@ use super::etcd;
 use super::kv::ONCE;
 use super::response::{HttpResult, counted_status};
 use super::revocation::REVOKED;
-use super::routes::{ADMINISTER, Endpoint};
+use super::routes::{ADMINISTER, Endpoint, RouteTarget};
 
+/// The audit trail's explanation for a `MemberList` call that was refused for lack of a login.
 const MEMBER_LIST: &str = "it lists the members without a login; `api.open_member_list: true` \
                            allows that, for Patroni up to 4.1.0 and `etcdctl --cluster`";
 
-/// A call that was let in.
+/// The audit state of an admitted call. Call `begin` before the handler runs, and `end` after.
 pub(super) struct Audited {
+    /// Who made the call, and by which route.
     pub(super) origin: Origin,
+    /// The call's audit entry, which is written when it is dropped. `None` if the call is audited
+    /// only when it is refused.
     line: Option<Box<Line>>,
 }
 
 impl Audited {
-    /// `audits_writes` reads `api.audit_writes`. Most calls do not need that setting.
+    /// Starts to audit a call. `audits_writes` returns the setting `api.audit_writes`. It is a
+    /// closure because most calls do not need to read the configuration.
     pub(super) fn begin<B>(
-        (needs, endpoint): (Needs, Endpoint),
+        RouteTarget { needs, endpoint }: RouteTarget,
         admission: &Admission,
         request: &Request<B>,
         audits_writes: impl FnOnce() -> bool,
     ) -> Self {
-        // A change of the users has a line of its own.
-        let is_auth = matches!(endpoint, Endpoint::Etcd(it) if it.path().starts_with("/v3/auth/"));
+        // A change of the users gets its own audit entry elsewhere.
+        let is_auth =
+            matches!(endpoint, Endpoint::Etcd(rpc) if rpc.path().starts_with("/v3/auth/"));
         let is_about_users = is_auth || endpoint.label() == "/users";
         let action = if needs == ADMINISTER && !is_about_users {
             Some("administer")
@@ -53,20 +60,24 @@ impl Audited {
         let mut origin = origin_of(endpoint, admission.caller.clone(), request);
         let may_be_refused = admission.scope.is_limited()
             || matches!(endpoint, Endpoint::Etcd(Rpc::UserGet | Rpc::RoleGet));
+        // Allocate the place where the handler names its object only if an entry may need it.
         origin.object = (action.is_some() || may_be_refused).then(Arc::default);
         Self { line: action.map(|action| origin.clone().line(action, None)), origin }
     }
 
-    pub(super) fn end(self, access: &Access, uri: &Uri, answer: &HttpResult) {
-        let status = answer.as_ref().map_or_else(Problem::status, counted_status);
+    /// Records the outcome of the call. A call without its own entry is recorded only if the
+    /// handler refused it, or if its caller was revoked while it ran.
+    pub(super) fn end(self, access: &Access, uri: &Uri, result: &HttpResult) {
+        let status = result.as_ref().map_or_else(Problem::status, counted_status);
         if let Some(mut line) = self.line {
-            let goes_on =
-                |it: &Response<Body>| it.body().is_stream() || status == StatusCode::ACCEPTED;
+            let continues_later = |response: &Response<Body>| {
+                response.body().is_stream() || status == StatusCode::ACCEPTED
+            };
             line.outcome = match status {
                 StatusCode::FORBIDDEN => "refused",
                 StatusCode::GATEWAY_TIMEOUT => "unknown",
                 _ if !status.is_success() => "failed",
-                _ if answer.as_ref().is_ok_and(goes_on) => "begun",
+                _ if result.as_ref().is_ok_and(continues_later) => "begun",
                 _ => "done",
             };
         } else if status == StatusCode::FORBIDDEN {
@@ -78,19 +89,20 @@ impl Audited {
     }
 }
 
-/// The guard has refused `request`.
+/// Records in the audit trail that the guard has refused `request`.
 pub(super) async fn refused(
     access: &Access,
-    (needs, endpoint): (Needs, Endpoint),
+    RouteTarget { needs, endpoint }: RouteTarget,
     request: &mut Request<Incoming>,
     denial: &Denial,
 ) {
     let origin = origin_of(endpoint, access.guard().caller_of(needs, request), request);
     let problem = Problem::from(denial.clone());
-    let is_too_early =
+    let is_member_list_before_login =
         endpoint == Endpoint::Etcd(Rpc::MemberList) && problem.status() == StatusCode::UNAUTHORIZED;
-    let why = if is_too_early { MEMBER_LIST.to_owned() } else { problem.to_string() };
-    // The bodies of strangers stay unread.
+    let why =
+        if is_member_list_before_login { MEMBER_LIST.to_owned() } else { problem.to_string() };
+    // Read the body only if the caller is authenticated.
     let object = match (endpoint, &origin.caller) {
         (Endpoint::Etcd(rpc), Caller::Named(_)) => etcd::object_in(rpc, request).await,
         (Endpoint::AddUser, Caller::Named(_)) => etcd::object_in(Rpc::UserAdd, request).await,
@@ -99,17 +111,17 @@ pub(super) async fn refused(
     access.audit_refusal(Some(origin.or_about(object)), "call", &why);
 }
 
-/// The user or the keys that `uri` names.
+/// Returns the user, key or prefix that `uri` names, formatted for the audit trail.
 fn object_in(uri: &Uri) -> Option<String> {
     let after = |route| {
         let path = uri.path().strip_prefix(ONCE).unwrap_or(uri.path());
-        let rest = path.strip_prefix(route).filter(|it| !it.is_empty())?;
+        let rest = path.strip_prefix(route).filter(|rest| !rest.is_empty())?;
         Some(quoted(&percent_decode_str(rest).collect::<Vec<_>>()))
     };
-    let option = |name| Query::of(uri).bytes(name).map(|it| quoted(&it));
+    let option = |name| Query::of(uri).bytes(name).map(|value| quoted(&value));
     (after("/keys/").or_else(|| option("key")))
-        .or_else(|| option("prefix").map(|it| format!("prefix {it}")))
-        .or_else(|| after("/users/").map(|it| format!("user {it}")))
+        .or_else(|| option("prefix").map(|prefix| format!("prefix {prefix}")))
+        .or_else(|| after("/users/").map(|user| format!("user {user}")))
 }
 
 fn origin_of<B>(endpoint: Endpoint, caller: Caller, request: &Request<B>) -> Origin {

@@ -1,4 +1,6 @@
-//! Refuses a condition in the body of a call that would ignore it. Other unknown fields pass.
+//! Rejects a request body that contains a condition, such as `if` or `cas`, which the call would
+//! ignore. The caller would otherwise take an unconditional write for a conditional one. Other
+//! unknown fields are allowed.
 
 use std::fmt;
 
@@ -14,19 +16,21 @@ use serde_json::value::RawValue;
 use super::options::CONDITION;
 use super::request::any_body;
 
-/// In a body, these may as well describe the value.
+/// Field names that can be conditions, but are allowed in a body, where they may just as well
+/// describe the value.
 const DESCRIPTIONS: [&str; 5] = ["revision", "rev", "index", "version", "etag"];
 
-/// The length of the shortest condition, with its comma.
+/// The length of the shortest possible condition in a JSON object, including its comma.
 pub(super) const BYTES_MIN: usize = r#","if":1"#.len();
 
-/// Checks the fields of `body`, if that is a JSON object.
+/// Rejects `body` if it is a JSON object with a field that looks like a condition.
 pub(super) fn refuse_in(body: &[u8]) -> Result<(), Problem> {
     refuse(body, FirstCondition { except: &DESCRIPTIONS })
 }
 
-fn refuse(body: &[u8], wanted: FirstCondition) -> Result<(), Problem> {
-    let found = serde_json::Deserializer::from_slice(body).deserialize_map(wanted);
+/// Rejects `body` if `visitor` finds a condition in it. A body that is no JSON object passes.
+fn refuse(body: &[u8], visitor: FirstCondition) -> Result<(), Problem> {
+    let found = serde_json::Deserializer::from_slice(body).deserialize_map(visitor);
     let Ok(Some(name)) = found else { return Ok(()) };
     Err(Problem::bad_request("Unsupported option")
         .detail(format!("this call has no field `{name}`, and would not obey it"))
@@ -35,7 +39,7 @@ fn refuse(body: &[u8], wanted: FirstCondition) -> Result<(), Problem> {
         .hint("only POST /txn has conditions in its body; one key takes the header If-Match"))
 }
 
-/// The same for a call that needs no body.
+/// Reads the body of a call that normally has none, and rejects it if it contains a condition.
 pub(super) async fn refuse_in_unused(
     config: &Config,
     request: &mut Request<Incoming>,
@@ -43,23 +47,25 @@ pub(super) async fn refuse_in_unused(
     if request.body().is_end_stream() {
         return Ok(());
     }
-    // A deletion has no value that a revision could describe.
+    // A deletion has no value that a field such as `revision` could describe.
     let except = if request.method() == Method::DELETE { &[][..] } else { &DESCRIPTIONS };
     refuse(&Box::pin(any_body(config, request)).await?, FirstCondition { except })
 }
 
 fn is_condition(name: &str, except: &[&str]) -> bool {
-    // The response repeats the name.
+    // The error response repeats the name, so its length must be limited.
     if name.len() > 64 {
         return false;
     }
     let folded = name.to_ascii_lowercase().replace(['_', '-'], "");
     let mut names = CONDITION.split(' ').chain(["condition", "conditions"]);
-    names.any(|it| it == folded) && !except.contains(&&*folded)
+    names.any(|condition| condition == folded) && !except.contains(&&*folded)
 }
 
-/// Keeps only one name, however many fields there are.
+/// Finds the first field of a JSON object that looks like a condition. It stores only that name,
+/// however many fields the object has.
 struct FirstCondition {
+    /// Names that are not treated as conditions.
     except: &'static [&'static str],
 }
 

@@ -1,4 +1,4 @@
-//! Lets the pages of the websites in `api.cors_origins` call this node from a browser.
+//! Implements CORS: lets pages of the websites in `api.cors_origins` call this node from a browser.
 //!
 //! Such a page must send its token itself. No response allows credentials, so the password or the
 //! certificate that a browser remembers gives the page nothing.
@@ -13,27 +13,29 @@ use paxosd_http::Body;
 
 const METHODS: HeaderValue = HeaderValue::from_static("GET, HEAD, POST, PUT, DELETE");
 
-/// The headers of a response that a page needs, beside those that it can always read.
+/// The response headers that a page may read, in addition to those that CORS always allows.
 const EXPOSED: HeaderValue =
     HeaderValue::from_static("ETag, Retry-After, Paxos-Served-By, Paxos-Progress-Ms");
 
-/// How long a browser may remember the answer to a preflight request, in seconds.
+/// How long a browser may cache the response to a preflight request, in seconds.
 const MAX_AGE_S: u32 = 600;
 
-/// The listed website from whose page a request comes.
+/// The `Origin` header of a request from a website that `api.cors_origins` lists.
 pub(super) struct ListedOrigin(HeaderValue);
 
 impl ListedOrigin {
-    /// `None` unless `origins` lists this value of the header `Origin`.
+    /// Returns `None` unless `origins` lists `origin`, the value of the `Origin` header.
     pub(super) fn of(origin: &HeaderValue, origins: &[String]) -> Option<Self> {
-        let is_it = |listed: &String| origin.as_bytes().eq_ignore_ascii_case(listed.as_bytes());
-        origins.iter().any(is_it).then(|| Self(origin.clone()))
+        let is_match = |listed: &String| origin.as_bytes().eq_ignore_ascii_case(listed.as_bytes());
+        origins.iter().any(is_match).then(|| Self(origin.clone()))
     }
 
-    /// The answer, if the browser only asks whether it may send a request. It shows no token then.
+    /// Returns the response if `request` is a preflight request. A browser sends no token with a
+    /// preflight request, so this must run before authorization.
     pub(super) fn preflight<B>(&self, request: &Request<B>) -> Option<Response<Body>> {
-        let asked = request.headers();
-        if request.method() != Method::OPTIONS || !asked.contains_key(ACCESS_CONTROL_REQUEST_METHOD)
+        let request_headers = request.headers();
+        if request.method() != Method::OPTIONS
+            || !request_headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD)
         {
             return None;
         }
@@ -42,14 +44,14 @@ impl ListedOrigin {
         let headers = response.headers_mut();
         headers.insert(ACCESS_CONTROL_ALLOW_METHODS, METHODS);
         headers.insert(ACCESS_CONTROL_MAX_AGE, MAX_AGE_S.into());
-        for names in asked.get_all(ACCESS_CONTROL_REQUEST_HEADERS) {
+        for names in request_headers.get_all(ACCESS_CONTROL_REQUEST_HEADERS) {
             headers.append(ACCESS_CONTROL_ALLOW_HEADERS, names.clone());
         }
         self.allow(headers);
         Some(response)
     }
 
-    /// Lets the page read a response with these `headers`.
+    /// Adds the response headers that allow the page to read the response.
     pub(super) fn allow(&self, headers: &mut HeaderMap) {
         headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, self.0.clone());
         headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, EXPOSED);

@@ -21,11 +21,13 @@ use tracing::{Instrument as _, Span, error_span, info};
 
 use crate::{App, OtherRoles};
 
-/// The released name of this module in the log.
+/// The log target of this module. It keeps the name from earlier releases, which `RUST_LOG` uses.
 const TARGET: &str = "paxosd::daemon";
 
-/// Starts a runtime, and waits for [`run`] in it. Async code is compiled in the crate that polls
-/// it, so this keeps the daemon out of the command line's crate, which is not built for speed.
+/// Starts a runtime, and blocks on [`run`] in it.
+///
+/// Async code is compiled in the crate that polls it. This function keeps the daemon's code out of
+/// the command line's crate, which is not optimized for speed.
 ///
 /// # Errors
 /// When the runtime cannot start, or [`run`] fails.
@@ -44,17 +46,17 @@ pub fn run_blocking(
     outcome
 }
 
-/// Runs `nodes` of the cluster `config` until SIGTERM or SIGINT. Meanwhile, each applies changes of
-/// the configuration file, which it finds with its `Origin`.
+/// Runs `nodes` of the cluster `config` until SIGTERM or SIGINT. Each node follows changes of the
+/// configuration file, which it finds through its `Origin`.
 ///
 /// # Errors
-/// When a node cannot start, or its disk fails. That ends all of them.
+/// When a node cannot start, or its disk fails. This stops all nodes of the process.
 pub async fn run(
     config: Config,
     nodes: Vec<(NodeConfig, Origin)>,
     log: LogControl,
 ) -> anyhow::Result<()> {
-    // From here on, SIGHUP does not end the process.
+    // Once a handler is installed, SIGHUP no longer terminates the process.
     let hangup = || signal(SignalKind::hangup()).context("watch for SIGHUP");
     let mut terminate = signal(SignalKind::terminate()).context("watch for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("watch for SIGINT")?;
@@ -65,9 +67,11 @@ pub async fn run(
     let (failed, mut failures) = mpsc::channel(1);
     let log = Arc::new(log);
     let neighbours = Arc::new(Neighbours::new(nodes.iter().map(|(me, _)| me.id).collect()));
-    // One for all its nodes, so that each can tell its neighbours from their twins.
+    // All nodes of the process share one incarnation. By it, a node distinguishes the other nodes
+    // of its own process from those of a duplicate process.
     let incarnation = Incarnation(rng().next_u64() | 1);
-    let (mut starting, other_roles) = (Vec::new(), OtherRoles::default());
+    let mut starting = Vec::new();
+    let other_roles = OtherRoles::default();
     for (me, origin) in nodes {
         let reloads = Reloads { origin, log: log.clone(), hangup: hangup()? };
         let is_alone = neighbours.count() == 1;
@@ -78,7 +82,8 @@ pub async fn run(
         };
         let node = (!is_alone).then(|| me.name.clone());
         let failed = Failure { to: failed.clone(), node };
-        let (config, neighbours) = (config.clone(), neighbours.clone());
+        let config = config.clone();
+        let neighbours = neighbours.clone();
         let other_roles = other_roles.clone();
         let node = async move {
             let prepared = PreparedNode::new(&config, me, incarnation, neighbours, failed.clone());
@@ -89,8 +94,9 @@ pub async fn run(
     }
     drop(other_roles);
     let started = tokio::select! {
-        started = all(starting) => started?,
-        // A long log may still be replaying. What is on disk stays as it is.
+        started = start_all(starting) => started?,
+        // A node may still be replaying a long log. Exiting now is safe, and leaves the disk as it
+        // is.
         _ = terminate.recv() => return Ok(()),
         _ = interrupt.recv() => return Ok(()),
     };
@@ -102,10 +108,10 @@ pub async fn run(
     match outcome {
         Ok(why) => {
             info!(target: TARGET, why, "stopping");
-            let together = Arc::new(Barrier::new(neighbours.count()));
+            let barrier = Arc::new(Barrier::new(neighbours.count()));
             let stopping = started.into_iter().map(|node| {
                 let span = node.span.clone();
-                node.stop(together.clone()).instrument(span)
+                node.stop(barrier.clone()).instrument(span)
             });
             stopping.collect::<JoinSet<_>>().join_all().await;
             info!(target: TARGET, "stopped");
@@ -117,8 +123,8 @@ pub async fn run(
     }
 }
 
-/// The runtime. With one thread it is tokio's simple one, which runs tasks in the order in which
-/// they were woken: a role handles everything that has just arrived in one go.
+/// Builds the runtime. With one thread, it is tokio's current-thread runtime, which runs tasks in
+/// the order in which they were woken. A role then handles all newly arrived input as one batch.
 fn runtime(config: &Config) -> std::io::Result<tokio::runtime::Runtime> {
     let threads = config.limits.threads.and_then(|threads| threads.try_into().ok());
     match threads.unwrap_or_else(workers) {
@@ -129,17 +135,17 @@ fn runtime(config: &Config) -> std::io::Result<tokio::runtime::Runtime> {
     }
 }
 
-/// The default of `limits.threads`: half of the processors that this process may use. Waking a
-/// second thread costs more than the little work of one message, and the machine also runs other
-/// nodes and the kernel's part of the work.
+/// Returns the default of `limits.threads`: half of the processors that this process may use.
+/// Waking a second thread costs more than handling one message, and the machine also runs other
+/// nodes and the kernel's share of the work.
 fn workers() -> usize {
     const WORKERS_MAX: usize = 8;
     let processors = thread::available_parallelism().map_or(1, usize::from);
     (processors / 2).clamp(1, WORKERS_MAX)
 }
 
-/// Starts nodes at the same time. The first error ends it.
-async fn all(
+/// Starts the nodes concurrently. The first error aborts the others.
+async fn start_all(
     starting: Vec<impl Future<Output = anyhow::Result<RunningNode>> + Send + 'static>,
 ) -> anyhow::Result<Vec<RunningNode>> {
     let mut starting: JoinSet<_> = starting.into_iter().collect();
@@ -156,7 +162,7 @@ async fn start(
     reloads: Reloads,
     other_roles: &OtherRoles,
 ) -> anyhow::Result<RunningNode> {
-    // First, so that a port that is taken is reported before a long log is read.
+    // Bind first, so that a port in use is reported before a long log is replayed.
     let listeners = crate::bind(&prepared.shared).await?;
     let node = prepared.start().await?;
     let RunningNode { shared, roles, gossip, inbound, serving, .. } = &node;
@@ -169,8 +175,10 @@ async fn start(
         feed: Feed::default(),
     };
     crate::start(app, listeners, other_roles, serving)?;
-    let (config, me) = (shared.config(), &shared.me);
-    let (api, monitor) = (config.api_entrance(me).port, config.monitor_entrance(me).port);
+    let config = shared.config();
+    let me = &shared.me;
+    let api = config.api_entrance(me).port;
+    let monitor = config.monitor_entrance(me).port;
     let peer = config.machine_of(&me.name).and_then(MachineConfig::open_peer_port);
     if let Some(machine) = config.machine_of(&me.name).filter(|_| config.callers.separate) {
         let callers = config.client_urls(machine).first().map(ToString::to_string);

@@ -1,4 +1,5 @@
-//! Hints for callers that ask the wrong node or port: where their path is served.
+//! Builds the error for a request that reached the wrong node or port, with a hint that says where
+//! its path is served.
 
 use hyper::Method;
 use paxosd_config::{Config, NodeConfig};
@@ -8,8 +9,8 @@ use paxosd_survey::Target;
 
 use super::routes::{role_routes, table};
 
-/// The error for a request that `me` has no route for. If another node or port serves the path, a
-/// hint gives its URL.
+/// Returns the error for a request for which `me` has no route. If another node or port serves the
+/// path, the error's hint gives that URL.
 pub(super) fn problem(
     missed: Missed,
     config: &Config,
@@ -17,11 +18,11 @@ pub(super) fn problem(
     method: &Method,
     path: &str,
 ) -> Problem {
-    let is_nowhere_here = missed == Missed::Path;
+    let is_unknown_path = missed == Missed::Path;
     let problem = missed.into_problem(method, path);
-    // A client must not take it for a key that does not exist.
-    let problem = if is_nowhere_here { problem.member("no_route", true) } else { problem };
-    match server_of(config, me, method, path).filter(|_| is_nowhere_here) {
+    // Mark the error, so that a client does not mistake this 404 for a missing key.
+    let problem = if is_unknown_path { problem.member("no_route", true) } else { problem };
+    match server_of(config, me, method, path).filter(|_| is_unknown_path) {
         Some(node) => {
             let node = Target::listed(config, node);
             problem.hint(format!("{} serves it: {}{path}", node.name, node.url(&node.api)))
@@ -30,8 +31,8 @@ pub(super) fn problem(
     }
 }
 
-/// A node that serves `path` on its API port: `me` if the caller asked its monitor port, otherwise
-/// the first node of another role that does.
+/// Returns a node that serves `path` on its API port. This is `me` if the caller used the monitor
+/// port by mistake, and otherwise the first node of another role with that route.
 fn server_of<'c>(
     config: &'c Config,
     me: &'c NodeConfig,
@@ -73,7 +74,7 @@ mod tests {
                 "learner1 serves it: http://learner1:5001/values/7",
             ),
             ("learner2", Method::POST, "/send", "client1 serves it: http://client1:6001/send"),
-            // The monitor port of that very node.
+            // The request reached the monitor port of the right node.
             ("client2", Method::POST, "/send", "client2 serves it: http://client2:6002/send"),
         ] {
             assert_eq!(hint(me, method, path).as_deref(), Some(url));

@@ -1,5 +1,5 @@
-//! Keeps a browser's watch alive through an outage. `EventSource` gives up after any status but
-//! 200, and connects again when a stream ends.
+//! Keeps a browser's watch alive through an outage. `EventSource` gives up for good after any
+//! status but 200, but reconnects when a stream ends. So temporary errors become empty streams.
 
 use bytes::Bytes;
 use hyper::header::{ACCEPT, CACHE_CONTROL};
@@ -8,10 +8,11 @@ use paxosd_http::{Body, Query, sse};
 
 use super::request::first_event;
 
-/// Whether `request` is a watch of an `EventSource` that has a position. One without must get its
-/// error, or it would take itself for open, and miss events.
+/// Returns whether `request` is an `EventSource` watch that names a position to resume from. A
+/// watch without a position must get the real error. Otherwise it would consider itself open, and
+/// miss the events until it reconnects.
 pub(super) fn resumes<B>(request: &Request<B>) -> bool {
-    let has = |name, value| request.headers().get(name).is_some_and(|it| it == value);
+    let has = |name, value| request.headers().get(name).is_some_and(|actual| actual == value);
     let has_cursor = || Query::of(request.uri()).get("cursor").is_some();
     matches!(request.uri().path(), "/watch" | "/watch/keys" | "/events")
         && has(ACCEPT, "text/event-stream")
@@ -19,7 +20,8 @@ pub(super) fn resumes<B>(request: &Request<B>) -> bool {
         && (matches!(first_event(request), Ok(Some(_))) || has_cursor())
 }
 
-/// Replaces an error that may pass with a stream that ends at once.
+/// Replaces a temporary error (5xx or 429) with a stream that ends at once, and tells the browser
+/// to retry in a second. Returns any other response unchanged.
 pub(super) fn retrying(response: Response<Body>) -> Response<Body> {
     let status = response.status();
     if !status.is_server_error() && status != StatusCode::TOO_MANY_REQUESTS {

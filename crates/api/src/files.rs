@@ -1,30 +1,31 @@
-//! Open files: how many this process may have, and how many of them its connections may use.
+//! Divides the process's limit on open files between connections and everything else.
 //!
 //! A connection needs an open file, and so does a journal segment. An acceptor or learner that
-//! cannot open its next segment must end, so connections never get all files.
+//! cannot open its next segment must exit, so connections never get all files.
 
 use paxosd_core::types::Role;
 use paxosd_http::{REFUSALS_MAX, RESERVE};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing::warn;
 
-/// Reserved for the disk, the configuration file, name lookups, listeners, timers and the log.
+/// Open files that are reserved for the disk, the configuration file, name lookups, listeners,
+/// timers and the log.
 const OWN: usize = 64;
 
-/// Reserved for each other node: a link in each direction, and a second one while it replaces the
-/// first.
+/// Open files that are reserved for each other node: a link in each direction, and a second link
+/// while it replaces the first.
 const EACH_PEER: usize = 4;
 
-/// Each port gets at least this many connections, whatever the limit is. Without any, nobody could
-/// ask the node what is wrong.
+/// Each port gets at least this many connections, however low the limit is. Without any, an
+/// operator could not ask the node what is wrong.
 const LEAST: usize = 8;
 
 /// One of the two ports of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Port {
     Api,
-    /// A quarter of the files for connections belongs to this port alone, so that probes are
-    /// answered while callers use up the API port.
+    /// This port has a quarter of all connections to itself, so that probes still succeed when
+    /// callers have exhausted the API port.
     Monitor,
 }
 
@@ -38,25 +39,27 @@ pub fn raise_limit() {
     }
 }
 
-/// How many connections `port` may have now. The limit is read each time, because it can change
-/// while the process runs.
+/// Returns how many connections `port` may have now. The limit on open files is read each time,
+/// because it can change while the process runs.
 ///
-/// Each of the `nodes_here` in this process has an equal part of its files.
-pub(super) fn connections_max(port: Port, role: Role, peers: usize, nodes_here: usize) -> usize {
+/// The limit is divided equally between the `local_nodes` nodes of this process.
+pub(super) fn connections_max(port: Port, role: Role, peers: usize, local_nodes: usize) -> usize {
     let limit = getrlimit(Resource::Nofile).current;
     let limit = limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
-    share(limit / nodes_here.max(1), port, role, peers)
+    share(limit / local_nodes.max(1), port, role, peers)
 }
 
+/// Returns how many connections `port` may have if its node may open `limit` files.
 fn share(limit: usize, port: Port, role: Role, peers: usize) -> usize {
-    let kept = OWN + EACH_PEER * peers + 2 * REFUSALS_MAX;
-    let files_of_each = match role {
+    let reserved = OWN + EACH_PEER * peers + 2 * REFUSALS_MAX;
+    let files_per_connection = match role {
         Role::Acceptor => 1,
         // Serving a caller may open a segment, or a connection to another node.
         Role::Learner | Role::Client | Role::Proposer => 2,
     };
-    let callers = limit.saturating_sub(kept) / files_of_each;
-    // A low limit on files leaves no room for the reserves of both ports beside the connections.
+    let callers = limit.saturating_sub(reserved) / files_per_connection;
+    // Each port also admits `RESERVE` connections beyond its limit. Subtract them, but leave at
+    // least half of the connections if the limit on files is low.
     let callers = callers - (2 * RESERVE).min(callers / 2);
     let monitor = callers / 4;
     let share = match port {

@@ -1,20 +1,31 @@
-//! What callers see: the routes of each role, and a service for each group of them.
+//! The HTTP and gRPC API of a node: the routes of each role, and a service for each group of
+//! routes.
 //!
-//! A service reads a request, calls a client of [`paxosd_node::client`], and writes the response.
+//! A service parses a request, calls a client from [`paxosd_node::client`], and writes the
+//! response.
 //!
-//! - `ports` serves the two ports of a node, `routes` has the table, and `services` picks the
-//!   handler. `machine` serves the ports that nodes share. `revocation` ends the calls of a caller
-//!   that has lost its rights. `options` refuses misleading options, `cors` admits the pages of
-//!   other websites, and `openapi` describes the routes. `admission` lets a call in.
-//! - `conditions` refuses those that a call would ignore. `event_source` lets browsers reconnect.
-//! - `listeners` opens the ports, and `separate` has their rules with `callers.separate`. `release`
-//!   lets the callers of a removed machine go.
-//! - [`list`]: the list of values. `kv`: keys, transactions, leases and watches. `etcd`: the same
-//!   keys with etcd's API.
-//! - [`admin`]: health, metrics, events, members and backups. [`page`]: the live page. `manual`:
-//!   ballots by hand. `users`: the users in the log.
-//! - `request` and `response` have what all services share.
-//! - `daemon` starts the nodes of a process, and these routes.
+//! A request passes through these modules, in this order:
+//!
+//! 1. `listeners` opens the ports. On ports that the nodes of a machine share, `machine` picks the
+//!    node, and `separate` applies the rules of `callers.separate`.
+//! 2. `ports` finds the route in the table of `routes`. `cors` handles requests from other
+//!    websites, and `elsewhere` explains a path that this port does not serve.
+//! 3. `release` rejects the call if the machine was removed from the cluster.
+//! 4. `admission` authorizes the caller. `options` and `conditions` reject options and body fields
+//!    that the call would silently ignore. `audit` writes the audit trail.
+//! 5. `services` calls the handler. While the handler or its stream runs, `revocation` ends it if
+//!    the caller loses its permissions. `event_source` makes browsers reconnect after an error.
+//!
+//! The handlers are grouped by subject:
+//!
+//! - [`list`]: the list of values.
+//! - `kv`: keys, transactions, leases and watches over HTTP. `etcd`: the same through etcd's API.
+//! - [`admin`]: health, metrics, events, members and backups. `users`: the users in the log.
+//! - [`page`]: the pages for browsers. `openapi`: the description of the routes.
+//! - `manual`: Paxos messages that a person sends by hand.
+//!
+//! `request` and `response` have the helpers that all services share. `daemon` starts the nodes of
+//! a process, and serves their routes.
 
 pub mod admin;
 mod admission;
@@ -58,20 +69,20 @@ pub use self::listeners::{Listeners, bind};
 pub use self::machine::OtherRoles;
 pub use self::ports::start;
 
-/// The parts of a running node, from which [`start`] makes its services.
+/// The parts of a running node, from which [`start`] builds its services.
 #[derive(Clone)]
 pub struct App {
-    /// The node.
+    /// The state that all tasks of the node share.
     pub shared: Arc<Shared>,
-    /// Its roles.
+    /// The handles of the node's role tasks.
     pub roles: Roles,
-    /// Gossip.
+    /// The handle of the gossip task.
     pub gossip: GossipHandle,
     /// Accepts the links of other nodes.
     pub inbound: Arc<InboundLinks<Arc<Inboxes>>>,
-    /// Surveys of the cluster.
+    /// Runs the surveys behind `GET /cluster`.
     pub live: LiveCluster,
-    /// The way to the task of the watches.
+    /// The handle of the task that carries the watches of a client node.
     pub feed: Feed,
 }
 

@@ -10,45 +10,51 @@ use tracing::info;
 use super::files::Port;
 use super::machine::Audience;
 
-/// The listeners of a node, each with its place, its URL and the service that it leads to.
+/// The open listeners of a node, each with its address, its URL and the service behind it. [`bind`]
+/// opens them, and [`start`](crate::start) serves them.
 #[derive(Debug)]
 pub struct Listeners(pub(super) Vec<((Listener, Place), Url, Leads)>);
 
-/// Where a listener takes connections.
+/// The address at which a listener accepts connections. It is kept so that the listener can be
+/// opened again.
 #[derive(Debug)]
 pub(super) enum Place {
+    /// This TCP port on all interfaces.
     Everywhere(u16),
+    /// One TCP address.
     At(Address),
+    /// The path of a Unix socket.
     Socket(String),
 }
 
+/// Which nodes a listener serves.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Leads {
-    /// To this node alone.
+    /// Only this node.
     Own(Port),
-    /// To all nodes of the machine.
+    /// All nodes of the machine. The prefix of a request's path selects the node.
     Shared(Audience),
 }
 
-/// Opens the ports of a node, before anything else is started. A client also opens those of its
-/// machine.
+/// Opens the ports of a node. Call this before starting the node, so that a port in use is reported
+/// early. A client node also opens the ports that its machine's nodes share.
 ///
 /// # Errors
-/// When one is taken by another process.
+/// When a port cannot be opened, for example because another process uses it.
 pub async fn bind(shared: &Shared) -> anyhow::Result<Listeners> {
     let config = shared.config();
     let host = config.listen_host(&shared.me);
     let mut listeners = Vec::new();
-    for (leads, port, listed) in ports(&config, &shared.me) {
-        let usual = port.filter(|_| listed.is_empty()).map(|port| Url {
+    for (leads, port, listen_urls) in ports(&config, &shared.me) {
+        let default_url = port.filter(|_| listen_urls.is_empty()).map(|port| Url {
             is_https: config.callers_encrypt(),
             host: host.unwrap_or("::").to_owned(),
             port,
         });
-        for url in Url::all_in(listed).chain(usual) {
+        for url in Url::all_in(listen_urls).chain(default_url) {
             // As in etcd, 0.0.0.0 in a URL includes IPv6.
             let is_everywhere =
-                if listed.is_empty() { host.is_none() } else { url.is_everywhere() };
+                if listen_urls.is_empty() { host.is_none() } else { url.is_everywhere() };
             let place = if is_everywhere {
                 Place::Everywhere(url.port)
             } else {
@@ -66,14 +72,15 @@ pub async fn bind(shared: &Shared) -> anyhow::Result<Listeners> {
         listeners.push(((listener, place), url, Leads::Shared(Audience::Callers)));
     }
     let is_guarded = shared.access.guard().is_on() || config.api.users;
-    let is_open = |(_, url, _): &(_, Url, _)| !url.is_loopback();
-    if !is_guarded && config.callers.ca_file.is_empty() && listeners.iter().any(is_open) {
+    let is_exposed = |(_, url, _): &(_, Url, _)| !url.is_loopback();
+    if !is_guarded && config.callers.ca_file.is_empty() && listeners.iter().any(is_exposed) {
         info!("everybody who reaches the ports can read and write; tokens and TLS change that");
     }
     Ok(Listeners(listeners))
 }
 
-/// The ports of `me`: each with its number if it is open, and the URLs that replace the number.
+/// Returns the ports of `me`. Each entry has the service behind the port, the port number (`None`
+/// if this node does not open the port), and the configured listen URLs that override the number.
 fn ports<'c>(config: &'c Config, me: &NodeConfig) -> Vec<(Leads, Option<u16>, &'c [String])> {
     let sharing = config.sharing_machine(&me.name);
     let own = |port, number| (Leads::Own(port), sharing.is_none().then_some(number), &[][..]);
@@ -81,7 +88,8 @@ fn ports<'c>(config: &'c Config, me: &NodeConfig) -> Vec<(Leads, Option<u16>, &'
     if me.role != Role::Client {
         return vec![own(Port::Api, me.api_port), monitor];
     }
-    // A client's file may list machines later.
+    // Treat a client node's API port as shared even without machines, because a later version of
+    // the configuration file may list machines.
     let callers = Leads::Shared(Audience::Callers);
     let Some(machine) = config.machine_of(&me.name) else {
         return vec![(callers, Some(me.api_port), &[]), monitor];
@@ -109,6 +117,7 @@ impl Place {
 }
 
 impl Leads {
+    /// Returns the name of the port in error messages.
     const fn name(self) -> &'static str {
         match self {
             Self::Own(Port::Api) | Self::Shared(Audience::Callers) => "api",

@@ -1,5 +1,6 @@
-//! Serves the ports that the nodes of a machine share. The prefix of a path picks the node, as
-//! [`Entrance`] describes. The client listens, because it reads no disk and starts at once.
+//! Serves the ports that the nodes of a machine share. The prefix of a path selects the node, as
+//! [`Entrance`] describes. The client node owns the listeners, because it has no log to replay and
+//! so starts at once.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,18 +19,19 @@ use tracing::{Instrument as _, Span};
 use super::ports::PortService;
 use super::separate::Separation;
 
-/// When to ask a node again that still reads its directory.
+/// The `Retry-After` time for a request to a node that is still loading its directory.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// The services of a node's API port and monitor port.
 pub(super) struct NodeServices {
     pub(super) api: Arc<OfCluster<PortService>>,
     pub(super) monitor: Arc<OfCluster<PortService>>,
-    /// What its log lines carry.
+    /// The tracing span that adds the node's name to its log lines.
     pub(super) span: Span,
 }
 
-/// The nodes of a process except its clients, by their names, from the time when they serve.
+/// The proposers, acceptors and learners of a process, by name. Each is added when it starts to
+/// serve. A client node uses this registry to dispatch the requests on its machine's shared ports.
 #[derive(Clone, Default)]
 pub struct OtherRoles(Arc<RwLock<BTreeMap<String, Arc<NodeServices>>>>);
 
@@ -45,13 +47,14 @@ impl OtherRoles {
         nodes.insert(name.to_owned(), Arc::new(node));
     }
 
-    /// The node with `role` on the machine of `client`, if it serves.
+    /// Returns the node with `role` on the machine of `client`, or `None` if it does not serve yet.
     fn beside(&self, client: &Shared, role: Role) -> Option<Arc<NodeServices>> {
         let name = client.config().machine_of(&client.me.name)?.node_name(role);
         self.0.read().get(&name).cloned()
     }
 
-    /// The learner or the proposer beside `client`, if it serves this call to callers.
+    /// Returns the API port of the learner or proposer on the machine of `client`, if that port has
+    /// this route and callers other than nodes may use it.
     pub(super) fn serving(
         &self,
         client: &Shared,
@@ -59,59 +62,65 @@ impl OtherRoles {
         path: &str,
     ) -> Option<Arc<PortService>> {
         let roles = [Role::Learner, Role::Proposer].into_iter();
-        let mut ports = roles.filter_map(|it| Some(self.beside(client, it)?.api.service().clone()));
+        let mut ports =
+            roles.filter_map(|role| Some(self.beside(client, role)?.api.service().clone()));
         ports.find(|port| port.is_only_for_nodes(method, path) == Some(false))
     }
 }
 
-/// Whom a shared port is for.
+/// The kind of caller that a shared port is meant for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Audience {
-    /// It leads to the API ports, without the calls that nodes make.
+    /// Applications. The port serves the API routes, except those that only nodes may call.
     Callers,
-    /// It leads to the API ports.
+    /// Other machines. The port serves all API routes.
     Machines,
-    /// It leads to the monitor ports.
+    /// Probes and scrapers. The port serves the monitor routes.
     Monitoring,
 }
 
-/// Answers the requests of one shared port.
+/// Dispatches the requests of one shared port to the nodes of the machine.
 pub(super) struct MachinePort {
     pub(super) audience: Audience,
+    /// The port's own rules, if `callers.separate` is set.
     pub(super) separation: Option<Separation>,
     pub(super) shared: Arc<Shared>,
-    /// Gets all paths without a prefix.
+    /// The client node's service, which handles all paths without a role prefix.
     pub(super) client: Arc<OfCluster<PortService>>,
     pub(super) other_roles: OtherRoles,
 }
 
 impl Service for MachinePort {
     async fn call(self: Arc<Self>, mut request: Request<Incoming>) -> Response<Body> {
-        let picked = without_prefix(request.uri());
+        let prefixed = without_prefix(request.uri());
         if let Some(rules) = &self.separation
             && let Err(problem) =
-                rules.admit(&mut request, picked.as_ref().map(|(_, uri)| uri.path()))
+                rules.admit(&mut request, prefixed.as_ref().map(|(_, uri)| uri.path()))
         {
             return problem.into_response();
         }
-        match picked {
-            // Boxed, so that the calls of the client need no room for a second service.
+        match prefixed {
+            // Boxed, so that the future of a call to the client node need not hold a second
+            // service's future.
             Some((role, uri)) => Box::pin(self.pass_on(role, uri, request)).await,
             None => self.client.clone().call(request).await,
         }
     }
 
     fn tls(&self) -> Tls {
-        self.separation.as_ref().map_or_else(|| self.shared.access.tls(), |it| it.tls.clone())
+        self.separation.as_ref().map_or_else(|| self.shared.access.tls(), |rules| rules.tls.clone())
     }
 
+    /// A gRPC client keeps calling any server that accepts its connection. So a machine that
+    /// refuses callers also refuses HTTP/2, which makes such clients move on.
     fn takes_http2(&self) -> bool {
         self.audience != Audience::Callers || self.shared.life.refusal().is_none()
     }
 }
 
 impl MachinePort {
-    /// Lets the node with `role` answer `request` at `uri`. It checks the caller itself.
+    /// Passes `request` to the node with `role`, with `uri` as its path. That node authorizes the
+    /// caller itself.
     async fn pass_on(
         &self,
         role: Role,
@@ -129,7 +138,7 @@ impl MachinePort {
         };
         let is_for_nodes = || node.api.service().is_only_for_nodes(request.method(), uri.path());
         let service = match self.audience {
-            // The client says that there is nothing at this path.
+            // Hide the route: the client node responds that the path does not exist.
             Audience::Callers if is_for_nodes() == Some(true) => {
                 return self.client.clone().call(request).await;
             }
@@ -141,11 +150,12 @@ impl MachinePort {
     }
 }
 
-/// The role whose prefix `uri` has, and `uri` without it.
+/// Splits a role prefix such as `/learner` off `uri`. Returns the role and the rest of the URI, or
+/// `None` if there is no such prefix.
 fn without_prefix(uri: &Uri) -> Option<(Role, Uri)> {
-    let whole = uri.path_and_query()?.as_str();
+    let path_and_query = uri.path_and_query()?.as_str();
     [Role::Proposer, Role::Acceptor, Role::Learner].into_iter().find_map(|role| {
-        let rest = whole.strip_prefix(Entrance::prefix_of(role))?;
+        let rest = path_and_query.strip_prefix(Entrance::prefix_of(role))?;
         let rest = match rest.chars().next() {
             Some('/') => rest.to_owned(),
             Some('?') | None => format!("/{rest}"),

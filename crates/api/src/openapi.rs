@@ -1,6 +1,7 @@
-//! `GET /openapi.json`: describes the calls that this port serves to callers.
+//! Serves `GET /openapi.json`, which describes the calls that this port offers to callers.
 //!
-//! `openapi.yaml` has our own calls. Those of etcd's API and the rights come from the route table.
+//! `openapi.yaml` describes paxosd's own calls. The calls of etcd's API, and which calls need no
+//! authentication, are generated from the route table.
 
 use std::sync::LazyLock;
 
@@ -15,10 +16,13 @@ use serde_json::{Map, Value, json};
 use super::kv::ONCE;
 use super::routes::{EVERY_ROLE, Endpoint, MONITOR, Route, role_routes};
 
+/// The parsed content of `openapi.yaml`.
 static WRITTEN: LazyLock<Map<String, Value>> = LazyLock::new(|| {
     serde_yaml::from_str(include_str!("openapi.yaml")).expect("a test reads this file")
 });
 
+/// Handles `GET /openapi.json`. A machine's client node also describes the routes of its learner
+/// and proposer, because its port serves them too.
 pub(super) fn serve(config: &Config, me: &NodeConfig) -> Response<Body> {
     let is_machine = me.role == Role::Client && config.machine_of(&me.name).is_some();
     let roles: &[Role] =
@@ -26,7 +30,7 @@ pub(super) fn serve(config: &Config, me: &NodeConfig) -> Response<Body> {
     json_bytes(StatusCode::OK, describe(roles).to_string().into())
 }
 
-/// The description of a port that serves the routes of `roles`.
+/// Returns the API description for a port that serves the routes of `roles`.
 fn describe(roles: &[Role]) -> Value {
     let mut paths = Map::new();
     for route @ (method, path, needs, _) in routes(roles) {
@@ -52,12 +56,13 @@ fn routes(roles: &[Role]) -> impl Iterator<Item = &'static Route> {
     MONITOR.iter().chain(EVERY_ROLE).chain(own).filter(|route| !is_internal(route))
 }
 
-/// Whether only paxosd itself makes this call.
+/// Returns whether only paxosd's own nodes and commands make this call.
 fn is_internal((_, _, needs, endpoint): &Route) -> bool {
     *needs == Needs::Node
         || matches!(endpoint, Endpoint::ChangeMachines | Endpoint::Join | Endpoint::CompareEpochs)
 }
 
+/// Returns the description of one route, or `None` if the route is not documented.
 fn operation((method, path, _, endpoint): &Route) -> Option<Value> {
     if let Endpoint::Etcd(rpc) = endpoint {
         return (path.starts_with("/v3/") && *rpc != Rpc::Unknown).then(|| etcd_operation(*rpc));
@@ -68,21 +73,23 @@ fn operation((method, path, _, endpoint): &Route) -> Option<Value> {
     if plain.is_some() { demanding_key(operation) } else { Some(operation) }
 }
 
-/// The twin of `operation` below `/once`.
+/// Converts `operation` into its variant below `/once`, which requires an `Idempotency-Key`.
 fn demanding_key(mut operation: Value) -> Option<Value> {
     for (field, suffix) in [("operationId", "Once"), ("summary", ", safe to retry at any node")] {
         let text = operation.get_mut(field)?;
         *text = format!("{}{suffix}", text.as_str()?).into();
     }
     let mut parameters = operation.get_mut("parameters")?.as_array_mut()?.iter_mut();
-    let key = parameters.find(|it| it.get("name").is_some_and(|it| it == "Idempotency-Key"))?;
+    let key = parameters
+        .find(|parameter| parameter.get("name").is_some_and(|name| name == "Idempotency-Key"))?;
     key.as_object_mut()?.insert("required".to_owned(), true.into());
     Some(operation)
 }
 
-/// etcd documents the fields of its messages.
+/// Returns the description of a call of etcd's API. It omits the fields of the messages, which etcd
+/// documents.
 fn etcd_operation(rpc: Rpc) -> Value {
-    let waits = matches!(rpc, Rpc::Watch | Rpc::Observe | Rpc::Lock | Rpc::Campaign);
+    let is_endless = matches!(rpc, Rpc::Watch | Rpc::Observe | Rpc::Lock | Rpc::Campaign);
     let is_stream = matches!(
         rpc,
         Rpc::RangeStream | Rpc::Snapshot | Rpc::Watch | Rpc::Observe | Rpc::LeaseKeepAlive
@@ -91,7 +98,7 @@ fn etcd_operation(rpc: Rpc) -> Value {
     json!({
         "operationId": format!("etcd{rpc:?}"),
         "summary": format!("The call {rpc:?} of etcd's API"),
-        "tags": if waits { json!(["etcd", "endless"]) } else { json!(["etcd"]) },
+        "tags": if is_endless { json!(["etcd", "endless"]) } else { json!(["etcd"]) },
         "requestBody": { "content": { "application/json": { "schema": { "type": "object" } } } },
         "responses": {
             "200": { "$ref": format!("#/components/responses/{response}") },
@@ -110,7 +117,7 @@ mod tests {
 
     const ROLES: [Role; 4] = [Role::Proposer, Role::Acceptor, Role::Learner, Role::Client];
 
-    /// Routes that a program of a caller has no use for.
+    /// Routes that the description omits, because applications have no use for them.
     const LEFT_OUT: [&str; 14] = [
         "DELETE /backup/reports",
         "GET /backup/base",

@@ -1,7 +1,8 @@
-//! Refuses options that ask for a condition, a lifetime or a range which the call would ignore.
+//! Rejects query options that request a condition, a lifetime or a range which the call would
+//! ignore.
 //!
-//! Callers bring them from Consul and etcd v2, or misspell ours. The call would report success and
-//! do something else. All other unknown options are ignored.
+//! Callers bring such options from Consul and etcd v2, or misspell ours. The call would report
+//! success but do something else. All other unknown options are ignored.
 
 use hyper::Request;
 use hyper::header::{CONTENT_RANGE, IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE};
@@ -11,34 +12,38 @@ use paxosd_http::{Problem, Query};
 use super::kv::{Overview, key_in};
 use super::routes::Endpoint;
 
-// The names are in lower case, without `_` and `-`, and have spaces between them. With
-// `=false`, only that value asks for something.
+// Each of the following constants lists option names, separated by spaces. The names are in lower
+// case, without `_` and `-`. An entry that ends in `=false` matches only a false value.
+
+/// Options that make a write conditional.
 pub(super) const CONDITION: &str = "\
     cas prevvalue previndex prevexist prevexists prevrevision revision rev modrevision \
     createrevision createdrevision modifyindex index version etag if ifmatch ifnonematch \
     ifrevision ifversion ifvalue ifabsent ifexists ifnotexists exists absent nx xx expected \
     expectedrevision expectedversion expectedindex compare ifindex overwrite=false replace=false \
     create=false prevrev modrev ifmodrevision modifiedindex iflastindex expectedlastindex";
+/// Options with which Consul takes and releases locks.
 const LOCK: &str = "acquire release session";
+/// Options that give a key a lifetime.
 const LIFETIME: &str = "ttl ttlms ttls ttlseconds lease leaseid expire expires expiry expiration \
                         expireat expiresat expirein expiresin ex px maxage lifetime refresh \
                         expirationttl keeplease keepttl ignorelease ttlsec ttlsecs";
-/// Many keys in place of one.
+/// Options that address many keys instead of one.
 const MANY: &str = "prefix prefixes recurse recursive dir keys separator delimiter rangeend \
                     fromkey all";
-/// Which keys or values of many.
+/// Options that select some of many keys or values.
 const PART: &str = "key keybase64 prefixbase64 start startkey startafter startswith from after \
                     since offset skip page cursor continue end endkey to until before limit max \
                     count match pattern glob filter";
-/// In which order, or from which end.
+/// Options that choose an order, or the end to start from.
 const ORDER: &str = "order orderby sort sortby sortorder sorttarget reverse desc descending last \
                      tail newest latest";
-/// Keys by their age.
+/// Options that filter keys by the revision of their creation or last change.
 const AGE: &str = "minmodrevision maxmodrevision mincreaterevision maxcreaterevision minrevision \
                    maxrevision";
-/// A moment of the history.
+/// Options that select an earlier revision.
 const PAST: &str = "revision rev modrevision startrevision fromrevision at asof";
-/// A read that waits for a change.
+/// Options that make a read wait for a change.
 const WAIT: &str = "wait waitindex index watch";
 
 const USE_HEADERS: &str = "send the header If-Match: \"REVISION\", or If-None-Match: * to only \
@@ -51,14 +56,16 @@ const USE_PAGES: &str = "choose keys with prefix=TEXT, after=KEY, limit=N and fo
 const USE_NAMES: &str = "choose events with key=NAME or prefix=TEXT, and from=INDEX or cursor=";
 const USE_VERSIONS: &str = "choose versions with key=KEY, before=REVISION and limit=N";
 
-/// What a call does with its options.
+/// Which query options one call supports, and which it rejects.
 struct Rules {
-    /// The names that it obeys, exactly so, among those in `refuses`.
+    /// The options that the call supports, in their exact spelling. They take precedence over
+    /// `refuses`.
     takes: &'static [&'static str],
-    /// Names that it would ignore, each list with the right way.
+    /// Lists of options that the call would ignore, each with the hint that names the alternative.
     refuses: &'static [(&'static str, &'static str)],
 }
 
+/// The rules that apply to every write, in addition to its own.
 const ANY_WRITE: Rules = Rules {
     takes: &[],
     refuses: &[("dryrun dry validateonly", "no call only pretends to write; read first")],
@@ -241,10 +248,10 @@ const EVENTS: Rules = Rules {
     ],
 };
 
-/// Checks the options and the conditional headers of a call. Its query must be canonical.
+/// Checks the query options and the conditional headers of a call. The query must be canonical.
 ///
 /// # Errors
-/// 400 that names the option and the right way.
+/// 400, which names the option and the supported alternative.
 pub(super) fn check<B>(endpoint: Endpoint, request: &Request<B>) -> Result<(), Problem> {
     let is_write = !request.method().is_safe();
     if !is_write && request.uri().query().is_none() {
@@ -260,6 +267,7 @@ pub(super) fn check<B>(endpoint: Endpoint, request: &Request<B>) -> Result<(), P
     checked.map_err(|problem| problem.outcome(Outcome::NotApplied))
 }
 
+/// Returns the rules for `endpoint`, or `None` if its options are not checked.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the other calls touch no keys and no values")]
 fn rules_of<B>(endpoint: Endpoint, request: &Request<B>) -> Option<&'static Rules> {
     Some(match endpoint {
@@ -294,6 +302,8 @@ fn rules_of<B>(endpoint: Endpoint, request: &Request<B>) -> Option<&'static Rule
 }
 
 impl Rules {
+    /// Rejects the first option that `refuses` lists, or a supported option with two different
+    /// values.
     fn check(&self, query: Query<'_>) -> Result<(), Problem> {
         for (name, value) in query.options() {
             if name == "timeout_ms" {
@@ -308,42 +318,50 @@ impl Rules {
                 continue;
             }
             let folded = name.to_ascii_lowercase().replace(['_', '-'], "");
-            let names_it = |names: &str| names.split(' ').any(|it| it == folded);
-            // The clients of etcd v2 send these to ask for nothing. But `prevExist=false` asks.
-            let is_text = || [CONDITION, PART, "prefix suffix value"].into_iter().any(names_it);
-            let is_off = value.eq_ignore_ascii_case("false") && !is_text()
-                || value.is_empty() && names_it("ttl");
-            let is_no = ["false", "no", "0"].iter().any(|it| value.eq_ignore_ascii_case(it));
-            let asks = |names: &str| {
-                let mut if_false = names.split(' ').filter_map(|it| it.strip_suffix("=false"));
-                names_it(names) && !is_off || is_no && if_false.any(|it| it == folded)
+            let is_listed_in = |names: &str| names.split(' ').any(|entry| entry == folded);
+            // Clients of etcd v2 send `dir=false` or an empty `ttl=` to request nothing, so these
+            // pass. But for a condition or a selection, as in `prevExist=false`, `false` is a real
+            // value.
+            let takes_any_text =
+                || [CONDITION, PART, "prefix suffix value"].into_iter().any(is_listed_in);
+            let is_switched_off = value.eq_ignore_ascii_case("false") && !takes_any_text()
+                || value.is_empty() && is_listed_in("ttl");
+            let is_false = ["false", "no", "0"].iter().any(|word| value.eq_ignore_ascii_case(word));
+            let is_requested_by = |names: &str| {
+                let mut false_only =
+                    names.split(' ').filter_map(|entry| entry.strip_suffix("=false"));
+                is_listed_in(names) && !is_switched_off
+                    || is_false && false_only.any(|entry| entry == folded)
             };
-            if let Some((_, right_way)) = self.refuses.iter().find(|(names, _)| asks(names)) {
+            if let Some((_, alternative)) =
+                self.refuses.iter().find(|(names, _)| is_requested_by(names))
+            {
                 return Err(Problem::bad_request("Unsupported option")
                     .detail(format!("this call has no option `{name}`, and would not obey it"))
                     .member("option", name)
-                    .hint(*right_way));
+                    .hint(*alternative));
             }
         }
         Ok(())
     }
 }
 
-/// Only the write of one key obeys a condition in a header.
+/// Rejects conditional headers that the call would ignore. Only a write of a single key supports
+/// `If-Match` and `If-None-Match`.
 fn check_headers<B>(endpoint: Endpoint, request: &Request<B>) -> Result<(), Problem> {
-    let is_of_one_key = matches!(endpoint, Endpoint::PutKey | Endpoint::DeleteKey);
+    let is_single_key = matches!(endpoint, Endpoint::PutKey | Endpoint::DeleteKey);
     let elsewhere = "only PUT and DELETE of one key take it; POST /txn has conditions in its body";
-    for (name, is_obeyed, right_way) in [
-        (IF_MATCH, is_of_one_key, elsewhere),
-        (IF_NONE_MATCH, is_of_one_key, elsewhere),
+    for (name, is_supported, alternative) in [
+        (IF_MATCH, is_single_key, elsewhere),
+        (IF_NONE_MATCH, is_single_key, elsewhere),
         (IF_UNMODIFIED_SINCE, false, "keys have revisions, not times; send If-Match: \"REVISION\""),
         (CONTENT_RANGE, false, "send the whole value"),
     ] {
-        if !is_obeyed && request.headers().contains_key(&name) {
+        if !is_supported && request.headers().contains_key(&name) {
             return Err(Problem::bad_request("Unsupported option")
                 .detail(format!("this call would not obey the header {name}"))
                 .member("option", name.as_str())
-                .hint(right_way));
+                .hint(alternative));
         }
     }
     Ok(())
@@ -356,14 +374,17 @@ mod tests {
     use super::*;
     use crate::routes::api_routes;
 
-    /// The hint with which a client node refuses a call such as `GET /keys?a=b if-match`.
+    /// Returns the hint with which a client node rejects `call`, or `None` if it accepts the call.
+    /// `call` has a method, a URI and header names, as in `GET /keys?a=b if-match`.
     #[expect(clippy::unwrap_in_result, reason = "a wrong call is a mistake of the test")]
     fn refusal(call: &str) -> Option<String> {
         let mut words = call.split(' ');
         let request = Request::builder().method(words.next().unwrap()).uri(words.next().unwrap());
-        let request = words.fold(request, |it, header| it.header(header, "1")).body(()).unwrap();
+        let request =
+            words.fold(request, |request, header| request.header(header, "1")).body(()).unwrap();
         let router = api_routes(Role::Client).unwrap();
-        let (_, endpoint) = *router.find(request.method(), request.uri().path()).unwrap().endpoint;
+        let endpoint =
+            router.find(request.method(), request.uri().path()).unwrap().endpoint.endpoint;
         let problem = check(endpoint, &request).err()?;
         assert_eq!(problem.status(), 400);
         let problem: serde_json::Value = serde_json::from_slice(&problem.to_json()).unwrap();
@@ -372,7 +393,7 @@ mod tests {
 
     #[test]
     fn an_option_that_would_be_ignored_is_refused_with_the_right_way() {
-        for (call, way) in [
+        for (call, alternative) in [
             ("PUT /keys/a?ttl=1", "POST /leases"),
             ("PUT /keys/a?lease_id=7", "?lease=ID"),
             ("PUT /keys/a?Lease=7", "?lease=ID"),
@@ -417,7 +438,7 @@ mod tests {
             ("GET /read?last=7", "from=INDEX"),
         ] {
             let hint = refusal(call).unwrap_or_else(|| panic!("{call} is taken"));
-            assert!(hint.contains(way), "{call}: {hint}");
+            assert!(hint.contains(alternative), "{call}: {hint}");
         }
     }
 

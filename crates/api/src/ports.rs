@@ -1,5 +1,5 @@
-//! Serves the two ports of a node: finds the route of a request, checks its caller, and calls the
-//! service.
+//! Serves the API port and the monitor port of a node: finds the route of each request, authorizes
+//! its caller, and calls the handler.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -30,20 +30,21 @@ use super::files::Port;
 use super::listeners::{Leads, Listeners, Place};
 use super::machine::{Audience, MachinePort, NodeServices, OtherRoles};
 use super::response::{HttpResult, counted_status};
-use super::routes::{ADMINISTER, Endpoint, MONITOR, api_routes, table};
+use super::routes::{ADMINISTER, Endpoint, MONITOR, RouteTarget, api_routes, table};
 use super::separate::Separation;
 use super::services::Services;
 use super::{App, elsewhere, etcd, event_source, files, release, revocation};
 
-/// How long an idle connection stays open. A request that arrives while we close gets no response,
-/// so callers and proxies must close first: nginx and most load balancers do after 60 s, Go and
-/// Rust after 90 s, others after 120 s.
+/// How long an idle connection stays open. A request that arrives while the server closes the
+/// connection gets no response, so callers and proxies must close first. nginx and most load
+/// balancers do so after 60 s, Go and Rust clients after 90 s, and others after 120 s.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(125);
 
-/// Serves the ports until the node closes.
+/// Spawns the tasks that serve `listeners` until the node closes. A node other than a client node
+/// also registers itself in `other_roles`, so that its machine's shared ports reach it.
 ///
 /// # Errors
-/// When the table of routes contradicts itself, which a test excludes.
+/// When the route table has conflicting routes, which a test rules out.
 pub fn start(
     app: App,
     listeners: Listeners,
@@ -53,22 +54,27 @@ pub fn start(
     let shared = app.shared.clone();
     let role = shared.me.role;
     let services = Arc::new(Services::start(app));
-    let send = match role {
+    let write_path = match role {
         Role::Client => Some("send"),
         Role::Proposer => Some("propose"),
         Role::Acceptor | Role::Learner => None,
     };
-    let service = |cluster, router, send, other_roles| {
-        let (shared, services) = (shared.clone(), services.clone());
+    let service = |cluster, router, write_path, other_roles| {
+        let shared = shared.clone();
+        let services = services.clone();
         Arc::new(OfCluster::new(
             cluster,
-            PortService { shared, services, router, send, other_roles },
+            PortService { shared, services, router, write_path, other_roles },
         ))
     };
     let is_client = role == Role::Client;
     let cluster = shared.cluster.clone();
-    let api =
-        service(cluster.clone(), api_routes(role)?, send, is_client.then(|| other_roles.clone()));
+    let api = service(
+        cluster.clone(),
+        api_routes(role)?,
+        write_path,
+        is_client.then(|| other_roles.clone()),
+    );
     let monitor = service(cluster.ignoring_namesakes(), table(MONITOR.iter())?, None, None);
     for ((listener, place), url, leads) in listeners.0 {
         let port = match leads {
@@ -78,12 +84,12 @@ pub fn start(
         };
         let own = if port == Port::Api { api.clone() } else { monitor.clone() };
         match leads {
-            Leads::Own(_) => spawn(&shared, (port, listener, None), own, tracker),
+            Leads::Own(_) => spawn(&shared, port, listener, None, own, tracker),
             Leads::Shared(audience) => {
                 let other_roles = other_roles.clone();
                 let separation =
                     Separation::of(&shared.config(), &shared.access, audience, url.is_https);
-                let all = MachinePort {
+                let machine_port = MachinePort {
                     audience,
                     separation,
                     shared: shared.clone(),
@@ -92,7 +98,7 @@ pub fn start(
                 };
                 let is_machine = shared.config().sharing_machine(&shared.me.name).is_some();
                 let place = (is_machine && audience == Audience::Callers).then_some(place);
-                spawn(&shared, (port, listener, place), Arc::new(all), tracker);
+                spawn(&shared, port, listener, place, Arc::new(machine_port), tracker);
             }
         }
     }
@@ -102,46 +108,54 @@ pub fn start(
     Ok(())
 }
 
-/// A machine's port for callers has a `place`, because it may close and open again.
+/// Spawns the server for one listener. `place` is given only for a machine's port for callers,
+/// which closes and reopens when the machine starts or stops refusing callers.
 fn spawn(
     shared: &Arc<Shared>,
-    (port, listener, place): (Port, Listener, Option<Place>),
+    port: Port,
+    listener: Listener,
+    place: Option<Place>,
     service: Arc<impl Service>,
     tracker: &TaskTracker,
 ) {
-    let (node, slots) = (shared.clone(), ConnectionSlots::default());
+    let node = shared.clone();
+    let slots = ConnectionSlots::default();
     let number = listener.port();
-    let most = shared.ports.add(number, slots.clone());
+    let reported_max = shared.ports.add(number, slots.clone());
     let limits = move || {
         let limits = limits(&node, port);
-        most.store(limits.connections_max, Ordering::Relaxed);
+        reported_max.store(limits.connections_max, Ordering::Relaxed);
         limits
     };
-    let (tasks, closing) = (tracker.clone(), shared.closing.clone());
-    let serve = move |listener, ends| {
-        let (slots, ends) = (Some(slots.clone()), (ends, tasks.clone()));
-        let served = serve_fairly(listener, limits.clone(), service.clone(), slots, ends);
+    let tasks = tracker.clone();
+    let closing = shared.closing.clone();
+    let serve = move |listener, stop| {
+        let slots = Some(slots.clone());
+        let shutdown = (stop, tasks.clone());
+        let served = serve_fairly(listener, limits.clone(), service.clone(), slots, shutdown);
         tasks.spawn(served.in_current_span());
     };
-    let (Some(place), shared) = (place, shared.clone()) else { return serve(listener, closing) };
-    let run = async move { release::run_port(&shared, (listener, place), serve).await };
+    let Some(place) = place else { return serve(listener, closing) };
+    let shared = shared.clone();
+    let run = async move { release::run_port(&shared, listener, place, serve).await };
     tracker.spawn(closing.run_until_cancelled_owned(run).in_current_span());
 }
 
-/// The limits of `port`, by the current configuration.
+/// Returns the limits of `port`, from the current configuration and the limit on open files.
 fn limits(shared: &Shared, port: Port) -> ServerLimits {
     let peers = shared.peers.known().0.len();
-    let most = files::connections_max(port, shared.me.role, peers, shared.neighbours.count());
+    let allowed_by_files =
+        files::connections_max(port, shared.me.role, peers, shared.neighbours.count());
     ServerLimits {
-        connections_max: shared.config().limits.connections_max.min(most),
+        connections_max: shared.config().limits.connections_max.min(allowed_by_files),
         header_read_timeout: IDLE_TIMEOUT,
         stall_timeout: Duration::from_secs(30),
         drain_timeout: Duration::from_secs(3),
     }
 }
 
-/// Whether a call is answered although the port has no slot left for it: those of probes, of
-/// `paxosd why`, and of the administrator.
+/// Returns whether a call is served even when the port has no connection slot left for its caller.
+/// This applies to probes, to the calls of `paxosd why`, and to administrative calls.
 fn is_urgent(needs: Needs, endpoint: Endpoint, query: Query<'_>) -> bool {
     use Endpoint::{Cluster, Health, Livez, Members, Metrics, Readyz, ViewLogs};
     needs == ADMINISTER
@@ -150,14 +164,15 @@ fn is_urgent(needs: Needs, endpoint: Endpoint, query: Query<'_>) -> bool {
         || endpoint == ViewLogs && query.get("follow").is_none()
 }
 
-/// Answers the requests of one port.
+/// Handles the requests of a node's API port or monitor port.
 pub(super) struct PortService {
     shared: Arc<Shared>,
     services: Arc<Services>,
-    router: Router<(Needs, Endpoint)>,
-    /// The path that takes values on this port. The page sends its values there.
-    send: Option<&'static str>,
-    /// Only the API port of a client has them.
+    router: Router<RouteTarget>,
+    /// The path at which this port accepts values, if any. The browser page sends its values there.
+    write_path: Option<&'static str>,
+    /// The other nodes of the process, which serve the routes that this node lacks. Set only on the
+    /// API port of a client node.
     other_roles: Option<OtherRoles>,
 }
 
@@ -166,22 +181,24 @@ impl Service for PortService {
         let method = request.method().clone();
         let uri = request.uri().clone();
         let path = route_of(uri.path());
-        let named = request.headers().get(ORIGIN);
-        let origin =
-            named.and_then(|it| ListedOrigin::of(it, &self.shared.config().api.cors_origins));
+        let origin_header = request.headers().get(ORIGIN);
+        let origin = origin_header
+            .and_then(|header| ListedOrigin::of(header, &self.shared.config().api.cors_origins));
         if let Some(listed) = &origin {
             if let Some(response) = listed.preflight(&request) {
                 return response;
             }
             request.extensions_mut().insert(ListedWebsite);
         }
-        let resumes = event_source::resumes(&request);
+        let is_resumed_watch = event_source::resumes(&request);
         let mut guards = self.shared.access.guards();
-        let (route, (answer, admitted)) = match self.router.find(&method, &path) {
+        let (route, (result, admitted)) = match self.router.find(&method, &path) {
             Err(missed) => {
                 let shared = &self.shared;
                 let other_roles = self.other_roles.as_ref();
-                if let Some(other) = other_roles.and_then(|it| it.serving(shared, &method, &path)) {
+                if let Some(other) =
+                    other_roles.and_then(|roles| roles.serving(shared, &method, &path))
+                {
                     return other.take_over(request).await;
                 }
                 let problem =
@@ -189,17 +206,16 @@ impl Service for PortService {
                 ("none", (Err(problem), None))
             }
             Ok(found) => {
-                let route @ (_, endpoint) = self.as_configured(*found.endpoint, &request);
+                let route = self.as_configured(*found.endpoint, &request);
                 let param =
                     ["id", "index", "client", "file"].iter().find_map(|name| found.param(name));
-                (
-                    endpoint.label(),
-                    self.serve(route, (&uri, param.unwrap_or("")), &mut guards, request).await,
-                )
+                let served =
+                    self.serve(route, &uri, param.unwrap_or(""), &mut guards, request).await;
+                (route.endpoint.label(), served)
             }
         };
-        let mut response = answer.unwrap_or_else(Problem::into_response);
-        if resumes {
+        let mut response = result.unwrap_or_else(Problem::into_response);
+        if is_resumed_watch {
             response = event_source::retrying(response);
         }
         if uri.query().is_some() && Query::of(&uri).flag("pretty", false).unwrap_or(true) {
@@ -222,20 +238,24 @@ impl Service for PortService {
 }
 
 impl PortService {
-    /// Whether only nodes may call this route. `None` if it has no such route.
+    /// Returns whether only nodes may call this route, or `None` if the port has no such route.
     pub(super) fn is_only_for_nodes(&self, method: &Method, path: &str) -> Option<bool> {
-        let (needs, endpoint) = *self.router.find(method, path).ok()?.endpoint;
+        let RouteTarget { needs, endpoint } = *self.router.find(method, path).ok()?.endpoint;
         Some(needs == Needs::Node || matches!(endpoint, Endpoint::Join | Endpoint::CompareEpochs))
     }
 
-    /// Checks the caller of `route`, and calls its handler. Returns the admission too, if it has.
+    /// Authorizes the caller of `route`, and calls the handler. `param` is the route's path
+    /// parameter, or empty. Also returns the admission if the handler ran, so that a streamed
+    /// response can be ended when the admission is revoked.
     async fn serve(
         &self,
-        route @ (needs, endpoint): (Needs, Endpoint),
-        (uri, param): (&Uri, &str),
+        route: RouteTarget,
+        uri: &Uri,
+        param: &str,
         guards: &mut watch::Receiver<Arc<Guard>>,
         mut request: Request<Incoming>,
     ) -> (HttpResult, Option<Admission>) {
+        let RouteTarget { needs, endpoint } = route;
         if let Some(refusal) = release::refusal(&self.shared, route, &request) {
             return (refusal, None);
         }
@@ -252,35 +272,39 @@ impl PortService {
             Err(denial) if is_etcd => return (Ok(etcd::refused(request.headers(), &denial)), None),
             Err(denial) => return (Err(denial.into()), None),
         };
+        // The caller is known now, so the connection can be counted against its share of the port.
         if let Some(claim) = request.extensions().get::<Claim>()
             && let Some(refusal) = claim.refusal_of((!needs.is_open()).then_some(&admission.caller))
             && !is_urgent(needs, endpoint, Query::of(request.uri()))
         {
             return (Ok(refusal), None);
         }
-        // Only where it is needed, because it allocates a map.
+        // Only administrative handlers read this extension, and inserting it allocates a map.
         if needs == ADMINISTER {
             request.extensions_mut().insert(admission.caller.clone());
         }
         let format = is_etcd.then(|| etcd::Format::of(request.headers()));
         let audits_writes = || self.shared.config().api.audit_writes;
         let audited = Audited::begin(route, &admission, &request, audits_writes);
-        let call = self.services.call(endpoint, param, self.send, &admission, request);
-        let answer = tokio::select! {
+        let call = self.services.call(endpoint, param, self.write_path, &admission, request);
+        let result = tokio::select! {
             biased;
-            answer = Origin::within(Some(audited.origin.clone()), call) => answer,
+            result = Origin::within(Some(audited.origin.clone()), call) => result,
             () = revocation::overdue(guards, &admission) => {
                 format.map(etcd::revoked).ok_or_else(|| revocation::problem(&audited.origin.method))
             }
         };
+        // Authentication may have been enabled while a read ran. A write is not checked again,
+        // because it may have been applied.
         let is_read = needs == Needs::Node || audited.origin.method.is_safe();
-        let answer =
-            if is_read { refuse_unchecked(&self.shared, &admission).and(answer) } else { answer };
-        audited.end(&self.shared.access, uri, &answer);
-        (answer, Some(admission))
+        let result =
+            if is_read { refuse_unchecked(&self.shared, &admission).and(result) } else { result };
+        audited.end(&self.shared.access, uri, &result);
+        (result, Some(admission))
     }
 
-    /// Answers a request that arrived at another port. It checks the caller as for its own.
+    /// Handles a request that arrived at the client node's port, with this port's own
+    /// authorization. The future is boxed because `call` is recursive here.
     fn take_over(
         self: Arc<Self>,
         request: Request<Incoming>,
@@ -288,17 +312,16 @@ impl PortService {
         Box::pin(self.call(request))
     }
 
-    /// A route with what its caller needs by the current settings.
-    fn as_configured(
-        &self,
-        (needs, endpoint): (Needs, Endpoint),
-        request: &Request<Incoming>,
-    ) -> (Needs, Endpoint) {
+    /// Returns `route` with the permissions that the current settings require.
+    /// `api.open_member_list` opens `MemberList`, and `callers.separate` opens `/metrics` on the
+    /// ports for callers.
+    fn as_configured(&self, route: RouteTarget, request: &Request<Incoming>) -> RouteTarget {
+        let RouteTarget { needs, endpoint } = route;
         let is_open = endpoint == Endpoint::Etcd(Rpc::MemberList)
             && self.shared.config().api.open_member_list
             || endpoint == Endpoint::Metrics
                 && matches!(request.extensions().get(), Some(SeparatePort::Callers { .. }));
-        (if is_open { Needs::Encryption } else { needs }, endpoint)
+        RouteTarget { needs: if is_open { Needs::Encryption } else { needs }, endpoint }
     }
 }
 

@@ -1,4 +1,6 @@
-//! Lets the callers of a machine go when it was removed, or has begun a second cluster.
+//! Sends callers away from a machine that was removed from the cluster, or that has formed a second
+//! cluster. The machine closes their connections and rejects new calls, so that the callers fail
+//! over to other machines.
 
 use std::time::Duration;
 
@@ -16,23 +18,28 @@ use tracing::warn;
 use super::etcd::Format;
 use super::listeners::Place;
 use super::response::HttpResult;
-use super::routes::Endpoint;
+use super::routes::{Endpoint, RouteTarget};
 
-/// When a caller may try again, and when a port that could not be opened is.
+/// The `Retry-After` time for rejected calls, and the pause between attempts to reopen a port.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Runs a port for callers until the node closes. `serve` starts a server that ends with its token.
-/// Whenever the machine begins or ceases to refuse, a new server takes over. So the connections and
-/// streams of the old one end.
+/// Runs a machine's port for callers until the node closes. `serve` starts a server that stops when
+/// its token is cancelled.
+///
+/// Whenever the machine starts or stops refusing callers, a new server replaces the old one. This
+/// closes the old server's connections and streams.
 pub(super) async fn run_port(
     shared: &Shared,
-    (listener, place): (Listener, Place),
+    listener: Listener,
+    place: Place,
     serve: impl Fn(Listener, CancellationToken),
 ) {
     let mut open = Some(listener);
     loop {
-        let (refusal, ends) = (shared.life.refusal(), shared.closing.child_token());
-        // A removed member of etcd exits, and load balancers rely on that.
+        let refusal = shared.life.refusal();
+        let stop_server = shared.closing.child_token();
+        // A removed member of etcd exits, and load balancers rely on that. So a machine that was
+        // started with etcd's flags closes the port.
         if refusal == Some(ServiceRefusal::Removed) && shared.config().is_from_flags() {
             open = None;
         } else {
@@ -41,13 +48,14 @@ pub(super) async fn run_port(
                 None => reopen(&place).await,
             };
             open = listener.try_clone().ok();
-            serve(listener, ends.clone());
+            serve(listener, stop_server.clone());
         }
         shared.life.changed_from(refusal).await;
-        ends.cancel();
+        stop_server.cancel();
     }
 }
 
+/// Opens the listener at `place`, and retries until that succeeds.
 async fn reopen(place: &Place) -> Listener {
     loop {
         match place.open().await {
@@ -58,18 +66,20 @@ async fn reopen(place: &Place) -> Listener {
     }
 }
 
-/// The response of a machine that refuses this call. It still answers other nodes, probes and the
-/// calls that tell what is wrong, and it gives its data to a stale backup. Without a table, its
-/// proposer may still lead, so it takes the calls for a leader too.
+/// Returns the rejection of a call if this machine refuses callers, or `None` if the call may run.
+///
+/// Such a machine still serves other nodes, probes, diagnostic calls and stale backups. It also
+/// serves the calls for a leader, because its proposer may still lead if the cluster has no member
+/// table.
 #[rustfmt::skip]
 pub(super) fn refusal(
     shared: &Shared,
-    (needs, endpoint): (Needs, Endpoint),
+    RouteTarget { needs, endpoint }: RouteTarget,
     request: &Request<Incoming>,
 ) -> Option<HttpResult> {
     use Endpoint as E;
     let why = shared.life.refusal()?.reason();
-    let is_answered = matches!(
+    let is_always_served = matches!(
         endpoint,
         E::Health | E::Livez | E::Readyz | E::Metrics | E::ViewLogs | E::Cluster | E::ClusterEvents
             | E::Page | E::PageFile | E::OpenApi | E::Caller | E::GossipNodes | E::Members
@@ -77,7 +87,7 @@ pub(super) fn refusal(
             | E::MoveLeader | E::ChangeMachines
     );
     let is_stale = Query::of(request.uri()).get("consistency") == Some("stale");
-    if is_answered || matches!(endpoint, E::Backup) && is_stale || needs == Needs::Node {
+    if is_always_served || matches!(endpoint, E::Backup) && is_stale || needs == Needs::Node {
         None
     } else if matches!(endpoint, E::Etcd(_)) {
         Some(Ok(Format::of(request.headers()).refuse(&Error::unavailable(why))))

@@ -1,4 +1,4 @@
-//! Reads what the requests of all services have in common: bodies, options and ids.
+//! Parses the parts of a request that all services share: bodies, query options and ids.
 
 use std::time::Duration;
 
@@ -18,10 +18,10 @@ use serde_json::value::RawValue;
 /// How long a body may take to arrive.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The longest timeout that a caller can ask for. A longer one is a mistake of units.
+/// The longest timeout that a caller can request. A longer one is probably in the wrong unit.
 const TIMEOUT_MS_MAX: u64 = 3_600_000;
 
-/// The body of a request that carries JSON.
+/// Reads the body of a request that must be declared as JSON, up to `limits.request_bytes`.
 pub(super) async fn json_body(
     config: &Config,
     request: &mut Request<Incoming>,
@@ -30,7 +30,7 @@ pub(super) async fn json_body(
     read_json(request, &body_limit(config)).await
 }
 
-/// The body of a request that carries any bytes.
+/// Reads the body of a request with any content type, up to `limits.request_bytes`.
 pub(super) async fn any_body(
     config: &Config,
     request: &mut Request<Incoming>,
@@ -39,7 +39,7 @@ pub(super) async fn any_body(
     read(request, &body_limit(config)).await
 }
 
-/// The body of a call from another node.
+/// Reads the body of a call from another node, which may be larger than a caller's.
 pub(super) async fn node_body(
     config: &Config,
     request: &mut Request<Incoming>,
@@ -65,7 +65,7 @@ const fn body_limit(config: &Config) -> BodyLimit {
 pub(super) fn check_coding(headers: &HeaderMap) -> Result<(), Problem> {
     for coding in headers.get_all(CONTENT_ENCODING) {
         let text = String::from_utf8_lossy(coding.as_bytes());
-        if text.split(',').any(|it| !it.trim().eq_ignore_ascii_case("identity")) {
+        if text.split(',').any(|name| !name.trim().eq_ignore_ascii_case("identity")) {
             return Err(Problem::unsupported_coding(&text));
         }
     }
@@ -84,7 +84,7 @@ pub(super) fn parse_object<'de, T: Deserialize<'de>>(body: &'de Bytes) -> Result
     Err(Problem::bad_request("Unexpected JSON").detail("the body must be a JSON object"))
 }
 
-/// The id of the command that a caller knows by this request id.
+/// Parses a request id from a URL into the id of its command. A malformed id gives 404.
 pub(super) fn parse_request_id(id: &str) -> Result<CommandId, Problem> {
     let name: CommandId = id.parse().map_err(|error: ParseCommandIdError| {
         Problem::not_found(&format!("request {id}")).detail(error.to_string())
@@ -92,12 +92,14 @@ pub(super) fn parse_request_id(id: &str) -> Result<CommandId, Problem> {
     Ok(name.request_id())
 }
 
-/// The error for a request without a required field. Older callers compare the `error` text.
+/// Returns the error for a request without a required field. Older callers compare the `error`
+/// text, so it must not change.
 pub(super) fn missing_information(what: &str) -> Problem {
     Problem::bad_request("Missing required information").detail(format!("`{what}` is missing"))
 }
 
-/// Whether a read must see every write that was answered before it.
+/// Returns whether a read must see every write that was confirmed before it. This is the default,
+/// and `?consistency=stale` turns it off.
 ///
 /// # Errors
 /// 400 for an unknown consistency.
@@ -111,7 +113,7 @@ pub(super) fn is_linearizable(query: Query<'_>) -> Result<bool, Problem> {
     }
 }
 
-/// The value of an option that counts milliseconds. It may also have a unit, as in `2s`.
+/// Parses the query option `name` as milliseconds. The value may also have a unit, as in `2s`.
 pub(super) fn millis(query: Query<'_>, name: &str) -> Result<Option<u64>, Problem> {
     let Some(text) = query.bytes(name) else { return Ok(None) };
     let unit = Unit::Milliseconds;
@@ -122,7 +124,7 @@ pub(super) fn millis(query: Query<'_>, name: &str) -> Result<Option<u64>, Proble
     })
 }
 
-/// The keys that `?key=` or `?prefix=` chooses. Without both, all keys.
+/// Returns the keys that `?key=` or `?prefix=` selects, or all keys if the query has neither.
 pub(super) fn key_or_prefix(query: Query<'_>) -> Result<KeyRange, Problem> {
     match (query.bytes("key"), query.bytes("prefix")) {
         (Some(key), None) if !key.is_empty() => Ok(KeyRange::One(key)),
@@ -133,10 +135,11 @@ pub(super) fn key_or_prefix(query: Query<'_>) -> Result<KeyRange, Problem> {
     }
 }
 
-/// The id at which a stream of events begins: after `Last-Event-ID`, or else at `?from=`.
+/// Returns the id of the first event that a stream must send: the id after `Last-Event-ID`, or else
+/// `?from=`. Returns `None` if the request has neither.
 ///
 /// # Errors
-/// 400 for an id that is no number. To begin somewhere else would skip events.
+/// 400 if the id is not a number. Starting somewhere else would skip events.
 pub(super) fn first_event<B>(request: &Request<B>) -> Result<Option<u64>, Problem> {
     let from = Query::of(request.uri()).parse("from")?;
     if request.headers().get("last-event-id").is_none_or(HeaderValue::is_empty) {
@@ -148,14 +151,14 @@ pub(super) fn first_event<B>(request: &Request<B>) -> Result<Option<u64>, Proble
     Ok(Some(last.saturating_add(1)))
 }
 
-/// The value of `?timeout_ms=`, or `client.timeout_ms`.
+/// Returns the request's timeout: `?timeout_ms=`, or else the setting `client.timeout_ms`.
 pub(super) fn timeout_of(config: &Config, query: Query<'_>) -> Result<Duration, Problem> {
     Ok(timeout_or(millis(query, "timeout_ms")?, config.client.timeout_ms))
 }
 
-/// The timeout that a caller has `asked` for, or the default.
-pub(super) fn timeout_or(asked_ms: Option<u64>, default_ms: u64) -> Duration {
-    Duration::from_millis(asked_ms.unwrap_or(default_ms).clamp(1, TIMEOUT_MS_MAX))
+/// Returns the requested timeout or the default, limited to between 1 ms and [`TIMEOUT_MS_MAX`].
+pub(super) fn timeout_or(requested_ms: Option<u64>, default_ms: u64) -> Duration {
+    Duration::from_millis(requested_ms.unwrap_or(default_ms).clamp(1, TIMEOUT_MS_MAX))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! What the responses of all services have in common.
+//! Helpers that all services share to build responses.
 
 use std::collections::BTreeMap;
 
@@ -14,31 +14,32 @@ use tokio::task::spawn_blocking;
 /// The header with the name of the learner that served a read.
 const SERVED_BY: HeaderName = HeaderName::from_static("paxos-served-by");
 
-/// The most keys or leases in a short answer.
+/// The maximum number of keys or leases in a response that is built on the runtime's own thread.
 const SHORT_ITEMS_MAX: usize = 1024;
 
-/// The most bytes of keys in a short answer.
+/// The maximum total size of the keys in a response that is built on the runtime's own thread.
 const SHORT_BYTES_MAX: usize = 64 << 10;
 
-/// What a handler returns.
+/// The result of a handler.
 pub(super) type HttpResult = Result<Response<Body>, Problem>;
 
-/// The status under which the metrics count a response. gRPC sends its errors with 200.
+/// A response extension that overrides the status for metrics and the audit trail. It is needed
+/// because gRPC sends its errors with status 200.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct CountedAs(pub(super) StatusCode);
 
-/// The fields of an answer. Values from callers keep every digit; [`Value`] would round long
-/// numbers.
+/// The fields of a JSON response, stored as raw JSON. Values from callers keep every digit this
+/// way, whereas [`Value`] would round long numbers.
 #[derive(Debug, Serialize)]
 #[serde(transparent)]
 pub(super) struct Fields(BTreeMap<String, Box<RawValue>>);
 
 impl Fields {
-    /// The fields of an object that `json!` made.
+    /// Converts an object that `json!` built. Panics on any other kind of value.
     pub(super) fn of(object: Value) -> Self {
         let Value::Object(fields) = object else { unreachable!("written as an object") };
-        let none = Self(BTreeMap::new());
-        fields.iter().fold(none, |fields, (name, value)| fields.with(name, value))
+        let empty = Self(BTreeMap::new());
+        fields.iter().fold(empty, |fields, (name, value)| fields.with(name, value))
     }
 
     /// Adds a field.
@@ -49,13 +50,14 @@ impl Fields {
     }
 }
 
-/// Whether an answer that lists keys or leases of these `lengths`, in bytes, is quick to build.
+/// Returns whether a response that lists keys or leases of these `lengths`, in bytes, is quick to
+/// build.
 pub(super) fn is_short(lengths: impl ExactSizeIterator<Item = usize>) -> bool {
     lengths.len() <= SHORT_ITEMS_MAX && lengths.sum::<usize>() <= SHORT_BYTES_MAX
 }
 
-/// Builds an answer. A long answer is built on another thread, because this thread may also send
-/// heartbeats. Returns `None` if the node stops.
+/// Calls `build`, on a blocking thread unless the response `is_short`. A long response must not
+/// occupy this thread, which may also send heartbeats. Returns `None` if the node is stopping.
 pub(super) async fn answer_with(
     is_short: bool,
     build: impl FnOnce() -> Response<Body> + Send + 'static,
@@ -66,7 +68,7 @@ pub(super) async fn answer_with(
     spawn_blocking(build).await.ok()
 }
 
-/// Adds the header that names the learner.
+/// Adds the header that names the learner which served a read.
 pub(super) fn served_by(learner_name: String, mut response: Response<Body>) -> Response<Body> {
     if let Ok(name) = HeaderValue::try_from(learner_name) {
         response.headers_mut().insert(SERVED_BY, name);
@@ -74,14 +76,14 @@ pub(super) fn served_by(learner_name: String, mut response: Response<Body>) -> R
     response
 }
 
-/// Ends a streamed body. An incomplete one is aborted, so that its caller notices.
+/// Ends a streamed body. An incomplete body is aborted, so that the caller notices the truncation.
 pub(super) fn abort_unless(is_complete: bool, to: BodySender) {
     if !is_complete {
         to.abort(BodyError::Abandoned("the node could not go on".to_owned()));
     }
 }
 
-/// The status of `response` in the metrics and the audit trail.
+/// Returns the status under which the metrics and the audit trail record `response`.
 pub(super) fn counted_status(response: &Response<Body>) -> StatusCode {
     response.extensions().get().map_or(response.status(), |CountedAs(status)| *status)
 }

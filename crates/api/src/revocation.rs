@@ -1,7 +1,7 @@
-//! Ends the calls and streams of a caller that was removed, or whose rights have shrunk.
+//! Ends the calls and streams of a caller that was removed, or that has lost permissions.
 //!
-//! A stream ends as if its node were unavailable. So clients open it again, and the current rights
-//! decide what goes on.
+//! A stream ends as if its node were unavailable. Clients then open it again, and the new request
+//! is authorized with the current permissions.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -17,13 +17,15 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::task::TaskTracker;
 
-/// How long a call may still take to get its answer. Most writes need not end in doubt then.
+/// How long a running call may continue after its caller was revoked. Most writes finish within
+/// this time, so their outcome is not left unknown.
 const GRACE: Duration = Duration::from_secs(1);
 
-/// What the caller is told.
+/// The error text for a call or stream that ends because its caller was revoked.
 pub(super) const REVOKED: &str = "the permissions of the caller have changed";
 
-/// Waits until `admission` is no longer valid. The last guard that `guards` has seen allows it.
+/// Completes when a new guard no longer allows `admission`. The guard that `guards` has seen last
+/// must allow it, because only later changes are checked.
 async fn revoked(guards: &mut watch::Receiver<Arc<Guard>>, admission: &Admission) {
     if admission.is_lasting() {
         return pending().await;
@@ -31,7 +33,8 @@ async fn revoked(guards: &mut watch::Receiver<Arc<Guard>>, admission: &Admission
     while guards.changed().await.is_ok() {
         let guard = guards.borrow().clone();
         if !guard.still_allows(admission) {
-            // The call may still answer with a stream, which must end too.
+            // Let the next wait see this change again: the call may still respond with a stream,
+            // which must end too.
             guards.mark_changed();
             return;
         }
@@ -39,14 +42,16 @@ async fn revoked(guards: &mut watch::Receiver<Arc<Guard>>, admission: &Admission
     pending::<()>().await;
 }
 
-/// Completes when a call that still has no answer must be given up.
+/// Completes [`GRACE`] after `admission` was revoked. A call that is still running then must be
+/// aborted.
 pub(super) async fn overdue(guards: &mut watch::Receiver<Arc<Guard>>, admission: &Admission) {
     revoked(guards, admission).await;
-    // In a box, so that every call need not carry a timer.
+    // Boxed, so that the timer does not enlarge the future of every call.
     Box::pin(sleep(GRACE)).await;
 }
 
-/// The error of a call that was given up.
+/// Returns the error for a call that was aborted: 503 for a read, or 504 for a write, whose outcome
+/// is unknown.
 pub(super) fn problem(method: &Method) -> Problem {
     if method.is_safe() {
         return Problem::unavailable("Rights changed", RETRY).detail(REVOKED);

@@ -1,4 +1,5 @@
-//! Applies the rules that each port of a machine has with `callers.separate` (ADR 0054).
+//! Applies the rules that each port of a machine has when `callers.separate` is set. As in etcd,
+//! the ports for callers and for peers then have their own TLS settings (ADR 0054).
 
 use hyper::Request;
 use paxosd_config::Config;
@@ -10,12 +11,14 @@ use paxosd_node::access::Access;
 
 use super::machine::Audience;
 
-/// What a port for monitoring serves. It may be open to all, so it shows no keys and no values.
+/// The only paths that a monitoring port serves. The port may be open to anyone, so it must not
+/// reveal keys or values.
 const PROBES: [&str; 4] = ["/health", "/livez", "/readyz", "/metrics"];
 
-/// The rules of one listener.
+/// The TLS settings and the access rules of one listener.
 pub(super) struct Separation {
     pub(super) tls: Tls,
+    /// Added to each request, so that the guard knows at which kind of port it arrived.
     port: SeparatePort,
     needs_tls: bool,
     needs_certificate: bool,
@@ -26,13 +29,15 @@ pub(super) struct Separation {
 #[derive(PartialEq, Eq)]
 enum Offer {
     All,
-    /// All but etcd's API as JSON.
+    /// All calls except etcd's JSON gateway. etcd's API is then served only over gRPC.
     NoGateway,
+    /// Only the paths in [`PROBES`].
     Probes,
 }
 
 impl Separation {
-    /// `None` if all ports have the same rules.
+    /// Returns the rules for a listener, or `None` if `callers.separate` is off and all ports have
+    /// the same rules.
     pub(super) fn of(
         config: &Config,
         access: &Access,
@@ -42,7 +47,7 @@ impl Separation {
         let callers = &config.callers;
         let of_callers = SeparatePort::Callers { common_names: callers.common_names };
         let (port, tls, needs_tls) = match (audience, is_https) {
-            // The guard checks the TLS of nodes.
+            // On the peer port, the guard enforces TLS itself.
             (Audience::Machines, _) => (SeparatePort::Peers, access.tls(), false),
             (_, true) => (of_callers, access.callers_tls.clone(), true),
             (_, false) => (of_callers, Tls::default(), false),
@@ -56,11 +61,12 @@ impl Separation {
         callers.separate.then_some(Self { tls, port, needs_tls, needs_certificate, offer })
     }
 
-    /// Lets `request` on to the guard. `picked` is its path after the prefix of a role, if any.
+    /// Checks `request` against the rules of this listener, before the guard authorizes it.
+    /// `path_after_prefix` is the request's path without its role prefix, if it has one.
     pub(super) fn admit<B>(
         &self,
         request: &mut Request<B>,
-        picked: Option<&str>,
+        path_after_prefix: Option<&str>,
     ) -> Result<(), Problem> {
         let secured = request.extensions().get::<Secured>();
         if self.needs_tls && secured.is_none() {
@@ -71,7 +77,7 @@ impl Separation {
                 .detail("this port needs a certificate from the CA of the callers")
                 .hint("set PAXOSD_CERT_FILE and PAXOSD_KEY_FILE, or give your client both files"));
         }
-        let path = picked.unwrap_or(request.uri().path());
+        let path = path_after_prefix.unwrap_or(request.uri().path());
         if self.offer == Offer::NoGateway
             && route_of(path).starts_with("/v3")
             && !grpc::is_declared(request.headers())

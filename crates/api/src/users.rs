@@ -1,4 +1,5 @@
-//! Lists and changes the users in the log: `/users`, and what etcd's Auth service shares with it.
+//! Lists and changes the users that are stored in the log. Serves `/users`, and provides the
+//! operations on which etcd's Auth service builds.
 
 use std::sync::Arc;
 
@@ -24,7 +25,8 @@ use super::kv::prefixes_of;
 use super::request::json_body;
 use super::response::HttpResult;
 
-/// The most prefixes of one new user. Each of its requests with a lease carries them.
+/// The maximum number of key prefixes of a new user. Each of the user's requests that involves a
+/// lease carries all prefixes in the log.
 const PREFIXES_MAX: usize = 1000;
 
 /// Serves the users on a client node.
@@ -34,10 +36,13 @@ pub(super) struct UsersService {
     kv: KvClient,
 }
 
+/// The body of `POST /users/{id}/token`. It must have exactly one of the two fields.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Rotation {
+    /// Starts a rotation: the hash of the new token. Both tokens are valid until it finishes.
     sha256: Option<String>,
+    /// Finishes the rotation, which invalidates the old token.
     #[serde(default)]
     finish: bool,
 }
@@ -45,14 +50,17 @@ struct Rotation {
 /// Why the users cannot be read or changed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum UsersError {
+    /// This node runs without `api.users`.
     #[error("users need `api.users: true` in the configuration of all nodes, and their restart")]
     Off,
     #[error(
         "users need format version 8: start and upgrade all nodes, and check cluster.format_max"
     )]
     OldFormat,
+    /// These nodes run without `api.users`.
     #[error("all nodes must run with `api.users: true`, and these do not: {}", .0.join(", "))]
     Ignored(Vec<String>),
+    /// These nodes did not respond.
     #[error("all nodes must run for this, and these do not answer: {}", .0.join(", "))]
     Silent(Vec<String>),
     #[error(transparent)]
@@ -73,11 +81,12 @@ impl UsersService {
         Self { shared, kv }
     }
 
-    /// `GET /users`.
+    /// Handles `GET /users`: lists the users in the log, and the names in the token file.
     pub(super) async fn list(&self) -> HttpResult {
         let guard = self.confirmed().await?;
-        let all =
-            |table: &Table| table.users.iter().map(|it| described(table, it)).collect::<Value>();
+        let all = |table: &Table| {
+            table.users.iter().map(|user| described(table, user)).collect::<Value>()
+        };
         let body = json!({
             "in_force": guard.users_in_force().is_some(),
             "users": guard.table().map(all),
@@ -86,15 +95,16 @@ impl UsersService {
         Ok(json_answer(StatusCode::OK, &body))
     }
 
-    /// `POST /users`, with an entry like those in the token file.
+    /// Handles `POST /users`: adds a user. The body has the same form as an entry of the token
+    /// file.
     pub(super) async fn add(
         &self,
         caller: &Admission,
         mut request: Request<Incoming>,
     ) -> HttpResult {
         let entry: Entry = parse_json(&json_body(&self.shared.config(), &mut request).await?)?;
-        let (name, wrong) =
-            (entry.name.clone(), |why| Problem::bad_request("Bad user").detail(why));
+        let name = entry.name.clone();
+        let wrong = |why| Problem::bad_request("Bad user").detail(why);
         if entry.prefixes.iter().chain(&entry.read_prefixes).flatten().count() > PREFIXES_MAX {
             return Err(wrong(format!("a user can have at most {PREFIXES_MAX} prefixes")));
         }
@@ -109,18 +119,18 @@ impl UsersService {
                 ))
                 .hint("choose other ones, or revoke that user first")
         };
-        self.answer(self.edit(caller, edit).await, (Refusal::UserExists, taken))
+        self.respond_to_edit(self.edit(caller, edit).await, Refusal::UserExists, taken)
     }
 
-    /// `DELETE /users/{id}`.
+    /// Handles `DELETE /users/{id}`: deletes a user.
     pub(super) async fn revoke(&self, caller: &Admission, name: &str) -> HttpResult {
         let name = percent_decode_str(name).decode_utf8_lossy();
         let missing = || self.missing(&name, "delete its line");
         let edited = self.edit(caller, Edit::DeleteUser(name.to_string())).await;
-        self.answer(edited, (Refusal::UserNotFound, missing))
+        self.respond_to_edit(edited, Refusal::UserNotFound, missing)
     }
 
-    /// `POST /users/{id}/token`: begins or finishes the rotation of a token.
+    /// Handles `POST /users/{id}/token`: starts or finishes the rotation of a user's token.
     pub(super) async fn rotate(
         &self,
         caller: &Admission,
@@ -153,51 +163,55 @@ impl UsersService {
             }
             edited => {
                 let missing = || self.missing(&name, "change its sha256");
-                return self.answer(edited, (Refusal::UserNotFound, missing));
+                return self.respond_to_edit(edited, Refusal::UserNotFound, missing);
             }
         };
         Err(Problem::conflict("Not possible").detail(why))
     }
 
-    /// The format in force does not wait for client nodes, and an older one cannot read a user with
-    /// two tokens.
+    /// Returns whether some client node may be too old to read a user with two tokens. The format
+    /// version cannot show this, because it rises without waiting for client nodes.
     async fn has_older_client(&self) -> bool {
-        let ask = async |to: Address| {
+        // `None` if the node does not respond.
+        let is_older = async |to: Address| {
             let reply = self.shared.http.get(&to, "/peer/users", 2 * PATIENCE).await.ok()?;
-            let said: Value = serde_json::from_slice(&reply.body).ok()?;
-            Some(reply.status == StatusCode::OK && said.get("rotates_tokens").is_none())
+            let features: Value = serde_json::from_slice(&reply.body).ok()?;
+            Some(reply.status == StatusCode::OK && features.get("rotates_tokens").is_none())
         };
-        let asked: Vec<_> = self
+        let queries: Vec<_> = self
             .shared
             .peers
             .known()
             .with_role(Role::Client)
-            .map(|it| ask(it.address.clone()))
+            .map(|peer| is_older(peer.address.clone()))
             .collect();
-        let are_older = join_all(asked).await;
-        // On a machine, the client has the version of its learner.
+        let are_older = join_all(queries).await;
+        // A client node that does not respond may be older. On a machine it is not, because it runs
+        // the same binary as its learner, which the format version covers.
         are_older.contains(&Some(true))
             || are_older.contains(&None) && self.shared.config().machines.is_empty()
     }
 
-    /// The error for a name that no user has. In the token file, one can `act` instead.
-    fn missing(&self, name: &str, act: &str) -> Problem {
+    /// Returns the error for a name that no user in the log has. If the token file has the name,
+    /// the hint tells the operator to do `action` in that file.
+    fn missing(&self, name: &str, action: &str) -> Problem {
         if self.is_in_file(name) {
-            return in_file(name).hint(format!("{act} in that file, on all machines"));
+            return in_file(name).hint(format!("{action} in that file, on all machines"));
         }
         Problem::not_found("this name")
             .detail(format!("there is no user `{name}`"))
             .hint("`paxosd users list` shows the users")
     }
 
-    /// The guard, with every change of the users that was answered before.
+    /// Returns the guard, once it reflects every change of the users that was confirmed before.
     pub(super) async fn confirmed(&self) -> Result<Arc<Guard>, UsersError> {
         check_on(&self.shared.access)?;
         self.kv.confirm_users().await?;
         Ok(self.shared.access.guard())
     }
 
-    /// Changes the table. Returns the revision of the keys, which stays the same.
+    /// Applies `edit` to the table of users. Returns the revision of the keys, which an edit of the
+    /// users does not change.
     pub(super) async fn edit(
         &self,
         caller: &Admission,
@@ -212,24 +226,26 @@ impl UsersService {
             Err(CallError::Refused(Refusal::Malformed)) => return Err(UsersError::OldFormat),
             changed => changed?,
         };
-        // So the status and the streams of this node follow at once.
+        // Update this node's copy now, so that its status and its streams reflect the edit at once.
         confirm_users(&self.shared, None, PATIENCE).await.ok();
         Ok(changed.after)
     }
 
+    /// Checks, before authentication is enabled, that all other nodes run with `api.users`.
     async fn check_all_obey(&self) -> Result<(), UsersError> {
-        let (shared, config) = (&self.shared, self.shared.config());
+        let shared = &self.shared;
+        let config = self.shared.config();
         let others = config.nodes.iter().filter(|node| !shared.neighbours.has(node.id));
-        let asked: Vec<_> = others.map(|node| ask_whether_obeying(&shared.http, node)).collect();
-        let answers = join_all(asked).await;
+        let queries: Vec<_> = others.map(|node| ask_whether_obeying(&shared.http, node)).collect();
+        let replies = join_all(queries).await;
         let [ignoring, silent] = [Some(false), None].map(|wanted| {
-            let nodes = answers.iter().filter(|(_, obeys)| *obeys == wanted);
+            let nodes = replies.iter().filter(|(_, obeys)| *obeys == wanted);
             nodes.map(|(name, _)| name.clone()).collect::<Vec<_>>()
         });
         if !ignoring.is_empty() {
             return Err(UsersError::Ignored(ignoring));
         }
-        // etcd's flags give every member the setting.
+        // With etcd's flags, every member has `api.users`, so an unreachable node is no obstacle.
         if silent.is_empty() || config.is_from_flags() {
             Ok(())
         } else {
@@ -238,17 +254,25 @@ impl UsersService {
     }
 
     fn is_in_file(&self, name: &str) -> bool {
-        self.shared.access.guard().tokens.iter().flat_map(Tokens::names).any(|it| it == name)
+        self.shared
+            .access
+            .guard()
+            .tokens
+            .iter()
+            .flat_map(Tokens::names)
+            .any(|listed| listed == name)
     }
 
-    /// The answer to an edit. Its `usual` refusal gets words of its own.
-    fn answer(
+    /// Returns the response to an edit of the users. If the edit was refused with `expected`, the
+    /// error comes from `explain`.
+    fn respond_to_edit(
         &self,
         edited: Result<Revision, UsersError>,
-        (usual, explain): (Refusal, impl FnOnce() -> Problem),
+        expected: Refusal,
+        explain: impl FnOnce() -> Problem,
     ) -> HttpResult {
         if let Err(UsersError::Call(CallError::Refused(refusal))) = edited {
-            if refusal == usual {
+            if refusal == expected {
                 return Err(explain());
             } else if refusal == Refusal::RoleExists {
                 let hint = "choose another name, or delete the role `paxosd:NAME` with etcdctl";
@@ -266,34 +290,39 @@ impl UsersService {
     }
 }
 
-/// `GET /peer/users`: another node is about to enable the users.
+/// Handles `GET /peer/users`, which another node calls before it enables authentication. Fails
+/// unless this node runs with `api.users`.
 pub(super) async fn obeys(shared: &Shared) -> HttpResult {
     check_on(&shared.access)?;
-    // Then the callers of the file have their passes in time.
+    // Refresh the user table now, so that token-file callers are ready when auth is enabled.
     confirm_users(shared, None, PATIENCE).await.ok();
     Ok(json_answer(StatusCode::OK, &json!({ "obeys_users": true, "rotates_tokens": true })))
 }
 
+/// Fails unless this node was started with `api.users`.
 const fn check_on(access: &Access) -> Result<(), UsersError> {
     if access.obeys_users { Ok(()) } else { Err(UsersError::Off) }
 }
 
-/// The name of `node`, and its answer if it gives one.
+/// Asks `node` whether it runs with `api.users`. Returns the node's name, and its reply, or `None`
+/// if it did not respond.
 async fn ask_whether_obeying(http: &HttpClient, node: &NodeConfig) -> (String, Option<bool>) {
     let address = Address::new(&node.host, node.api_port);
     let reply = http.get(&address, "/peer/users", 6 * PATIENCE).await;
-    let status = reply.ok().map(|reply| reply.status).filter(|it| !it.is_server_error());
-    (node.name.clone(), status.map(|it| it == StatusCode::OK))
+    let status = reply.ok().map(|reply| reply.status).filter(|status| !status.is_server_error());
+    (node.name.clone(), status.map(|status| status == StatusCode::OK))
 }
 
 fn not_ready(error: &UsersError) -> Problem {
     Problem::conflict("The cluster is not ready for users").detail(error.to_string())
 }
 
+/// Returns the error for a name that belongs to the token file, and not to a user in the log.
 fn in_file(name: &str) -> Problem {
     Problem::conflict("Not possible").detail(format!("`{name}` is a caller of the token file"))
 }
 
+/// Returns one user as an entry of `GET /users`.
 fn described(table: &Table, (name, user): (&String, &User)) -> Value {
     let scope = table.scope_of(user);
     let may = rights_of(table, user, scope.reaches_any());

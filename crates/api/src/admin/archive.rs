@@ -1,5 +1,7 @@
-//! Copies of a learner's data: a backup, the base of an archive, and the slots after the end of its
-//! chain.
+//! Serves copies of a learner's data: a backup, and the base and the increments of an archive.
+//!
+//! An archiver stores *chains*. A chain begins with a base, which is a full backup, and continues
+//! with increments, which hold the slots that were delivered since (ADR 0053).
 
 use std::io;
 use std::ops::RangeInclusive;
@@ -29,9 +31,10 @@ use tokio::task::spawn_blocking;
 use super::backup::{self, BackupParts, not_now};
 use crate::response::HttpResult;
 
-/// The most increments that a learner sends at the same time.
+/// The maximum number of archive increments that a learner sends at the same time.
 const INCREMENTS_MAX: usize = 4;
 
+/// Serves `/backup` and the paths below it, on a learner.
 #[derive(Debug)]
 pub(crate) struct ArchiveService {
     settings: Settings,
@@ -39,6 +42,7 @@ pub(crate) struct ArchiveService {
     clock: Clock,
     metrics: Metrics,
     local: LocalLearner,
+    /// Has one permit for each increment that is being sent.
     increments: Arc<Semaphore>,
 }
 
@@ -46,14 +50,15 @@ impl ArchiveService {
     pub(crate) fn new(
         settings: Settings,
         streams: Streams,
-        (clock, metrics): (Clock, Metrics),
+        clock: Clock,
+        metrics: Metrics,
         local: LocalLearner,
     ) -> Self {
         let increments = Arc::new(Semaphore::new(INCREMENTS_MAX));
         Self { settings, streams, clock, metrics, local, increments }
     }
 
-    /// `GET /backup`.
+    /// Handles `GET /backup`: streams a full backup.
     pub(crate) async fn backup(
         &self,
         caller: &Admission,
@@ -62,7 +67,8 @@ impl ArchiveService {
         backup::backup(&self.settings, &self.streams, &self.local, caller, request).await
     }
 
-    /// `GET /backup/base`: a head, and an ordinary backup.
+    /// Handles `GET /backup/base`: streams the base of a new archive chain, which is a `Head`
+    /// followed by an ordinary backup.
     pub(crate) async fn base(&self) -> HttpResult {
         let learner = self.up_to_date().await?;
         let permit = backup::permit(&self.local, learner)?;
@@ -72,14 +78,19 @@ impl ArchiveService {
         }
         let head = on_disk(learner, contents.slot, |log| head.anchored(log)).await?;
         let source = backup::source(learner, contents.slot, state).await?;
-        let first = [head.to_part(), contents.to_bytes()].concat();
-        Ok(backup::respond(&self.streams, &self.local, permit, first, (contents, source)))
+        let header = [head.to_part(), contents.to_bytes()].concat();
+        Ok(backup::respond(&self.streams, &self.local, permit, header, contents, source))
     }
 
-    /// `GET /backup/increment`: a head, and the slots `after` the end of a chain.
+    /// Handles `GET /backup/increment`: streams a `Head`, followed by the slots after the end of
+    /// the archiver's chain, which `?after=` names.
+    ///
+    /// Responds with 410 if this learner cannot continue that chain. The archiver must then start a
+    /// new chain with a base.
     pub(crate) async fn increment(&self, request: &Request<Incoming>) -> HttpResult {
-        let (query, asked_ms) = (Query::of(request.uri()), self.clock.unix_ms());
-        let tip: Tip = query.get("after").and_then(|it| it.parse().ok()).ok_or_else(|| {
+        let query = Query::of(request.uri());
+        let received_at_ms = self.clock.unix_ms();
+        let tip: Tip = query.get("after").and_then(|text| text.parse().ok()).ok_or_else(|| {
             Problem::bad_request("Bad query").hint("only the archiver makes this call")
         })?;
         let age_ms: Option<u64> = query.parse("age_ms")?;
@@ -87,28 +98,30 @@ impl ArchiveService {
         let permit = self.increments.clone().try_acquire_owned();
         let permit = permit.map_err(|_| not_now("too many archivers ask at once"))?;
         let (head, contents, _) = backup::head(learner, false).await?;
-        let found = on_disk(learner, contents.slot, move |log| {
+        let continuation = on_disk(learner, contents.slot, move |log| {
             let head = head.anchored(log)?;
             Ok(head.follows(tip, log)?.then(|| (head, log.start.marks.before(tip.slot.next()))))
         });
-        let (head, mark) = found.await?.ok_or_else(|| {
+        let (head, mark) = continuation.await?.ok_or_else(|| {
             Problem::gone("The chain cannot go on")
                 .detail("this learner has deleted its next slots, or has another history")
         })?;
+        // The request also reports how far the archive reaches and how old it is, so that the node
+        // can warn about an archive that falls behind.
         if let Some(age_ms) = age_ms {
             let url = query
                 .get("to")
-                .and_then(|it| URL_SAFE_NO_PAD.decode(it.as_bytes()).ok())
+                .and_then(|encoded| URL_SAFE_NO_PAD.decode(encoded.as_bytes()).ok())
                 .unwrap_or_default();
             let reports = self.metrics.archive().clone();
-            reports.on_report_of(&String::from_utf8_lossy(&url), tip.slot, age_ms, asked_ms);
+            reports.on_report_of(&String::from_utf8_lossy(&url), tip.slot, age_ms, received_at_ms);
             spawn_blocking(move || reports.save());
         }
         let source = BackupParts::Increment(PartsLeft::new(tip.slot.next(), contents.slot, mark));
-        Ok(backup::respond(&self.streams, &self.local, permit, head.to_part(), (contents, source)))
+        Ok(backup::respond(&self.streams, &self.local, permit, head.to_part(), contents, source))
     }
 
-    /// `DELETE /backup/reports`: forgets the archivers.
+    /// Handles `DELETE /backup/reports`: discards the progress that archivers have reported.
     pub(crate) async fn retire(&self) -> HttpResult {
         let reports = self.metrics.archive().clone();
         reports.retire(self.clock.unix_ms());
@@ -117,14 +130,15 @@ impl ArchiveService {
         Ok(json_answer(StatusCode::OK, &body))
     }
 
-    /// The learner, once it has every write that was confirmed before.
+    /// Waits until the learner has applied every write that was confirmed before this call, and
+    /// returns its handle.
     async fn up_to_date(&self) -> Result<&LearnerHandle, Problem> {
         self.local.store(true, self.settings.client_timeout()).await?;
         Ok(self.local.serving()?)
     }
 }
 
-/// Runs `read` on a thread that may block, once the log on disk has the slot `last`.
+/// Waits until the slot `last` is on disk, and then runs `read` on the log in a blocking thread.
 async fn on_disk<T: Send + 'static>(
     learner: &LearnerHandle,
     last: Slot,
@@ -135,6 +149,7 @@ async fn on_disk<T: Send + 'static>(
     read.map_err(|error| not_now(&format!("it cannot read its log: {error}")))
 }
 
+/// A learner's log files, as the archive code of the core reads them.
 struct Log {
     start: Start,
     reader: Reader,

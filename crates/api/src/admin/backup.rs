@@ -1,7 +1,8 @@
-//! `GET /backup`: everything that this learner has, as it was at one slot.
+//! Serves `GET /backup`: streams all data of this learner, as it was at one slot.
 //!
-//! With keys, that is a copy of the state and the values of the list. So it has nothing that was
-//! overwritten before the history begins. Without keys, it is the log as it is on disk.
+//! If the cluster has keys, the backup is a snapshot of the state, followed by the values of the
+//! list. It then contains no key version that compaction has removed. Without keys, the backup is
+//! the log as it is stored on disk.
 
 use std::time::Duration;
 
@@ -29,29 +30,32 @@ use tracing::warn;
 use crate::list::read_query;
 use crate::response::{HttpResult, abort_unless};
 
-/// While clients write, the learner pauses after each piece for this many times as long as the
-/// piece took.
+/// While clients write, the backup pauses after each part for this multiple of the time that the
+/// part took to produce. The backup then works for only a tenth of the time.
 const PAUSE_FACTOR: u32 = 9;
 
-/// How long it may take until the newest slots are on disk.
+/// How long a backup waits for the newest delivered slots to reach the disk.
 const DISK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often to check whether they are.
+/// How often a backup checks whether the slots that it waits for are on disk.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// How many parts of a copy are made at once. Each has about 256 KiB.
+/// How many parts of a snapshot one blocking task encodes. Each part has about 256 KiB.
 const PARTS_AT_ONCE: usize = 8;
 
-/// Where the backup comes from.
+/// The data that a backup sends after its header.
 pub(super) enum BackupParts {
+    /// A snapshot of the state. The values of the list are read and sent after it.
     Copy(Box<Snapshot>),
+    /// The log as it is stored on disk.
     Log(PartsLeft),
-    /// Some slots for an archive. They never pause, or the learner might delete the next ones.
+    /// A range of slots for an archive. They are sent without pauses, because the learner might
+    /// otherwise delete the following slots before the archiver requests them.
     Increment(PartsLeft),
 }
 
-/// Streams a backup of the slots that are delivered now. It has every write that was confirmed
-/// before, unless the caller asks for a stale read.
+/// Streams a backup of the slots that are delivered now. The backup contains every write that was
+/// confirmed before the request, unless the caller requests a stale read.
 pub(super) async fn backup(
     settings: &Settings,
     streams: &Streams,
@@ -65,14 +69,16 @@ pub(super) async fn backup(
     let permit = permit(local, learner)?;
     let (_, contents, state) = head(learner, true).await?;
     let source = source(learner, contents.slot, state).await?;
-    // Only now, so that it covers all slots of the backup.
+    // Check for users only after the backup's last slot is fixed. A user who was added in any slot
+    // of the backup is then noticed, and the password hashes do not leak.
     if !caller.may_have_hashes && local.store(false, timeout).await?.users().is_used() {
         return Err(hashes_refused());
     }
-    Ok(respond(streams, local, permit, contents.to_bytes(), (contents, source)))
+    Ok(respond(streams, local, permit, contents.to_bytes(), contents, source))
 }
 
-/// The permit for the one backup that a learner makes at a time.
+/// Acquires the permit to make a backup. A learner makes only one backup at a time, and none while
+/// it is missing values.
 pub(super) fn permit(
     local: &LocalLearner,
     learner: &LearnerHandle,
@@ -83,33 +89,37 @@ pub(super) fn permit(
     learner.backups.clone().try_acquire_owned().map_err(|_| not_now("it is making another backup"))
 }
 
-/// What is delivered now.
+/// Returns the learner's current position, as an archive `Head` and as a backup's `Contents`. With
+/// `with_snapshot`, also returns a snapshot of the state, if the cluster has keys.
 pub(super) async fn head(
     learner: &LearnerHandle,
-    with_copy: bool,
+    with_snapshot: bool,
 ) -> Result<(Head, Contents, Option<Snapshot>), Problem> {
-    let head = learner.ask(|reply| Call::Head(with_copy, reply)).await.ok_or_else(stopping)?;
+    let head = learner.ask(|reply| Call::Head(with_snapshot, reply)).await.ok_or_else(stopping)?;
     head.ok_or_else(|| not_now("it does not have the cluster's state yet"))
 }
 
-/// Streams `first`, and then the parts of `source`.
+/// Returns a response that streams `header`, and then the parts of `source`. A background task
+/// sends the body, and holds `permit` until it has finished.
 pub(super) fn respond(
     streams: &Streams,
     local: &LocalLearner,
     permit: OwnedSemaphorePermit,
-    first: Vec<u8>,
-    (contents, source): (Contents, BackupParts),
+    header: Vec<u8>,
+    contents: Contents,
+    source: BackupParts,
 ) -> Response<Body> {
     let (mut to, gone, body) = Body::channel(1);
-    let (local, closing) = (local.clone(), streams.closing.clone());
+    let local = local.clone();
+    let closing = streams.closing.clone();
     streams.tracker.spawn(async move {
         let _permit = permit;
         let sent = closing.run_until_cancelled(async {
-            send(&mut to, first).await?;
+            send(&mut to, header).await?;
             send_backup(&local, &contents, source, &mut to).await
         });
-        let is_whole = gone.run_until_cancelled(sent).await.flatten().flatten().is_some();
-        abort_unless(is_whole, to);
+        let is_complete = gone.run_until_cancelled(sent).await.flatten().flatten().is_some();
+        abort_unless(is_complete, to);
     });
     let mut response = Response::new(body);
     let binary = HeaderValue::from_static("application/octet-stream");
@@ -117,7 +127,8 @@ pub(super) fn respond(
     response
 }
 
-/// The log on disk, once it has the slot `last`.
+/// Waits until the slot `last` is on disk, and returns where the stored log starts. Fails if the
+/// log no longer starts early enough for a backup at that slot.
 pub(super) async fn stored(learner: &LearnerHandle, last: Slot) -> Result<Start, Problem> {
     wait_until_stored(learner, last).await?;
     let start = learner.ask(Call::Start).await.ok_or_else(stopping)?;
@@ -128,7 +139,8 @@ pub(super) async fn stored(learner: &LearnerHandle, last: Slot) -> Result<Start,
     Ok(start)
 }
 
-/// The copy of the `state` at the slot `last`, or else the log through that slot.
+/// Returns the source of a backup at the slot `last`: the snapshot `state` if there is one, or else
+/// the stored log through that slot.
 pub(super) async fn source(
     learner: &LearnerHandle,
     last: Slot,
@@ -139,7 +151,8 @@ pub(super) async fn source(
     }
     let Start { deleted, marks, snapshots, volumes } = stored(learner, last).await?;
     let mark = marks.before(deleted.slot.next());
-    // Only the caller would notice damage in these bytes.
+    // The snapshot file is sent without verification, so only the caller would notice damage. Have
+    // the learner check the file too.
     learner.reader.suspect(FileId::Snapshot(deleted));
     let snapshot = (deleted.slot > Slot::ZERO).then(|| snapshots.open(deleted)).transpose();
     let snapshot = snapshot.map_err(|_| not_now("it is deleting old values"))?;
@@ -148,7 +161,7 @@ pub(super) async fn source(
     Ok(BackupParts::Log(parts.with_values(values)))
 }
 
-/// Sends what follows the head. Returns `None` unless all of it was sent.
+/// Sends everything that follows the backup's header. Returns `None` if the backup is incomplete.
 async fn send_backup(
     local: &LocalLearner,
     contents: &Contents,
@@ -158,7 +171,8 @@ async fn send_backup(
     match source {
         BackupParts::Copy(state) => {
             let gaps = state.gaps();
-            // This comes first and without pauses: the copy keeps overwritten values in memory.
+            // Send the snapshot first and without pauses, because it keeps overwritten values in
+            // memory for as long as it exists.
             let parts = snapshot_parts(&contents.epoch, &state);
             drop(state);
             send_state(parts, to).await?;
@@ -167,38 +181,43 @@ async fn send_backup(
         BackupParts::Log(parts) => send_log(local, parts, true, to).await?,
         BackupParts::Increment(parts) => send_log(local, parts, false, to).await?,
     }
+    // A learner that has stopped serving in the meantime must not mark the backup as complete.
     local.serving().ok()?;
     send(to, end_part()).await
 }
 
+/// Encodes the `parts` of a snapshot in a blocking thread, and sends them. Returns `None` if that
+/// fails.
 async fn send_state(
     mut parts: impl Iterator<Item = Vec<u8>> + Send + 'static,
     to: &mut BodySender,
 ) -> Option<()> {
     loop {
-        let made = tokio::task::spawn_blocking(move || {
-            let some = parts.by_ref().take(PARTS_AT_ONCE).map(|part| snapshot_part(&part));
-            (some.collect::<Vec<_>>(), parts)
+        let encoding = tokio::task::spawn_blocking(move || {
+            let batch = parts.by_ref().take(PARTS_AT_ONCE).map(|part| snapshot_part(&part));
+            (batch.collect::<Vec<_>>(), parts)
         });
-        let some;
-        (some, parts) = made.await.ok()?;
-        if some.is_empty() {
+        let batch;
+        (batch, parts) = encoding.await.ok()?;
+        if batch.is_empty() {
             return Some(());
         }
-        for part in some {
+        for part in batch {
             send(to, part).await?;
         }
     }
 }
 
-/// Sends the values through the index `last`. `next_value` steps over the gaps of the list.
+/// Sends the values of the list through the index `last`. `next_value` returns the first index at
+/// or after its argument that a restore has not skipped.
 async fn send_values(
     local: &LocalLearner,
     last: Index,
     next_value: impl Fn(Index) -> Index,
     to: &mut BodySender,
 ) -> Option<()> {
-    let (mut next, mut has_begun) = (next_value(Index::FIRST), false);
+    let mut next = next_value(Index::FIRST);
+    let mut has_begun = false;
     while next <= last {
         let learner = local.serving().ok()?;
         let pause = Pause::begin(learner);
@@ -207,8 +226,11 @@ async fn send_values(
                 let part = tokio::task::spawn_blocking(move || values_part(&entries)).await.ok()?;
                 pause.wait(learner).await;
                 send(to, part).await?;
-                (next, has_begun) = (next_value(through.next()), true);
+                next = next_value(through.next());
+                has_begun = true;
             }
+            // The backup starts at the oldest value that still exists. After that, a missing value
+            // would leave a hole.
             Err(Missing::Deleted { oldest, .. }) if !has_begun => next = oldest,
             Err(missing) => {
                 warn!(?missing, "a backup broke off");
@@ -219,16 +241,18 @@ async fn send_values(
     Some(())
 }
 
+/// Reads `parts` from the stored log, and sends them. Returns `None` if that fails.
 async fn send_log(
     local: &LocalLearner,
     mut parts: PartsLeft,
-    pauses: bool,
+    is_throttled: bool,
     to: &mut BodySender,
 ) -> Option<()> {
     loop {
         let learner = local.serving().ok()?;
         let permit = learner.reading.clone().acquire_owned().await.ok()?;
-        let (pause, reader) = (Pause::begin(learner), learner.reader.clone());
+        let pause = Pause::begin(learner);
+        let reader = learner.reader.clone();
         let read = tokio::task::spawn_blocking(move || {
             let _permit = permit;
             parts.read(&reader).map(|part| (part, parts))
@@ -242,7 +266,7 @@ async fn send_log(
             })
             .ok()?;
         let Some(part) = part else { return Some(()) };
-        if pauses {
+        if is_throttled {
             pause.wait(learner).await;
         }
         send(to, part).await?;
@@ -253,9 +277,10 @@ async fn send(to: &mut BodySender, part: Vec<u8>) -> Option<()> {
     to.send_data(Bytes::from(part)).await.ok()
 }
 
-/// The pause after a piece.
+/// Slows down a backup while clients write. Call `begin` before producing a part, and `wait` after.
 struct Pause {
     begun: Instant,
+    /// The learner's newest index when the part was started.
     delivered: Index,
 }
 
@@ -264,6 +289,7 @@ impl Pause {
         Self { begun: Instant::now(), delivered: *learner.delivered.borrow() }
     }
 
+    /// Sleeps if a value was delivered since `begin`. An idle learner does not pause.
     async fn wait(self, learner: &LearnerHandle) {
         if *learner.delivered.borrow() > self.delivered {
             sleep(self.begun.elapsed() * PAUSE_FACTOR).await;
@@ -271,7 +297,7 @@ impl Pause {
     }
 }
 
-/// Waits until everything through `slot` is on disk.
+/// Waits until all slots through `slot` are on disk. Fails after [`DISK_TIMEOUT`].
 async fn wait_until_stored(learner: &LearnerHandle, slot: Slot) -> Result<(), Problem> {
     let begun = Instant::now();
     while learner.ask(Call::Status).await.ok_or_else(stopping)?.durable_slot < slot {
@@ -283,6 +309,7 @@ async fn wait_until_stored(learner: &LearnerHandle, slot: Slot) -> Result<(), Pr
     Ok(())
 }
 
+/// Returns the 503 error for a backup that may succeed later, or at another learner.
 pub(super) fn not_now(why: &str) -> Problem {
     Problem::unavailable("This learner cannot make a backup now", FAULT_RETRY)
         .detail(why)

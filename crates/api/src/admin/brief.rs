@@ -1,5 +1,5 @@
-//! Short forms of `/view-logs`, for those who poll the status of the cluster. They ask all nodes
-//! each second, so these answers must be cheap.
+//! Serves the short forms of `/view-logs`, for tools that poll the status of the cluster. These
+//! tools query all nodes every second, so the responses must be cheap to build.
 
 use std::time::Duration;
 
@@ -31,29 +31,31 @@ use super::AdminService;
 use crate::request::millis;
 use crate::response::Fields;
 
-/// How many values a learner shows.
+/// How many of its newest values a learner includes in a brief response.
 const VALUES: usize = 10;
 
-/// The total size of these values. The newest one is always shown.
+/// The maximum total size of the values in a brief response. The newest value is always included.
 const VALUES_BYTES_MAX: usize = 64 << 10;
 
-/// A busy learner shows no values after this time. A survey would take it for dead after a second.
+/// If a busy learner needs longer than this to find its newest values, it responds without them. A
+/// survey would consider the learner dead after one second.
 const VALUES_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The default of `?limit=`.
+/// The number of events in a response, unless `?limit=` sets another.
 const EVENTS_DEFAULT: usize = 100;
 
-/// The maximum of `?wait_ms=`.
+/// The upper limit of `?wait_ms=`, the time that a request waits for a new event.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// After the first new event, how long to wait for more.
+/// How long a waiting request collects further events after the first one has arrived.
 const GATHER: Duration = Duration::from_millis(20);
 
-/// A value whose text was cut.
+/// A value of the list, with its text shortened for display.
 #[derive(Serialize)]
 struct CutValue {
     index: u64,
     text: String,
+    /// The length of the full value.
     bytes: usize,
     #[serde(flatten)]
     origin: Origin,
@@ -67,8 +69,8 @@ impl CutValue {
 }
 
 impl AdminService {
-    /// The answer with only events (`?state=false`) or with a short state (`?brief=true`). `None`
-    /// if the caller wants neither.
+    /// Returns a response with only events (`?state=false`), or with events and a short state
+    /// (`?brief=true`). Returns `None` if the query requests neither form.
     pub(super) async fn brief_logs(
         &self,
         query: Query<'_>,
@@ -112,13 +114,16 @@ impl AdminService {
         Ok(Some(json_answer(StatusCode::OK, &body)))
     }
 
-    /// What surveys use of the state. `None` if the role does not answer.
+    /// Returns the part of this node's state that cluster surveys use. Returns `None` if the role's
+    /// task does not respond.
     async fn brief(&self) -> Option<Brief> {
-        let (shared, of_role) = (&self.shared, self.brief_of_role().await?);
-        let edit = file::pending(shared, &self.roles, &self.gossip).await;
-        let edit = edit.or(report::pending_edit(shared, &self.gossip).await);
+        let shared = &self.shared;
+        let of_role = self.brief_of_role().await?;
+        let pending_edit = file::pending(shared, &self.roles, &self.gossip).await;
+        let pending_edit = pending_edit.or(report::pending_edit(shared, &self.gossip).await);
         let capacity = capacity(shared, &self.roles).await;
-        let (archive, now_ms) = (shared.metrics.archive(), shared.clock.unix_ms());
+        let archive = shared.metrics.archive();
+        let now_ms = shared.clock.unix_ms();
         let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let files = shared.disk.report().clone();
         let backlog_ms = shared.metrics.backlog().borrow().map(ms);
@@ -127,7 +132,7 @@ impl AdminService {
             name: shared.me.name.clone(),
             format_version_max: Some(FormatVersion::NEWEST.get()),
             has_etcd_flags: Some(shared.config().is_from_flags()),
-            file: edit,
+            file: pending_edit,
             table: report::table(shared),
             is_removed: Some(shared.life.refusal() == Some(ServiceRefusal::Removed)),
             is_cut_off: shared.is_cut_off(),
@@ -149,20 +154,21 @@ impl AdminService {
         })
     }
 
-    /// How much the callers use of what they share.
+    /// Returns the usage of the limits that all callers share: the connections of each port, and on
+    /// a client node the watches.
     pub(super) fn limits(&self) -> Vec<Used> {
         let mut all = self.shared.ports.used();
         all.extend((self.shared.me.role == Role::Client).then(watches_used));
         all
     }
 
-    /// The ids of the nodes that this one has a link to.
+    /// Returns the ids of the nodes to which this node has a working link.
     fn linked(&self) -> Vec<u64> {
         let known: Vec<NodeId> = self.shared.peers.known().0.keys().copied().collect();
-        known.into_iter().filter(|it| self.shared.peers.is_up(*it)).map(number).collect()
+        known.into_iter().filter(|node| self.shared.peers.is_up(*node)).map(number).collect()
     }
 
-    /// Returns the `wanted` events. If there are none, waits for new ones.
+    /// Returns the `wanted` events. If there are none yet, waits up to `wait` for new ones.
     async fn next_events(&self, wanted: &Sample, wait: Duration) -> Vec<Entry> {
         let ring = &self.shared.ring;
         if wait.is_zero() {
@@ -176,7 +182,7 @@ impl AdminService {
                 if !events.is_empty() || changes.changed().await.is_err() {
                     return events;
                 }
-                // A slot has several events. Together they need only one answer.
+                // One slot causes several events. Wait for the rest, so that they share a response.
                 sleep(GATHER).await;
             }
         };
@@ -187,8 +193,8 @@ impl AdminService {
         }
     }
 
-    /// The leader, and the members of the newest epoch that this node knows. Without a quorum, only
-    /// acceptors and learners know one, from their disks.
+    /// Returns a `Brief` with only the leader, and the members of the newest epoch that this node
+    /// knows. Without a quorum, only acceptors and learners know an epoch, from their disks.
     fn brief_of_members(&self) -> Brief {
         let current_leader = self.shared.leader_node().map(number);
         let epoch = self.shared.epoch.borrow();
@@ -204,21 +210,26 @@ impl AdminService {
             epoch_number: epoch.number(),
             voters: voters.map(number).collect(),
             counted_learners: Some(learners.map(number).collect()),
-            member_names: members.map(|it| (self.shared.name_of(it), number(it))).collect(),
+            member_names: members.map(|node| (self.shared.name_of(node), number(node))).collect(),
             unlisted: unlisted.map(|(name, id)| (name, id.into())).collect(),
             ..Brief::default()
         }
     }
 
-    /// The same, with the fields of this node's role.
+    /// Returns the fields of `brief_of_members`, together with those of this node's role. Returns
+    /// `None` if the role's task does not respond.
     async fn brief_of_role(&self) -> Option<Brief> {
         let name_of = |node| self.shared.name_of(node);
         Some(match self.shared.me.role {
             Role::Proposer => {
                 let (epoch, status) = self.roles.proposer.as_ref()?.members().await?;
                 let config = self.shared.config();
-                let voters = epoch
-                    .map_or_else(|| config.acceptors(), |it| it.acceptors.into_keys().collect());
+                let voters = epoch.map_or_else(
+                    || config.acceptors(),
+                    |epoch| epoch.acceptors.into_keys().collect(),
+                );
+                // Only the leader receives replies from the acceptors. Other proposers go by their
+                // links.
                 let is_missing = |acceptor: &&AcceptorId| {
                     if status.is_leader {
                         status.missing.contains(acceptor)
@@ -233,7 +244,7 @@ impl AdminService {
                     current_leader: status.leader.map(|ballot| number(ballot.proposer.node())),
                     first_unchosen_slot: Some(status.first_unchosen.get()),
                     listed: Some(config.nodes.iter().map(|node| node.id.get()).collect()),
-                    missing_acceptors: missing.map(|it| name_of(it.node())).collect(),
+                    missing_acceptors: missing.map(|acceptor| name_of(acceptor.node())).collect(),
                     ..self.brief_of_members()
                 }
             }
@@ -249,7 +260,11 @@ impl AdminService {
                     voting: Some(matches!(status.state, AcceptorState::Voting(_))),
                     not_voting_because: status.state.fault(),
                     journal_bytes: status.journal_bytes,
-                    lagging_learners: status.lagging.iter().map(|it| name_of(it.node())).collect(),
+                    lagging_learners: status
+                        .lagging
+                        .iter()
+                        .map(|learner| name_of(learner.node()))
+                        .collect(),
                     ..self.brief_of_members()
                 }
             }
@@ -266,7 +281,11 @@ impl AdminService {
                     oldest_index: Some(status.oldest_index.get()),
                     not_serving_because,
                     is_stranded,
-                    join_marker: self.shared.join_marker.get().map(|it| it.display().to_string()),
+                    join_marker: self
+                        .shared
+                        .join_marker
+                        .get()
+                        .map(|path| path.display().to_string()),
                     ..self.brief_of_members()
                 }
             }
@@ -277,12 +296,13 @@ impl AdminService {
         })
     }
 
-    /// The last values up to the index `newest`.
+    /// Returns the last values through the index `newest`, shortened for display. The result is
+    /// empty if the learner fails or is too slow.
     async fn cut_values(&self, newest: Index) -> Vec<CutValue> {
         let Some(learner) = &self.roles.learner else { return Vec::new() };
-        let shown = u64::try_from(VALUES).unwrap_or(u64::MAX);
+        let count = u64::try_from(VALUES).unwrap_or(u64::MAX);
         let wanted = Wanted {
-            from: Index::new(newest.get().saturating_sub(shown)).next(),
+            from: Index::new(newest.get().saturating_sub(count)).next(),
             origin: None,
             count_max: VALUES,
             bytes_max: VALUES_BYTES_MAX,

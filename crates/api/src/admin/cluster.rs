@@ -20,19 +20,19 @@ use tokio::time::sleep;
 
 use crate::response::HttpResult;
 
-/// Restarts and changes of the leader are counted for this time.
+/// The period over which a survey counts restarts and leader changes.
 const LATELY: Duration = Duration::from_secs(600);
 
-/// How often the nodes that gossip knows are checked for restarts.
+/// How often the incarnations in the gossip view are checked, to detect restarts.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How many restarts of a node, and how many changes of the leader, are remembered.
+/// The maximum number of restart times that are stored for each node, and of leader change times.
 const TIMES_MAX: usize = 100;
 
-/// The surveys of this node.
+/// Runs this node's surveys of the cluster, and shares their results among concurrent requests.
 pub type LiveCluster = Arc<Live<Nodes>>;
 
-/// Knows all nodes, from the configuration and from gossip.
+/// Tells a survey which nodes to query: those in the configuration, and those found by gossip.
 #[derive(Debug)]
 pub struct Nodes {
     shared: Arc<Shared>,
@@ -40,27 +40,29 @@ pub struct Nodes {
     past: Arc<Mutex<Past>>,
 }
 
-/// What happened in the last minutes.
+/// The times of recent restarts and leader changes.
 #[derive(Debug, Default)]
 struct Past {
-    /// The incarnation of each node, and when it changed.
+    /// For each node: its last seen incarnation, and the times at which the incarnation changed.
     restarts: BTreeMap<NodeId, (u64, VecDeque<Instant>)>,
     leader_changes: VecDeque<Instant>,
 }
 
 impl Past {
-    /// Compares the incarnations that gossip knows with the last ones.
-    fn see(&mut self, now: Instant, lives: impl Iterator<Item = (NodeId, u64)>) {
-        for (node, life) in lives {
-            let (known, times) = self.restarts.entry(node).or_insert((life, VecDeque::new()));
-            if *known != life {
-                *known = life;
+    /// Records a restart for each node whose incarnation differs from the one seen last.
+    fn see(&mut self, now: Instant, incarnations: impl Iterator<Item = (NodeId, u64)>) {
+        for (node, incarnation) in incarnations {
+            let (last_seen, times) =
+                self.restarts.entry(node).or_insert((incarnation, VecDeque::new()));
+            if *last_seen != incarnation {
+                *last_seen = incarnation;
                 note(times, now);
             }
         }
     }
 
-    /// How often each node has restarted, and how often the leader has changed.
+    /// Returns the number of restarts of each node, and the number of leader changes, within the
+    /// last [`LATELY`].
     fn lately(&self, now: Instant) -> (BTreeMap<NodeId, u64>, u64) {
         let count = |times: &VecDeque<Instant>| {
             let recent = times.iter().filter(|at| now.since(**at) < LATELY).count();
@@ -71,6 +73,7 @@ impl Past {
     }
 }
 
+/// Appends `now` to `times`, and drops the oldest entry if there are too many.
 fn note(times: &mut VecDeque<Instant>, now: Instant) {
     if times.len() == TIMES_MAX {
         times.pop_front();
@@ -78,22 +81,27 @@ fn note(times: &mut VecDeque<Instant>, now: Instant) {
     times.push_back(now);
 }
 
-/// Starts to count restarts and changes of the leader. Surveys begin with the first request.
+/// Starts the task that counts restarts and leader changes, and returns the handle for surveys. No
+/// survey runs until the first request.
 pub(crate) fn start_surveys(shared: &Arc<Shared>, gossip: &GossipHandle) -> LiveCluster {
     let past = Arc::<Mutex<Past>>::default();
     let nodes = Nodes { shared: shared.clone(), gossip: gossip.clone(), past: past.clone() };
-    let (its, known, stop) = (shared.clone(), gossip.clone(), shared.stop.clone());
+    let task_shared = shared.clone();
+    let task_gossip = gossip.clone();
+    let stop = shared.stop.clone();
     shared.tracker.spawn(async move {
-        stop.run_until_cancelled(remember(&its, &known, &past)).await;
+        stop.run_until_cancelled(remember(&task_shared, &task_gossip, &past)).await;
     });
     Live::new(nodes, shared.http.clone(), shared.closing.clone(), (*shared.tracker).clone())
 }
 
+/// Records leader changes and restarts in `past`, until the gossip task stops.
 async fn remember(shared: &Shared, gossip: &GossipHandle, past: &Mutex<Past>) {
     let mut leader = shared.leader_changes();
     loop {
         tokio::select! {
             Ok(()) = leader.changed() => {
+                // The same leader has only resumed after changing the member table.
                 if leader.borrow().is_some_and(|it| it.is_continued) {
                     continue;
                 }
@@ -103,8 +111,8 @@ async fn remember(shared: &Shared, gossip: &GossipHandle, past: &Mutex<Past>) {
             () = sleep(POLL_INTERVAL) => {
                 let Some(view) = gossip.ask(Call::View).await else { return };
                 let heard = view.nodes.iter().filter(|node| node.age.is_some());
-                let lives = heard.map(|node| (node.member.id, node.incarnation));
-                past.lock().see(shared.clock.now(), lives);
+                let incarnations = heard.map(|node| (node.member.id, node.incarnation));
+                past.lock().see(shared.clock.now(), incarnations);
             }
         }
     }
@@ -112,7 +120,8 @@ async fn remember(shared: &Shared, gossip: &GossipHandle, past: &Mutex<Past>) {
 
 impl Source for Nodes {
     async fn plan(&self) -> Plan {
-        let (shared, config) = (&self.shared, self.shared.config());
+        let shared = &self.shared;
+        let config = self.shared.config();
         let mut plan = Plan::of(&config, rfc3339(shared.clock.unix_ms()));
         plan.asked = Some(shared.me.name.clone());
         for target in &mut plan.nodes {
@@ -120,9 +129,11 @@ impl Source for Nodes {
                 config.sharing_machine(&target.name).and_then(MachineConfig::open_peer_port);
             target.ask_at.port = peer_port.unwrap_or(target.ask_at.port);
         }
-        // The certificate of a machine may name only its host.
-        let is_alone = |it: &&mut Target| it.id == shared.me.id && config.machines.is_empty();
-        if let Some(me) = plan.nodes.iter_mut().find(is_alone) {
+        // Use a local address only if the configuration has no machines, because a machine's
+        // certificate may name only its host.
+        let is_standalone_self =
+            |target: &&mut Target| target.id == shared.me.id && config.machines.is_empty();
+        if let Some(me) = plan.nodes.iter_mut().find(is_standalone_self) {
             // Behind a proxy, a node may not be able to reach itself by its name.
             let host = own_host(config.listen_host(&shared.me));
             me.ask_at = Address::new(host, shared.me.monitor_port);
@@ -131,14 +142,17 @@ impl Source for Nodes {
             for target in plan.nodes.iter_mut().filter(|_| config.callers.separate) {
                 let Some(machine) = config.machine_of(&target.name) else { continue };
                 if let Some(url) = client_urls((&config, &shared.me), &view, machine).first() {
-                    (target.scheme, target.api) = (url.scheme(), Address::new(&url.host, url.port));
+                    target.scheme = url.scheme();
+                    target.api = Address::new(&url.host, url.port);
                     target.monitor = Some(target.api.clone());
                 }
             }
             let others = joined(&view, |node| config.node(node).is_some());
             let named =
                 |node: &NodeStatus| target(node, shared.name_of(node.member.id), config.scheme());
-            plan.nodes.extend(others.map(named).map(|it| on_its_machine(it, &config, &shared.me)));
+            plan.nodes.extend(
+                others.map(named).map(|target| on_its_machine(target, &config, &shared.me)),
+            );
         }
         let past = self.past.lock();
         (plan.restarts, plan.leader_changes) = past.lately(shared.clock.now());
@@ -146,13 +160,15 @@ impl Source for Nodes {
     }
 }
 
-/// The nodes that are not in the configuration. Dead ones have left the cluster and do not count.
+/// Returns the nodes that gossip knows but the configuration does not list. Dead nodes are omitted,
+/// because they have left the cluster.
 fn joined(view: &View, is_listed: impl Fn(NodeId) -> bool) -> impl Iterator<Item = &NodeStatus> {
-    let is_meant =
+    let is_live_and_unlisted =
         move |node: &&NodeStatus| node.state != State::Dead && !is_listed(node.member.id);
-    view.nodes.iter().filter(is_meant)
+    view.nodes.iter().filter(is_live_and_unlisted)
 }
 
+/// Returns the survey target for a node that is known only from gossip.
 fn target(node: &NodeStatus, name: String, scheme: &'static str) -> Target {
     let member = &node.member;
     let at = |port: std::num::NonZeroU16| Address::new(member.address.host.as_str(), port.get());
@@ -172,35 +188,38 @@ fn target(node: &NodeStatus, name: String, scheme: &'static str) -> Target {
     }
 }
 
-/// A node that the file does not list, at the shared ports if `me` calls it there.
+/// Rewrites the addresses of an unlisted node to the shared ports of its machine, if `me` calls the
+/// node there. Otherwise returns `target` unchanged.
 fn on_its_machine(target: Target, config: &Config, me: &NodeConfig) -> Target {
     let Address { host, port } = target.api.clone();
-    let entrance = config.peer_entrance(&me.host, &host, port);
-    let Some((entrance, mine)) = entrance.zip(config.sharing_machine(&me.name)) else {
+    let endpoint = config.peer_entrance(&me.host, &host, port);
+    let Some((endpoint, own_machine)) = endpoint.zip(config.sharing_machine(&me.name)) else {
         return target;
     };
-    let (api, ask_at) =
-        (Address::new(&host, mine.caller_port()), Address::new(host, entrance.port));
-    Target { api, ask_at, prefix: entrance.prefix.to_owned(), ..target }
+    let api = Address::new(&host, own_machine.caller_port());
+    let ask_at = Address::new(host, endpoint.port);
+    Target { api, ask_at, prefix: endpoint.prefix.to_owned(), ..target }
 }
 
-/// The newest survey. `send` is the path that takes values on the port of the request.
+/// Handles `GET /cluster`: returns the newest survey. `write_path` is the path at which the
+/// request's port accepts values, if it has one.
 pub(crate) async fn cluster(
     live: &LiveCluster,
-    send: Option<&'static str>,
+    write_path: Option<&'static str>,
     request: &Request<Incoming>,
 ) -> HttpResult {
     let fresh = Query::of(request.uri()).flag("fresh", false)?;
-    Ok(live.cluster(fresh, send).await)
+    Ok(live.cluster(fresh, write_path).await)
 }
 
-/// The surveys and the events of all nodes, as a stream.
+/// Handles `GET /cluster/events`: streams the surveys and the events of all nodes. `write_path` is
+/// the path at which the request's port accepts values, if it has one.
 pub(crate) fn cluster_events(
     live: &LiveCluster,
-    send: Option<&'static str>,
+    write_path: Option<&'static str>,
     request: &Request<Incoming>,
 ) -> Response<Body> {
-    live.events(sse::last_event_id(request.headers()), send)
+    live.events(sse::last_event_id(request.headers()), write_path)
 }
 
 #[cfg(test)]
@@ -229,8 +248,8 @@ mod tests {
         let (node, other) = (NodeId::new(4).unwrap(), NodeId::new(5).unwrap());
         let at = |seconds| Instant::default() + Duration::from_secs(seconds);
         let mut past = Past::default();
-        for (second, life) in [(0, 7), (5, 7), (10, 8), (20, 9), (500, 9)] {
-            past.see(at(second), [(node, life), (other, 1)].into_iter());
+        for (second, incarnation) in [(0, 7), (5, 7), (10, 8), (20, 9), (500, 9)] {
+            past.see(at(second), [(node, incarnation), (other, 1)].into_iter());
         }
         note(&mut past.leader_changes, at(0));
         assert_eq!(past.lately(at(500)), (BTreeMap::from([(node, 2), (other, 0)]), 1));

@@ -8,12 +8,19 @@ use paxosd_http::Body;
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// The response with `metrics`, which are in `OpenMetrics`. A caller without a preference gets
-/// that, as from older nodes, or text if the node answers `as_etcd`.
+/// Returns a response with `metrics`, which must be in the `OpenMetrics` format. Converts them to
+/// the text format if the `Accept` header prefers that.
+///
+/// A caller without a preference gets `OpenMetrics`, as from older nodes. With `as_etcd`, when the
+/// node also exports etcd's metrics, such a caller gets the text format.
 pub(super) fn respond(request: &HeaderMap, metrics: String, as_etcd: bool) -> Response<Body> {
-    let [text, open] =
-        ["text/plain", "application/openmetrics-text"].map(|kind| quality(request, kind));
-    let prefers_text = if as_etcd { text >= open } else { text > open };
+    let text_quality = quality(request, "text/plain");
+    let open_metrics_quality = quality(request, "application/openmetrics-text");
+    let prefers_text = if as_etcd {
+        text_quality >= open_metrics_quality
+    } else {
+        text_quality > open_metrics_quality
+    };
     let (kind, text) =
         if prefers_text { (TEXT, as_text(&metrics)) } else { (OPEN_METRICS, metrics) };
     let mut response = Response::new(Body::full(text));
@@ -22,22 +29,25 @@ pub(super) fn respond(request: &HeaderMap, metrics: String, as_etcd: bool) -> Re
     response
 }
 
-/// How much `Accept` wants a media type that it names, from 0 to 1. `text/*` names all text.
-fn quality(headers: &HeaderMap, kind: &str) -> f32 {
-    let family = kind.split_once('/').map(|(family, _)| format!("{family}/*")).unwrap_or_default();
-    let accepted = headers.get_all(ACCEPT).iter().filter_map(|it| it.to_str().ok());
+/// Returns the quality (`q=`) that the `Accept` header gives to `media_type`, from 0 to 1. `text/*`
+/// matches all text types, but `*/*` is ignored.
+fn quality(headers: &HeaderMap, media_type: &str) -> f32 {
+    let family =
+        media_type.split_once('/').map(|(family, _)| format!("{family}/*")).unwrap_or_default();
+    let accepted = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
     let qualities = accepted.flat_map(|list| list.split(',')).filter_map(|range| {
         let mut parts = range.split(';').map(str::trim);
-        parts.next().filter(|it| it.eq_ignore_ascii_case(kind) || *it == family)?;
-        parts.find_map(|it| it.strip_prefix("q=")).map_or(Some(1.0), |it| it.parse().ok())
+        parts.next().filter(|name| name.eq_ignore_ascii_case(media_type) || *name == family)?;
+        parts.find_map(|part| part.strip_prefix("q=")).map_or(Some(1.0), |q| q.parse().ok())
     });
     qualities.fold(0.0, f32::max)
 }
 
-/// The samples are the same in both formats. But the text format has no type `info`, and its
-/// comments have the full name of a sample.
+/// Converts `OpenMetrics` to the text format of Prometheus. The samples are the same in both. But
+/// the text format has no type `info`, and its comments use the full name of a sample.
 fn as_text(metrics: &str) -> String {
-    let (mut lines, mut help) = (Vec::new(), "");
+    let mut lines = Vec::new();
+    let mut help = "";
     for line in metrics.lines() {
         match line.splitn(4, ' ').collect::<Vec<_>>()[..] {
             ["#", "HELP", _, text] => help = text,

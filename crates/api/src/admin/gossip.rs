@@ -1,4 +1,5 @@
-//! `/gossip` and `/gossip/nodes`: takes the gossip of other nodes, and shows what it knows.
+//! Serves `/gossip`, which receives the gossip of other nodes, and `/gossip/nodes`, which shows
+//! this node's view of the cluster.
 
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
@@ -12,6 +13,8 @@ use crate::request::node_body;
 use crate::response::HttpResult;
 
 impl AdminService {
+    /// Handles `POST /gossip`: passes another node's message to the gossip task, and returns the
+    /// reply.
     pub(crate) async fn gossip(&self, request: &mut Request<Incoming>) -> HttpResult {
         check_json(request.headers())?;
         let body = node_body(&self.shared.config(), request).await?;
@@ -23,16 +26,17 @@ impl AdminService {
             Ok(message) => message,
             Err(refusal) => return Ok(refuse(refusal)),
         };
-        let asked = self.gossip.ask(|reply| gossip::Call::Asked(message, reply)).await;
-        match asked.ok_or_else(stopping)? {
+        let result = self.gossip.ask(|reply| gossip::Call::Asked(message, reply)).await;
+        match result.ok_or_else(stopping)? {
             Ok(reply) => Ok(json_answer(StatusCode::OK, &reply)),
             Err(refusal) => Ok(refuse(refusal)),
         }
     }
 
+    /// Handles `GET /gossip/nodes`: lists the nodes that gossip knows.
     pub(crate) async fn gossip_nodes(&self) -> HttpResult {
         let mut view = self.gossip.ask(gossip::Call::View).await.ok_or_else(stopping)?;
-        // What this node has seen itself counts more than gossip.
+        // Prefer the leader that this node has observed itself to the one that gossip reports.
         view.leader = self.shared.leader_node().or(view.leader);
         Ok(json_answer(StatusCode::OK, &view.render(self.shared.clock.unix())))
     }

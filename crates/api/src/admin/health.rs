@@ -1,4 +1,4 @@
-//! `/health`, `/livez` and `/readyz`: whether this node works.
+//! Serves `/health`, `/livez` and `/readyz`, which report whether this node works.
 
 use std::sync::atomic::Ordering;
 
@@ -17,14 +17,14 @@ use serde_json::json;
 use super::AdminService;
 use crate::response::HttpResult;
 
-/// Why an acceptor with an empty directory is not healthy.
+/// The reason that health checks give for an acceptor with an empty directory.
 const NOT_YET_A_MEMBER: &str = "its directory is empty, and no proposer has made it a voting \
                                 member yet";
 
-/// Why a learner cannot catch up.
+/// The reason that health checks give for a learner that cannot catch up.
 const STRANDED: &str = "it lacks writes that only other learners have, and none sends them";
 
-/// One condition that a healthy node meets.
+/// The result of one health check. `detail` explains a failure.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct Check {
     name: &'static str,
@@ -44,6 +44,7 @@ impl Check {
 }
 
 impl AdminService {
+    /// Handles `GET /health`: runs all checks, and responds with 200 if they pass, or else 503.
     pub(crate) async fn health(&self, request: &Request<Incoming>) -> Response<Body> {
         let mut checks = self.checks().await;
         checks.extend(self.member_check());
@@ -61,28 +62,29 @@ impl AdminService {
             "checks": checks,
         });
         if let Some(body) = body.as_object_mut().filter(|_| self.shared.me.role == Role::Client) {
-            // Clients of etcd read this one.
-            let has_checked = self.shared.config().etcd.quorum_health;
-            let serves = healthy && (has_checked || !self.shared.is_cut_off());
-            body.insert("health".to_owned(), serves.to_string().into());
+            // etcd's clients read the field `health`, a string, and expect it to cover the quorum.
+            let has_checked_quorum = self.shared.config().etcd.quorum_health;
+            let is_serving = healthy && (has_checked_quorum || !self.shared.is_cut_off());
+            body.insert("health".to_owned(), is_serving.to_string().into());
         }
         let status = if healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
         json_answer(status, &body)
     }
 
-    /// Fails if the machine refuses its callers.
+    /// Returns a failed check if this machine refuses callers, for example after its removal.
     fn member_check(&self) -> Option<Check> {
         Some(Check::failed("member", self.shared.life.refusal()?.reason()))
     }
 
-    /// Fails if the disk hangs or is read-only. The node stays ready, because it may serve reads.
+    /// Returns a failed check if the disk hangs or is read-only. `/readyz` omits this check,
+    /// because the node may still serve reads.
     fn disk_check(&self) -> Option<Check> {
         let files = self.shared.disk.report();
         let failure = files.failure.as_ref().filter(|_| !files.is_full)?;
         Some(Check::failed("disk", format!("its disk {failure}")))
     }
 
-    /// The format version in force.
+    /// Returns the format version that is in force in the cluster, or `None` if it is unknown.
     async fn format(&self) -> Option<u32> {
         let format = match self.shared.me.role {
             Role::Proposer => self.roles.proposer_status().await?.format,
@@ -93,8 +95,8 @@ impl AdminService {
         Some(format.get())
     }
 
-    /// A client has no log, so it asks a learner. The version only rises, so it stops asking at the
-    /// newest one.
+    /// Returns the format version on a client node, which has no log and must query a learner. The
+    /// version only rises, so the queries stop once it has reached the newest one.
     async fn format_of_learners(&self) -> Option<u32> {
         if self.reported_format.load(Ordering::Relaxed) < FormatVersion::NEWEST.get() {
             let learners = LearnerClient::new(self.shared.clone(), self.roles.gateway.clone()?);
@@ -104,17 +106,18 @@ impl AdminService {
         Some(self.reported_format.load(Ordering::Relaxed)).filter(|format| *format > 0)
     }
 
-    /// Alive as long as the role's event loop responds. Other faults do not count here, because a
-    /// restart would not fix them.
+    /// Handles `GET /livez`: the node is alive as long as its role's event loop responds. Other
+    /// faults are ignored here, because a restart would not fix them.
     pub(crate) async fn livez(&self, request: &Request<Incoming>) -> HttpResult {
-        let turns = match self.shared.me.role {
+        let is_responsive = match self.shared.me.role {
             Role::Proposer => self.roles.proposer_status().await.is_some(),
-            // Its thread waits for the disk, and a slow disk does not mean a dead process.
+            // The acceptor's thread blocks on the disk, and a slow disk does not mean a dead
+            // process.
             Role::Acceptor => true,
             Role::Learner => self.roles.learner_status().await.is_some(),
             Role::Client => self.roles.gateway_status().await.is_some(),
         };
-        let check = if turns {
+        let check = if is_responsive {
             Check::passed("loop")
         } else {
             Check::failed("loop", "the role does not answer")
@@ -122,9 +125,12 @@ impl AdminService {
         probe(request, &[check])
     }
 
-    /// With `?connected`, a node that is cut off is not ready either. That is for load balancers.
-    /// An older node ignores the option, so the same check works during an upgrade. `?reached` is
-    /// for whoever restarts the nodes in turn.
+    /// Handles `GET /readyz`. Two options add a check each:
+    ///
+    /// - `?connected` fails if the node is cut off from the leader. It is meant for load balancers.
+    ///   An older node ignores the option, so the same URL works during an upgrade.
+    /// - `?reached` fails unless the leader reaches this node directly. It is meant for rolling
+    ///   restarts.
     pub(crate) async fn readyz(&self, request: &Request<Incoming>) -> HttpResult {
         let mut checks = self.checks().await;
         checks.extend(self.member_check());
@@ -144,16 +150,18 @@ impl AdminService {
         probe(request, &checks)
     }
 
-    /// The check of `etcd.quorum_health`, unless the caller leaves it out in one of etcd's ways.
+    /// Checks that the node is part of a working quorum, if `etcd.quorum_health` is set. Returns
+    /// `None` otherwise, or if the caller opts out with one of etcd's query options.
     async fn quorum_check(&self, query: Query<'_>) -> Option<Check> {
-        let is_left_out = query.get("serializable").is_some_and(|it| it == "true")
-            || query.get("exclude").is_some_and(|it| it == "linearizable_read");
-        let probe = QuorumProbe::of(&self.shared, &self.roles).filter(|_| !is_left_out)?;
+        let is_excluded = query.get("serializable").is_some_and(|value| value == "true")
+            || query.get("exclude").is_some_and(|value| value == "linearizable_read");
+        let probe = QuorumProbe::of(&self.shared, &self.roles).filter(|_| !is_excluded)?;
         Some(
             probe.fault().await.map_or(Check::passed("quorum"), |why| Check::failed("quorum", why)),
         )
     }
 
+    /// Returns the checks of this node's role, which `/health` and `/readyz` share.
     pub(super) async fn checks(&self) -> Vec<Check> {
         let mut checks = Vec::new();
         let stuck = || Check::failed("loop", "the role does not answer");
@@ -176,8 +184,8 @@ impl AdminService {
                         None => Check::passed("journal"),
                         Some(why) => Check::failed("journal", why),
                     });
-                    // It may have lost its directory. Whoever waits for its health before stopping
-                    // the next acceptor must wait until this one votes again.
+                    // The acceptor may have lost its directory. A rolling restart that waits for
+                    // its health must not stop the next acceptor until this one votes again.
                     if status.state == AcceptorState::Unformed {
                         checks.push(Check::failed("epoch", NOT_YET_A_MEMBER));
                     }
@@ -222,6 +230,8 @@ impl AdminService {
     }
 }
 
+/// Returns the response to a probe: 200 if all `checks` passed, or else 503. The body lists the
+/// checks only with `?verbose`.
 fn probe(request: &Request<Incoming>, checks: &[Check]) -> HttpResult {
     let ok = checks.iter().all(|check| check.ok);
     let status = if ok { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };

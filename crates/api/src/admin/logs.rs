@@ -1,4 +1,4 @@
-//! `/view-logs`: the state of this node, and its newest events.
+//! Serves `/view-logs`: the state of this node, and its newest events.
 
 use hyper::body::Incoming;
 use hyper::{Request, Response, StatusCode};
@@ -11,14 +11,16 @@ use tokio::sync::mpsc;
 use super::AdminService;
 use crate::response::HttpResult;
 
-/// Events on one page of `/view-logs`, unless the caller sets a limit.
+/// The number of events on one page of `/view-logs`, unless the caller sets a limit.
 const EVENTS_DEFAULT: usize = 100;
 
-/// Events that are copied at once for a reader that follows them, so that a slow reader keeps few
-/// in memory.
+/// How many events are copied out of the ring buffer at a time for `?follow`. The limit keeps the
+/// memory of a slow reader small.
 const EVENTS_PAGE: usize = 64;
 
 impl AdminService {
+    /// Handles `GET /view-logs`: returns the state and a page of events, or with `?follow` a stream
+    /// of events.
     pub(crate) async fn view_logs(&self, request: &Request<Incoming>) -> HttpResult {
         let query = Query::of(request.uri());
         let ring = &self.shared.ring;
@@ -29,8 +31,8 @@ impl AdminService {
             let last = last.or(since);
             return Ok(self.follow_events(last));
         }
-        if let Some(answer) = self.brief_logs(query, since, query.parse("limit")?).await? {
-            return Ok(answer);
+        if let Some(response) = self.brief_logs(query, since, query.parse("limit")?).await? {
+            return Ok(response);
         }
         let state = self.state().await.ok_or_else(stopping)?;
         let events = since.map_or_else(|| ring.newest(limit), |since| ring.since(since, limit));
@@ -39,6 +41,8 @@ impl AdminService {
         Ok(json_answer(StatusCode::OK, &body))
     }
 
+    /// Streams the events after the sequence number `last` as server-sent events. Without `last`,
+    /// the stream starts with the next new event.
     fn follow_events(&self, last: Option<u64>) -> Response<Body> {
         let (sender, events) = mpsc::channel(64);
         let shared = self.shared.clone();

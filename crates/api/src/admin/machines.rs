@@ -1,4 +1,5 @@
-//! The calls with which commands and machines change and spread the table of machines.
+//! Serves the calls that change the member table, and that spread it between machines. The member
+//! table lists the machines of the cluster, and is part of each epoch.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +29,7 @@ use super::{AdminService, MembersService};
 use crate::request::{json_body, millis, node_body, parse_object, timeout_or};
 use crate::response::HttpResult;
 
-/// Anybody may ask to join, so the request gets little memory.
+/// The body limit for join requests. It is small, because unauthenticated callers may send them.
 const JOIN_LIMIT: BodyLimit = BodyLimit {
     name: "the limit of this call",
     bytes_max: 4096,
@@ -41,32 +42,38 @@ struct EpochBody {
 }
 
 impl MembersService {
-    /// Changes the table. Any proposer passes the call on to the leader.
+    /// Handles `POST /members/machines`: reads or changes the member table. Any proposer accepts
+    /// the call, and forwards it to the leader.
     pub(crate) async fn change_machines(&self, mut request: Request<Incoming>) -> HttpResult {
         let timeout = timeout_or(millis(Query::of(request.uri()), "timeout_ms")?, TIMEOUT_MS);
-        let wanted: CallRequest =
+        let body: CallRequest =
             parse_object(&json_body(&self.shared.config(), &mut request).await?)?;
-        Origin::name_object(Some(wanted.call.to_string()));
-        let mut is_agreed = self.shared.config().lines().is_some();
-        match &wanted.call {
-            // These need no `api.admin_calls`, because their caller chooses no member.
+        Origin::name_object(Some(body.call.to_string()));
+        let mut files_agree = self.shared.config().lines().is_some();
+        match &body.call {
+            // These calls need no `api.admin_calls`, because the caller does not choose the
+            // members.
             MemberCall::Read | MemberCall::Arrive(..) => {}
             MemberCall::Start(_, name) => check_name(name.as_deref())?,
-            MemberCall::Edit(epoch, edit) => is_agreed = self.is_confirmed(*epoch, edit).await,
+            MemberCall::Edit(epoch, edit) => files_agree = self.is_confirmed(*epoch, edit).await,
             MemberCall::Add(_)
             | MemberCall::Promote(_)
             | MemberCall::Update(..)
             | MemberCall::Remove(_) => self.check_admin_calls(&request)?,
         }
-        let _answering = self.shared.life.member_call().await;
-        let response = if !is_agreed {
+        // The call may remove this machine. The guard keeps the machine serving until it has
+        // responded.
+        let _call_guard = self.shared.life.member_call().await;
+        let response = if !files_agree {
             CallResponse { result: Err(CallRefusal::FilesDiffer), has_begun: false }
-        } else if let Some(why) = address_fault(&self.shared, &wanted.call) {
+        } else if let Some(why) = address_fault(&self.shared, &body.call) {
             return Err(Problem::unprocessable("No machine can have this address").detail(why));
-        } else if wanted.has_begun.is_some() {
-            self.run(wanted, timeout).await?
+        } else if body.has_begun.is_some() {
+            // Another node has forwarded the call to this node as the leader. Do not forward it
+            // again.
+            self.run(body, timeout).await?
         } else {
-            ask_leader(&self.shared, wanted.call, timeout).await
+            ask_leader(&self.shared, body.call, timeout).await
         };
         let status = match response.result {
             Ok(_) => StatusCode::OK,
@@ -76,13 +83,14 @@ impl MembersService {
         Ok(json_answer(status, &response))
     }
 
-    /// Applies the edit of this leader's file, although too few machines have it.
+    /// Applies the member changes in this leader's configuration file, on an operator's request,
+    /// even though too few machines report the same file.
     pub(super) async fn apply_edit(&self, roster: Roster, timeout: Duration) -> HttpResult {
         let call = MemberCall::Edit(roster.epoch().number(), roster.edit().clone());
         Origin::name_object(Some(call.to_string()));
         let response = self.run(CallRequest { call, has_begun: None }, timeout).await?;
         match response.result {
-            Ok(_) if self.shared.roster().is_some_and(|it| !it.edit().is_empty()) => {
+            Ok(_) if self.shared.roster().is_some_and(|current| !current.edit().is_empty()) => {
                 Err(Problem::conflict("The members have changed meanwhile")
                     .hint("look at GET /members, and decide again"))
             }
@@ -94,14 +102,17 @@ impl MembersService {
         }
     }
 
+    /// Handles `POST /members/join`: responds to a machine that wants to join the cluster.
     pub(crate) async fn join(&self, mut request: Request<Incoming>) -> HttpResult {
         self.check_machine(&request)?;
-        let wanted: JoinRequest = parse_object(&read_json(&mut request, &JOIN_LIMIT).await?)?;
-        check_name(wanted.name.as_deref())?;
-        Ok(json_answer(StatusCode::OK, &joins::answer(&self.shared, &wanted).await))
+        let body: JoinRequest = parse_object(&read_json(&mut request, &JOIN_LIMIT).await?)?;
+        check_name(body.name.as_deref())?;
+        Ok(json_answer(StatusCode::OK, &joins::answer(&self.shared, &body).await))
     }
 
-    /// The caller may be a machine that this one does not list, so the guard cannot decide.
+    /// Handles `POST /members/epoch`, by which two machines compare their epochs. The caller may be
+    /// a machine that this node does not list, so the route is open and the handler checks the
+    /// caller.
     pub(crate) async fn compare_epochs(&self, mut request: Request<Incoming>) -> HttpResult {
         let certificate = self.check_machine(&request)?;
         let caller = match self.shared.access.guard().admit(Needs::Node, &request) {
@@ -110,39 +121,50 @@ impl MembersService {
         };
         let limit = BodyLimit { bytes_max: 64 << 10, ..JOIN_LIMIT };
         let KnownEpoch { epoch } = parse_object(&read_json(&mut request, &limit).await?)?;
-        let is_shown = |it: &Entry| {
-            certificate.as_ref().is_some_and(|shown| shown.is_of(&it.machine.address.host))
+        let matches_certificate = |entry: &Entry| {
+            certificate.as_ref().is_some_and(|shown| shown.is_of(&entry.machine.address.host))
         };
-        let proven = epoch
-            .filter(|it| caller == Some(Caller::Node) || it.table().entries.iter().any(is_shown));
+        // Trust the caller's epoch only if the caller is a known node, or if that epoch lists the
+        // host in the caller's certificate.
+        let proven = epoch.filter(|epoch| {
+            caller == Some(Caller::Node) || epoch.table().entries.iter().any(matches_certificate)
+        });
         Ok(json_answer(StatusCode::OK, &epochs::answer(&self.shared, proven.as_ref())))
     }
 
-    /// Refuses a caller that cannot be a machine, listed or not. Returns its certificate.
+    /// Rejects a caller that cannot be a machine, whether listed or not. Returns the caller's peer
+    /// certificate, if it has presented one.
     fn check_machine(
         &self,
         request: &Request<Incoming>,
     ) -> Result<Option<Arc<Certificate>>, Problem> {
-        // Otherwise the port is also that of the callers.
+        // Without shared machine ports there is no peer port, and ordinary callers reach this port
+        // too.
         if self.shared.config().sharing_machine(&self.shared.me.name).is_none() {
             return Err(Problem::not_found("Only a machine's peer port takes this call"));
         }
-        let (guard, secured) = (self.shared.access.guard(), request.extensions().get::<Secured>());
-        let shown = secured.and_then(|it| it.certificate.clone());
-        match shown.filter(|it| it.is_of_a_node() && guard.peers.include(it)) {
+        let guard = self.shared.access.guard();
+        let secured = request.extensions().get::<Secured>();
+        let presented = secured.and_then(|secured| secured.certificate.clone());
+        match presented
+            .filter(|certificate| certificate.is_of_a_node() && guard.peers.include(certificate))
+        {
             None if guard.needs_tls => Err(Problem::forbidden("Certificate required")
                 .detail("only machines make this call, with TLS and the certificate of a peer")),
             certificate => Ok(certificate),
         }
     }
 
+    /// Runs a member call on this node's proposer, without forwarding it.
     async fn run(&self, request: CallRequest, timeout: Duration) -> Result<CallResponse, Problem> {
         run_here((&self.shared, &self.proposer, &self.gossip), request, timeout)
             .await
             .ok_or_else(stopping)
     }
 
-    /// The leader counts the reports itself. An edit for an earlier epoch changes nothing.
+    /// Returns whether enough machines report a configuration file with `edit`. The leader counts
+    /// these reports itself, and does not trust the caller. An edit for an earlier epoch passes,
+    /// because it changes nothing.
     async fn is_confirmed(&self, epoch: u64, edit: &FileEdit) -> bool {
         let known = self.gossip.ask(Call::View).await.zip(self.shared.roster());
         known.is_some_and(|(view, roster)| {
@@ -154,12 +176,13 @@ impl MembersService {
 }
 
 impl AdminService {
-    /// Another machine tells this learner its epoch. The learner knows its cluster from its disk.
+    /// Handles `POST /peer/epoch`, by which another machine sends its epoch to this learner. The
+    /// learner accepts only an epoch of the cluster whose data it has on disk.
     pub(crate) async fn take_epoch(&self, mut request: Request<Incoming>) -> HttpResult {
         let EpochBody { epoch } =
             parse_object(&node_body(&self.shared.config(), &mut request).await?)?;
-        let own = self.shared.epoch.borrow().as_ref().map(Epoch::id);
-        if !own.is_some_and(|it| it.shares_cluster(&epoch.epoch().id())) {
+        let own_epoch = self.shared.epoch.borrow().as_ref().map(Epoch::id);
+        if !own_epoch.is_some_and(|own| own.shares_cluster(&epoch.epoch().id())) {
             return Err(Problem::conflict("This learner has no data of that cluster"));
         }
         self.shared.take_table(epoch.epoch());
@@ -167,8 +190,9 @@ impl AdminService {
     }
 }
 
+/// Rejects a machine name that is too long, or contains control characters.
 fn check_name(name: Option<&str>) -> Result<(), Problem> {
-    if name.is_some_and(|it| it.len() > NAME_BYTES_MAX || it.contains(char::is_control)) {
+    if name.is_some_and(|name| name.len() > NAME_BYTES_MAX || name.contains(char::is_control)) {
         return Err(Problem::unprocessable("No machine can have this name")
             .detail(format!("A name has at most {NAME_BYTES_MAX} printable bytes")));
     }

@@ -1,4 +1,5 @@
-//! `GET /members` and `POST /members`: who votes, and how an operator changes that.
+//! Serves `/members` and the paths below it: shows which acceptors vote, and lets an operator
+//! change the members or move the leadership.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,38 +28,39 @@ use tokio::time::{Instant, sleep};
 use crate::request::{json_body, millis, parse_object, timeout_or};
 use crate::response::HttpResult;
 
-/// How often a change is polled until it is over.
+/// How often a handler polls the proposer while it waits for a change to start or finish.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// How long a caller waits for this proposer to be elected and to learn the format version. The
-/// caller does not wait if another proposer leads.
+/// How long a request waits for this proposer to be elected and to learn the format version. The
+/// request fails at once if another proposer leads.
 const ELECTION_MAX: Duration = Duration::from_secs(2);
 
-/// How long a caller waits for a change, unless it says otherwise.
+/// How long a request waits for a membership change, unless `?timeout_ms=` sets another time.
 pub(super) const TIMEOUT_MS: u64 = 30_000;
 
-/// What a caller wants.
+/// The body of `POST /members`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct MembersBody {
-    /// The acceptors that vote from then on, by name or id.
+    /// The acceptors that vote after the change, by name or id.
     acceptors: Vec<String>,
-    /// The `acceptors` that vote now, but have a new directory.
+    /// Those of `acceptors` that are members already, but have a new, empty directory.
     #[serde(default)]
     renewed: Vec<String>,
-    /// The learners whose copies count. Default: the current ones.
+    /// The learners that are members after the change. Default: the current ones.
     #[serde(default)]
     learners: Option<Vec<String>>,
-    /// The number of the epoch that the caller has seen. Default: the current epoch.
+    /// The number of the epoch that the caller has seen. The change fails if the members have
+    /// changed since. Default: the current epoch.
     #[serde(default)]
     epoch: Option<u64>,
 }
 
-/// Who is to lead.
+/// The body of `POST /members/leader`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct LeaderBody {
-    /// A proposer by name or id, or its machine.
+    /// The new leader: a proposer's name or id, or the name of its machine.
     leader: String,
 }
 
@@ -79,50 +81,50 @@ impl MembersService {
         Self { shared, proposer, gossip }
     }
 
-    /// Who votes, and how far a change is.
+    /// Handles `GET /members`: returns the members, and the progress of a running change.
     pub(crate) async fn members(&self) -> HttpResult {
         let (epoch, status) = self.membership().await?;
         Ok(json_answer(StatusCode::OK, &self.members_body(&epoch, &status).await))
     }
 
-    /// Changes who votes. Answers when the change is over.
+    /// Handles `POST /members`: changes the members, and responds when the change has finished.
     pub(crate) async fn change_members(&self, mut request: Request<Incoming>) -> HttpResult {
         self.check_admin_calls(&request)?;
         let timeout_ms = millis(Query::of(request.uri()), "timeout_ms")?;
         let deadline = Instant::now() + timeout_or(timeout_ms, TIMEOUT_MS);
         let body = json_body(&self.shared.config(), &mut request).await?;
         let wanted: MembersBody = parse_object(&body)?;
-        let (present, status) = self.membership().await?;
+        let (current, status) = self.membership().await?;
         let acceptors = |names: &[String]| {
-            let ids = self.resolve(Role::Acceptor, names, &present)?;
+            let ids = self.resolve(Role::Acceptor, names, &current)?;
             Ok::<_, Problem>(ids.into_iter().map(AcceptorId).collect::<BTreeSet<_>>())
         };
         let learners = match &wanted.learners {
             Some(names) => {
-                self.resolve(Role::Learner, names, &present)?.into_iter().map(LearnerId).collect()
+                self.resolve(Role::Learner, names, &current)?.into_iter().map(LearnerId).collect()
             }
-            None => present.learners.clone(),
+            None => current.learners.clone(),
         };
         let members = Members { acceptors: acceptors(&wanted.acceptors)?, learners };
         let renewed = acceptors(&wanted.renewed)?;
-        let epoch = wanted.epoch.unwrap_or_else(|| present.number());
+        let epoch = wanted.epoch.unwrap_or_else(|| current.number());
 
-        self.audit(&Members::of(&present), &members, &renewed);
+        self.audit(&Members::of(&current), &members, &renewed);
         let request = ChangeMembers { epoch, members, renewed };
         let elected_by = deadline.min(Instant::now() + ELECTION_MAX);
         loop {
-            let begun = self.proposer.change(request.clone()).await.ok_or_else(stopping)?;
-            let Err(refusal) = begun else { break };
-            let can_pass = match refusal {
-                // After a change, the leader is elected again.
+            let started = self.proposer.change(request.clone()).await.ok_or_else(stopping)?;
+            let Err(refusal) = started else { break };
+            let is_transient = match refusal {
+                // After a previous change, this proposer must be elected again.
                 ChangeRefusal::NotLeader => {
                     self.shared.leader_node().is_none_or(|leader| leader == self.shared.me.id)
                 }
-                // The learners tell a new leader of the version a moment later.
+                // A new leader receives the format version from the learners a moment later.
                 ChangeRefusal::Format(_) => true,
                 ChangeRefusal::OtherEpoch(_) | ChangeRefusal::Busy | ChangeRefusal::Nobody => false,
             };
-            if !can_pass || Instant::now() >= elected_by {
+            if !is_transient || Instant::now() >= elected_by {
                 let problem = self.refused(&refusal);
                 return Err(if refusal == ChangeRefusal::Busy {
                     let waits = self.waits_for(&status);
@@ -136,14 +138,16 @@ impl MembersService {
         self.until_changed(epoch, &request.members, deadline).await
     }
 
-    /// Applies the file of this leader, although too few proposers of the recorded file have it.
-    /// Answers when the change is over. The caller chooses no members, so this needs no
-    /// `api.admin_calls`.
+    /// Handles `POST /members/apply`: applies this leader's configuration file, even though too few
+    /// proposers of the previously recorded file report the new one. Responds when the change has
+    /// finished.
+    ///
+    /// The caller does not choose the members, so the call needs no `api.admin_calls`.
     pub(crate) async fn apply_file(&self, request: Request<Incoming>) -> HttpResult {
         check_json(request.headers())?;
         let timeout_ms = millis(Query::of(request.uri()), "timeout_ms")?;
         let deadline = Instant::now() + timeout_or(timeout_ms, TIMEOUT_MS);
-        let begun_by = deadline.min(Instant::now() + ELECTION_MAX);
+        let start_deadline = deadline.min(Instant::now() + ELECTION_MAX);
         loop {
             let (epoch, status) = self.membership().await?;
             if !status.is_leader {
@@ -153,19 +157,22 @@ impl MembersService {
                 return self.apply_edit(roster, timeout_or(timeout_ms, TIMEOUT_MS)).await;
             }
             let plan = file::plan(&self.shared, &self.proposer, &self.gossip, &epoch).await;
-            let present = Members::of(&epoch);
-            let plan = plan.filter(|it| it.edit.next != present || !it.unconfirmed_by.is_empty());
+            let current = Members::of(&epoch);
+            let plan =
+                plan.filter(|plan| plan.edit.next != current || !plan.unconfirmed_by.is_empty());
             let Some(plan) = plan else {
                 return self.members().await;
             };
             let Edit { next, waits_for } = plan.edit.clone();
-            self.audit(&present, &next, &BTreeSet::new());
-            let is_under_way = status.change.is_some_and(|it| !it.is_over && it.members == next)
-                && next != present;
-            let begun = self.proposer.follow_file(plan.confirmed()).await.ok_or_else(stopping)?;
-            let Some(refusal) = begun.err().filter(|_| !is_under_way) else {
-                if next == present {
-                    // No seal follows. The plan is gone once the log has the record.
+            self.audit(&current, &next, &BTreeSet::new());
+            let is_under_way =
+                status.change.is_some_and(|change| !change.is_over && change.members == next)
+                    && next != current;
+            let started = self.proposer.follow_file(plan.confirmed()).await.ok_or_else(stopping)?;
+            let Some(refusal) = started.err().filter(|_| !is_under_way) else {
+                if next == current {
+                    // The members stay the same, so no seal ends the epoch. The plan disappears
+                    // once the log has recorded the file.
                     if Instant::now() >= deadline {
                         return Err(in_doubt("The log does not have the file yet"));
                     }
@@ -174,8 +181,8 @@ impl MembersService {
                 }
                 return self.until_changed(epoch.number(), &next, deadline).await;
             };
-            // The other proposers report their files once a second.
-            if Instant::now() < begun_by {
+            // Retry for a moment: the other proposers report their files only once a second.
+            if Instant::now() < start_deadline {
                 sleep(POLL_INTERVAL).await;
             } else if waits_for.is_empty() {
                 return Err(self.refused(&refusal));
@@ -190,7 +197,8 @@ impl MembersService {
         }
     }
 
-    /// Lets another proposer lead. Answers when it does.
+    /// Handles `POST /members/leader`: hands the leadership to another proposer, and responds when
+    /// that proposer leads.
     pub(crate) async fn move_leader(&self, mut request: Request<Incoming>) -> HttpResult {
         self.check_admin_calls(&request)?;
         let timeout_ms = millis(Query::of(request.uri()), "timeout_ms")?;
@@ -200,7 +208,7 @@ impl MembersService {
         let successor = self.proposer_called(&leader)?;
         let name = self.shared.name_of(successor);
         Origin::name_object(Some(self.located([successor].into_iter())));
-        let before = self.shared.leader();
+        let previous_ballot = self.shared.leader();
         if let Err(refusal) =
             self.proposer.hand_over(ProposerId(successor)).await.ok_or_else(stopping)?
         {
@@ -220,7 +228,8 @@ impl MembersService {
             if leader.is_some_and(|ballot| ballot.proposer.node() == successor) {
                 return self.members().await;
             }
-            if leader > before || Instant::now() >= deadline {
+            // A higher ballot of another proposer means that the successor has lost the election.
+            if leader > previous_ballot || Instant::now() >= deadline {
                 return Err(Problem::gateway_timeout("That proposer has not taken over")
                     .detail(format!("{name} was asked to lead, and does not"))
                     .hint(format!("`paxosd logs {name}` shows whether it reaches the acceptors")));
@@ -229,7 +238,7 @@ impl MembersService {
         }
     }
 
-    /// Tells the audit trail which members a call changes.
+    /// Records in the audit trail which members the current call adds, removes or renews.
     fn audit(&self, old: &Members, new: &Members, renewed: &BTreeSet<AcceptorId>) {
         let only_in = |one: &Members, other: &Members| {
             let acceptors = one.acceptors.difference(&other.acceptors).map(|it| it.node());
@@ -240,19 +249,22 @@ impl MembersService {
         let renewed = self.located(renewed.iter().map(|it| it.node()));
         let parts = [("add", only_in(new, old)), ("remove", only_in(old, new)), ("renew", renewed)];
         let parts = parts.iter().filter(|(_, nodes)| !nodes.is_empty());
-        let parts: Vec<_> = parts.map(|(verb, nodes)| format!("{verb} {nodes}")).collect();
+        let parts: Vec<_> = parts.map(|(action, nodes)| format!("{action} {nodes}")).collect();
         Origin::name_object((!parts.is_empty()).then(|| parts.join("; ")));
     }
 
-    /// The proposer with this name or id, or that of the machine with this name.
+    /// Returns the proposer with this name or id, or the proposer of the machine with this name.
     fn proposer_called(&self, name: &str) -> Result<NodeId, Problem> {
-        let of_machine = self.shared.config().machine(name).map(|it| it.node_name(Role::Proposer));
+        let of_machine =
+            self.shared.config().machine(name).map(|machine| machine.node_name(Role::Proposer));
         let mut known: BTreeSet<NodeId> =
             self.shared.peers.known().with_role(Role::Proposer).map(|peer| peer.id).collect();
         known.insert(self.shared.me.id);
-        let (wanted, id) = (of_machine.as_deref().unwrap_or(name), name.parse().ok());
-        let is_it = |node: &NodeId| self.shared.name_of(*node) == wanted || id == Some(node.get());
-        known.iter().copied().find(is_it).ok_or_else(|| {
+        let wanted = of_machine.as_deref().unwrap_or(name);
+        let id = name.parse().ok();
+        let is_match =
+            |node: &NodeId| self.shared.name_of(*node) == wanted || id == Some(node.get());
+        known.iter().copied().find(is_match).ok_or_else(|| {
             let known = self.names(known.into_iter()).join(", ");
             Problem::unprocessable("There is no such proposer").detail(format!(
                 "there is no proposer or machine `{name}`; this node knows {known}"
@@ -260,15 +272,19 @@ impl MembersService {
         })
     }
 
-    /// Waits for the end of a change from `epoch` to the members `next`.
+    /// Waits until a newer epoch has replaced the epoch numbered `epoch`, and returns the response.
+    /// Fails if the new members are not `next`, or if the leader abandons the change.
     async fn until_changed(&self, epoch: u64, next: &Members, deadline: Instant) -> HttpResult {
         loop {
-            let (now, status) = self.membership().await?;
-            if now.number() > epoch && Members::of(&now) != *next {
-                return Err(self.refused(&ChangeRefusal::OtherEpoch(now.number())));
+            let (current, status) = self.membership().await?;
+            if current.number() > epoch && Members::of(&current) != *next {
+                return Err(self.refused(&ChangeRefusal::OtherEpoch(current.number())));
             }
-            if now.number() > epoch {
-                return Ok(json_answer(StatusCode::OK, &self.members_body(&now, &status).await));
+            if current.number() > epoch {
+                return Ok(json_answer(
+                    StatusCode::OK,
+                    &self.members_body(&current, &status).await,
+                ));
             }
             match &status.change {
                 Some(change) if change.is_over => return Err(self.given_up(change)),
@@ -285,17 +301,19 @@ impl MembersService {
         }
     }
 
-    /// Without tokens, whoever reaches the port could take the cluster apart. Then an operator must
-    /// allow it.
+    /// Rejects an anonymous caller unless `api.admin_calls` is set. Without tokens, anyone who
+    /// reaches the port could otherwise take the cluster apart.
     pub(super) fn check_admin_calls(&self, request: &Request<Incoming>) -> Result<(), Problem> {
-        let is_known = request.extensions().get().is_some_and(|it: &Caller| *it != Caller::Anybody);
-        if is_known || self.shared.config().api.admin_calls {
+        let is_authenticated =
+            request.extensions().get().is_some_and(|caller: &Caller| *caller != Caller::Anybody);
+        if is_authenticated || self.shared.config().api.admin_calls {
             return Ok(());
         }
         Err(Problem::forbidden("Changes of the cluster are switched off over HTTP")
             .hint("set api.admin_calls: true in the configuration of the proposers, or use tokens"))
     }
 
+    /// Returns the proposer's epoch and status. Fails with 503 before the cluster has formed.
     async fn membership(&self) -> Result<(Epoch, ProposerStatus), Problem> {
         let (epoch, status) = self.proposer.members().await.ok_or_else(stopping)?;
         let epoch = epoch.ok_or_else(|| {
@@ -304,6 +322,7 @@ impl MembersService {
         Ok((epoch, status))
     }
 
+    /// Builds the body of `GET /members`.
     async fn members_body(&self, epoch: &Epoch, status: &ProposerStatus) -> Value {
         let edits = self.proposer.edits().await;
         let plan = file::plan(&self.shared, &self.proposer, &self.gossip, epoch).await;
@@ -319,8 +338,10 @@ impl MembersService {
                 "given_up": change.is_over,
             })
         });
-        // Another leader may still begin an epoch with acceptors that this one does not name.
-        let is_known = status.is_settled && status.change.as_ref().is_none_or(|it| it.is_over);
+        // Until this leader has settled and no change is running, another leader may still start an
+        // epoch with other acceptors. So no acceptor may be reported as unused.
+        let are_members_final =
+            status.is_settled && status.change.as_ref().is_none_or(|it| it.is_over);
         let known = self.shared.peers.known();
         let learners = known.learners();
         let members = epoch.acceptors.keys().map(|it| it.node());
@@ -328,7 +349,7 @@ impl MembersService {
         json!({
             "unlisted": self.shared.unlisted(members.chain(known.0.keys().copied())),
             "epoch": epoch.number(),
-            "unused_acceptors": is_known.then(|| self.names(unused.into_iter())),
+            "unused_acceptors": are_members_final.then(|| self.names(unused.into_iter())),
             "waiting_acceptors": self.names(waiting.into_iter()),
             "other_learners": self.names(learners.difference(&epoch.learners).map(|it| it.node())),
             "leader": self.shared.leader_node().map(|node| self.shared.name_of(node)),
@@ -341,7 +362,8 @@ impl MembersService {
         })
     }
 
-    /// The acceptors that do not vote: those that have left, and those that may be about to join.
+    /// Returns the known acceptors that do not vote in `epoch`, in two groups: those that have
+    /// left, and those that may be about to join.
     async fn other_acceptors(
         &self,
         epoch: &Epoch,
@@ -350,18 +372,21 @@ impl MembersService {
         edit: Option<&Edit>,
     ) -> (Vec<NodeId>, Vec<NodeId>) {
         let view = self.gossip.ask(Call::View).await;
-        // A proposer that has started since an acceptor left learns this from gossip.
+        // A proposer that started after an acceptor left can learn only from gossip that the
+        // acceptor was once a member.
         let has_promised = |node: NodeId| {
             let mut nodes = view.iter().flat_map(|view| &view.nodes);
-            let known = nodes.find(|it| it.member.id == node);
-            known.and_then(|it| it.metadata.get("promised")).is_some_and(|it| it != "0")
+            let status = nodes.find(|status| status.member.id == node);
+            status
+                .and_then(|status| status.metadata.get("promised"))
+                .is_some_and(|number| number != "0")
         };
         let next = edit.map(|edit| &edit.next).into_iter();
         let next = next.chain(status.change.iter().map(|change| &change.members));
         let joining: BTreeSet<NodeId> =
             next.flat_map(|it| &it.acceptors).map(|it| it.node()).collect();
         let known = self.shared.peers.known().acceptors();
-        let others = known.into_iter().filter(|it| !epoch.acceptors.contains_key(it));
+        let others = known.into_iter().filter(|acceptor| !epoch.acceptors.contains_key(acceptor));
         others.map(AcceptorId::node).partition(|&node| {
             let has_voted = edits.is_some_and(|edits| edits.has_voted(node)) || has_promised(node);
             has_voted && !joining.contains(&node)
@@ -372,8 +397,8 @@ impl MembersService {
         nodes.map(|node| self.shared.name_of(node)).collect()
     }
 
-    /// The ids of the nodes with these names or ids, which must have this `role`. A member of
-    /// `epoch` is found even if no configuration lists it any more.
+    /// Resolves node names or ids to ids. The nodes must have this `role`. A member of `epoch` is
+    /// found even if no configuration lists it any more.
     fn resolve(
         &self,
         role: Role,
@@ -389,10 +414,10 @@ impl MembersService {
         }
         let find = |name: &String| {
             let id = id_in(name).or_else(|| name.parse().ok());
-            let is_it = |node: &&NodeId| {
+            let is_match = |node: &&NodeId| {
                 self.shared.name_of(**node) == *name || id == Some(node.get().into())
             };
-            known.iter().find(is_it).copied().ok_or_else(|| {
+            known.iter().find(is_match).copied().ok_or_else(|| {
                 let known = self.names(known.iter().copied()).join(", ");
                 Problem::unprocessable(format!("There is no {} `{name}`", role.as_str()))
                     .detail(format!("there is no {role} `{name}`; this node knows {known}"))
@@ -402,6 +427,7 @@ impl MembersService {
         names.iter().map(find).collect()
     }
 
+    /// Converts the proposer's refusal of a change into an HTTP error.
     fn refused(&self, refusal: &ChangeRefusal) -> Problem {
         match refusal {
             ChangeRefusal::NotLeader => {
@@ -432,6 +458,7 @@ impl MembersService {
         }
     }
 
+    /// Returns the error for a change that the leader abandoned because acceptors did not reply.
     fn given_up(&self, change: &ChangeStatus) -> Problem {
         let silent = self.located(change.silent.iter().map(|it| it.node()));
         Problem::unavailable("The members have not changed", Duration::from_secs(1))
@@ -439,6 +466,7 @@ impl MembersService {
             .hint("start them, or leave them out")
     }
 
+    /// Describes which nodes the running change waits for.
     fn waits_for(&self, status: &ProposerStatus) -> String {
         let waits = status.change.iter().flat_map(waited_for);
         match self.located(waits) {
@@ -447,7 +475,7 @@ impl MembersService {
         }
     }
 
-    /// Why there is no leader, as far as the links of this proposer tell.
+    /// Explains why there is no leader, judging by this proposer's links to the acceptors.
     fn no_leader(&self) -> String {
         let epoch = self.shared.epoch.borrow().clone();
         let acceptors = epoch.iter().flat_map(|epoch| epoch.acceptors.keys()).map(|it| it.node());
@@ -457,7 +485,7 @@ impl MembersService {
         }
     }
 
-    /// The names of `nodes` with their machines, such as `acceptor3 on machine3`.
+    /// Lists the names of `nodes` with their machines, such as `acceptor3 on machine3`.
     fn located(&self, nodes: impl Iterator<Item = NodeId>) -> String {
         let config = self.shared.config();
         let located = self.names(nodes).into_iter().map(|name| match config.machine_of(&name) {
@@ -468,11 +496,13 @@ impl MembersService {
     }
 }
 
+/// Returns the nodes that hold up `change`: acceptors that have not replied, and lagging learners.
 fn waited_for(change: &ChangeStatus) -> impl Iterator<Item = NodeId> {
     let acceptors = change.silent.iter().map(|it| it.node());
     acceptors.chain(change.behind.iter().map(|it| it.node()))
 }
 
+/// Returns the 504 error for a membership change that may or may not take effect.
 pub(super) fn in_doubt(error: &str) -> Problem {
     Problem::gateway_timeout(error).hint("GET /members shows whether the members have changed")
 }

@@ -1,4 +1,4 @@
-//! `/metrics`: sets the gauges from the state of the roles, and writes all metrics.
+//! Serves `/metrics`.
 
 use hyper::Response;
 use hyper::header::HeaderMap;
@@ -12,6 +12,8 @@ use paxosd_survey::limits::Used;
 use super::{AdminService, exposition};
 
 impl AdminService {
+    /// Handles `GET /metrics`: updates the gauges from the state of the roles, and returns all
+    /// metrics. `request` has the headers that choose the format.
     pub(crate) async fn metrics(&self, request: &HeaderMap) -> Response<Body> {
         let metrics = &self.shared.metrics;
         let gauges = metrics.gauges();
@@ -38,9 +40,9 @@ impl AdminService {
             let chosen_through = status.first_unchosen.previous().get();
             gauges.chosen_through_slot.set(chosen_through);
             gauges.chosen_slot.set(chosen_through);
-            // Only the leader hears from the acceptors.
-            let (all, missing) = (status.acceptors, status.missing.len());
-            let (all, missing) = if status.is_leader { (all, missing) } else { (0, 0) };
+            // Only the leader receives replies from the acceptors, so other proposers report zero.
+            let (all, missing) =
+                if status.is_leader { (status.acceptors, status.missing.len()) } else { (0, 0) };
             metrics.acceptors(all, missing);
             metrics.queue("commands", status.queued);
             metrics.queue("slots_in_flight", status.in_flight);
@@ -66,15 +68,16 @@ impl AdminService {
             }
             metrics.queue("reads", status.reads_waiting);
             let learner = self.roles.learner.as_ref();
-            let is_serving =
-                learner.is_some_and(|it| it.fault.borrow().is_none() && it.has_caught_up());
+            let is_serving = learner
+                .is_some_and(|learner| learner.fault.borrow().is_none() && learner.has_caught_up());
             gauges.serving.set(i64::from(is_serving));
         }
         if let Some(status) = self.roles.gateway_status().await {
             metrics.queue("commands_open", status.gateway.in_flight);
         }
-        let (config, mut text) = (self.shared.config(), metrics.text());
-        // The client speaks for its machine.
+        let config = self.shared.config();
+        let mut text = metrics.text();
+        // On a machine, only the client node exports etcd's metrics, on behalf of all four nodes.
         if config.etcd.metrics
             && (config.machines.is_empty() || self.shared.me.role == Role::Client)
         {

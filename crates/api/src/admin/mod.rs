@@ -1,4 +1,4 @@
-//! What operators and their tools call: health, metrics, events, surveys, members and backups.
+//! The routes for operators and their tools: health, metrics, events, surveys, members and backups.
 
 mod archive;
 mod backup;
@@ -26,13 +26,14 @@ pub use self::cluster::{LiveCluster, Nodes};
 pub(super) use self::cluster::{cluster, cluster_events};
 pub(super) use self::members::MembersService;
 
-/// Serves what every role reports about itself.
+/// Serves the routes by which a node of any role reports its own state.
 #[derive(Debug)]
 pub(super) struct AdminService {
     shared: Arc<Shared>,
     roles: Roles,
     gossip: GossipHandle,
-    /// On a client: the highest format version that a learner has reported, or 0.
+    /// On a client node: the highest format version that a learner has reported, or 0 before the
+    /// first report.
     reported_format: AtomicU32,
 }
 

@@ -1,4 +1,4 @@
-//! `/scrub`: the state of this node's files, and a check of all of them.
+//! Serves `/scrub`: reports the state of this node's files, and starts a check of all of them.
 
 use hyper::{Response, StatusCode};
 use paxosd_http::Body;
@@ -7,11 +7,13 @@ use paxosd_http::body::json;
 use super::AdminService;
 
 impl AdminService {
+    /// Handles `GET /scrub`: returns the disk report.
     pub(crate) fn files(&self) -> Response<Body> {
         json(StatusCode::OK, &*self.shared.disk.report())
     }
 
-    /// Asks for a pass, and answers at once. It is over when `scrub.ended` reaches `scrub.wanted`.
+    /// Handles `POST /scrub`: requests a scrub pass, and returns the disk report without waiting.
+    /// The pass has finished when `scrub.ended` in the report reaches `scrub.wanted`.
     pub(crate) fn scrub(&self) -> Response<Body> {
         self.shared.disk.scrub_now();
         self.files()

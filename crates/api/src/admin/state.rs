@@ -1,4 +1,4 @@
-//! The state of each role, as `/view-logs` shows it.
+//! Builds the full state of each role, as `/view-logs` shows it.
 
 use std::time::Duration;
 
@@ -22,13 +22,13 @@ const RECENT: usize = 10;
 /// How many of the newest values a learner shows without details.
 const SHARED_DATA: usize = 100;
 
-/// The total size of these values. The newest one is always shown.
+/// The maximum total size of the values that a learner shows. The newest value is always shown.
 const SHOWN_BYTES_MAX: usize = 256 << 10;
 
-/// How long a learner may take to find these values.
+/// How long a learner may take to find the values that it shows.
 const SHOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A proposal, as `/view-logs` shows it. Both fields are null if there is none.
+/// An acceptor's newest accepted proposal in `/view-logs`. Both fields are null if there is none.
 #[derive(Serialize)]
 struct ProposalBody {
     number: Option<u64>,
@@ -45,7 +45,7 @@ struct InFlightBody {
 }
 
 impl AdminService {
-    /// The role's state as `/view-logs` shows it; `None` when the role does not answer.
+    /// Returns the role's state for `/view-logs`, or `None` if the role's task does not respond.
     pub(super) async fn state(&self) -> Option<Fields> {
         match self.shared.me.role {
             Role::Proposer => self.proposer_state().await,
@@ -57,10 +57,10 @@ impl AdminService {
 
     async fn proposer_state(&self) -> Option<Fields> {
         let status = self.roles.proposer_status().await?;
-        let counts = self.shared.peers.directory();
-        let learners = counts.borrow().with_role(Role::Learner).count();
+        let directory = self.shared.peers.directory();
+        let learners = directory.borrow().with_role(Role::Learner).count();
         let current = status.current.as_ref();
-        // Only the leader hears from the acceptors. The others know just their links.
+        // Only the leader receives replies from the acceptors. Other proposers go by their links.
         let is_missing = |acceptor: &AcceptorId| {
             if status.is_leader {
                 status.missing.contains(acceptor)
@@ -167,8 +167,8 @@ impl AdminService {
     async fn client_state(&self) -> Option<Fields> {
         let status = self.roles.gateway_status().await?;
         let responses = self.roles.gateway.as_ref()?.ask(gateway::Call::Responses).await?;
-        let newest = responses.len().saturating_sub(RECENT);
-        let recent: Vec<_> = responses.iter().skip(newest).map(ResponseBody::of).collect();
+        let older = responses.len().saturating_sub(RECENT);
+        let recent: Vec<_> = responses.iter().skip(older).map(ResponseBody::of).collect();
         let directory = self.shared.peers.directory();
         let proposers = directory.borrow().with_role(Role::Proposer).count();
         let leader = status.gateway.leader.map(|ballot| ballot.proposer.node().get());
@@ -184,12 +184,13 @@ impl AdminService {
         Some(state.with("recent_responses", &recent))
     }
 
-    /// The newest values, for `/view-logs`.
+    /// Returns the learner's newest values, or `None` if the learner has a fault or is too slow.
     async fn shown(&self) -> Option<Vec<ValueAt>> {
-        let learner = self.roles.learner.as_ref().filter(|it| it.fault.borrow().is_none())?;
-        let shown = u64::try_from(SHARED_DATA).unwrap_or(u64::MAX);
+        let learner =
+            self.roles.learner.as_ref().filter(|learner| learner.fault.borrow().is_none())?;
+        let count = u64::try_from(SHARED_DATA).unwrap_or(u64::MAX);
         let wanted = Wanted {
-            from: Index::new(learner.delivered.borrow().get().saturating_sub(shown)).next(),
+            from: Index::new(learner.delivered.borrow().get().saturating_sub(count)).next(),
             origin: None,
             count_max: SHARED_DATA,
             bytes_max: SHOWN_BYTES_MAX,
@@ -197,7 +198,7 @@ impl AdminService {
         timeout(SHOWN_TIMEOUT, learner.newest(wanted)).await.ok()??.ok()
     }
 
-    /// The number of nodes that gossip knows, including this one.
+    /// Returns the number of nodes that gossip knows, including this node.
     fn known_nodes(&self) -> usize {
         self.shared.peers.known().0.len() + 1
     }

@@ -10,27 +10,31 @@ use paxosd_etcd::messages::{
 
 use super::{Etcd, storage_version, unexpected};
 
-/// An empty database is not empty either. Programs divide by its size.
+/// Added to the reported database size, so that it is never 0. Tools divide by the size, and an
+/// empty etcd database has a size too.
 const EMPTY_BYTES: u64 = 4096;
 
 impl Etcd {
+    /// Handles `Status`. Slots stand in for Raft indices, and the size of the keys and their
+    /// history for the size of the database.
     pub(super) async fn status(&self) -> Result<StatusResponse, Error> {
         let found = self.look_up(Lookup::Size, false).await?;
         let LookupContent::Size(keys, history) = found.content else { return Err(unexpected()) };
-        let long = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
+        let to_i64 = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
         let header = self.header_of_read(true, found.revision);
         let summary = self.service.kv.summary().await.unwrap_or_default();
         let leader = self.leading_member();
         Ok(StatusResponse {
             version: self.service.shared.config().client.etcd_version.clone(),
-            dbSize: long(EMPTY_BYTES + keys + history),
-            // Any difference would make jobs defragment, which frees nothing here.
-            dbSizeInUse: long(EMPTY_BYTES + keys + history),
+            dbSize: to_i64(EMPTY_BYTES + keys + history),
+            // Report the same size as in use. A difference would make maintenance jobs defragment,
+            // which frees nothing here.
+            dbSizeInUse: to_i64(EMPTY_BYTES + keys + history),
             leader: leader.unwrap_or(0),
             isLearner: self.is_learner(),
             raftIndex: summary.seen_slot,
             raftAppliedIndex: summary.delivered_slot,
-            dbSizeQuota: long(summary.quota_bytes),
+            dbSizeQuota: to_i64(summary.quota_bytes),
             storageVersion: storage_version(&self.service.shared.config()),
             raftTerm: header.as_ref().map_or(0, |header| header.raft_term),
             errors: if leader.is_none() { vec![NO_LEADER.to_owned()] } else { Vec::new() },
@@ -38,7 +42,8 @@ impl Etcd {
         })
     }
 
-    /// There are no alarms: a store that is full refuses writes only until keys are deleted.
+    /// Handles `Alarm`. The list of alarms is always empty: a full store refuses writes only until
+    /// keys are deleted, so there is nothing to disarm.
     pub(super) async fn alarms(&self, request: &AlarmRequest) -> Result<AlarmResponse, Error> {
         if request.action == AlarmAction::Activate {
             return Err(Error::unimplemented("alarms"));
@@ -47,27 +52,28 @@ impl Etcd {
         Ok(AlarmResponse { header, alarms: Vec::new() })
     }
 
-    /// Hashes all keys as they were at a revision.
+    /// Handles `HashKV`: hashes all keys as they were at the requested revision, or the newest if
+    /// that is 0.
     pub(super) async fn hash(&self, request: &HashKVRequest) -> Result<HashKVResponse, Error> {
         let at = u64::try_from(request.revision).ok().filter(|revision| *revision > 0);
         let found = self.look_up(Lookup::Hash(at.map(Revision::new)), false).await?;
         let LookupContent::Hash(hash) = found.content else { return Err(unexpected()) };
         let hash = u32::try_from(hash).map_err(|_| unexpected())?;
-        let long = |revision: Revision| i64::try_from(revision.get()).unwrap_or(i64::MAX);
+        let to_i64 = |revision: Revision| i64::try_from(revision.get()).unwrap_or(i64::MAX);
         Ok(HashKVResponse {
             header: self.header_of_read(true, found.revision),
             hash,
-            compact_revision: long(found.compacted),
-            hash_revision: at.map_or(long(found.revision), |at| long(Revision::new(at))),
+            compact_revision: to_i64(found.compacted),
+            hash_revision: at.map_or(to_i64(found.revision), |at| to_i64(Revision::new(at))),
         })
     }
 
-    /// Hashes all keys as they are now.
+    /// Handles `Hash`: hashes all keys as they are now.
     pub(super) async fn hash_all(&self) -> Result<HashResponse, Error> {
         let HashKVResponse { header, hash, .. } = self.hash(&HashKVRequest::default()).await?;
         Ok(HashResponse { header, hash })
     }
 }
 
-/// What etcd says when nobody leads.
+/// etcd's error text for a cluster without a leader.
 pub(super) const NO_LEADER: &str = "etcdserver: no leader";

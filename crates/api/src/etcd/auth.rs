@@ -22,6 +22,7 @@ use super::object::named;
 use super::{Etcd, Format, unexpected};
 
 impl Etcd {
+    /// Handles the calls of etcd's Auth service that read or change users and roles.
     pub(super) async fn manage_users(
         &self,
         rpc: Rpc,
@@ -56,7 +57,8 @@ impl Etcd {
         })
     }
 
-    /// `None` if the call only reads.
+    /// Parses a call into the edit of the users that it requests. Returns `None` if the call only
+    /// reads.
     async fn edit_of(&self, rpc: Rpc, format: Format, body: &Bytes) -> Result<Option<Edit>, Error> {
         Ok(Some(match rpc {
             Rpc::AuthEnable => Edit::Enable(true),
@@ -73,7 +75,8 @@ impl Etcd {
             Rpc::UserChangePassword => {
                 let PasswordRequest { name, password, hashedPassword: given } =
                     format.read(body)?;
-                // As in etcd, no password fits if the request has neither.
+                // As in etcd, a request with neither field stores an empty hash, which no password
+                // matches.
                 let hash = if password.is_empty() || !given.is_empty() {
                     STANDARD.decode(given).map_err(|_| Refusal::InvalidUsers)?.into()
                 } else {
@@ -104,6 +107,7 @@ impl Etcd {
         }))
     }
 
+    /// Checks the length of `password`, and returns its hash.
     async fn hashed(&self, password: String) -> Result<Bytes, Error> {
         if password.len() > PASSWORD_BYTES_MAX {
             return Err(Error::invalid(format!(
@@ -113,6 +117,7 @@ impl Etcd {
         Ok(self.service.passwords.hash(password).await?)
     }
 
+    /// Returns the roles of `user`. Only an administrator and that user may read them.
     fn roles_of(&self, table: &Table, user: &str) -> Result<Vec<String>, Error> {
         if !self.caller.may_administer && self.user_name() != Some(user) {
             Origin::name_object(Some(named("user", user)));
@@ -122,8 +127,10 @@ impl Etcd {
         Ok(user.roles.iter().cloned().collect())
     }
 
+    /// Returns the permissions of the role `name`. Only an administrator and the users with that
+    /// role may read them.
     fn permissions_of(&self, table: &Table, name: &str) -> Result<Vec<Permission>, Error> {
-        let user = self.user_name().and_then(|it| table.users.get(it));
+        let user = self.user_name().and_then(|user_name| table.users.get(user_name));
         if !self.caller.may_administer && !user.is_some_and(|user| user.roles.contains(name)) {
             Origin::name_object(Some(named("role", name)));
             return Err(Error::permission_denied());
@@ -134,7 +141,8 @@ impl Etcd {
         Ok(permissions.iter().map(Permission::from).collect())
     }
 
-    /// The name of the caller, if it is a user of the table.
+    /// Returns the caller's name if it is a user in the log, as opposed to an entry of the token
+    /// file.
     fn user_name(&self) -> Option<&str> {
         let Caller::Named(name) = &self.caller.caller else { return None };
         self.caller.user_pass.map(|_| &**name)

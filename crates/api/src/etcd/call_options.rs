@@ -1,4 +1,5 @@
-//! What ends a call early: the caller's timeout, and its demand for a leader.
+//! The two options that can end a call of etcd's API early: the caller's `grpc-timeout`, and its
+//! requirement that the node has a leader (`WithRequireLeader` in the Go client).
 
 use std::future::pending;
 use std::time::Duration;
@@ -13,52 +14,58 @@ use super::admin::NO_LEADER;
 use super::error::{repeatable, repeatable_login};
 use super::format::Format;
 
-/// The header of a call that must not wait at a node without a leader.
+/// The header by which a call requires a leader, instead of waiting for one.
 const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
 
-/// The same, as etcd's gateway for JSON names it.
+/// The `hasleader` header, as etcd's JSON gateway names it.
 const HAS_LEADER_IN_JSON: HeaderName = HeaderName::from_static("grpc-metadata-hasleader");
 
-/// What etcd says about a write that was on its way when the server lost the others.
+/// etcd's error text for a write that was in flight when the server lost contact with the cluster.
 const CONNECTION_LOST: &str = "etcdserver: request timed out, possibly due to connection lost";
 
-/// How long a caller waits for one call, and whether it demands a leader.
+/// The deadline of one call, and whether it requires a leader.
+///
+/// Call `check` before the handler runs, race the handler against `broken`, and pass any error
+/// through `explain`.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct CallOptions {
     rpc: Rpc,
     deadline: Option<Instant>,
-    /// The call ends when the node is cut off.
+    /// Whether the call fails as soon as this node is cut off from the leader.
     pub(super) needs_leader: bool,
 }
 
 impl CallOptions {
-    /// The options of a call that arrives now with these `headers`.
+    /// Parses the options of a call that arrives now with these `headers`.
     ///
     /// # Errors
     /// When its timeout is malformed.
     pub(super) fn of(rpc: Rpc, format: Format, headers: &HeaderMap) -> Result<Self, Error> {
         let malformed = || Error::new(Code::Internal, "malformed grpc-timeout");
-        let timeout =
-            headers.get(grpc::TIMEOUT).map(|it| grpc::parse_timeout(it).ok_or_else(malformed));
-        let deadline = timeout.transpose()?.and_then(|it| Instant::now().checked_add(it));
+        let timeout = headers
+            .get(grpc::TIMEOUT)
+            .map(|header| grpc::parse_timeout(header).ok_or_else(malformed));
+        let deadline = timeout.transpose()?.and_then(|timeout| Instant::now().checked_add(timeout));
         Ok(Self { rpc, deadline, needs_leader: demands_leader(format, headers) })
     }
 
-    /// The break that ends the call, whatever it waits for.
+    /// Returns how long this node must be cut off from the leader before the call is aborted, or
+    /// `None` if the call is never aborted for that reason.
     fn fatal_break(&self) -> Option<Break> {
         if self.needs_leader {
             return Some(Break::Short);
         }
-        // A lease expires while its holder waits here. It must renew it at another node.
+        // A lease would expire while its holder waits here. Fail the call, so that the holder
+        // renews the lease at another node.
         (self.rpc == Rpc::LeaseKeepAlive).then_some(Break::Long)
     }
 
-    /// Checks whether the call may begin.
+    /// Checks whether the call may start.
     ///
     /// # Errors
-    /// When it may not. Nothing was changed then.
+    /// When the node is cut off for too long, or the deadline has passed. Nothing was changed then.
     pub(super) fn check(&self, shared: &Shared) -> Result<(), Error> {
-        if self.fatal_break().is_some_and(|it| shared.is_in_break(it)) {
+        if self.fatal_break().is_some_and(|outage| shared.is_in_break(outage)) {
             return Err(Error::unavailable(NO_LEADER));
         }
         if self.time_left().is_some_and(|left| left.is_zero()) {
@@ -67,35 +74,40 @@ impl CallOptions {
         Ok(())
     }
 
-    /// How long the caller still waits, if it has set a timeout.
+    /// Returns the time until the caller's deadline, or `None` if it has set no timeout.
     pub(super) fn time_left(&self) -> Option<Duration> {
         self.deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()))
     }
 
-    /// Completes when the call must end, with the reason.
+    /// Completes when the call must be aborted, and returns the error for the caller.
     pub(super) async fn broken(&self, shared: &Shared) -> Error {
-        let late = async {
+        let deadline_passed = async {
             match self.deadline {
                 Some(deadline) => sleep_until(deadline).await,
                 None => pending().await,
             }
         };
-        let Some(fatal) = self.fatal_break() else {
-            late.await;
+        let Some(outage) = self.fatal_break() else {
+            deadline_passed.await;
             return deadline_exceeded();
         };
         tokio::select! {
             biased;
-            () = late => deadline_exceeded(),
-            // Callers take "no leader" to mean that nothing was written, and nobody knows that.
-            () = shared.until_break(fatal) => {
+            () = deadline_passed => deadline_exceeded(),
+            // Callers take "no leader" to mean that nothing was written, but the outcome of a write
+            // in flight is unknown.
+            () = shared.until_break(outage) => {
                 Error::unavailable(if is_write(self.rpc) { CONNECTION_LOST } else { NO_LEADER })
             }
         }
     }
 
-    /// The error for the caller, if the call has failed with `error`. The gateway gives up a write
-    /// at the caller's deadline, and may notice that first.
+    /// Converts the `error` of a failed call into the error that makes etcd's clients react
+    /// correctly.
+    ///
+    /// The gateway abandons a write at the caller's deadline, and may notice the deadline first.
+    /// Its error then becomes `DeadlineExceeded`. Errors of calls that are safe to repeat become
+    /// retryable.
     pub(super) fn explain(&self, error: Error) -> Error {
         let is_late = self.time_left().is_some_and(|left| left.is_zero());
         if is_late && error.code == Code::Unavailable {
@@ -110,13 +122,13 @@ impl CallOptions {
     }
 }
 
-/// Whether a call with these `headers` must not wait at a node without a leader.
+/// Returns whether a call with these `headers` requires a leader, instead of waiting for one.
 pub(crate) fn demands_leader(format: Format, headers: &HeaderMap) -> bool {
-    let is_set = |name| headers.get(name).is_some_and(|it| it != "false");
+    let is_set = |name| headers.get(name).is_some_and(|value| value != "false");
     is_set(HAS_LEADER) || format == Format::Json && is_set(HAS_LEADER_IN_JSON)
 }
 
-/// Whether the call is a single write, which could do harm if its caller sends it again.
+/// Returns whether the call is a single write, which could do harm if its caller repeats it.
 pub(super) const fn is_write(rpc: Rpc) -> bool {
     matches!(
         rpc,

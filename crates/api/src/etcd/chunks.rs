@@ -9,34 +9,36 @@ use tokio::time::timeout;
 
 use super::format::Answers;
 
-/// The longest message that is collected. A longer one goes out in several chunks, which only
-/// clients that look for the ends of lines can read.
+/// The longest message that is buffered into one chunk. A longer message is sent in several chunks,
+/// which only clients that split the stream at newlines can read.
 const MESSAGE_BYTES_MAX: usize = 32 << 20;
 
-/// How many times longer than in protobuf the events of a revision can be in JSON.
+/// An upper estimate of how many times longer a revision's events are in JSON than in protobuf.
 const JSON_GROWTH: usize = 6;
 
-/// How long a message waits for memory before it goes out in several chunks.
+/// How long a message waits for buffer memory. After this time, it is sent in several chunks.
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Cuts and joins the text of a stream, so that each chunk is one line.
+/// Splits and joins the text of a watch stream, so that each HTTP chunk is exactly one line.
 #[derive(Debug, Default)]
 pub(super) struct Chunks {
-    /// The size in protobuf of the last revision that came in pieces.
+    /// The protobuf size of the last revision that arrived in pieces.
     revision_bytes: usize,
-    /// Whether a line has begun and not ended.
+    /// Whether the text so far ends in the middle of a line.
     is_inside_line: bool,
-    /// That line so far, unless it goes out in several chunks.
+    /// The unfinished line, with its memory permit. `None` if there is no such line, or if it is
+    /// sent in several chunks.
     collected: Option<(Vec<u8>, Permit)>,
 }
 
 impl Chunks {
-    /// Announces a revision that comes in pieces. Only such a one can end a text inside a line.
+    /// Announces a revision that arrives in pieces, with its size in protobuf. Only such a revision
+    /// can make the text of a `send` end in the middle of a line.
     pub(super) fn expect(&mut self, encoded_len: u64) {
         self.revision_bytes = usize::try_from(encoded_len).unwrap_or(usize::MAX);
     }
 
-    /// Sends the lines that `text` completes, and keeps the rest.
+    /// Sends the lines that `text` completes, and buffers the rest.
     pub(super) async fn send(&mut self, mut text: Bytes, answers: &mut Answers) {
         while !text.is_empty() {
             let end = text.iter().position(|byte| *byte == b'\n');
@@ -60,7 +62,8 @@ impl Chunks {
         }
     }
 
-    /// Takes all memory for a line at once. Streams that each held a part could block each other.
+    /// Reserves the memory for a whole line at once, because streams that each held a part could
+    /// deadlock. Returns `None` if the line is too long, or if no memory becomes free in time.
     async fn reserve(&self) -> Option<Permit> {
         if self.revision_bytes > MESSAGE_BYTES_MAX {
             return None;
@@ -78,7 +81,8 @@ mod tests {
     use super::*;
     use crate::etcd::Format;
 
-    /// The chunks that `texts` become after a revision of `encoded_len` was announced.
+    /// Returns the chunks that `texts` become after a revision of `encoded_len` bytes was
+    /// announced.
     async fn chunks_of(encoded_len: u64, texts: &[&'static str]) -> Vec<Bytes> {
         let (mut answers, _gone, response) = Answers::begin(Format::Json, CountedCall::default());
         let write = async {

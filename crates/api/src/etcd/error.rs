@@ -1,4 +1,4 @@
-//! The errors of etcd's API that concern users, logins and retries.
+//! Builds the errors of etcd's API that concern users, logins and retries.
 
 use hyper::Response;
 use hyper::header::{AUTHORIZATION, HeaderMap};
@@ -15,7 +15,7 @@ impl From<UsersError> for Error {
     fn from(error: UsersError) -> Self {
         match error {
             UsersError::Call(error) => error.into(),
-            // Older versions answer with this code.
+            // Older versions of paxosd, which have no users, respond with this code too.
             UsersError::Off => Self::new(Code::Unimplemented, error.to_string()),
             UsersError::OldFormat | UsersError::Ignored(_) | UsersError::Silent(_) => {
                 Self::new(Code::FailedPrecondition, error.to_string())
@@ -24,8 +24,8 @@ impl From<UsersError> for Error {
     }
 }
 
-/// The form of `error` after which etcd's Go client repeats a call that does no harm twice. It
-/// retries only `Unavailable`.
+/// Converts an overload error into `Unavailable`, the only code that etcd's Go client retries. Use
+/// this only for calls that are safe to repeat.
 pub(super) fn repeatable(error: Error) -> Error {
     if error == too_many_requests() {
         Error::unavailable("too many requests; try again")
@@ -34,8 +34,10 @@ pub(super) fn repeatable(error: Error) -> Error {
     }
 }
 
-/// The same for a login. That client logs in for each new stream, and then drops the code of any
-/// error with one of etcd's own texts. So it would close its watches for good.
+/// Makes a temporary login error retryable, by removing etcd's prefix from its text.
+///
+/// etcd's Go client logs in for each new stream, and there drops the code of any error that has one
+/// of etcd's own texts. The client would then close its watches for good.
 pub(super) fn repeatable_login(error: Error) -> Error {
     match error.text.strip_prefix("etcdserver: ") {
         Some(why) if matches!(error.code, Code::Unavailable | Code::ResourceExhausted) => {
@@ -45,12 +47,12 @@ pub(super) fn repeatable_login(error: Error) -> Error {
     }
 }
 
-/// The answer to a call that was refused before anybody looked at its message.
+/// Returns the response to a call that the guard refused, before its message was read.
 pub(crate) fn refused(headers: &HeaderMap, denial: &Denial) -> Response<Body> {
     Format::of(headers).refuse(&denied(denial, headers.contains_key(AUTHORIZATION)))
 }
 
-/// The answer to a call that was given up because its caller has lost the right to make it.
+/// Returns the response to a call that was aborted because its caller lost the permission for it.
 pub(crate) fn revoked(format: Format) -> Response<Body> {
     format.refuse(&Error::unavailable(REVOKED))
 }
@@ -65,8 +67,8 @@ mod tests {
 
     #[test]
     fn only_a_passing_failure_of_a_login_is_retried() {
-        for passing in [Busy.into(), Error::timed_out(), CallError::Stopping.into()] {
-            let Error { code, text } = repeatable_login(passing);
+        for transient in [Busy.into(), Error::timed_out(), CallError::Stopping.into()] {
+            let Error { code, text } = repeatable_login(transient);
             assert!(code == Code::Unavailable && !text.starts_with("etcdserver"), "{text}");
         }
         assert_eq!(repeatable_login(Refusal::WrongPassword.into()), Refusal::WrongPassword.into());

@@ -1,4 +1,4 @@
-//! Reads and writes messages as JSON or as gRPC.
+//! Reads and writes the messages of etcd's API, as JSON or as gRPC, for single calls and streams.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -25,10 +25,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::response::CountedAs;
 
-/// Most messages are shorter in JSON, so their buffer need not grow.
+/// The initial capacity of a buffer for JSON. Most messages fit, so the buffer need not grow.
 const USUAL_BYTES: usize = 512;
 
-/// How a caller writes messages. The answer is written in the same way.
+/// The encoding of a request's messages. The response uses the same encoding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Format {
     /// One JSON object for each message.
@@ -38,12 +38,13 @@ pub(crate) enum Format {
 }
 
 impl Format {
-    /// The format that the headers of a request declare.
+    /// Returns the format that the headers of a request declare.
     pub(crate) fn of(headers: &HeaderMap) -> Self {
         if grpc::is_declared(headers) { Self::Grpc } else { Self::Json }
     }
 
-    /// Reads the only message of a request, without the prefix that gRPC gives it.
+    /// Decodes the only message of a request. For gRPC, `body` must not include the frame prefix.
+    /// An empty JSON body is a message with default values.
     pub(super) fn read<T>(self, body: &Bytes) -> Result<T, Error>
     where
         T: Message + Default + DeserializeOwned,
@@ -60,7 +61,8 @@ impl Format {
         }
     }
 
-    /// Reads a transaction.
+    /// Decodes a transaction. Its size is checked first, because a short message with very many
+    /// empty operations would take much memory once decoded.
     pub(super) fn read_txn(self, body: &Bytes) -> Result<TxnRequest, Error> {
         if self == Self::Grpc {
             weigh_txn(body)?;
@@ -68,7 +70,7 @@ impl Format {
         self.read(body)
     }
 
-    /// An answer with one message.
+    /// Returns a successful response with one message.
     pub(super) fn answer(self, message: &(impl Message + Serialize)) -> Response<Body> {
         match self {
             Self::Json => json_bytes(StatusCode::OK, line(message)),
@@ -82,12 +84,12 @@ impl Format {
         }
     }
 
-    /// An answer with an error instead of a message.
+    /// Returns a response that reports `error`.
     pub(crate) fn refuse(self, error: &Error) -> Response<Body> {
         let status = StatusCode::from_u16(error.code.status());
         let status = status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         match self {
-            Self::Json => json_bytes(status, written(&error.to_json()).into()),
+            Self::Json => json_bytes(status, to_json(&error.to_json()).into()),
             Self::Grpc => {
                 let mut response = grpc::refusal(error.code.number(), &error.text);
                 response.extensions_mut().insert(CountedAs(status));
@@ -97,33 +99,37 @@ impl Format {
     }
 }
 
-fn written(value: &impl Serialize) -> Vec<u8> {
+fn to_json(value: &impl Serialize) -> Vec<u8> {
     let mut text = Vec::with_capacity(USUAL_BYTES);
     serde_json::to_writer(&mut text, value).expect("messages have only texts and numbers");
     text
 }
 
-/// A stream of JSON that is complete.
+/// Returns a complete JSON response with one line for each message, in the form of a stream.
 pub(super) fn json_stream<T: Serialize>(messages: &[T]) -> Response<Body> {
     let lines = messages.iter().flat_map(|message| line(&json_result(message)));
     json_bytes(StatusCode::OK, lines.collect())
 }
 
-/// The most requests that the body of one call with JSON can have.
+/// The maximum number of requests in the JSON body of one streaming call.
 const JSON_REQUESTS_MAX: usize = 1000;
 
-/// The requests of a stream.
+/// Reads the requests of a streaming call. JSON requests are all parsed at the start, and gRPC
+/// requests as they arrive.
 #[derive(Debug)]
 pub(super) struct Requests<T> {
+    /// Parsed JSON requests that `next` has not returned yet.
     waiting: VecDeque<T>,
+    /// Received gRPC bytes that are not decoded yet.
     frames: Frames,
-    /// The longest message.
+    /// The maximum length of one message.
     bytes_max: usize,
+    /// The gRPC body, until it ends.
     body: Option<Incoming>,
 }
 
 impl<T: Message + Default + DeserializeOwned> Requests<T> {
-    /// The requests in `body`, one JSON object after the other.
+    /// Parses `body`, which is a sequence of JSON objects.
     pub(super) fn of_json(body: &[u8]) -> Result<Self, Error> {
         let requests = serde_json::Deserializer::from_slice(body).into_iter();
         let mut waiting = VecDeque::new();
@@ -136,13 +142,12 @@ impl<T: Message + Default + DeserializeOwned> Requests<T> {
         Ok(Self { waiting, frames: Frames::default(), bytes_max: body.len(), body: None })
     }
 
-    /// The requests in `body`, which the caller is still writing.
+    /// Prepares to read gRPC messages from `body`, which the caller is still sending.
     pub(super) fn of_grpc(body: Incoming, bytes_max: usize) -> Self {
         Self { waiting: VecDeque::new(), frames: Frames::default(), bytes_max, body: Some(body) }
     }
 
-    /// The next request. `None` if the caller sends no more. If this future is dropped, no request
-    /// is lost.
+    /// Returns the next request, or `None` if the caller sends no more. This is cancel-safe.
     pub(super) async fn next(&mut self) -> Result<Option<T>, Error> {
         loop {
             if let Some(next) = self.waiting.pop_front() {
@@ -168,25 +173,31 @@ impl<T: Message + Default + DeserializeOwned> Requests<T> {
     }
 }
 
-/// Messages to a caller that wait for its connection.
+/// The maximum number of outgoing messages that are queued for a caller's connection.
 const WAITING_MAX: usize = 2;
 
-/// Writes an answer with any number of messages. A clone can end it when its writer was dropped.
+/// Writes the response of a streaming call: `begin`, any number of `send`s, and then `end`.
+///
+/// Clones share the response, so a clone can still end it after the writing future was dropped.
+/// Only the first `end` has an effect.
 #[derive(Clone)]
 pub(super) struct Answers {
     format: Format,
+    /// `None` after `end`.
     to: Arc<Mutex<Option<Sending>>>,
 }
 
+/// The state of a streamed response that has not ended.
 struct Sending {
     to: BodySender,
-    /// Whether the last bytes have ended a line. Only then an error in JSON can follow.
+    /// Whether the bytes sent so far end with a newline. A JSON error can follow only then.
     has_ended_line: bool,
     counted: CountedCall,
 }
 
 impl Answers {
-    /// Begins an answer. The token is cancelled when its caller has gone.
+    /// Starts a response. Returns the writer, a token that is cancelled when the caller
+    /// disconnects, and the response to return to the server.
     pub(super) fn begin(
         format: Format,
         counted: CountedCall,
@@ -209,12 +220,13 @@ impl Answers {
         self.format
     }
 
-    /// Sends a message. If the caller has gone, this task ends soon.
+    /// Sends a message. A failure is ignored: if the caller has disconnected, the stream's task is
+    /// cancelled soon.
     pub(super) async fn send(&mut self, message: &(impl Message + Serialize)) {
         self.send_holding(message, ()).await;
     }
 
-    /// Sends a message. `permit` is dropped when the caller has it.
+    /// Sends a message, and keeps `permit` until the connection has taken the message's bytes.
     pub(super) async fn send_holding(
         &mut self,
         message: &(impl Message + Serialize),
@@ -227,7 +239,7 @@ impl Answers {
         self.send_encoded(hold(bytes, permit)).await;
     }
 
-    /// Sends bytes that are in the format of this answer already.
+    /// Sends bytes that are already encoded in the format of this response.
     pub(super) async fn send_encoded(&mut self, bytes: Bytes) {
         let mut sending = self.to.lock().await;
         let Some(Sending { to, has_ended_line, .. }) = &mut *sending else { return };
@@ -239,13 +251,13 @@ impl Answers {
         *has_ended_line = ends_line;
     }
 
-    /// Ends the answer, maybe with an error.
+    /// Ends the response, with the error in `result` if there is one.
     pub(super) async fn end(self, result: Result<(), Error>) {
         let Some(Sending { mut to, has_ended_line, counted }) = self.to.lock().await.take() else {
             return;
         };
         counted.end(result.as_ref().err());
-        // The caller may have gone; then nobody needs this.
+        // A failure to send means that the caller has disconnected, which needs no handling.
         drop(match (self.format, result) {
             (Format::Json, Ok(())) => Ok(()),
             (Format::Json, Err(error)) if !has_ended_line => {
@@ -260,6 +272,7 @@ impl Answers {
     }
 }
 
+/// Wraps a message of a stream in `{"result": ...}`, as etcd's JSON gateway does.
 fn json_result(message: &impl Serialize) -> impl Serialize {
     #[derive(Serialize)]
     struct Body<T> {
@@ -268,17 +281,18 @@ fn json_result(message: &impl Serialize) -> impl Serialize {
     Body { result: message }
 }
 
-/// An error in a stream. Older clients read the fields that begin with the name of a protocol.
+/// Returns the JSON form of an error in a stream. Older clients read `grpc_code` and `http_code`.
 fn json_error(error: &Error) -> impl Serialize {
-    let (code, status) = (error.code.number(), error.code.status());
+    let code = error.code.number();
+    let status = error.code.status();
     json!({ "error": {
         "grpc_code": code, "http_code": status, "code": code, "message": error.text,
     }})
 }
 
-/// Some clients look for the ends of lines.
+/// Serializes `value` as JSON with a final newline, because some clients split streams into lines.
 fn line(value: &impl Serialize) -> Bytes {
-    let mut line = written(value);
+    let mut line = to_json(value);
     line.push(b'\n');
     line.into()
 }

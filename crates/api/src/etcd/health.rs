@@ -1,4 +1,4 @@
-//! Serves gRPC's health service, which load balancers and Kubernetes ask.
+//! Serves gRPC's standard health service, which load balancers and Kubernetes query.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use super::Etcd;
 use super::format::Answers;
 use super::lease::stopped;
 
-/// The names that a caller can ask for. The empty one means the whole server.
+/// The service names that a caller can query. The empty name means the whole server.
 const SERVICES: [&str; 9] = [
     "",
     "etcdserverpb.KV",
@@ -45,7 +45,7 @@ impl Etcd {
         let closing = &self.service.shared.closing;
         let mut sent = None;
         loop {
-            // Read first, so that the last status says that the node stops.
+            // Read the flag before the status, so that the last status sent is `NotServing`.
             let is_closing = closing.is_cancelled();
             let status = self.serving_status(is_known);
             if sent.replace(status) != Some(status) {

@@ -1,4 +1,7 @@
-//! Writes of keys, transactions and compaction.
+//! Serves etcd's `Put`, `DeleteRange`, `Txn` and `Compact`.
+//!
+//! A write can be known to be applied although its result is lost. If the caller needs that result,
+//! it gets etcd's timeout error, which says that the outcome is unknown.
 
 use paxosd_core::kv::{
     Answer, Lookup, LookupContent, Op, OpAnswer, Refusal, Request as Change, Txn, TxnAnswer,
@@ -19,11 +22,11 @@ impl Etcd {
         let wants_previous = request.prev_kv;
         self.check_rights(wants_previous, true)?;
         self.check_length(request.encoded_len())?;
-        let (answer, after) = self.apply(Op::Put(request.try_into()?)).await?;
+        let (result, after) = self.apply(Op::Put(request.try_into()?)).await?;
         let header = self.header(after);
-        match answer {
+        match result {
             Some(OpAnswer::Put(previous)) => Ok(PutResponse { header, ..previous.into() }),
-            // It was written, and there is nothing more to say.
+            // The result is lost, but the key was written, and the caller needs nothing else.
             None if !wants_previous => Ok(PutResponse { header, prev_kv: None }),
             Some(_) | None => Err(Error::timed_out()),
         }
@@ -34,43 +37,45 @@ impl Etcd {
         request: DeleteRangeRequest,
     ) -> Result<DeleteRangeResponse, Error> {
         self.check_rights(request.prev_kv, true)?;
-        let (answer, after) = self.apply(Op::Delete(request.into())).await?;
-        let Some(OpAnswer::Delete(answer)) = answer else { return Err(Error::timed_out()) };
-        Ok(DeleteRangeResponse { header: self.header(after), ..answer.into() })
+        let (result, after) = self.apply(Op::Delete(request.into())).await?;
+        let Some(OpAnswer::Delete(result)) = result else { return Err(Error::timed_out()) };
+        Ok(DeleteRangeResponse { header: self.header(after), ..result.into() })
     }
 
-    /// Applies one operation. Returns its answer, unless that was lost, and the revision after it.
+    /// Applies one operation as a transaction. Returns its result, or `None` if that was lost, and
+    /// the revision after it.
     async fn apply(&self, op: Op) -> Result<(Option<OpAnswer>, Revision), Error> {
         let changed = self.change(Change::Txn(Txn::of(vec![op]))).await?;
-        let answer = match changed.answer {
+        let result = match changed.answer {
             Some(Answer::Txn(TxnAnswer { mut answers, .. })) => answers.pop(),
             Some(_) | None => None,
         };
-        Ok((answer, changed.after))
+        Ok((result, changed.after))
     }
 
+    /// Handles `Txn`. A transaction that only reads does not go through the log.
     pub(super) async fn txn(&self, request: TxnRequest) -> Result<TxnResponse, Error> {
         self.check_length(request.encoded_len())?;
         let is_linearizable = !is_serializable(&request);
         let txn = Txn::try_from(request)?;
         self.check_rights(txn.reads(), !txn.is_read_only())?;
-        let (answer, before, after) = if txn.is_read_only() {
+        let (result, before, after) = if txn.is_read_only() {
             if !is_linearizable {
                 self.service.first_read.cancelled().await;
             }
             let found = self.look_up(Lookup::Txn(txn), is_linearizable).await?;
-            let LookupContent::Txn(answer) = found.content else { return Err(unexpected()) };
-            (answer, found.revision, found.revision)
+            let LookupContent::Txn(result) = found.content else { return Err(unexpected()) };
+            (result, found.revision, found.revision)
         } else {
             match self.change(Change::Txn(txn)).await? {
-                Changed { answer: Some(Answer::Txn(answer)), before, after } => {
-                    (answer, before, after)
+                Changed { answer: Some(Answer::Txn(result)), before, after } => {
+                    (result, before, after)
                 }
                 Changed { .. } => return Err(Error::timed_out()),
             }
         };
         let header = self.header_of_read(!is_linearizable, after);
-        Ok(TxnResponse { header, ..TxnResponse::new(answer, before) })
+        Ok(TxnResponse { header, ..TxnResponse::new(result, before) })
     }
 
     pub(super) async fn compact(
@@ -79,7 +84,8 @@ impl Etcd {
     ) -> Result<CompactionResponse, Error> {
         let to = Revision::new(u64::try_from(request.revision).unwrap_or(0));
         let revision = match self.change(Change::Compact(to)).await {
-            // A new etcd counts as compacted at -1, and this store at 0.
+            // A new etcd accepts a compaction at revision 0, because it starts as compacted at -1.
+            // This store starts at 0, so accept the call if nothing has been compacted yet.
             Err(error) if request.revision == 0 && error == Refusal::Compacted.into() => {
                 let found = self.look_up(Lookup::Size, true).await?;
                 (found.compacted == Revision::ZERO).then_some(found.revision).ok_or(error)?
@@ -90,13 +96,14 @@ impl Etcd {
     }
 }
 
-/// Whether the caller takes an answer that may be late: it says so in every read.
+/// Returns whether the caller accepts a stale result, which it does if every operation of the
+/// transaction is a `serializable` read.
 fn is_serializable(request: &TxnRequest) -> bool {
-    let takes_late = |op: &RequestOp| match op {
+    let accepts_stale = |op: &RequestOp| match op {
         RequestOp { request_range: Some(range), .. } => range.serializable,
         RequestOp { request_txn: Some(txn), .. } => is_serializable(txn),
         RequestOp { .. } => false,
     };
     let mut ops = request.success.iter().chain(&request.failure);
-    !request.success.is_empty() && ops.all(takes_late)
+    !request.success.is_empty() && ops.all(accepts_stale)
 }

@@ -19,26 +19,29 @@ use super::format::Format;
 use super::{Etcd, unexpected};
 use crate::response::{answer_with, is_short};
 
-/// The shortest time that a lease can last, in seconds. Its holder must have time to renew it.
+/// The minimum TTL of a lease, in seconds. Shorter TTLs are raised to it, so that the holder has
+/// time to renew the lease.
 const TTL_MIN: i64 = 2;
 
 impl Etcd {
+    /// Handles `LeaseGrant`. If the request has no id, this node chooses one.
     pub(super) async fn grant(
         &self,
         request: &LeaseGrantRequest,
     ) -> Result<LeaseGrantResponse, Error> {
-        let begin = self.service.shared.clock.uptime();
+        let received_at = self.service.shared.clock.uptime();
         let lease = LeaseId::new(request.ID).unwrap_or_else(|| self.new_lease());
         let ttl = u64::try_from(request.TTL.max(TTL_MIN)).unwrap_or_default();
         let changed = self.change(Change::Grant(Grant { lease, ttl })).await?;
         let header = self.header(changed.after);
-        // The lease exists now, so no error may say that nothing was written.
-        let ttl = self.ttl_after(lease, &changed, begin).await.ok();
-        let ttl = ttl.filter(|it| *it > 0).ok_or_else(Error::timed_out)?;
+        // The lease exists now, so any error must be a timeout. Other errors would tell the caller
+        // that nothing was written.
+        let ttl = self.ttl_after(lease, &changed, received_at).await.ok();
+        let ttl = ttl.filter(|ttl| *ttl > 0).ok_or_else(Error::timed_out)?;
         Ok(LeaseGrantResponse { header, ID: lease.get(), TTL: ttl, error: String::new() })
     }
 
-    /// An id that is not in use: positive, as etcd's are, and random.
+    /// Returns a random lease id, which is positive like those that etcd generates.
     fn new_lease(&self) -> LeaseId {
         loop {
             let number = i64::try_from(self.service.kv.random_u64() >> 1).unwrap_or_default();
@@ -48,25 +51,30 @@ impl Etcd {
         }
     }
 
-    /// The TTL to report to the holder of a lease, whose request arrived at `begin`. If a break has
-    /// used it all up, the lease is renewed once more.
+    /// Returns the TTL to report to the holder of a lease after a grant or renewal, in seconds. 0
+    /// means that the lease has expired. `received_at` is the machine's uptime when the request
+    /// arrived.
+    ///
+    /// If an outage has delayed the result for the whole TTL, the lease is renewed once more.
     pub(super) async fn ttl_after(
         &self,
         lease: LeaseId,
         changed: &Changed,
-        begin: Duration,
+        received_at: Duration,
     ) -> Result<i64, Error> {
-        if let Some(ttl) = self.told(changed, begin) {
+        if let Some(ttl) = self.remaining_ttl(changed, received_at) {
             return Ok(ttl);
         }
-        let begin = self.service.shared.clock.uptime();
+        let received_at = self.service.shared.clock.uptime();
         let renewed = Box::pin(self.change(Change::Renew(lease))).await?;
-        self.told(&renewed, begin).ok_or_else(Error::timed_out)
+        self.remaining_ttl(&renewed, received_at).ok_or_else(Error::timed_out)
     }
 
-    fn told(&self, changed: &Changed, begin: Duration) -> Option<i64> {
+    /// Returns the TTL in `changed`, less the time since `received_at`, or 0 for an expired lease.
+    /// Returns `None` if the result was lost, or if no time remains.
+    fn remaining_ttl(&self, changed: &Changed, received_at: Duration) -> Option<i64> {
         let Some(Answer::Lease(ttl)) = changed.answer else { return None };
-        let elapsed = self.service.shared.clock.uptime().saturating_sub(begin);
+        let elapsed = self.service.shared.clock.uptime().saturating_sub(received_at);
         let ttl = if ttl == 0 { 0 } else { told_ttl(ttl, elapsed)? };
         Some(i64::try_from(ttl).unwrap_or(i64::MAX))
     }
@@ -96,8 +104,8 @@ impl Etcd {
         let (header, id) = (self.header(revision), request.ID);
         let Some(status) = status else {
             // This is how etcd reports an expired lease.
-            let ended = LeaseTimeToLiveResponse { header, ID: id, TTL: -1, ..Default::default() };
-            return Ok(format.answer(&ended));
+            let expired = LeaseTimeToLiveResponse { header, ID: id, TTL: -1, ..Default::default() };
+            return Ok(format.answer(&expired));
         };
         let wants_keys = request.keys;
         answer_with(is_short(status.keys.iter().map(|key| key.as_bytes().len())), move || {
@@ -128,7 +136,7 @@ impl Etcd {
     }
 }
 
-/// The error of a stream that ends because the node stops.
+/// Returns the error for a call or stream that ends because the node is stopping.
 pub(super) fn stopped() -> Error {
     Error::unavailable("etcdserver: server stopped")
 }

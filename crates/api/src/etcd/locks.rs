@@ -1,17 +1,19 @@
-//! Locks and elections: callers wait in a queue, and the first one holds the lock, or leads.
+//! Serves etcd's locks and elections. Callers wait in a queue, and the first one holds the lock, or
+//! is the leader.
 //!
-//! Each caller has a key under the name of the lock. The key that was created first is first in the
-//! queue, and every other caller watches the key before its own. Go clients do the same themselves,
-//! with the same keys, so both kinds can share a queue.
+//! Each caller has a key below the name of the lock. The key that was created first is first in the
+//! queue, and every other caller watches the key just before its own. Go clients run the same
+//! algorithm themselves, with the same keys, so both kinds of caller can share a queue.
 //!
-//! Several calls can have the same lease, and so the same key: a caller retries, or asks for a lock
-//! that it holds. A cancelled call must leave the queue, but never release a lock that another call
-//! has got. Three rules ensure that:
+//! Several calls can have the same lease, and so the same key: a caller retries, or requests a lock
+//! that it already holds. A cancelled call must leave the queue, but must never release a lock that
+//! another call has acquired. Three rules ensure that:
 //!
-//! 1. A call deletes the key only if nobody has written it after this call.
-//! 2. A call that finds the key first in the queue never deletes it.
-//! 3. A call gets the lock only after it has written the key when it was first, or as the last one.
-//!    A later call need not write if its node knows that this has happened.
+//! 1. A call deletes the key only if no other call has written the key since this call did.
+//! 2. A call that finds an existing key first in the queue never deletes it.
+//! 3. A call acquires the lock only if it wrote the key while the key was first, or if it was the
+//!    last call to write the key. A later call can skip the write if its node has recorded that an
+//!    earlier call acquired the lock.
 
 use std::collections::BTreeMap;
 use std::sync::MutexGuard;
@@ -40,39 +42,45 @@ use super::format::Answers;
 use super::lease::stopped;
 use super::{Etcd, unexpected};
 
-/// How long the lease of a caller lasts if the caller has none, in seconds.
+/// The TTL, in seconds, of the lease that is created for a caller that brings none.
 const TTL: i64 = 60;
 
-/// How often a node tries to delete the key of a caller that has gone, and the pause between that.
+/// How many times a node tries to delete the key of a caller that has disconnected.
 const LEAVE_ATTEMPTS_MAX: usize = 300;
+/// The pause between two attempts to delete the key of a caller that has disconnected.
 const LEAVE_PAUSE: Duration = Duration::from_secs(1);
 
-/// The most waiters that [`GRANTED`] remembers.
+/// The maximum number of entries in [`GRANTED`].
 const GRANTED_MAX: usize = 4096;
 
-/// Waiters that got their lock through this process: the hash of the key, and the revision that
-/// created it. It only saves a write, as etcd does not write for a caller that holds the lock.
+/// The waiters that acquired their lock through this process. Maps the hash of a waiter's key to
+/// the revision that created the key.
+///
+/// This cache only saves a write: like etcd, a node does not write for a caller that already holds
+/// the lock. So entries can be evicted at any time.
 static GRANTED: Mutex<BTreeMap<u128, Revision>> = Mutex::new(BTreeMap::new());
 
-/// A waiter in a queue. If it is dropped while its caller waits, the caller has gone.
+/// One call's place in the queue of a lock. Dropping a waiter before `grant` means that its caller
+/// has disconnected, and removes the key from the queue.
 struct Waiter {
     etcd: Etcd,
     key: Bytes,
     lease: LeaseId,
-    /// Whether the lease was made for this waiter alone.
+    /// Whether the lease was created only for this waiter. Leaving then revokes the lease.
     owns_lease: bool,
-    /// The revision that created the key.
+    /// The revision that created the key, which determines its position in the queue.
     since: Revision,
-    /// The revision in which this call wrote the key, or found it.
+    /// The key's modification revision after this call had written or found it.
     written: Revision,
-    /// Whether nobody was ahead of it then.
+    /// Whether the key was first in the queue when this call wrote or found it.
     was_first: bool,
-    /// Whether dropping it leaves the queue.
+    /// Whether dropping the waiter removes its key from the queue.
     leaves: bool,
 }
 
 impl Waiter {
-    /// The caller gets the lock, and keeps its key.
+    /// Records that the caller has acquired the lock, so that its key stays when the waiter is
+    /// dropped.
     fn grant(&mut self) {
         self.leaves = false;
         let mut granted = granted();
@@ -91,9 +99,10 @@ impl Drop for Waiter {
         let change = if self.owns_lease {
             Change::Revoke(self.lease)
         } else {
-            let is_mine = is(&self.key, Target::Modified(long(self.written)));
+            // Rule 1: keep the key if another call has written it since.
+            let is_unchanged = compare_equal(&self.key, Target::Modified(long(self.written)));
             let then = vec![delete(self.key.clone())];
-            Change::Txn(Txn { compares: vec![is_mine], then, or_else: Vec::new() })
+            Change::Txn(Txn { compares: vec![is_unchanged], then, or_else: Vec::new() })
         };
         let leaving = Origin::within(Origin::current(), self.etcd.clone().insist_on(change));
         self.etcd.service.shared.tracker.spawn(leaving);
@@ -101,9 +110,11 @@ impl Drop for Waiter {
 }
 
 impl Etcd {
+    /// Handles `Lock`: waits until the caller holds the lock, and returns the caller's key.
     pub(super) async fn lock(&self, request: LockRequest) -> Result<LockResponse, Error> {
-        let (name, lease) = (Bytes::copy_from_slice(&request.name), request.lease);
-        // Its bytes count as memory for requests, and the caller may wait for long.
+        let name = Bytes::copy_from_slice(&request.name);
+        let lease = request.lease;
+        // The request holds memory of the budget for requests, and the caller may wait a long time.
         drop(request);
         let (waiter, now) = self.take_turn(&name, lease, None).await?;
         Ok(LockResponse { header: self.header(now), key: waiter.key.clone() })
@@ -114,20 +125,24 @@ impl Etcd {
         Ok(UnlockResponse { header: self.header(changed.after) })
     }
 
+    /// Handles `Campaign`: waits until the caller is the leader of the election.
     pub(super) async fn campaign(
         &self,
         request: CampaignRequest,
     ) -> Result<CampaignResponse, Error> {
-        let CampaignRequest { name: shared, lease, value } = request;
-        let name = Bytes::copy_from_slice(&shared);
-        // Its bytes count as memory for requests, and the caller may wait for long.
-        drop(shared);
+        let CampaignRequest { name: borrowed_name, lease, value } = request;
+        let name = Bytes::copy_from_slice(&borrowed_name);
+        // The original name holds memory of the budget for requests, and the caller may wait a long
+        // time.
+        drop(borrowed_name);
         let (waiter, now) = self.take_turn(&name, lease, Some(value)).await?;
-        let (rev, lease) = (long(waiter.since), waiter.lease.get());
+        let rev = long(waiter.since);
+        let lease = waiter.lease.get();
         let leader = Some(LeaderKey { name, key: waiter.key.clone(), rev, lease });
         Ok(CampaignResponse { header: self.header(now), leader })
     }
 
+    /// Handles `Proclaim`: changes the leader's value, if the leader's key still exists.
     pub(super) async fn proclaim(
         &self,
         request: ProclaimRequest,
@@ -136,8 +151,8 @@ impl Etcd {
         let lease = LeaseId::new(leader.lease).map_or(Attach::None, Attach::To);
         let put = Put { lease, ..Put::new(leader.key.clone(), request.value) };
         let since = Revision::new(u64::try_from(leader.rev).unwrap_or(0));
-        let (has_led, now) = self.change_waiter(leader.key, since, Op::Put(put)).await?;
-        if !has_led {
+        let (was_leader, now) = self.change_waiter(leader.key, since, Op::Put(put)).await?;
+        if !was_leader {
             return Err(Error::new(Code::Unknown, "election: not leader"));
         }
         Ok(ProclaimResponse { header: self.header(now) })
@@ -156,7 +171,8 @@ impl Etcd {
         Ok(LeaderResponse { header: self.header(now), kv: Some(KeyValue::from(&leader)) })
     }
 
-    /// Tells who leads, and again whenever that or the leader's value changes.
+    /// Handles `Observe`: sends the current leader, and then every change of the leader or its
+    /// value.
     pub(super) async fn observe(self, request: LeaderRequest, mut answers: Answers) {
         let closing = self.service.shared.closing.clone();
         let observed = closing.run_until_cancelled(self.tell_leaders(&request.name, &mut answers));
@@ -170,14 +186,16 @@ impl Etcd {
             let (first, now) = self.first_of(first_in(name)).await?;
             self.tell_leader(&mut leader, first, now, answers).await;
             match self.follow_leaders(name, &mut leader, now, answers).await {
-                // Nobody can tell the values of these revisions any more.
+                // The watch has fallen behind a compaction, so those changes are lost. Start again
+                // with the current leader.
                 Err(error) if error == Refusal::Compacted.into() => {}
                 ended => return ended,
             }
         }
     }
 
-    /// Tells every leader and every value after the revision `after`, until that fails.
+    /// Sends every change of the leader or its value after the revision `after`. Returns only with
+    /// an error. `leader` is the leader that was seen last, and is kept up to date.
     async fn follow_leaders(
         &self,
         name: &Bytes,
@@ -189,8 +207,12 @@ impl Etcd {
         let mut revisions = self.service.kv.revisions(queue, after.next());
         loop {
             let changes = revisions.next().await?;
-            let counts = |it: &&Entry| leader.as_ref().is_none_or(|its| its.key() == it.key());
-            let Some(change) = changes.iter().map(|it| &it.entry).find(counts) else { continue };
+            // While there is a leader, only changes of its own key matter.
+            let is_relevant =
+                |entry: &&Entry| leader.as_ref().is_none_or(|leader| leader.key() == entry.key());
+            let Some(change) = changes.iter().map(|it| &it.entry).find(is_relevant) else {
+                continue;
+            };
             let at = change.modified();
             let first = if leader.is_some() && !change.is_deletion() {
                 Some(change.clone())
@@ -201,34 +223,36 @@ impl Etcd {
         }
     }
 
-    /// Notes that `first` leads at the revision `at`, and tells it unless it is `told` already.
+    /// Sends `first`, the leader at the revision `at`, unless it equals `last_seen` or there is no
+    /// leader. Stores `first` in `last_seen`.
     async fn tell_leader(
         &self,
-        told: &mut Option<Entry>,
+        last_seen: &mut Option<Entry>,
         first: Option<Entry>,
         at: Revision,
         answers: &mut Answers,
     ) {
-        if first.is_some() && first != *told {
+        if first.is_some() && first != *last_seen {
             let kv = first.as_ref().map(KeyValue::from);
             answers.send(&LeaderResponse { header: self.header(at), kv }).await;
         }
-        *told = first;
+        *last_seen = first;
     }
 
-    /// Waits in the queue until the caller is first. Returns the revision at which that was so.
-    /// Without a `value`, a key that is there already keeps its own.
+    /// Joins the queue `name`, and waits until the caller is first. Returns the waiter, and a
+    /// revision at which it was first. If `value` is `None`, an existing key keeps its value.
     async fn take_turn(
         &self,
         name: &Bytes,
         lease: i64,
         value: Option<Bytes>,
     ) -> Result<(Waiter, Revision), Error> {
-        // First, so that a refused caller gets no lease.
+        // Check the permissions first, so that no lease is created for a refused caller.
         let queue = KeyRange::prefix(queue_prefix(name));
-        self.check_scope(&queue, |it, keys| it.check_write(keys).and(it.check_read(keys))).await?;
-        // In a task of its own: if the caller goes meanwhile, the key is written all the same, and
-        // somebody must delete it.
+        self.check_scope(&queue, |scope, keys| scope.check_write(keys).and(scope.check_read(keys)))
+            .await?;
+        // Enqueue in a separate task. If the caller disconnects meanwhile, the key is written all
+        // the same, and the task must live to drop the `Waiter`, which deletes the key.
         let entering =
             Origin::within(Origin::current(), self.clone().enqueue(name.clone(), lease, value));
         let entered = self.service.shared.tracker.spawn(entering).await;
@@ -240,7 +264,8 @@ impl Etcd {
         Ok((waiter, now))
     }
 
-    /// Writes a key for the caller. If its lease has one already, that keeps its position.
+    /// Writes the caller's key into the queue, and creates a lease first if `lease` is 0. If the
+    /// lease already has a key in the queue, that key keeps its position.
     async fn enqueue(
         self,
         name: Bytes,
@@ -257,7 +282,8 @@ impl Etcd {
         let key = key_of(&name, lease);
         let read = |range| Op::Range(Range { content: Content::Keys, ..range });
         let own = read(Range::of(KeyRange::One(key.clone())));
-        let txn = Txn::of(vec![Op::Txn(entry(&key, lease, value)), own, read(first_in(&name))]);
+        let txn =
+            Txn::of(vec![Op::Txn(enqueue_txn(&key, lease, value)), own, read(first_in(&name))]);
         let changed = self.change(Change::Txn(txn)).await?;
         let Some(Answer::Txn(TxnAnswer { answers, .. })) = changed.answer else {
             return Err(Error::timed_out());
@@ -267,28 +293,31 @@ impl Etcd {
         };
         let own = own.entries.first().ok_or_else(unexpected)?;
         let was_first = first.entries.first().is_some_and(|first| first.key() == own.key());
-        let (since, written) = (own.head().created, own.modified());
+        let since = own.head().created;
+        let written = own.modified();
+        // Rule 2: an existing key that is first may hold the lock for another call.
         let leaves = since > changed.before || !was_first;
         let waiter =
             Waiter { etcd: self, key, lease, owns_lease, since, written, was_first, leaves };
         Ok((waiter, changed.after))
     }
 
-    /// Waits until nobody is ahead of `waiter`. Returns the revision at which that was so.
+    /// Waits until no key is ahead of `waiter`, and returns a revision at which that was so. Fails
+    /// if the waiter's own key has been deleted meanwhile.
     async fn wait_for_turn(&self, waiter: &Waiter, name: &Bytes) -> Result<Revision, Error> {
         let closing = self.service.shared.closing.clone();
         let turn = async {
             loop {
-                let before = Range {
+                let predecessor = Range {
                     limit: Some(1),
                     sort: Some(Sort { by: SortBy::Created, is_descending: true }),
                     created: Window { first: None, last: Some(waiter.since.previous()) },
                     content: Content::Keys,
                     ..Range::of(KeyRange::prefix(queue_prefix(name)))
                 };
-                let (before, now) = self.first_of(before).await?;
-                let Some(before) = before else { return Ok(now) };
-                let key = Bytes::copy_from_slice(before.key().as_bytes());
+                let (predecessor, now) = self.first_of(predecessor).await?;
+                let Some(predecessor) = predecessor else { return Ok(now) };
+                let key = Bytes::copy_from_slice(predecessor.key().as_bytes());
                 let deletion = Watch { puts: false, ..Watch::of(KeyRange::One(key)) };
                 self.wait_for_change(deletion, now).await?;
             }
@@ -296,24 +325,27 @@ impl Etcd {
         let now = closing.run_until_cancelled(turn).await.unwrap_or_else(|| Err(stopped()))?;
         let own = Range { content: Content::Keys, ..Range::of(KeyRange::One(waiter.key.clone())) };
         let (own, _) = self.first_of(own).await?;
-        let is_there = match own.filter(|own| own.head().created == waiter.since) {
+        let exists = match own.filter(|own| own.head().created == waiter.since) {
             None => false,
             Some(own) if own.modified() == waiter.written => true,
-            // A later call has written the key, and would delete it if it were given up.
+            // Rule 3: a later call has written the key, and would delete it if that call were
+            // cancelled. Write the key again to prevent this.
             Some(_) => {
-                let same =
+                let rewrite =
                     Put { value: None, lease: Attach::Keep, ..Put::new(waiter.key.clone(), "") };
-                self.change_waiter(waiter.key.clone(), waiter.since, Op::Put(same)).await?.0
+                self.change_waiter(waiter.key.clone(), waiter.since, Op::Put(rewrite)).await?.0
             }
         };
-        if is_there { Ok(now) } else { Err(Error::new(Code::Unknown, "mutex: session is expired")) }
+        if exists { Ok(now) } else { Err(Error::new(Code::Unknown, "mutex: session is expired")) }
     }
 
-    /// Repeats a change that is safe to repeat until the cluster answers. A key that stays in the
-    /// queue blocks all others for as long as its lease is renewed.
+    /// Retries an idempotent `change` until the cluster applies or refuses it, up to
+    /// [`LEAVE_ATTEMPTS_MAX`] times. A key that stays in the queue would block all other waiters
+    /// for as long as its lease is renewed.
     async fn insist_on(self, change: Change) {
         let closing = &self.service.shared.closing;
-        // With the pass of this node, because the caller may have been revoked since it entered.
+        // Write with this node's own permissions, because the caller may have been revoked since it
+        // joined the queue. The lease is still checked against the caller's scope.
         let change = self.caller.scope.with_lease_check(change);
         for _ in 0..LEAVE_ATTEMPTS_MAX {
             let changed = self.service.kv.change(change.clone(), self.timeout()).await;
@@ -324,15 +356,16 @@ impl Etcd {
         }
     }
 
-    /// The key that `range` finds, and the newest revision.
+    /// Reads `range` linearizably. Returns the one entry that it selects, if any, and the store's
+    /// revision.
     async fn first_of(&self, range: Range) -> Result<(Option<Entry>, Revision), Error> {
         let found = self.look_up(Lookup::Range(range), true).await?;
-        let LookupContent::Range(mut answer) = found.content else { return Err(unexpected()) };
-        Ok((answer.entries.pop(), found.revision))
+        let LookupContent::Range(mut result) = found.content else { return Err(unexpected()) };
+        Ok((result.entries.pop(), found.revision))
     }
 
-    /// Waits for an event after the revision `after`. If that is compacted, there may have been
-    /// one.
+    /// Waits for an event of `watch` after the revision `after`. Also returns if that revision is
+    /// compacted, because an event may have been missed.
     async fn wait_for_change(&self, watch: Watch, after: Revision) -> Result<(), CallError> {
         match self.service.kv.revisions(watch, after.next()).next().await {
             Ok(_) | Err(CallError::Refused(Refusal::Compacted)) => Ok(()),
@@ -340,25 +373,26 @@ impl Etcd {
         }
     }
 
-    /// Does `op` if the key that was created in the revision `since` is still there. Returns
-    /// whether it was, and the revision afterwards.
+    /// Applies `op` if `key` still exists and was created in the revision `since`. Returns whether
+    /// `op` was applied, and the revision afterwards.
     async fn change_waiter(
         &self,
         key: Bytes,
         since: Revision,
         op: Op,
     ) -> Result<(bool, Revision), Error> {
-        let is_there = is(&key, Target::Created(long(since)));
-        let txn = Txn { compares: vec![is_there], then: vec![op], or_else: Vec::new() };
+        let is_same_key = compare_equal(&key, Target::Created(long(since)));
+        let txn = Txn { compares: vec![is_same_key], then: vec![op], or_else: Vec::new() };
         let changed = self.change(Change::Txn(txn)).await?;
-        // It changes something exactly if the key is there.
+        // `op` always changes the key, so the revision rises exactly if the condition held.
         Ok((changed.after > changed.before, changed.after))
     }
 }
 
-/// Creates the key of a waiter, or writes it again. It writes nothing if the waiter has got its
-/// lock through this process, and keeps its value.
-fn entry(key: &Bytes, lease: LeaseId, value: Option<Bytes>) -> Txn {
+/// Returns the transaction that creates a waiter's key, or writes it again. The transaction writes
+/// nothing if the waiter has already acquired the lock through this process, and its lease and
+/// value stay the same.
+fn enqueue_txn(key: &Bytes, lease: LeaseId, value: Option<Bytes>) -> Txn {
     let put = |value| {
         let lease = Attach::To(lease);
         vec![Op::Put(Put { key: key.clone(), value, lease, returns_previous: false })]
@@ -366,12 +400,15 @@ fn entry(key: &Bytes, lease: LeaseId, value: Option<Bytes>) -> Txn {
     let write = if value.is_some() {
         Txn::of(put(value.clone()))
     } else {
-        let compares = vec![is(key, Target::Created(0))];
+        let compares = vec![compare_equal(key, Target::Created(0))];
         Txn { compares, then: put(Some(Bytes::new())), or_else: put(None) }
     };
     let Some(since) = granted().get(&xxh3_128(key)).copied() else { return write };
-    let same = [Target::Created(long(since)), Target::Lease(lease.get())].into_iter();
-    let compares = same.chain(value.map(Target::Value)).map(|it| is(key, it)).collect();
+    let unchanged = [Target::Created(long(since)), Target::Lease(lease.get())].into_iter();
+    let compares = unchanged
+        .chain(value.map(Target::Value))
+        .map(|target| compare_equal(key, target))
+        .collect();
     Txn { compares, then: Vec::new(), or_else: vec![Op::Txn(write)] }
 }
 
@@ -379,7 +416,7 @@ fn granted() -> MutexGuard<'static, BTreeMap<u128, Revision>> {
     GRANTED.lock()
 }
 
-/// Reads the key of a queue that was created first.
+/// Returns the range that reads the first key of the queue `name`, which is the oldest key.
 fn first_in(name: &Bytes) -> Range {
     Range {
         limit: Some(1),
@@ -388,8 +425,8 @@ fn first_in(name: &Bytes) -> Range {
     }
 }
 
-/// The condition that `key` has this property.
-fn is(key: &Bytes, target: Target) -> Compare {
+/// Returns the comparison that `key` has exactly the revision, lease or value in `target`.
+fn compare_equal(key: &Bytes, target: Target) -> Compare {
     Compare { keys: KeyRange::One(key.clone()), relation: Relation::Equal, target }
 }
 
@@ -401,12 +438,12 @@ fn no_leader_field() -> Error {
     Error::new(Code::Unknown, "\"leader\" field must be provided")
 }
 
-/// All keys of a queue begin with this.
+/// Returns the prefix of all keys in the queue `name`.
 fn queue_prefix(name: &Bytes) -> Bytes {
     [name, &b"/"[..]].concat().into()
 }
 
-/// The key of the one who has `lease`. Clients in Go write it in the same way.
+/// Returns the key of the waiter with `lease`, in the same format that etcd's Go client uses.
 fn key_of(name: &Bytes, lease: LeaseId) -> Bytes {
     let sign = if lease.get() < 0 { "-" } else { "" };
     let suffix = format!("{sign}{:x}", lease.get().unsigned_abs());

@@ -1,4 +1,4 @@
-//! Serves etcd's login, and tells whether callers need one.
+//! Serves etcd's `Authenticate` and `AuthStatus`.
 
 use std::time::Instant;
 
@@ -18,7 +18,10 @@ use super::object::named;
 use crate::admission::PATIENCE;
 
 impl Etcd {
-    /// A password may be a token itself. Then the name does not matter, and nothing is written.
+    /// Handles `Authenticate`: checks a name and password, and returns a token for later calls.
+    ///
+    /// The password may itself be a valid token. The name is then ignored, and no login is written
+    /// to the log.
     pub(super) async fn authenticate(
         &self,
         request: AuthenticateRequest,
@@ -31,19 +34,21 @@ impl Etcd {
         let token = match (guard.log_in(&request.password), guard.users_in_force()) {
             (None, Some(users)) => self.log_in(users, &request).await?,
             (None, None) if guard.tokens.is_none() => {
-                // Clients go on without a token then, and may have a certificate.
+                // After this error, clients continue without a token. They may have a certificate.
                 let text = "etcdserver: authentication is not enabled";
                 return Err(Error::new(Code::FailedPrecondition, text));
             }
             (token, _) => token,
         };
         let Some(token) = token else {
-            // Only the name of a user: people type their password there by mistake.
-            let is_user = guard.table().is_some_and(|it| it.users.contains_key(&request.name));
+            // Log the name only if it belongs to a user, because people type their password into
+            // that field by mistake.
+            let is_user =
+                guard.table().is_some_and(|table| table.users.contains_key(&request.name));
             let whose =
                 if is_user { format!(" of {}", request.name) } else { " or name".to_owned() };
             let object = is_user.then(|| named("user", &request.name));
-            let origin = Origin::current().map(|it| it.or_about(object));
+            let origin = Origin::current().map(|origin| origin.or_about(object));
             access.audit_refusal(origin, "login", &format!("wrong password{whose}"));
             let address = Origin::current().and_then(|origin| origin.address);
             access.login_failures.add(is_user.then_some(request.name), address, Instant::now());
@@ -52,6 +57,8 @@ impl Etcd {
         Ok(AuthenticateResponse { header: self.header(Revision::ZERO), token })
     }
 
+    /// Handles `AuthStatus`. It also works without a quorum, if this node has a copy of the users
+    /// or other credentials to go by.
     pub(super) async fn auth_status(&self) -> Result<AuthStatusResponse, Error> {
         let shared = &self.service.shared;
         let confirmed = if shared.access.obeys_users {
@@ -63,7 +70,8 @@ impl Etcd {
         if guard.table().is_none() && !guard.is_on() {
             confirmed?;
         }
-        // Programs that set up users ask this to see whether `auth enable` is still to do.
+        // Tools that set up users read this flag to see whether they still have to run
+        // `auth enable`. So with `api.users`, a token file alone does not count as enabled.
         let enabled =
             if guard.users.is_some() { guard.users_in_force().is_some() } else { guard.is_on() };
         Ok(AuthStatusResponse {
@@ -73,7 +81,8 @@ impl Etcd {
         })
     }
 
-    /// A new token for a user of the table. `None` if the name or the password is wrong.
+    /// Checks the password of a user in the log, records a new login, and returns its token.
+    /// Returns `None` if the name or the password is wrong.
     async fn log_in(
         &self,
         users: &Users,

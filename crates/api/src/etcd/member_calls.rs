@@ -1,4 +1,4 @@
-//! Serves etcd's calls that add, promote, move and remove a member.
+//! Serves etcd's `MemberAdd`, `MemberPromote`, `MemberUpdate` and `MemberRemove`.
 
 use std::time::Duration;
 
@@ -18,10 +18,11 @@ use paxosd_node::machines::calls::{address_fault, ask_leader};
 use super::admin::NO_LEADER;
 use super::{CallOptions, Etcd, Format};
 
-/// How long a call may take, if its caller allows that.
+/// The longest time that a member call may take. The caller's deadline can shorten it.
 const TIMEOUT_MAX: Duration = Duration::from_secs(20);
 
 impl Etcd {
+    /// Sends a member call to the leader, and returns the resulting list of members.
     pub(super) async fn change_members(
         &self,
         rpc: Rpc,
@@ -41,10 +42,12 @@ impl Etcd {
         let call = read_call(rpc, format, body, id, shared.config().scheme())?;
         Origin::name_object(Some(call.to_string()));
         address_fault(shared, &call).map_or(Ok(()), |why| Err(Error::invalid(why)))?;
-        // The caller should get the reason before its own deadline.
+        // Time out a little before the caller does, so that it receives the reason.
         let timeout =
             options.time_left().map_or(TIMEOUT_MAX, |left| TIMEOUT_MAX.min(left.mul_f64(0.9)));
-        let _answering = shared.life.member_call().await;
+        // The call may remove this machine. The guard keeps the machine serving until it has
+        // responded.
+        let _call_guard = shared.life.member_call().await;
         let response = ask_leader(shared, call, timeout).await;
         if response.is_unknown() {
             return Err(Error::timed_out());
@@ -60,7 +63,8 @@ impl Etcd {
     }
 }
 
-/// A new member gets the `id`. All peers use the `scheme`.
+/// Parses the request of a member call. `id` becomes the id of a member that is added. `scheme` is
+/// the URL scheme that all peers use.
 fn read_call(
     rpc: Rpc,
     format: Format,
@@ -70,7 +74,8 @@ fn read_call(
 ) -> Result<MemberCall, Error> {
     Ok(if rpc == Rpc::MemberAdd {
         let request: MemberAddRequest = format.read(body)?;
-        let (address, is_learner) = (address_of(&request.peerURLs, scheme)?, request.isLearner);
+        let address = address_of(&request.peerURLs, scheme)?;
+        let is_learner = request.isLearner;
         MemberCall::Add(NewMachine { id, address, is_learner, replaces: None, number_min: 0 })
     } else if rpc == Rpc::MemberUpdate {
         let request: MemberUpdateRequest = format.read(body)?;
@@ -81,9 +86,10 @@ fn read_call(
     })
 }
 
+/// Picks a member's address from its peer URLs: the best-ranked URL that has `scheme`.
 fn address_of(urls: &[String], scheme: &str) -> Result<PeerAddress, Error> {
-    let urls: Option<Vec<Url>> = urls.iter().map(|it| it.parse().ok()).collect();
-    let urls = urls.filter(|it| !it.is_empty());
+    let urls: Option<Vec<Url>> = urls.iter().map(|url| url.parse().ok()).collect();
+    let urls = urls.filter(|urls| !urls.is_empty());
     let urls = urls.ok_or_else(|| Error::invalid("etcdserver: given member URLs are invalid"))?;
     let best = urls.into_iter().filter(|url| url.scheme() == scheme).max_by_key(Url::rank);
     best.map(Url::peer_address).ok_or_else(|| {
@@ -93,7 +99,7 @@ fn address_of(urls: &[String], scheme: &str) -> Result<PeerAddress, Error> {
     })
 }
 
-/// Clients know etcd's errors by their text.
+/// Converts the leader's refusal into etcd's error. Clients recognize these errors by their text.
 fn error_of(refusal: CallRefusal) -> Error {
     let failed = |text| Error::new(Code::FailedPrecondition, text);
     match refusal {

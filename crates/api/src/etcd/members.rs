@@ -1,4 +1,5 @@
-//! Shows the cluster as etcd's members. Each client node is one, and stands for its machine.
+//! Presents the cluster as a list of etcd members. Each client node is one member, and represents
+//! its machine.
 
 use std::time::Duration;
 
@@ -21,16 +22,18 @@ use super::Etcd;
 use super::admin::NO_LEADER;
 use super::lease::stopped;
 
-/// How long a call waits for the cluster id. After that, its answer has none.
+/// How long a call waits for the cluster id. After this time, its response has the id 0.
 const ID_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long the list waits for a quorum.
+/// How long `MemberList` waits for each read of the revision, before it continues without it.
 const LIST_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How often it asks for the cluster id, and how often it looks for a new leader.
+/// How often a waiting call polls for the cluster id, or for a new leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Etcd {
+    /// Handles `MemberList`. The members come from the member table, or else from the client nodes
+    /// that gossip knows.
     pub(super) async fn members(&self) -> Result<MemberListResponse, Error> {
         if let Some(listed) = Box::pin(self.newest_table()).await {
             return listed;
@@ -55,28 +58,34 @@ impl Etcd {
             };
             if let Some(machine) = config.machine_of(&member.name) {
                 member.name.clone_from(machine.member_name.as_ref().unwrap_or(&machine.name));
-                let last = self.service.last_urls.borrow();
-                member.clientURLs = listed_urls((&config, me), &view, machine, &last);
+                let last_urls = self.service.last_urls.borrow();
+                member.clientURLs = listed_urls((&config, me), &view, machine, &last_urls);
             }
             member
         });
         Ok(MemberListResponse { header, members: members.collect() })
     }
 
-    /// `None` if the cluster has no table of machines.
+    /// Lists the members from the newest member table. Returns `None` if the cluster has no such
+    /// table.
     async fn newest_table(&self) -> Option<Result<MemberListResponse, Error>> {
-        let (shared, kv) = (&self.service.shared, &self.service.kv);
+        let shared = &self.service.shared;
+        let kv = &self.service.kv;
         shared.roster()?;
-        // This brings every finished change. Without a quorum, the list is the last known one.
+        // After a linearizable read, this node has every finished membership change. Without a
+        // quorum, the last known table is listed.
         kv.revision(true, LIST_TIMEOUT).await.ok();
         let epoch = TableEpoch::of(&shared.roster()?);
-        // Callers wipe a machine when it leaves the list, so a quorum must have the new epoch.
-        let is_settled =
-            kv.summary().await.is_some_and(|it| it.delivered_slot > epoch.epoch().seal().get());
+        // Callers wipe a machine as soon as it leaves the list. So keep listing removed machines
+        // until a slot of the new epoch is delivered, which shows that a quorum has that epoch.
+        let is_settled = kv
+            .summary()
+            .await
+            .is_some_and(|summary| summary.delivered_slot > epoch.epoch().seal().get());
         Some(self.list(&epoch, if is_settled { &[] } else { &epoch.table().removed }).await)
     }
 
-    /// The machines of `epoch`, and those that are still `leaving`.
+    /// Lists the machines of `epoch` as members, together with the removed machines in `leaving`.
     pub(super) async fn list(
         &self,
         epoch: &TableEpoch,
@@ -84,16 +93,17 @@ impl Etcd {
     ) -> Result<MemberListResponse, Error> {
         let view = self.service.gossip.ask(Call::View).await.ok_or_else(stopped)?;
         let shared = &self.service.shared;
-        let (config, last) = (shared.config(), self.service.last_urls.borrow().clone());
+        let config = shared.config();
+        let last_urls = self.service.last_urls.borrow().clone();
         let member = |entry: &Entry| {
             let machine = config.machine(&entry.machine.name).filter(|_| entry.has_started);
             MemberInfo {
                 ID: entry.id.0,
-                // etcd's tools know a member that has not started by its empty name.
+                // etcd's tools recognize a member that has not started by its empty name.
                 name: if entry.has_started { entry.machine.etcd_name() } else { "" }.to_owned(),
                 peerURLs: vec![config.peer_url(&entry.machine.address).to_string()],
                 clientURLs: machine
-                    .map(|it| listed_urls((&config, &shared.me), &view, it, &last))
+                    .map(|machine| listed_urls((&config, &shared.me), &view, machine, &last_urls))
                     .unwrap_or_default(),
                 isLearner: entry.is_learner_in(epoch.epoch()) && !leaving.contains(entry),
             }
@@ -104,16 +114,18 @@ impl Etcd {
         Ok(MemberListResponse { header: self.header(revision), members })
     }
 
-    /// Whether this member waits for its promotion.
+    /// Returns whether this machine is a learner in etcd's sense: a member that waits to be
+    /// promoted.
     pub(super) fn is_learner(&self) -> bool {
         self.service.shared.roster().is_some_and(|roster| {
             roster
                 .table()
                 .numbered(roster.own().number)
-                .is_some_and(|it| it.is_learner_in(roster.epoch()))
+                .is_some_and(|entry| entry.is_learner_in(roster.epoch()))
         })
     }
 
+    /// Rejects an anonymous caller's change of the cluster, unless `api.admin_calls` is set.
     pub(super) fn check_admin_calls(&self) -> Result<(), Error> {
         if self.caller.caller == Caller::Anybody && !self.service.shared.config().api.admin_calls {
             let text = "changes of the cluster need a token, or api.admin_calls: true";
@@ -122,13 +134,15 @@ impl Etcd {
         Ok(())
     }
 
-    /// The member whose machine leads. Without machines it is the proposer, which is no member.
+    /// Returns the member id of the machine whose proposer leads. In a cluster without machines,
+    /// this is the proposer's own id, which is not in the member list.
     pub(super) fn leading_member(&self) -> Option<u64> {
         let leader = self.service.shared.leader_node()?;
         Some(self.service.shared.member_id(self.beside(leader, Role::Client).unwrap_or(leader)))
     }
 
-    /// Asks the leader to hand over, and waits until this node has heard of it.
+    /// Handles `MoveLeader`: asks the leader to hand over, and waits until this node sees the new
+    /// leader. As in etcd, the call must be sent to the current leader's machine.
     pub(super) async fn move_leader(
         &self,
         request: &MoveLeaderRequest,
@@ -151,8 +165,8 @@ impl Etcd {
             let machine = &roster.table().member(MemberId(request.targetID))?.machine;
             machine.votes_in(roster.epoch()).then(|| machine.client())
         });
-        let target = target.filter(|it| self.beside(*it, Role::Client) == Some(*it));
-        let successor = target.and_then(|it| self.beside(it, Role::Proposer));
+        let target = target.filter(|node| self.beside(*node, Role::Client) == Some(*node));
+        let successor = target.and_then(|node| self.beside(node, Role::Proposer));
         let successor = successor.ok_or_else(|| refused("etcdserver: bad leader transferee"))?;
         Origin::name_object(Some(shared.name_of(successor)));
         let body = json!({ "leader": shared.name_of(successor) }).to_string().into();
@@ -162,16 +176,17 @@ impl Etcd {
         if !reply.status.is_success() {
             return Err(reason(&reply.body).map_or_else(Error::timed_out, Error::unavailable));
         }
-        let heard = async {
+        let has_taken_over = async {
             while shared.leader_node() != Some(successor) {
                 sleep(POLL_INTERVAL).await;
             }
         };
-        timeout(self.timeout(), heard).await.map_err(|_| Error::timed_out())?;
+        timeout(self.timeout(), has_taken_over).await.map_err(|_| Error::timed_out())?;
         Ok(MoveLeaderResponse::default())
     }
 
-    /// Asks the learners for the cluster id. Calls that arrive together share the question.
+    /// Fetches the cluster id from a learner, and stores it. Concurrent calls share one query.
+    /// After a failure, the next call tries again.
     pub(super) async fn learn_cluster_id(&self) {
         let service = &self.service;
         let learned = service.cluster_id.get_or_try_init(async || {
@@ -186,7 +201,7 @@ impl Etcd {
         timeout(ID_TIMEOUT, learned).await.ok();
     }
 
-    /// The node with `role` on the machine of `node`.
+    /// Returns the node with `role` on the same machine as `node`.
     fn beside(&self, node: NodeId, role: Role) -> Option<NodeId> {
         let config = self.service.shared.config();
         let machine = config.machine_of(&config.node(node)?.name)?;

@@ -1,5 +1,8 @@
-//! etcd's API on a client node. JSON and gRPC take the same way: `format` reads and writes
-//! messages, and the other files answer them with a [`KvClient`].
+//! Serves etcd's API on a client node.
+//!
+//! JSON and gRPC calls share all handlers. `format` decodes and encodes the messages, and the other
+//! modules handle them through a [`KvClient`]. [`EtcdService`] lives as long as the node, and
+//! creates an `Etcd` for each call. The handlers are methods of `Etcd`.
 
 mod admin;
 mod auth;
@@ -62,31 +65,31 @@ use self::format::{Answers, Requests};
 pub(super) use self::object::object_in;
 use super::users::UsersService;
 
-/// How long the gateway tries a write after its caller's deadline. The gateway counts whole
-/// milliseconds, and must not give up before the caller.
+/// How long the gateway keeps trying a write after the caller's deadline. The gateway counts whole
+/// milliseconds, and must not give up before the caller does.
 const GRACE: Duration = Duration::from_millis(5);
 
-/// The header in which clients of etcd show their token.
+/// The header in which etcd's clients send their token.
 const TOKEN: HeaderName = HeaderName::from_static("token");
 
-/// The answer to `GET /version`.
+/// Handles `GET /version`.
 pub(super) fn version(config: &Config) -> Response<Body> {
     let server = &config.client.etcd_version;
     let versions = json!({ "etcdserver": server, "etcdcluster": storage_version(config) });
     json_bytes(StatusCode::OK, versions.to_string().into())
 }
 
-/// The reported version of etcd, with 0 as its last number.
+/// Returns the etcd version that this node reports, with its patch number set to 0.
 fn storage_version(config: &Config) -> String {
     let server = &config.client.etcd_version;
     format!("{}.0", server.rsplit_once('.').map_or(&**server, |(minor, _)| minor))
 }
 
-/// Lets a caller show its token in the way of etcd's clients: as `token`, or as `Authorization`
-/// without a scheme.
+/// Rewrites the token of an etcd client as `Authorization: Bearer`, which the guard understands.
+/// etcd's clients send it in the header `token`, or in `Authorization` without a scheme.
 pub(super) fn take_token(headers: &mut HeaderMap) {
-    let shown = headers.get(TOKEN).or_else(|| headers.get(AUTHORIZATION));
-    let text = shown.and_then(|it| it.to_str().ok()).map(str::trim);
+    let header = headers.get(TOKEN).or_else(|| headers.get(AUTHORIZATION));
+    let text = header.and_then(|value| value.to_str().ok()).map(str::trim);
     let Some(text) = text.filter(|text| !text.is_empty() && !text.contains(' ')) else { return };
     if let Ok(mut bearer) = HeaderValue::try_from(format!("Bearer {text}")) {
         bearer.set_sensitive(true);
@@ -102,11 +105,13 @@ pub(super) struct EtcdService {
     users: UsersService,
     passwords: Passwords,
     gossip: GossipHandle,
+    /// The client URLs that the other machines advertised last.
     last_urls: Receiver<LastUrls>,
-    /// A learner tells it.
+    /// Empty until a learner has reported the id.
     cluster_id: OnceCell<u64>,
     member_id: u64,
-    /// Serializable reads and watches wait for it.
+    /// Cancelled once this node may serve stale data. Serializable reads and watches wait for it,
+    /// so that a restarted member does not return values that were replaced while it was down.
     first_read: CancellationToken,
 }
 
@@ -127,7 +132,7 @@ impl EtcdService {
         }
     }
 
-    /// Answers a call of etcd's API.
+    /// Handles one call of etcd's API. Errors are returned as responses in the caller's format.
     pub(super) async fn call(
         self: &Arc<Self>,
         rpc: Rpc,
@@ -139,34 +144,36 @@ impl EtcdService {
             Ok(options) => options,
             Err(error) => return format.refuse(&error),
         };
-        // Locks write again after their caller has gone, so its deadline does not count for them.
+        // Only a single write is limited by the caller's deadline. A lock call must still write
+        // after its caller has given up, to leave the queue.
         let write_options = is_write(rpc).then_some(options);
         let etcd = Etcd { service: self.clone(), caller: admission.clone(), write_options };
         let is_counted = format == Format::Grpc && self.shared.config().etcd.metrics;
         let mut counted =
             if is_counted { self.shared.metrics.grpc().begin(rpc) } else { CountedCall::default() };
-        let answer = tokio::select! {
+        let result = tokio::select! {
             biased;
-            answer = etcd.call(rpc, format, options, &mut counted, request) => answer,
+            result = etcd.call(rpc, format, options, &mut counted, request) => result,
             error = options.broken(&self.shared) => Err(error),
         };
-        let answer = answer.map_err(|error| options.explain(error));
-        counted.end(answer.as_ref().err());
-        answer.unwrap_or_else(|error| format.refuse(&error))
+        let result = result.map_err(|error| options.explain(error));
+        counted.end(result.as_ref().err());
+        result.unwrap_or_else(|error| format.refuse(&error))
     }
 }
 
-/// Answers the calls of one caller.
+/// The context of one call: the service, and the caller's permissions and options.
 #[derive(Debug, Clone)]
 struct Etcd {
     service: Arc<EtcdService>,
-    /// Every change, lookup, range and watch is checked against its keys.
+    /// The caller's permissions. Every change, lookup, range and watch is checked against them.
     caller: Admission,
     /// The options of the call, if it is a single write.
     write_options: Option<CallOptions>,
 }
 
 impl Etcd {
+    /// Runs a streaming call, or reads the message of a unary call and runs that.
     async fn call(
         &self,
         rpc: Rpc,
@@ -192,19 +199,21 @@ impl Etcd {
             return Box::pin(self.clone().stream(rpc, format, options, counted, request)).await;
         }
         let message = self.message(format, is_write(rpc), &mut request).await?;
-        self.answer(rpc, format, options, message).await
+        self.unary(rpc, format, options, message).await
     }
 
-    /// Answers a call with one request and one answer. Large futures are in boxes, so that reads
-    /// and writes need not carry their memory.
-    async fn answer(
+    /// Runs a call with one request and one response. `message` is the request, with the permit
+    /// that a large write holds until it has finished.
+    ///
+    /// Large futures are boxed, so that they do not enlarge the future of every read and write.
+    async fn unary(
         &self,
         rpc: Rpc,
         format: Format,
         options: CallOptions,
-        owned: (Bytes, Option<Permit>),
+        message: (Bytes, Option<Permit>),
     ) -> Result<Response<Body>, Error> {
-        let body = &owned.0;
+        let body = &message.0;
         Ok(match rpc {
             Rpc::Range => self.range(format.read(body)?, format, options).await?,
             Rpc::Put => format.answer(&self.put(format.read(body)?).await?),
@@ -225,7 +234,8 @@ impl Etcd {
                 format.answer(&Box::pin(self.move_leader(&format.read(body)?)).await?)
             }
             Rpc::Alarm => format.answer(&self.alarms(&format.read(body)?).await?),
-            // The keys are in memory, and leave no gaps. etcd sends no header here either.
+            // The keys are in memory, so there is nothing to defragment. etcd sends no header here
+            // either.
             Rpc::Defragment => format.answer(&DefragmentResponse::default()),
             Rpc::HashKv => format.answer(&Box::pin(self.hash(&format.read(body)?)).await?),
             Rpc::Hash => format.answer(&Box::pin(self.hash_all()).await?),
@@ -248,15 +258,16 @@ impl Etcd {
             | Rpc::RoleDelete
             | Rpc::RoleGrantPermission
             | Rpc::RoleRevokePermission => Box::pin(self.manage_users(rpc, format, body)).await?,
-            // These two may wait for hours, and must not keep memory that is reserved for requests.
+            // `Lock` and `Campaign` may wait for hours, and must not hold memory of the budget for
+            // requests meanwhile.
             Rpc::Lock => {
                 let request = format.read(body)?;
-                drop(owned);
+                drop(message);
                 format.answer(&Box::pin(self.lock(request)).await?)
             }
             Rpc::Campaign => {
                 let request = format.read(body)?;
-                drop(owned);
+                drop(message);
                 format.answer(&Box::pin(self.campaign(request)).await?)
             }
             Rpc::Unlock => format.answer(&Box::pin(self.unlock(format.read(body)?)).await?),
@@ -275,27 +286,30 @@ impl Etcd {
         })
     }
 
-    /// Refuses a call that reads or writes more than its caller may.
+    /// Rejects a call that reads or writes without the caller having that permission at all.
     fn check_rights(&self, reads: bool, writes: bool) -> Result<(), Error> {
         let Admission { may_read, may_write, user_pass, .. } = self.caller;
-        // The scope of a user says this too, and is confirmed before a refusal.
+        // A user from the log is not rejected here. The check of its scope covers the same, and
+        // updates this node's copy of the users before it refuses.
         if (reads && !may_read || writes && !may_write) && user_pass.is_none() {
             return Err(Error::permission_denied());
         }
         Ok(())
     }
 
-    /// Checks keys that no single change or lookup names.
+    /// Checks the caller's permission for `keys`. This is for watches and lock queues, whose keys
+    /// no single change or lookup names.
     async fn check_scope(
         &self,
         keys: &KeyRange,
         check: fn(&Scope, &KeyRange) -> Result<(), OutOfScope>,
     ) -> Result<(), Error> {
-        let mut rights = self.service.kv.rights(&self.caller);
-        Ok(rights.check(|scope| check(scope, keys), |_| Some(range_of(keys))).await?)
+        let mut permissions = self.service.kv.rights(&self.caller);
+        Ok(permissions.check(|scope| check(scope, keys), |_| Some(range_of(keys))).await?)
     }
 
-    /// Begins an answer with any number of messages.
+    /// Starts a streaming call. A background task writes the messages until the stream ends, the
+    /// call's options abort it, or the caller disconnects.
     async fn stream(
         self,
         rpc: Rpc,
@@ -308,12 +322,13 @@ impl Etcd {
             self.service.first_read.cancelled().await;
         }
         let (answers, gone, mut response) = Answers::begin(format, mem::take(counted));
-        let (service, ending) = (self.service.clone(), answers.clone());
+        let service = self.service.clone();
+        let ending = answers.clone();
         let (bytes_max, _) = self.bytes_max();
         let stream: Pin<Box<dyn Future<Output = ()> + Send>> = if rpc == Rpc::Watch {
             let has_chunks = format == Format::Json && request.version() == Version::HTTP_11;
             let chunks = has_chunks.then(Chunks::default);
-            // With JSON, all requests are there before the first answer.
+            // With JSON, the whole body is read before the first response is sent.
             let requests = match format {
                 Format::Json => {
                     Requests::of_json(&self.message(format, false, &mut request).await?.0)?
@@ -326,7 +341,7 @@ impl Etcd {
         } else if rpc == Rpc::Snapshot {
             Box::pin(self.save(answers))
         } else {
-            // A copy, because the stream must not keep memory that is reserved for requests.
+            // Copy the body, because the stream must not hold memory of the budget for requests.
             let body = Bytes::copy_from_slice(&self.message(format, false, &mut request).await?.0);
             if rpc == Rpc::Observe {
                 Box::pin(self.observe(format.read(&body)?, answers))
@@ -336,7 +351,8 @@ impl Etcd {
                 Box::pin(self.watch_health(format.read(&body)?, answers))
             }
         };
-        // A snapshot and a range may not wait for their callers: they hold a copy of the store.
+        // Other callers may stop reading for any time. But a snapshot or a range holds a copy of
+        // the store, so the server cancels it if its caller stalls.
         if !matches!(rpc, Rpc::Snapshot | Rpc::RangeStream) {
             response.extensions_mut().insert(MayWait);
         }
@@ -360,7 +376,8 @@ impl Etcd {
         Ok(response)
     }
 
-    /// Puts a refusal inside a stream into the audit trail. The port has only seen the status 200.
+    /// Returns `result`, after recording a permission error in the audit trail. The port cannot
+    /// record an error inside a stream, because it has only seen the status 200.
     fn audited(&self, result: Result<(), Error>) -> Result<(), Error> {
         if let Err(Error { code: Code::PermissionDenied, text }) = &result {
             self.service.shared.access.audit_refusal(Origin::current(), "call", text);
@@ -368,12 +385,13 @@ impl Etcd {
         result
     }
 
-    /// The header of an answer that cannot show stale keys.
+    /// Returns the header for a response that cannot contain stale keys. It has the newest term.
     fn header(&self, revision: Revision) -> Option<ResponseHeader> {
         self.member().header_in(self.service.shared.terms.borrow().newest(), revision)
     }
 
-    /// The header of what a learner at `revision` has answered.
+    /// Returns the header for the result of a read at `revision`. If the read `may_lag`, the header
+    /// has the term of that revision, and not the newest term.
     fn header_of_read(&self, may_lag: bool, revision: Revision) -> Option<ResponseHeader> {
         if !may_lag {
             return self.header(revision);
@@ -381,35 +399,38 @@ impl Etcd {
         self.member().header_in(self.service.shared.terms.borrow().at(revision), revision)
     }
 
-    /// Who answers.
+    /// Returns the cluster id and member id for response headers.
     fn member(&self) -> Member {
         let cluster_id = self.service.cluster_id.get().copied().unwrap_or(0);
         Member { cluster_id, member_id: self.service.member_id }
     }
 
-    /// How long the cluster may take to answer.
+    /// Returns how long a call waits for the cluster: the setting `client.timeout_ms`.
     fn timeout(&self) -> Duration {
         self.service.shared.client_timeout()
     }
 
+    /// Sends `change` through the log with the caller's permissions, and waits for its outcome.
     async fn change(&self, change: Change) -> Result<Changed, Error> {
         let left = self.write_options.as_ref().and_then(CallOptions::time_left);
         let timeout = left.unwrap_or(Duration::MAX).saturating_add(GRACE).min(self.timeout());
         Ok(self.service.kv.change_for(&self.caller, change, timeout).await?)
     }
 
+    /// Reads from a learner with the caller's permissions.
     async fn look_up(&self, lookup: Lookup, is_linearizable: bool) -> Result<LookupResult, Error> {
         let kv = &self.service.kv;
         Ok(kv.look_up_for(&self.caller, &lookup, is_linearizable, self.timeout()).await?)
     }
 
-    /// The revision of the keys. It may be a little late.
+    /// Returns the store's revision by a stale read, so it may lag slightly.
     async fn revision(&self) -> Result<Revision, Error> {
         Ok(self.service.kv.revision(false, self.timeout()).await?)
     }
 }
 
-/// The error for an answer of another kind than the question, which no learner gives.
+/// Returns the error for a result whose kind does not match the request. A correct learner never
+/// sends such a result.
 fn unexpected() -> Error {
     Error::new(Code::Unknown, "a learner gave an unexpected answer")
 }

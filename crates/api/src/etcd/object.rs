@@ -1,4 +1,5 @@
-//! Reads a request that the guard has refused, so that the audit trail can name its object.
+//! Reads the body of a refused request, so that the audit trail can name the user, role or keys
+//! that the request was about.
 
 use std::time::Duration;
 
@@ -15,34 +16,38 @@ use paxosd_node::audit::{quoted, range_of};
 
 use super::Format;
 
-/// A longer or slower request gets a line without an object.
+/// The limits for reading a refused request. A longer or slower request is audited without an
+/// object.
 const LIMIT: BodyLimit = BodyLimit {
     name: "a refused request",
     bytes_max: 64 << 10,
     read_timeout: Duration::from_secs(1),
 };
 
-/// The user, role or keys that `request` is about.
+/// Returns the user, role or keys that `request` is about, formatted for the audit trail. Returns
+/// `None` if the call has no single object, or its body cannot be read.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the other calls name no single object")]
 pub(crate) async fn object_in(rpc: Rpc, request: &mut Request<Incoming>) -> Option<String> {
     let object: fn(Format, &Bytes) -> Result<String, Error> = match rpc {
-        Rpc::Put => |it, body| it.read(body).map(|it: PutRequest| quoted(&it.key)),
-        Rpc::Range => |it, body| it.read(body).map(|it: RangeRequest| keys(it.key, it.range_end)),
-        Rpc::DeleteRange => {
-            |it, body| it.read(body).map(|it: DeleteRangeRequest| keys(it.key, it.range_end))
-        }
+        Rpc::Put => |format, body| format.read(body).map(|put: PutRequest| quoted(&put.key)),
+        Rpc::Range => |format, body| {
+            format.read(body).map(|range: RangeRequest| keys(range.key, range.range_end))
+        },
+        Rpc::DeleteRange => |format, body| {
+            format.read(body).map(|range: DeleteRangeRequest| keys(range.key, range.range_end))
+        },
         Rpc::UserAdd | Rpc::UserDelete | Rpc::UserChangePassword | Rpc::UserRevokeRole => {
-            |it, body| it.read(body).map(|it: NameRequest| named("user", &it.name))
+            |format, body| format.read(body).map(|user: NameRequest| named("user", &user.name))
         }
-        Rpc::UserGrantRole => {
-            |it, body| it.read(body).map(|it: GrantRoleRequest| named("user", &it.user))
-        }
+        Rpc::UserGrantRole => |format, body| {
+            format.read(body).map(|grant: GrantRoleRequest| named("user", &grant.user))
+        },
         Rpc::RoleAdd | Rpc::RoleGrantPermission => {
-            |it, body| it.read(body).map(|it: NameRequest| named("role", &it.name))
+            |format, body| format.read(body).map(|role: NameRequest| named("role", &role.name))
         }
-        Rpc::RoleDelete | Rpc::RoleRevokePermission => {
-            |it, body| it.read(body).map(|it: RoleRequest| named("role", &it.role))
-        }
+        Rpc::RoleDelete | Rpc::RoleRevokePermission => |format, body| {
+            format.read(body).map(|request: RoleRequest| named("role", &request.role))
+        },
         _ => return None,
     };
     let format = Format::of(request.headers());
@@ -56,6 +61,7 @@ pub(crate) async fn object_in(rpc: Rpc, request: &mut Request<Incoming>) -> Opti
     object(format, &body).ok()
 }
 
+/// Formats a user or role for the audit trail. `kind` is `user` or `role`.
 pub(super) fn named(kind: &str, name: &str) -> String {
     format!("{kind} {}", quoted(name.as_bytes()))
 }

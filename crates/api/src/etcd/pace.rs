@@ -1,7 +1,8 @@
-//! Lets large writes into the cluster a few at a time.
+//! Limits how many large writes enter the cluster at the same time.
 //!
-//! Clients start hundreds at once. Inside the cluster they would all use up their timeout in the
-//! same queue, with the renewals of leases behind them. So they wait here instead.
+//! Clients start hundreds of writes at once. Inside the cluster, they would all use up their
+//! timeout in the same queue, and delay the lease renewals behind them. So large writes wait here
+//! instead.
 
 use std::time::Duration;
 
@@ -13,16 +14,17 @@ use tokio::time::timeout;
 /// A write of up to this size never waits.
 const SHORT_BYTES_MAX: usize = 32 << 10;
 
-/// How long a write waits for its turn.
+/// How long a large write waits for its permit before it fails.
 const TURN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Waits until a write of `bytes` may begin. Keep the permit until it has its answer.
+/// Waits until a write of `bytes` bytes may start. The caller must hold the permit until the write
+/// has finished. Returns `None` for a short write, which needs no permit.
 pub(super) async fn turn(bytes: usize) -> Result<Option<Permit>, Error> {
     if bytes <= SHORT_BYTES_MAX {
         return Ok(None);
     }
     let permit = Budgets::of_process().etcd_writes.take(bytes);
-    // In a box, so that short writes need not carry its memory.
+    // Boxed, so that the wait does not enlarge the future of short writes.
     Box::pin(timeout(TURN_TIMEOUT, permit)).await.map(Some).map_err(|_| too_many_requests())
 }
 

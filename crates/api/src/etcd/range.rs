@@ -1,4 +1,5 @@
-//! `Range` and `RangeStream`: reads keys, and writes a long answer while it is read.
+//! Serves etcd's `Range` and `RangeStream`. A long result is sent while it is still being read from
+//! the learner, so that it never has to fit into memory.
 
 use std::mem::take;
 
@@ -24,44 +25,48 @@ use super::call_options::CallOptions;
 use super::format::{Answers, Format};
 use super::{Etcd, EtcdService, refused};
 
-/// A JSON answer of up to this size in protobuf is sent in one piece, which `?pretty` needs.
+/// A JSON response is sent in one piece, which `?pretty` needs, if its keys have at most this size
+/// in protobuf.
 const WHOLE_JSON_BYTES_MAX: u64 = 256 << 10;
 
-/// The bytes in one message of `RangeStream`, if the learner gives the answer whole.
+/// The approximate size of one `RangeStream` message, when a result that arrived in one piece is
+/// split.
 const MESSAGE_BYTES: usize = 64 << 10;
 
-/// Chunks of an answer that wait for the connection.
+/// The maximum number of response chunks that are queued for the connection.
 const CHUNKS_WAITING_MAX: usize = 2;
 
 /// `etcdctl endpoint health` reads this key.
 const HEALTH_KEY: &str = "health";
 
 impl EtcdService {
-    /// The answer to a `Range` whose caller may read nothing.
+    /// Returns the response to a `Range` that the guard has refused.
     pub(crate) async fn refuse_range(
         &self,
         headers: &HeaderMap,
         denial: &Denial,
     ) -> Response<Body> {
-        let is_for_rights = match denial {
+        let is_permission_error = match denial {
             Denial::UnknownCertificate(_) => true,
             Denial::Other(problem) => problem.status() == StatusCode::FORBIDDEN,
             Denial::NoTls => false,
         };
-        if is_for_rights && let Err(error) = self.check_quorum().await {
+        if is_permission_error && let Err(error) = self.check_quorum().await {
             return Format::of(headers).refuse(&error);
         }
         refused(headers, denial)
     }
 
-    /// Call this before a range gets "permission denied". etcd asks the quorum first, so
-    /// `etcdctl endpoint health` takes that error for a sign of health.
+    /// Checks that a quorum is reachable. Call this before a range fails with "permission denied":
+    /// etcd contacts the quorum before it checks permissions, so `etcdctl endpoint health` takes
+    /// that error as a sign of health.
     async fn check_quorum(&self) -> Result<(), Error> {
         self.kv.revision(true, self.shared.client_timeout()).await?;
         self.check_vote().await
     }
 
-    /// After that command has passed, a rolling restart stops the next machine.
+    /// With `etcd.quorum_health`, checks that this machine takes part in the quorum itself. A
+    /// rolling restart stops the next machine as soon as `etcdctl endpoint health` passes.
     async fn check_vote(&self) -> Result<(), Error> {
         if !self.shared.config().etcd.quorum_health {
             return Ok(());
@@ -71,7 +76,7 @@ impl EtcdService {
 }
 
 impl Etcd {
-    /// Answers with one message.
+    /// Handles `Range`, whose response is a single message.
     pub(super) async fn range(
         &self,
         request: RangeRequest,
@@ -80,18 +85,19 @@ impl Etcd {
     ) -> Result<Response<Body>, Error> {
         let may_lag = request.serializable;
         match self.read_range(request).await? {
-            RangeRead::Whole(revision, answer) => Ok(format.answer(&RangeResponse {
+            RangeRead::Whole(revision, result) => Ok(format.answer(&RangeResponse {
                 header: self.header_of_read(may_lag, revision),
-                ..answer.into()
+                ..result.into()
             })),
-            // In a box, so that short reads need not carry its memory.
+            // Boxed, so that the long path does not enlarge the future of short reads.
             RangeRead::Parts(parts) => {
                 Box::pin(self.long_range(parts, may_lag, format, options)).await
             }
         }
     }
 
-    /// Answers with a message for each part. The last one also has the header and the totals.
+    /// Handles `RangeStream`: sends one message for each part of the result. The last message also
+    /// has the header and the totals.
     pub(super) async fn range_stream(
         self,
         request: RangeRequest,
@@ -101,8 +107,8 @@ impl Etcd {
         let may_lag = request.serializable;
         let sent = async {
             let (revision, last) = match self.read_range(request).await? {
-                RangeRead::Whole(revision, answer) => {
-                    (revision, stream_whole(answer, &mut answers).await)
+                RangeRead::Whole(revision, result) => {
+                    (revision, stream_whole(result, &mut answers).await)
                 }
                 RangeRead::Parts(mut parts) => {
                     let header = self.header_of_read(may_lag, parts.extent.revision);
@@ -118,6 +124,7 @@ impl Etcd {
         answers.end(self.audited(sent)).await;
     }
 
+    /// Checks the caller's permissions, and starts to read the range from a learner.
     async fn read_range(&self, request: RangeRequest) -> Result<RangeRead, Error> {
         let is_linearizable = !request.serializable;
         if is_linearizable && request.key == HEALTH_KEY && request.range_end.is_empty() {
@@ -134,6 +141,8 @@ impl Etcd {
         Ok(read?)
     }
 
+    /// Returns the response to a `Range` whose result arrives from the learner in parts. The parts
+    /// are streamed as the contents of one message.
     async fn long_range(
         &self,
         mut parts: Box<Parts>,
@@ -152,7 +161,7 @@ impl Etcd {
             let kvs = decode_part(all.into())?.kvs;
             return Ok(format.answer(&RangeResponse { header, kvs, ..totals(&parts.extent) }));
         }
-        let (around, content_type) = match format {
+        let ((prefix, suffix), content_type) = match format {
             Format::Grpc => (around_grpc(header, &parts.extent)?, grpc::GRPC),
             Format::Json => (around_json(header, &parts.extent), JSON),
         };
@@ -162,7 +171,7 @@ impl Etcd {
             let sent = tokio::select! {
                 biased;
                 error = PollOnWake::new(options.broken(&service.shared)) => Err(error),
-                sent = send_parts(parts, around, format, &mut to) => sent,
+                                sent = send_parts(parts, prefix, suffix, format, &mut to) => sent,
             };
             end(to, format, sent).await;
         };
@@ -173,14 +182,16 @@ impl Etcd {
     }
 }
 
-/// Sends the message. If the caller has gone, this task is cancelled soon.
+/// Sends one message: `prefix`, the keys in `parts`, and `suffix`. Failures to send are ignored: if
+/// the caller has disconnected, this task is cancelled soon.
 async fn send_parts(
     mut parts: Box<Parts>,
-    (before, after): (Bytes, Bytes),
+    prefix: Bytes,
+    suffix: Bytes,
     format: Format,
     to: &mut BodySender,
 ) -> Result<(), Error> {
-    drop(to.send_data(before).await);
+    drop(to.send_data(prefix).await);
     match format {
         Format::Grpc => {
             while parts.begin().await?.is_some() {
@@ -198,8 +209,8 @@ async fn send_parts(
             }
         }
     }
-    if !after.is_empty() {
-        drop(to.send_data(after).await);
+    if !suffix.is_empty() {
+        drop(to.send_data(suffix).await);
     }
     Ok(())
 }
@@ -216,32 +227,38 @@ async fn end(mut to: BodySender, format: Format, sent: Result<(), Error>) {
     }
 }
 
-/// Sends each part as a message of `RangeStream`, and the last one with `end`. As in etcd, only an
-/// empty answer has a message without keys.
+/// Sends each part as a `RangeStream` message. The last message also gets the header and totals in
+/// `last_fields`. As in etcd, only an empty result has a message without keys.
 async fn stream_parts(
     parts: &mut Parts,
-    mut end: RangeResponse,
+    mut last_fields: RangeResponse,
     format: Format,
     answers: &mut Answers,
 ) -> Result<(), Error> {
     if parts.has_begun_all() {
-        answers.send(&streamed(end)).await;
+        answers.send(&streamed(last_fields)).await;
         return Ok(());
     }
-    let mut rest = |parts: &Parts| {
-        if parts.has_begun_all() { take(&mut end) } else { RangeResponse::default() }
+    let mut other_fields = |parts: &Parts| {
+        if parts.has_begun_all() { take(&mut last_fields) } else { RangeResponse::default() }
     };
     if format == Format::Json {
         while let Some(part) = parts.next_whole().await? {
             let kvs = decode_part(part.clone())?.kvs;
-            answers.send_holding(&streamed(RangeResponse { kvs, ..rest(parts) }), part).await;
+            answers
+                .send_holding(&streamed(RangeResponse { kvs, ..other_fields(parts) }), part)
+                .await;
         }
         return Ok(());
     }
     while let Some(length) = parts.begin().await? {
-        let rest = rest(parts).encode_to_vec();
+        let other_fields = other_fields(parts).encode_to_vec();
         answers
-            .send_encoded([&before_streamed_part(rest.len() + length)[..], &rest].concat().into())
+            .send_encoded(
+                [&before_streamed_part(other_fields.len() + length)[..], &other_fields]
+                    .concat()
+                    .into(),
+            )
             .await;
         while let Some(chunk) = parts.chunk().await? {
             answers.send_encoded(chunk).await;
@@ -250,15 +267,17 @@ async fn stream_parts(
     Ok(())
 }
 
-/// Sends the keys of an older learner's long answer in several messages. Returns the last one.
-async fn stream_whole(mut answer: RangeAnswer, answers: &mut Answers) -> RangeResponse {
-    let bytes = answer.entries.iter().map(Entry::bytes).sum();
+/// Splits a long result that an older learner returned in one piece into several messages. Sends
+/// all but the last message, and returns that.
+async fn stream_whole(mut result: RangeAnswer, answers: &mut Answers) -> RangeResponse {
+    let bytes = result.entries.iter().map(Entry::bytes).sum();
     if bytes > MESSAGE_BYTES {
         let _permit = permit_for(&Budgets::of_process().range_texts, bytes).await;
-        let (mut kvs, mut bytes) = (Vec::new(), 0);
-        let last = answer.entries.pop();
-        let mut entries = take(&mut answer.entries).into_iter().peekable();
-        answer.entries.extend(last);
+        let mut kvs = Vec::new();
+        let mut bytes = 0;
+        let last = result.entries.pop();
+        let mut entries = take(&mut result.entries).into_iter().peekable();
+        result.entries.extend(last);
         while let Some(entry) = entries.next() {
             bytes += entry.bytes();
             kvs.push((&entry).into());
@@ -269,7 +288,7 @@ async fn stream_whole(mut answer: RangeAnswer, answers: &mut Answers) -> RangeRe
             }
         }
     }
-    answer.into()
+    result.into()
 }
 
 fn streamed(part: RangeResponse) -> RangeStreamResponse {

@@ -1,8 +1,9 @@
-//! Serves etcd's call that keeps leases alive.
+//! Serves etcd's `LeaseKeepAlive`.
 //!
-//! Clients renew all their leases on one stream, and a message cannot carry an error. So among
-//! several leases, one that the caller may not renew is reported as ended, and the others go on.
-//! A caller with only that lease gets the error.
+//! A client renews all its leases on one stream, and a single message cannot carry an error. An
+//! error would end the stream for all leases. So if the caller may not renew one of several leases,
+//! that lease is reported as expired, and the others continue. A caller that renews only that lease
+//! gets the error.
 
 use std::collections::VecDeque;
 use std::future::pending;
@@ -23,35 +24,42 @@ use super::error::repeatable;
 use super::format::{Answers, Requests, json_stream};
 use super::lease::stopped;
 
-/// Leases of one stream that are renewed at the same time.
+/// The maximum number of renewals that one stream has in flight.
 const RENEWALS_MAX: usize = 64;
 
-/// How long a refusal waits for a second lease. Clients send all that are due together.
+/// After a renewal was denied, how long the stream waits to see whether the client has a second
+/// lease. Clients send all renewals that are due together.
 const OTHERS_TIMEOUT: Duration = Duration::from_millis(100);
 
 type Renewed = Result<LeaseKeepAliveResponse, Error>;
 
-/// The renewals of a stream that have no answer yet, each with its lease.
+/// The renewals that one stream has in flight.
 #[derive(Default)]
 struct Renewals {
+    /// Each renewal with its lease id, in the order of the requests.
     open: VecDeque<(i64, BoxFuture<'static, Renewed>)>,
     first_lease: Option<i64>,
+    /// Whether the stream has renewed a lease other than `first_lease`.
     has_other_leases: bool,
 }
 
 impl Etcd {
-    /// Renews leases for a caller that has sent all its requests. If one fails, so does the call:
-    /// clients that look for a lease in the answer would take an error there for its end.
+    /// Handles `LeaseKeepAlive` over JSON, where `requests` has all requests. If one renewal fails,
+    /// the whole call fails: clients that look for their lease in the response would take an error
+    /// in its place for the lease's expiry.
     pub(super) async fn keep_alive_once(&self, requests: &Bytes) -> Result<Response<Body>, Error> {
-        let (mut requests, mut ids) = (Requests::of_json(requests)?, Vec::new());
+        let mut requests = Requests::of_json(requests)?;
+        let mut ids = Vec::new();
         while let Some(LeaseKeepAliveRequest { ID: id }) = requests.next().await? {
             ids.push(id);
         }
         let mut renewed = Vec::new();
         for &id in &ids {
             renewed.push(match self.renew(id).await {
-                Err(error) if is_refusal(&error) && ids.iter().any(|it| *it != id) => {
-                    self.pass_over(id, error).await?
+                Err(error)
+                    if is_permission_denied(&error) && ids.iter().any(|other| *other != id) =>
+                {
+                    self.deny_as_expired(id, error).await?
                 }
                 other => other?,
             });
@@ -59,7 +67,8 @@ impl Etcd {
         Ok(json_stream(&renewed))
     }
 
-    /// Renews leases, many at the same time, and answers in the order in which the caller asks.
+    /// Handles `LeaseKeepAlive` over gRPC. Renews many leases concurrently, but responds in the
+    /// order of the requests.
     pub(super) async fn keep_alive(
         self,
         requests: Requests<LeaseKeepAliveRequest>,
@@ -76,75 +85,82 @@ impl Etcd {
         mut requests: Requests<LeaseKeepAliveRequest>,
         answers: &mut Answers,
     ) -> Result<(), Error> {
-        let (mut renewals, mut may_ask) = (Renewals::default(), true);
-        while may_ask || !renewals.open.is_empty() {
+        let mut renewals = Renewals::default();
+        let mut may_send_more = true;
+        while may_send_more || !renewals.open.is_empty() {
             let is_below_max = renewals.open.len() < RENEWALS_MAX;
             let (id, renewed) = tokio::select! {
-                // The first renewal begins before a bad request can end the stream.
+                // Poll the renewals first, so that the first one starts before a bad request can
+                // end the stream.
                 biased;
                 renewed = renewals.next() => renewed,
-                request = requests.next(), if may_ask && is_below_max => {
+                request = requests.next(), if may_send_more && is_below_max => {
                     match request? {
                         Some(request) => renewals.begin(self, request.ID),
-                        None => may_ask = false,
+                        None => may_send_more = false,
                     }
                     continue;
                 }
             };
-            if renewed.as_ref().is_err_and(is_refusal)
-                && may_ask
+            if renewed.as_ref().is_err_and(is_permission_denied)
+                && may_send_more
                 && !renewals.has_other_leases
                 && let Ok(Ok(Some(request))) = timeout(OTHERS_TIMEOUT, requests.next()).await
             {
                 renewals.begin(self, request.ID);
             }
-            let answer = match renewed {
-                Err(error) if is_refusal(&error) && renewals.has_other_leases => {
-                    Box::pin(self.pass_over(id, error)).await?
+            let response = match renewed {
+                Err(error) if is_permission_denied(&error) && renewals.has_other_leases => {
+                    Box::pin(self.deny_as_expired(id, error)).await?
                 }
                 other => other?,
             };
-            answers.send(&answer).await;
+            answers.send(&response).await;
         }
         Ok(())
     }
 
-    /// Renews a lease. One that has ended has no time left.
+    /// Renews the lease `id`. For a lease that has expired, the response has a TTL of 0.
     async fn renew(&self, id: i64) -> Renewed {
-        let begin = self.service.shared.clock.uptime();
+        let received_at = self.service.shared.clock.uptime();
         self.service.shared.access.use_login_of(&self.caller);
-        let Some(lease) = LeaseId::new(id) else { return self.ended(id).await };
+        let Some(lease) = LeaseId::new(id) else { return self.expired_response(id).await };
         let changed = self.change(Change::Renew(lease)).await?;
-        let ttl = self.ttl_after(lease, &changed, begin).await?;
+        let ttl = self.ttl_after(lease, &changed, received_at).await?;
         let header = self.header(changed.after);
         Ok(LeaseKeepAliveResponse { header, ID: id, TTL: ttl })
     }
 
-    async fn pass_over(&self, id: i64, refusal: Error) -> Renewed {
+    /// Audits a renewal that the caller may not make, and reports the lease as expired.
+    async fn deny_as_expired(&self, id: i64, refusal: Error) -> Renewed {
         self.audited(Err(refusal)).ok();
-        self.ended(id).await
+        self.expired_response(id).await
     }
 
-    async fn ended(&self, id: i64) -> Renewed {
+    /// Returns the response for a lease that has expired.
+    async fn expired_response(&self, id: i64) -> Renewed {
         let header = self.header(self.revision().await?);
         Ok(LeaseKeepAliveResponse { header, ID: id, TTL: 0 })
     }
 }
 
 impl Renewals {
+    /// Adds a renewal of the lease `id`. Only the oldest renewal is polled by `next`.
     fn begin(&mut self, etcd: &Etcd, id: i64) {
         self.has_other_leases |= *self.first_lease.get_or_insert(id) != id;
         let etcd = etcd.clone();
         let mut renewal = async move { etcd.renew(id).await }.boxed();
         if !self.open.is_empty() {
-            // In a task, it goes on while an earlier one or the caller is slow.
+            // Spawn the renewal, so that it proceeds while an earlier renewal or the caller is
+            // slow.
             let task = tokio::spawn(renewal);
             renewal = task.map(|ended| ended.unwrap_or_else(|_| Err(Error::timed_out()))).boxed();
         }
         self.open.push_back((id, renewal));
     }
 
-    /// Waits for the first one. This is safe to cancel.
+    /// Waits for the oldest renewal, and returns its lease id and result. Never completes if there
+    /// is no renewal. This is cancel-safe.
     async fn next(&mut self) -> (i64, Renewed) {
         let Some((id, renewal)) = self.open.front_mut() else { return pending().await };
         let renewed = (*id, renewal.await);
@@ -153,6 +169,6 @@ impl Renewals {
     }
 }
 
-fn is_refusal(error: &Error) -> bool {
+fn is_permission_denied(error: &Error) -> bool {
     error.code == Code::PermissionDenied
 }

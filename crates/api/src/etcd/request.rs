@@ -1,4 +1,4 @@
-//! Reads the only message of a call, within the limits of its size.
+//! Reads the single request message of a call, and enforces etcd's size limits.
 
 use std::time::Duration;
 
@@ -17,17 +17,18 @@ use tokio::task::spawn_blocking;
 use super::lease::stopped;
 use super::{Etcd, Format, pace};
 
-/// How much longer than a write a message may be, as in etcd.
+/// By how much a message may exceed `etcd.write_bytes`, as in etcd.
 const OVERHEAD_BYTES: usize = 512 << 10;
 
 /// How long a request may take to arrive.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Etcd {
-    /// The message of a request, with its turn if it is a large write.
+    /// Reads the request's message, and decompresses it. For a large write, also waits for the
+    /// permit from `pace`, and returns it.
     ///
-    /// Programs need not declare it, but pages in a browser must declare JSON: then the browser
-    /// asks this node first, and other websites cannot write here.
+    /// Most callers need not send a content type, but pages in a browser must declare JSON. The
+    /// browser then sends a CORS preflight request, so other websites cannot write to this node.
     pub(super) async fn message(
         &self,
         format: Format,
@@ -51,24 +52,27 @@ impl Etcd {
         if format == Format::Grpc {
             GRPC_RECEIVED.add(body.len());
             let packed = Packed::first_in(body, message_bytes_max.min(bytes_max))?;
-            if is_write && let Some(turn) = pace::turn(packed.unpacked_bytes.unwrap_or(0)).await? {
-                let unpacked = spawn_blocking(move || Ok((packed.unpack()?, Some(turn))));
+            if is_write && let Some(permit) = pace::turn(packed.unpacked_bytes.unwrap_or(0)).await?
+            {
+                let unpacked = spawn_blocking(move || Ok((packed.unpack()?, Some(permit))));
                 return unpacked.await.map_err(|_| stopped())?;
             }
             body = packed.unpack_short()?;
         }
-        let turn = if is_write { pace::turn(body.len()).await? } else { None };
-        Ok((body, turn))
+        let permit = if is_write { pace::turn(body.len()).await? } else { None };
+        Ok((body, permit))
     }
 
-    /// The longest body, and the longest message. A message is longer in JSON, because of base64.
+    /// Returns the maximum length of a body, and that of a protobuf message. The body may be
+    /// longer, because JSON encodes bytes in base64.
     pub(super) fn bytes_max(&self) -> (usize, usize) {
         let config = self.service.shared.config();
         let message = config.etcd.write_bytes + OVERHEAD_BYTES;
         (config.limits.request_bytes.min(message / 2 * 3), message)
     }
 
-    /// Checks the length of a write in protobuf. Clients of etcd rely on this limit.
+    /// Rejects a write whose protobuf `length` exceeds `etcd.write_bytes`. etcd's clients rely on
+    /// this limit.
     pub(super) fn check_length(&self, length: usize) -> Result<(), Error> {
         let fits = length <= self.service.shared.config().etcd.write_bytes;
         if fits { Ok(()) } else { Err(Error::too_large()) }

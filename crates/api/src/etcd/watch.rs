@@ -1,7 +1,10 @@
-//! Serves etcd's watch call: many watches on one stream. It translates the caller's requests for a
-//! [`WatchStream`], and its notices for the caller.
+//! Serves etcd's `Watch`, which carries many watches on one stream. This module translates the
+//! caller's requests into calls of a [`WatchStream`], and that stream's notices into responses.
 //!
-//! One task does both. So it takes no requests while the caller does not read.
+//! One task handles both directions. So the stream accepts no requests while the caller does not
+//! read its responses.
+//!
+//! A watch has two identifiers: the caller knows its *id*, and the `WatchStream` its *number*.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -25,51 +28,59 @@ use super::error::repeatable;
 use super::format::{Answers, Format, Requests};
 use super::lease::stopped;
 
-/// After so long without an event, a watch that wants to know says how far it is.
+/// A watch with `progress_notify` reports its revision after this long without an event.
 const PROGRESS: Duration = Duration::from_secs(5);
 
-/// The watch id for all watches of the stream, and for one that could not begin.
+/// The watch id in a response that concerns all watches of the stream, or a watch that was refused.
 const NO_WATCH: i64 = -1;
 
-/// With so many unanswered requests for watches, the stream takes no more.
+/// The stream stops reading requests while this many create requests have no response.
 const UNANSWERED_MAX: usize = 1024;
 
-/// What etcd says about a watch of keys that the caller may not read.
+/// etcd's cancel reason for a watch of keys that the caller may not read.
 const DENIED: &str = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
 
-/// A watch, as its caller knows it.
+/// The caller's id and options of one watch.
 #[derive(Clone, Copy)]
 struct Open {
     id: i64,
+    /// Whether the caller accepts a large revision in several messages (`fragment`).
     may_split: bool,
 }
 
-/// A request for a watch that has no answer yet. Callers tell the answers apart by their order.
+/// A create request whose response is not written yet. Callers match responses to these requests by
+/// their order, so a refusal must wait for the earlier requests.
 enum Unanswered {
+    /// The watch was requested, and its `Notice::Created` is outstanding.
     Creating,
+    /// The request was refused with this response.
     Refused(WatchResponse),
 }
 
+/// The state of one `Watch` call.
 struct Stream {
     etcd: Etcd,
     watches: WatchStream,
     writer: WatchWriter,
-    /// Present if the caller sees where chunks end.
+    /// Present for JSON over HTTP/1.1, where callers may rely on one message for each chunk.
     chunks: Option<Chunks>,
-    /// The watches by their numbers, until their last answer is written.
+    /// The watches by their numbers. A watch stays here until its last response is written.
     open: BTreeMap<u64, Open>,
-    /// The number of each of them by its id. Absent once the caller has canceled it.
+    /// The number of each watch in `open`, by its id. The number is `None` once the caller has
+    /// cancelled the watch.
     numbers: BTreeMap<i64, Option<u64>>,
+    /// The next id to try for a watch whose caller did not choose one.
     next_id: i64,
     unanswered: VecDeque<Unanswered>,
-    /// When to check why a watch is still not created.
+    /// When to check whether a watch is still not created because this node is cut off.
     overdue_at: Instant,
-    /// A request that must wait for an earlier answer.
+    /// A request that must wait for an earlier response. No other request is read meanwhile.
     held: Option<WatchRequest>,
 }
 
 impl Etcd {
-    /// Carries out what the caller asks for, until it goes or the node stops.
+    /// Handles `Watch`: serves the caller's requests until the caller disconnects, the stream
+    /// fails, or the node stops.
     pub(super) async fn watch(
         self,
         requests: Requests<WatchRequest>,
@@ -103,20 +114,22 @@ impl Etcd {
 }
 
 impl Stream {
-    /// Returns only with the reason why the stream cannot go on. Its watches continue when the
-    /// caller sends no more requests.
+    /// Runs the stream, and returns only with the error that ends it. The watches continue after
+    /// the caller has closed its side of the stream.
     async fn run(
         mut self,
         requests: Requests<WatchRequest>,
         answers: &mut Answers,
     ) -> Result<(), Error> {
-        // Requests are rare, and each look at them locks the connection.
+        // Poll the requests only after a wake-up: they are rare, and each poll locks the
+        // connection.
         let next_of = |mut requests: Requests<_>| {
             PollOnWake::new(async move { (requests.next().await, requests) })
         };
-        let (mut next, mut may_ask) = (next_of(requests), true);
+        let mut next = next_of(requests);
+        let mut may_send_more = true;
         loop {
-            let is_free = self.held.is_none() && self.unanswered.len() < UNANSWERED_MAX;
+            let can_read = self.held.is_none() && self.unanswered.len() < UNANSWERED_MAX;
             let mut receipt = None;
             tokio::select! {
                 Batch { notices, receipt: read } = self.watches.next() => {
@@ -124,15 +137,16 @@ impl Stream {
                     receipt = Some(read);
                     self.on_notices(notices)?;
                 }
-                (request, requests) = &mut next, if may_ask && is_free => {
+                (request, requests) = &mut next, if may_send_more && can_read => {
                     next = next_of(requests);
                     match request? {
                         Some(request) => self.on_request(request).await?,
-                        None => may_ask = false,
+                        None => may_send_more = false,
                     }
                 }
                 () = sleep_until(self.overdue_at), if !self.unanswered.is_empty() => {
-                    // Its caller can try another node.
+                    // If this node is cut off, end the stream, so that the caller can try another
+                    // node.
                     if self.etcd.service.shared.is_cut_off() {
                         return Err(Error::timed_out());
                     }
@@ -143,6 +157,8 @@ impl Stream {
                 self.on_request(held).await?;
             }
             self.write_refusals();
+            // The bytes hold the receipt, so the learner gets credit for more events only after the
+            // connection has taken them.
             let bytes = self.writer.take();
             match &mut self.chunks {
                 _ if bytes.is_empty() => {}
@@ -171,7 +187,9 @@ impl Stream {
         Ok(())
     }
 
-    /// Answers come in the order of the requests, and an id is free only after its last answer.
+    /// Returns whether `request` must wait for an earlier response. A cancellation waits for all
+    /// pending create requests, because responses keep the order of the requests. A new watch waits
+    /// if it reuses the id of a cancelled watch whose last response is not written yet.
     fn must_wait(&self, request: &WatchRequest) -> bool {
         match &request.create_request {
             Some(create) => {
@@ -181,6 +199,8 @@ impl Stream {
         }
     }
 
+    /// Handles a create request. A refused watch gets a response with `canceled`, and the stream
+    /// continues. An error ends the whole stream.
     async fn create(&mut self, request: &WatchCreateRequest) -> Result<(), Error> {
         if self.unanswered.is_empty() {
             self.overdue_at = Instant::now() + self.etcd.timeout();
@@ -200,24 +220,28 @@ impl Stream {
         let unanswered = match allowed.and_then(|watch| self.begin(&watch, request)) {
             Ok(()) => Unanswered::Creating,
             Err(cancel_reason) => {
-                let (created, canceled) = (true, true);
                 let now = self.etcd.revision().await?;
                 let head = self.head(NO_WATCH, now);
-                Unanswered::Refused(WatchResponse { created, canceled, cancel_reason, ..head })
+                Unanswered::Refused(WatchResponse {
+                    created: true,
+                    canceled: true,
+                    cancel_reason,
+                    ..head
+                })
             }
         };
         self.unanswered.push_back(unanswered);
         Ok(())
     }
 
-    /// Asks for a watch, or returns why it is refused.
+    /// Starts a watch, or returns the cancel reason for the caller.
     fn begin(&mut self, watch: &Watch, request: &WatchCreateRequest) -> Result<(), String> {
         if request.watch_id != 0 && self.numbers.contains_key(&request.watch_id) {
             return Err("mvcc: duplicate watch ID provided on the WatchStream".to_owned());
         }
         let from = u64::try_from(request.start_revision).ok().filter(|from| *from > 0);
-        let quiet = request.progress_notify.then_some(PROGRESS);
-        let number = self.watches.create(watch, from.map(Revision::new), quiet);
+        let progress_interval = request.progress_notify.then_some(PROGRESS);
+        let number = self.watches.create(watch, from.map(Revision::new), progress_interval);
         let number = number.map_err(|error| error.to_string())?;
         let id = if request.watch_id == 0 { self.free_id() } else { request.watch_id };
         self.numbers.insert(id, Some(number));
@@ -225,7 +249,7 @@ impl Stream {
         Ok(())
     }
 
-    /// The next id that the caller does not use.
+    /// Allocates the next watch id that is not in use.
     fn free_id(&mut self) -> i64 {
         while self.numbers.contains_key(&self.next_id) {
             self.next_id += 1;
@@ -237,9 +261,10 @@ impl Stream {
     fn on_notices(&mut self, notices: Vec<Notice>) -> Result<(), Error> {
         let mut notices = notices.into_iter().peekable();
         while let Some(mut notice) = notices.next() {
-            // Revisions of one watch that follow each other share a message.
+            // Consecutive revisions of the same watch share one message.
             if let Notice::Events(id, events) = &mut notice {
-                let follows = |next: &Notice| matches!(next, Notice::Events(its, _) if its == id);
+                let follows =
+                    |next: &Notice| matches!(next, Notice::Events(next_id, _) if next_id == id);
                 while let Some(Notice::Events(_, more)) = notices.next_if(follows) {
                     events.extend(more);
                 }
@@ -251,14 +276,15 @@ impl Stream {
     }
 
     fn on_notice(&mut self, notice: Notice) -> Result<(), Error> {
-        let answer = match notice {
+        let response = match notice {
             Notice::Created(id, now) => {
                 self.unanswered.pop_front();
                 WatchResponse { created: true, ..self.head(self.open(id).id, now) }
             }
             Notice::Events(id, events) => {
                 let Open { id, may_split } = self.open(id);
-                // Clients continue after this revision, so it must not be ahead of the events.
+                // Clients resume after the header's revision, so it must not be ahead of the
+                // events.
                 let through = events.last().map(|it| it.entry.modified()).unwrap_or_default();
                 self.writer.events(self.head(id, through), &events, may_split);
                 return Ok(());
@@ -283,16 +309,16 @@ impl Stream {
             }
             Notice::Ended(reason) => return Err(error_of(reason)),
         };
-        self.writer.message(&answer);
+        self.writer.message(&response);
         Ok(())
     }
 
-    /// Writes the refusals whose turn it is.
+    /// Writes the refusals at the front of `unanswered`, unless a revision is only partly written.
     fn write_refusals(&mut self) {
         while !self.writer.is_inside_revision()
-            && let Some(Unanswered::Refused(answer)) = self.unanswered.front()
+            && let Some(Unanswered::Refused(response)) = self.unanswered.front()
         {
-            self.writer.message(answer);
+            self.writer.message(response);
             self.unanswered.pop_front();
         }
     }
@@ -301,7 +327,7 @@ impl Stream {
         *self.open.get(&watch.number).expect("no notice comes after the last one of a watch")
     }
 
-    /// Forgets a watch, and returns its last answer.
+    /// Removes a watch, and returns its last response.
     fn close(&mut self, watch: WatchId, now: Revision) -> WatchResponse {
         let id = self.open(watch).id;
         self.open.remove(&watch.number);
@@ -309,12 +335,14 @@ impl Stream {
         WatchResponse { canceled: true, ..self.head(id, now) }
     }
 
+    /// Returns a response that has only a header and a watch id.
     fn head(&self, watch_id: i64, revision: Revision) -> WatchResponse {
         WatchResponse { header: self.etcd.header(revision), watch_id, ..WatchResponse::default() }
     }
 }
 
-/// Clients open a new stream after each of these, but Go's closes its watches without a leader.
+/// Returns the error for a stream that has ended for `reason`. Clients open a new stream after each
+/// of these errors, except that the Go client closes its watches after "no leader".
 fn error_of(reason: Reason) -> Error {
     Error::unavailable(match reason {
         Reason::NoLeader => NO_LEADER,

@@ -1,4 +1,8 @@
-//! Applies the transaction behind each write of keys over HTTP, with its `Idempotency-Key`.
+//! Applies the transaction behind each HTTP write of keys, and handles its `Idempotency-Key`.
+//!
+//! The idempotency key and any appends to the list travel with the transaction as its `Extras`. For
+//! a transaction with extras, the cluster stores a `Receipt`: a short outcome without keys or
+//! values, which a retry gets instead of being applied again.
 
 use hyper::{Request, Uri};
 use paxosd_core::kv::{self, Answer, Extras, OpAnswer, Receipt, Txn};
@@ -14,29 +18,35 @@ use super::KvService;
 use crate::list::{KEY_HEADER, key_of};
 use crate::request::timeout_of;
 
-/// Below this path, a write is refused unless its idempotency key is obeyed.
+/// The path prefix under which a write requires an idempotency key, and is refused if the cluster
+/// cannot honour it. Without the prefix, a cluster in an older format ignores the key.
 pub(crate) const ONCE: &str = "/once";
 
-/// What a transaction has done.
+/// The outcome of a transaction that was applied.
 pub(super) struct Applied {
-    /// Whether its conditions held. `None` if the answer is lost.
+    /// Whether the transaction's conditions held. `None` if the result was lost.
     pub(super) succeeded: Option<bool>,
-    /// One for each operation on keys. `None` if they are no longer known.
+    /// The result of each operation on keys. `None` if the results are no longer known.
     pub(super) answers: Option<Vec<OpAnswer>>,
+    /// The store's revision before the transaction.
     pub(super) before: Revision,
+    /// The store's revision after the transaction. It equals `before` if no key has changed.
     pub(super) after: Revision,
-    /// Present if it had extras.
+    /// Present if the transaction had extras: an idempotency key, or a use of the list.
     pub(super) receipt: Option<Receipt>,
+    /// Whether the request had an idempotency key.
     has_key: bool,
 }
 
 impl KvService {
-    /// Sends `txn` through the log. `request` has its key and its timeout.
+    /// Sends `txn` through the log, and waits for its outcome. `request` supplies the idempotency
+    /// key and the timeout.
     pub(super) async fn apply<B>(
         &self,
         caller: &Admission,
         request: &Request<B>,
-        (txn, extras): (Txn, Extras),
+        txn: Txn,
+        extras: Extras,
     ) -> Result<Applied, Problem> {
         let timeout = timeout_of(&self.settings.config(), Query::of(request.uri()))?;
         let key = idempotency_key(&caller.caller, request)?;
@@ -68,12 +78,13 @@ impl KvService {
 }
 
 impl Applied {
-    /// Whether it repeats an earlier request. `None` unless the cluster remembers its key.
+    /// Returns whether the request repeated an earlier one. Returns `None` if the request had no
+    /// idempotency key, or the cluster has not stored the key.
     pub(super) fn repeated(&self) -> Option<bool> {
         self.receipt.filter(|_| self.has_key).map(|it| it.is_repeat)
     }
 
-    /// Adds `repeated` to the body of its response.
+    /// Adds the field `repeated` to a response body, if the cluster has stored the idempotency key.
     pub(super) fn mark(&self, mut body: Value) -> Value {
         if let (Value::Object(fields), Some(repeated)) = (&mut body, self.repeated()) {
             fields.insert("repeated".to_owned(), repeated.into());
@@ -81,19 +92,22 @@ impl Applied {
         body
     }
 
-    /// The same for a condition that did not hold, or a key that did not exist. It tells a client
-    /// that no other attempt can be applied any more.
+    /// Adds `repeated` to the error for a failed condition or a missing key. The field tells a
+    /// client that no other attempt with its idempotency key can be applied any more.
     pub(super) fn mark_problem(&self, problem: Problem) -> Problem {
-        self.repeated().into_iter().fold(problem, |problem, it| problem.member("repeated", it))
+        self.repeated()
+            .into_iter()
+            .fold(problem, |problem, repeated| problem.member("repeated", repeated))
     }
 
-    /// The error for a caller that needs what is no longer known.
+    /// Returns the error for a caller that needs results which are no longer known.
     pub(super) fn lost(&self) -> Problem {
         lost(self.after)
     }
 }
 
-/// The transaction was applied, but its answer cannot be built any more.
+/// Returns the 410 error for a transaction that was applied, at the latest in `revision`, but whose
+/// results cannot be rebuilt.
 pub(super) fn lost(revision: Revision) -> Problem {
     let outcome = Outcome::Keys { before: revision, after: revision };
     Problem::gone("The answer is lost")
@@ -106,12 +120,14 @@ fn is_once(uri: &Uri) -> bool {
     uri.path().starts_with(ONCE)
 }
 
-/// Each caller has keys of its own. The hash is strong, so nobody can hit a key of another caller.
+/// Derives the cluster-wide idempotency key from the request's header and the caller's identity. So
+/// each caller has its own keys, and the cryptographic hash prevents collisions with another
+/// caller's.
 fn idempotency_key<B>(
     caller: &Caller,
     request: &Request<B>,
 ) -> Result<Option<IdempotencyKey>, Problem> {
-    let Some(header) = request.headers().get(KEY_HEADER).filter(|it| !it.is_empty()) else {
+    let Some(header) = request.headers().get(KEY_HEADER).filter(|value| !value.is_empty()) else {
         let missing = || {
             Problem::bad_request("Bad Idempotency-Key")
                 .detail(format!("a call below {ONCE} needs this header"))
@@ -119,7 +135,8 @@ fn idempotency_key<B>(
         };
         return if is_once(request.uri()) { Err(missing()) } else { Ok(None) };
     };
-    // Released nodes have taken any header here, so one that `/send` refuses counts as it is.
+    // Earlier releases accepted any header value here. So use a value that `/send` would reject as
+    // it is, instead of failing.
     let key = key_of(request.headers()).ok().flatten();
     let (kind, name) = match caller {
         Caller::Anybody => (0, ""),
@@ -131,6 +148,7 @@ fn idempotency_key<B>(
     Ok(digest.first_chunk().map(|half| IdempotencyKey(u128::from_le_bytes(*half))))
 }
 
+/// Returns the error for an append with a name, while the cluster's format version lacks names.
 fn too_early_for_names() -> Problem {
     Problem::unavailable("Not all nodes know this transaction yet", RETRY)
         .detail("an append with a `key` needs format version 10")
@@ -139,7 +157,9 @@ fn too_early_for_names() -> Problem {
         .hint("start and upgrade all nodes, and check cluster.format_max")
 }
 
-/// A caller that has restarted must learn whether its `first` attempt has done the work.
+/// Returns the error for an idempotency key that belongs to a different write. `first` is that
+/// write's receipt, if known: a caller that has restarted must learn whether its first attempt has
+/// done the work.
 fn reused(id: CommandId, first: Option<Receipt>) -> Problem {
     let hint = match first.map(|it| it.succeeded) {
         Some(true) => {
@@ -154,7 +174,8 @@ fn reused(id: CommandId, first: Option<Receipt>) -> Problem {
              you use a new key"
         }
     };
-    let first = first.map(|it| json!({ "succeeded": it.succeeded, "revision": it.after.get() }));
+    let first = first
+        .map(|receipt| json!({ "succeeded": receipt.succeeded, "revision": receipt.after.get() }));
     let problem = Problem::from(CallError::KeyReused(id))
         .detail("this write was not applied, because its key belongs to another write")
         .hint(hint);

@@ -1,4 +1,4 @@
-//! `GET /caller`: tells a caller which keys it reaches.
+//! Serves `GET /caller`, which tells a caller which keys it may access.
 
 use bytes::Bytes;
 use hyper::{Response, StatusCode};
@@ -8,7 +8,8 @@ use paxosd_http::body::json as json_answer;
 use paxosd_http::{Body, Caller};
 use serde_json::json;
 
-/// The name and the rights of the caller. Without a limit to prefixes, both lists are empty.
+/// Handles `GET /caller`: returns the caller's name and permissions. Both lists of prefixes are
+/// empty if the caller is not limited to prefixes.
 pub(crate) fn caller(admission: &Admission) -> Response<Body> {
     let Admission { caller, scope, may_read, may_write, .. } = admission;
     let name = if let Caller::Named(name) = caller { Some(&**name) } else { None };
@@ -24,13 +25,15 @@ pub(crate) fn caller(admission: &Admission) -> Response<Body> {
     json_answer(StatusCode::OK, &body)
 }
 
-/// The prefixes that can be written, and those that can only be read.
+/// Returns the prefixes that `scope` may write, and those that it may only read. Both are empty if
+/// the scope is not limited to prefixes.
 pub(crate) fn prefixes_of(scope: &Scope) -> (Vec<String>, Vec<String>) {
     if scope.reaches_any() == scope.reaches_all() {
         return (Vec::new(), Vec::new());
     }
     let text = |prefix: &Bytes| String::from_utf8_lossy(prefix).into_owned();
     let prefixes: Vec<_> = scope.writable().map(text).collect();
-    let read_only = scope.readable().map(text).filter(|it| !prefixes.contains(it)).collect();
+    let read_only =
+        scope.readable().map(text).filter(|prefix| !prefixes.contains(prefix)).collect();
     (prefixes, read_only)
 }

@@ -1,4 +1,4 @@
-//! `POST /compact`: drops the history of the keys before a revision.
+//! Serves `POST /compact`, which drops the history of the keys before a revision.
 
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
@@ -14,16 +14,16 @@ use super::KvService;
 use crate::request::{json_body, timeout_of};
 use crate::response::HttpResult;
 
-/// The body of the request.
+/// The body of `POST /compact`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct CompactBody {
-    /// The first revision that stays.
+    /// The oldest revision that stays readable.
     revision: u64,
 }
 
 impl KvService {
-    /// Compacts the history.
+    /// Handles `POST /compact`.
     pub(crate) async fn compact(
         &self,
         caller: &Admission,

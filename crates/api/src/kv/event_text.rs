@@ -1,4 +1,5 @@
-//! Writes the changes of keys as server-sent events, piece by piece.
+//! Formats changes of keys as server-sent events. A large revision, and even a single large value,
+//! can be written in pieces, so that it never has to be in memory at once.
 
 use std::mem;
 
@@ -12,31 +13,31 @@ use serde_json::json;
 
 use super::json::change;
 
-/// Writes the text of one stream.
+/// Buffers the text of one event stream. Write revisions or pieces, and then call `take`.
 #[derive(Debug, Default)]
 pub(super) struct EventText {
     out: Vec<u8>,
-    /// Whether a change of the unfinished revision is written already.
+    /// Whether the current revision already has a change, so that the next change needs a comma.
     needs_comma: bool,
     value: Option<OpenValue>,
 }
 
-/// A value of which only some bytes are written.
+/// A value of which only some bytes have been written.
 #[derive(Debug)]
 struct OpenValue {
     bytes_left: u64,
-    /// Absent if the value is text.
+    /// The encoder for a binary value. `None` if the value is text.
     base64: Option<Base64Writer>,
 }
 
 impl EventText {
-    /// Takes what was written.
+    /// Removes and returns the text that was written so far.
     pub(super) fn take(&mut self) -> Bytes {
         mem::take(&mut self.out).into()
     }
 
-    /// Says that everything through `revision` was sent. So a reader of keys that rarely change can
-    /// continue there.
+    /// Writes a `progress` event, which says that all changes through `revision` were sent. A
+    /// reader of rarely changing keys can then resume from a recent revision.
     pub(super) fn progress(&mut self, revision: Revision) {
         let data = json!({ "revision": revision.get() }).to_string();
         let event = sse::Event { id: Some(revision.get()), event: Some("progress"), data };
@@ -64,6 +65,7 @@ impl EventText {
             Piece::Outline(Outline { event, value_len: 0, .. }) => self.change(&event, true),
             Piece::Outline(Outline { event, value_len, is_text, .. }) => {
                 self.change(&event, false);
+                // Reopen the object by removing its `}`. The value follows in `Piece::Value`s.
                 self.out.pop();
                 self.text(if is_text { ",\"value\":\"" } else { ",\"value_base64\":\"" });
                 let base64 = (!is_text).then(Base64Writer::default);
@@ -82,6 +84,7 @@ impl EventText {
         written.expect("changes are plain structures");
     }
 
+    /// Writes the next `bytes` of the open value, and closes the change after its last byte.
     fn continue_value(&mut self, bytes: &[u8]) {
         let Some(mut value) = self.value.take() else { return };
         match &mut value.base64 {
@@ -105,7 +108,8 @@ impl EventText {
     }
 }
 
-/// Writes a part of a JSON string. It may end inside a character, because only ASCII is escaped.
+/// Writes `bytes` as part of a JSON string. `bytes` may end inside a UTF-8 character, because only
+/// ASCII characters are escaped.
 fn escape(bytes: &[u8], out: &mut Vec<u8>) {
     for &byte in bytes {
         match byte {

@@ -1,4 +1,4 @@
-//! `GET /watch/keys`: streams changes of keys as server-sent events, one for each revision.
+//! Serves `GET /watch/keys`: streams changes of keys as server-sent events, one for each revision.
 
 use std::time::Duration;
 
@@ -19,18 +19,18 @@ use super::{KvService, allowed};
 use crate::request::{first_event, key_or_prefix, millis, timeout_of};
 use crate::response::{HttpResult, abort_unless};
 
-/// Chunks of text that wait for their reader.
+/// The maximum number of text chunks that are queued for the connection.
 const CHUNKS_MAX: usize = 1;
 
-/// A watch that a learner serves gets a notice about this often, unless it begins in the future.
+/// A watch that a learner serves receives a notice at least about this often, unless it starts at a
+/// future revision. Longer silence makes the stream check whether this node is cut off.
 const NOTICE_EVERY: Duration = Duration::from_secs(1);
 
-/// The least time between two events that only say how far the stream is, in milliseconds: the
-/// lowest and the highest that a caller can ask for.
+/// The lowest and highest value of `?progress_ms=`, the minimum time between two progress events.
 const PROGRESS_MS: (u64, u64) = (250, 15_000);
 
 impl KvService {
-    /// Streams the changes of one key, of all keys with a prefix, or of all keys.
+    /// Handles `GET /watch/keys`: streams the changes of one key, of a prefix, or of all keys.
     pub(crate) async fn key_events(
         &self,
         scope: &Scope,
@@ -38,26 +38,27 @@ impl KvService {
     ) -> HttpResult {
         let query = Query::of(request.uri());
         let keys = key_or_prefix(query)?;
-        allowed(scope, |it| it.check_read(&keys))?;
+        allowed(scope, |scope| scope.check_read(&keys))?;
         let from = first_event(request)?.map(Revision::new);
         let timeout = timeout_of(&self.settings.config(), query)?;
         let progress_ms = millis(query, "progress_ms")?;
-        let progress_ms = progress_ms.map(|it| it.clamp(PROGRESS_MS.0, PROGRESS_MS.1));
-        let quiet = progress_ms.map_or(sse::HEARTBEAT, Duration::from_millis);
+        let progress_ms = progress_ms.map(|ms| ms.clamp(PROGRESS_MS.0, PROGRESS_MS.1));
+        let progress_interval = progress_ms.map_or(sse::HEARTBEAT, Duration::from_millis);
         let mut stream = self.kv.open_watches(false)?;
-        stream.create(&Watch::of(keys), from, Some(quiet.min(NOTICE_EVERY)))?;
-        let begun = self.kv.unless_cut_off(begin(&mut stream, from));
-        let begun = tokio::time::timeout(timeout, begun).await.ok().flatten();
-        let first = begun.ok_or_else(|| {
+        stream.create(&Watch::of(keys), from, Some(progress_interval.min(NOTICE_EVERY)))?;
+        let started = self.kv.unless_cut_off(begin(&mut stream, from));
+        let started = tokio::time::timeout(timeout, started).await.ok().flatten();
+        let first = started.ok_or_else(|| {
             Problem::unavailable("No learners available", RETRY)
                 .detail("no learner answered that reaches a quorum of acceptors")
         })??;
         let (to, gone, body) = Body::channel(CHUNKS_MAX);
-        let (kv, closing) = (self.kv.clone(), self.streams.closing.clone());
+        let kv = self.kv.clone();
+        let closing = self.streams.closing.clone();
         let mut reader = Reader {
             to,
             text: EventText::default(),
-            quiet,
+            progress_interval,
             sent_at: None,
             is_between_events: true,
         };
@@ -68,14 +69,14 @@ impl KvService {
             abort_unless(reader.is_between_events, reader.to);
         });
         let mut response = sse::stream(body);
-        response.headers_mut().extend(progress_ms.map(|it| (sse::PROGRESS_MS, it.into())));
+        response.headers_mut().extend(progress_ms.map(|ms| (sse::PROGRESS_MS, ms.into())));
         response.extensions_mut().insert(MayWait);
         Ok(response)
     }
 }
 
-/// Waits until it is known that the watch can begin. Returns its first notices, unless it begins in
-/// the future.
+/// Waits until the watch is known to be valid, so that a compacted revision can still get an error
+/// status. Returns the first notices, or `None` if the watch starts at a future revision.
 async fn begin(stream: &mut WatchStream, from: Option<Revision>) -> Result<Option<Batch>, Problem> {
     stream.ask_progress();
     loop {
@@ -94,22 +95,24 @@ async fn begin(stream: &mut WatchStream, from: Option<Revision>) -> Result<Optio
     }
 }
 
-/// The caller of one stream.
+/// Forwards the notices of one watch to its caller as server-sent events.
 struct Reader {
     to: BodySender,
     text: EventText,
-    /// After this time without an event, it is told how far it is.
-    quiet: Duration,
+    /// After this time without an event, the caller gets a progress event.
+    progress_interval: Duration,
+    /// When the last event or heartbeat was sent.
     sent_at: Option<Instant>,
+    /// Whether the bytes sent so far end with a complete event.
     is_between_events: bool,
 }
 
 impl Reader {
-    /// Goes on until the reader has gone, or its watch has ended, or this node is cut off and gets
-    /// no changes. The reader gets the error when it connects again.
+    /// Forwards notices, starting with `next`, until the caller disconnects, the watch ends, or
+    /// this node is cut off and receives no changes. The caller gets the error when it reconnects.
     ///
-    /// It tells progress only when a learner does. So a stream that gets no changes any more is
-    /// silent.
+    /// Progress events are sent only when a learner reports progress. So a stream that no longer
+    /// receives changes falls silent, and the caller can notice that.
     async fn follow(
         &mut self,
         mut next: Option<Batch>,
@@ -122,6 +125,7 @@ impl Reader {
                 has_begun = true;
                 self.pass_on(batch).await?;
             } else if !has_begun && self.is_due() {
+                // A watch of a future revision gets no notices yet. Keep its connection alive.
                 self.sent_at = Some(Instant::now());
                 self.to.send_data(sse::HEARTBEAT_TEXT).await.ok()?;
             }
@@ -136,7 +140,7 @@ impl Reader {
         }
     }
 
-    /// Returns `None` when the stream must end.
+    /// Sends the events of one batch to the caller. Returns `None` if the stream must end.
     async fn pass_on(&mut self, Batch { notices, receipt }: Batch) -> Option<()> {
         let mut has_ended = false;
         for notice in notices {
@@ -162,12 +166,13 @@ impl Reader {
         (!has_ended).then_some(())
     }
 
+    /// Returns whether the stream has been quiet long enough for a progress event or a heartbeat.
     fn is_due(&self) -> bool {
-        self.sent_at.is_none_or(|at| at.elapsed() >= self.quiet)
+        self.sent_at.is_none_or(|at| at.elapsed() >= self.progress_interval)
     }
 }
 
-/// The error for revisions that are not kept any more.
+/// Returns the 410 error for a watch that starts at a compacted revision.
 fn compacted(from: Revision, oldest: Revision) -> Problem {
     Problem::gone("Revision compacted")
         .detail(format!("revision {from} is compacted; the oldest one is {oldest}"))

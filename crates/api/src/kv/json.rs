@@ -1,4 +1,4 @@
-//! Reads keys from URLs, and writes them as JSON.
+//! Parses keys from URLs, and formats keys and values as JSON.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -19,7 +19,8 @@ use serde_json::{Map, Value, json};
 use super::{ONCE, allowed};
 use crate::response::HttpResult;
 
-/// The key in a path, behind `/keys/`. It may contain slashes, also at its end.
+/// Returns the percent-decoded key after `/keys/` in the path, or an empty key if there is none. A
+/// key may contain slashes, also at its end.
 pub(crate) fn key_in(uri: &Uri) -> Bytes {
     let path = uri.path().strip_prefix(ONCE).unwrap_or(uri.path());
     percent_decode_str(path.strip_prefix("/keys/").unwrap_or_default()).collect()
@@ -27,10 +28,11 @@ pub(crate) fn key_in(uri: &Uri) -> Bytes {
 
 /// Checks that the caller may read what a `GET` of `uri` asks for: one key, or a prefix.
 pub(super) fn check_read(scope: &Scope, uri: &Uri) -> Result<(), Problem> {
-    allowed(scope, |it| check_uri(it, uri))
+    allowed(scope, |scope| check_uri(scope, uri))
 }
 
-/// The same without the error for the caller.
+/// Checks that `scope` may read the key or prefix in `uri`. Unlike `check_read`, it returns the
+/// plain reason instead of an HTTP error.
 pub(super) fn check_uri(scope: &Scope, uri: &Uri) -> Result<(), OutOfScope> {
     if !scope.is_limited() {
         return Ok(());
@@ -41,20 +43,21 @@ pub(super) fn check_uri(scope: &Scope, uri: &Uri) -> Result<(), OutOfScope> {
     scope.check_read(&keys)
 }
 
-/// The read of one key: of its newest version, unless the query names a revision.
+/// Returns the range that reads one key: its newest version, or the version at `?revision=`.
 pub(crate) fn range_of(key: Bytes, query: Query<'_>) -> Result<Range, Problem> {
     let at = query.parse("revision")?.map(Revision::new);
     Ok(Range { at, ..Range::of(KeyRange::One(key)) })
 }
 
-/// The answer to the read of one key.
-pub(crate) fn one(key: &[u8], found: &RangeAnswer) -> HttpResult {
+/// Returns the JSON response for the read of one key, or 404 if `found` is empty.
+pub(crate) fn single_key_response(key: &[u8], found: &RangeAnswer) -> HttpResult {
     let entry = found.entries.first().ok_or_else(|| no_key(key))?;
     Ok(with_etag(json_answer(StatusCode::OK, &describe(entry, true)), entry.modified()))
 }
 
-/// The same with only the value, as it is. Anybody may have stored it, so a browser must not take
-/// it for a page or a script of this site.
+/// Returns the bare value of one key as the response, or 404 if `found` is empty. Any writer may
+/// have stored the value, so the headers keep a browser from running it as a page or script of this
+/// site.
 pub(super) fn raw_value(key: &[u8], found: &RangeAnswer) -> HttpResult {
     let entry = found.entries.first().ok_or_else(|| no_key(key))?;
     let mut response = Response::new(Body::full(Bytes::copy_from_slice(entry.value())));
@@ -69,16 +72,18 @@ pub(super) fn raw_value(key: &[u8], found: &RangeAnswer) -> HttpResult {
     Ok(with_etag(response, entry.modified()))
 }
 
-/// A key as an object: with `value` if it is text, else with `value_base64`.
+/// Formats a key as a JSON object. With `with_value`, the object has `value` if the value is UTF-8,
+/// and otherwise `value_base64`.
 pub(crate) fn describe(entry: &Entry, with_value: bool) -> Value {
     let Head { created, modified, version, lease } = *entry.head();
-    let (revision, created_revision, lease) =
-        (modified.get(), created.get(), lease.map(LeaseId::get));
+    let revision = modified.get();
+    let created_revision = created.get();
+    let lease = lease.map(LeaseId::get);
     let bytes = KeyFields::new(entry.key().as_bytes(), with_value.then(|| entry.value()));
     json!(KeyFields { revision, created_revision, version, lease, ..bytes })
 }
 
-/// A put or a deletion as an object.
+/// Formats one change of a key, a put or a deletion, as a JSON object.
 pub(super) fn change(entry: &Entry, with_value: bool) -> Value {
     let is_deletion = entry.is_deletion();
     let mut change = describe(entry, with_value && !is_deletion);
@@ -92,14 +97,15 @@ pub(super) fn change(entry: &Entry, with_value: bool) -> Value {
     change
 }
 
-/// The name of a key as an object: `key` if it is text, else `key_base64`.
+/// Returns a JSON object with only the key's name: as `key` if it is UTF-8, else as `key_base64`.
 pub(crate) fn name(key: &[u8]) -> Value {
     let mut body = Map::new();
     put_bytes(&mut body, "key", key);
     body.into()
 }
 
-/// `object` with one more field: `name` if `bytes` are text, else `name` with `_base64`.
+/// Adds `bytes` to `object`: as the field `name` if they are UTF-8, and otherwise in base64, with
+/// the suffix `_base64` on the field's name.
 pub(super) fn with_bytes(mut object: Value, name: &str, bytes: &[u8]) -> Value {
     if let Value::Object(fields) = &mut object {
         put_bytes(fields, name, bytes);
@@ -122,16 +128,17 @@ pub(crate) fn with_etag(mut response: Response<Body>, revision: Revision) -> Res
     response
 }
 
-/// The error for a key that does not exist.
+/// Returns the 404 error for a key that does not exist.
 pub(crate) fn no_key(key: &[u8]) -> Problem {
     Problem::not_found(&format!("key {}", key.escape_ascii()))
 }
 
-/// An answer with several keys.
+/// Formats a page of keys, which were read at `revision`, as a JSON object.
 pub(crate) fn list(
     entries: &[&Entry],
     with_values: bool,
-    (has_more, revision): (bool, Revision),
+    has_more: bool,
+    revision: Revision,
 ) -> Value {
     let keys: Vec<Value> = entries.iter().map(|entry| describe(entry, with_values)).collect();
     json!({ "revision": revision.get(), "has_more": has_more, "keys": keys })

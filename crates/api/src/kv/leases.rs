@@ -1,4 +1,4 @@
-//! Leases over HTTP: grants, renews, shows and ends them.
+//! Serves `/leases`: grants, renews, shows and revokes leases over HTTP.
 
 use std::time::Duration;
 
@@ -26,13 +26,13 @@ use crate::conditions;
 use crate::request::{is_linearizable, json_body, timeout_of};
 use crate::response::{HttpResult, answer_with, is_short};
 
-/// New ids are below this, because Lua writes only 14 digits of a number.
+/// The exclusive upper bound of new lease ids. Lua prints only 14 digits of a number.
 const ID_END: u64 = 100_000_000_000_000;
 
 /// The body of a request for a lease.
 #[derive(Deserialize)]
 struct GrantBody {
-    /// In seconds.
+    /// The time to live, in seconds.
     #[serde(deserialize_with = "seconds")]
     ttl: u64,
 }
@@ -52,7 +52,7 @@ fn seconds<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
 }
 
 impl KvService {
-    /// Creates a lease.
+    /// Handles `POST /leases`: creates a lease with a random id.
     pub(crate) async fn grant_lease(
         &self,
         caller: &Admission,
@@ -73,7 +73,7 @@ impl KvService {
         self.hold(caller, lease, grant, received, &request).await
     }
 
-    /// Renews a lease.
+    /// Handles `POST /leases/{id}`: renews a lease.
     pub(crate) async fn renew_lease(
         &self,
         caller: &Admission,
@@ -86,7 +86,7 @@ impl KvService {
         self.hold(caller, lease, renewal, received, request).await
     }
 
-    /// Shows a lease with its keys.
+    /// Handles `GET /leases/{id}`: shows a lease with its keys.
     pub(crate) async fn lease(
         &self,
         caller: &Admission,
@@ -103,7 +103,7 @@ impl KvService {
         .ok_or_else(stopping)
     }
 
-    /// Lists the ids of all leases.
+    /// Handles `GET /leases`: lists the ids of all leases.
     pub(crate) async fn leases(
         &self,
         caller: &Admission,
@@ -119,7 +119,7 @@ impl KvService {
         .ok_or_else(stopping)
     }
 
-    /// Ends a lease, and deletes its keys.
+    /// Handles `DELETE /leases/{id}`: revokes a lease, which deletes its keys.
     pub(crate) async fn revoke_lease(
         &self,
         caller: &Admission,
@@ -139,8 +139,9 @@ impl KvService {
         }
     }
 
-    /// Grants or renews a lease, and tells its holder how long it lasts at least. The request
-    /// arrived when the machine had been up for `received`.
+    /// Applies a grant or renewal, and responds with the time for which the lease is guaranteed to
+    /// last. `received` is the machine's uptime when the request arrived. The time since then is
+    /// deducted from the TTL.
     async fn hold(
         &self,
         caller: &Admission,
@@ -156,8 +157,8 @@ impl KvService {
             Some(kv::Answer::Lease(ttl)) => ttl,
             Some(_) | None => 0,
         };
-        let told = told_ttl(ttl, self.clock.uptime().saturating_sub(received));
-        let ttl = told.ok_or_else(|| {
+        let remaining = told_ttl(ttl, self.clock.uptime().saturating_sub(received));
+        let ttl = remaining.ok_or_else(|| {
             Problem::unavailable("The answer is too late", RETRY)
                 .detail("the lease may have ended before its holder gets this answer")
                 .outcome(Outcome::Unknown)
@@ -166,6 +167,7 @@ impl KvService {
         Ok(json_answer(StatusCode::OK, &Granted::new(lease.get(), ttl)))
     }
 
+    /// Runs `lookup` with the consistency and timeout in the request's query.
     async fn look_at(
         &self,
         caller: &Admission,
@@ -178,7 +180,7 @@ impl KvService {
     }
 }
 
-/// The lease that a path names.
+/// Parses the lease id from a path.
 fn lease_in(id: &str) -> Result<LeaseId, Problem> {
     let id = id.parse().ok().and_then(LeaseId::new);
     id.ok_or_else(|| Problem::bad_request("Bad lease").hint("its id is a number, and not 0"))

@@ -1,4 +1,5 @@
-//! A learner's internal HTTP routes, by which other nodes read and watch keys for their callers.
+//! A learner's internal HTTP routes, through which client nodes read and watch keys for their
+//! callers.
 
 use anyhow::Context as _;
 use bytes::Bytes;
@@ -20,31 +21,34 @@ use super::StoreService;
 use crate::request::{is_linearizable, node_body, timeout_of};
 use crate::response::HttpResult;
 
-/// The longest message of a client node to the hub. The keys of any watch fit.
+/// The maximum length of a message from a client node to the hub, which serves a learner's watches.
+/// The keys of any watch fit into it.
 const TO_HUB_BYTES_MAX: usize = 8 << 20;
 
 impl StoreService {
-    /// Answers a [`Lookup`] of a gateway.
+    /// Handles `POST /keys`: runs a client node's encoded [`Lookup`], and returns the encoded
+    /// result.
     pub(crate) async fn look_up_keys(&self, mut request: Request<Incoming>) -> HttpResult {
         let lookup = Lookup::decode(node_body(&self.settings.config(), &mut request).await?)
             .map_err(unreadable)?;
         let query = Query::of(request.uri());
         let store = self.store(query).await?;
         if lookup.is_quick() {
-            return Ok(found(&store.look_up(&lookup)));
+            return Ok(encoded_response(&store.look_up(&lookup)));
         }
-        self.read_blocking(query, move || found(&store.look_up(&lookup))).await
+        self.read_blocking(query, move || encoded_response(&store.look_up(&lookup))).await
     }
 
-    /// Tells a gateway the cluster id, the quota and the slots.
+    /// Handles `GET /peer/store`: returns the cluster id, the store's quota and the learner's
+    /// slots.
     pub(crate) async fn summary(&self) -> HttpResult {
         let summary = self.learner.summary().await.ok_or(CallError::NotCaughtUp)?;
         Ok(json(StatusCode::OK, &summary))
     }
 
-    /// Streams a range of any size to a gateway.
+    /// Handles `POST /ranges`: streams a range of any size to a client node.
     pub(crate) async fn scan_range(&self, mut request: Request<Incoming>) -> HttpResult {
-        // A copy, because the scan must not keep memory that is reserved for requests.
+        // Copy the body, because the scan must not hold memory of the budget for requests.
         let range = range_of(Bytes::copy_from_slice(
             &node_body(&self.settings.config(), &mut request).await?,
         ))?;
@@ -54,7 +58,8 @@ impl StoreService {
         Ok(self.learner.serve_range_for(range, skipped, is_linearizable(query)?, timeout).await?)
     }
 
-    /// Builds the answer to a change again, which was applied after the revision `?before=`.
+    /// Handles `POST /answers`: rebuilds the result of a change from the history, for a gateway
+    /// that has missed it. `?before=` is the store's revision just before the change was applied.
     pub(crate) async fn recall_answer(&self, mut request: Request<Incoming>) -> HttpResult {
         let change = Change::decode(node_body(&self.settings.config(), &mut request).await?)
             .map_err(unreadable)?;
@@ -64,12 +69,13 @@ impl StoreService {
         let store = self.store(query).await?;
         let before = Some(Revision::new(before)).filter(|before| *before <= store.revision());
         let recall = move || Some(store.recall(&change, before?)?.to_bytes());
-        let answer = self.read_blocking(query, recall).await?;
-        let answer = answer.ok_or_else(|| Problem::gone("The answer is lost"))?;
-        Ok(Response::new(Body::full(answer)))
+        let result = self.read_blocking(query, recall).await?;
+        let result = result.ok_or_else(|| Problem::gone("The answer is lost"))?;
+        Ok(Response::new(Body::full(result)))
     }
 
-    /// Turns the connection into a channel between a client node and the hub.
+    /// Handles `GET /peer/watches`: upgrades the connection to a channel between a client node and
+    /// this learner's hub. The channel carries all watches of the client node.
     pub(crate) async fn open_channel(
         &self,
         caller: &Admission,
@@ -79,13 +85,15 @@ impl StoreService {
         let learner = self.learner.serving()?.clone();
         let channel = learner.ask(Call::OpenChannel).await.flatten();
         let channel = channel.ok_or_else(|| Problem::unavailable("Too many channels", RETRY))?;
-        let (is_unchecked, mut demands_users) =
-            (caller.is_unchecked, learner.demands_users.clone());
+        let is_unchecked = caller.is_unchecked;
+        let mut demands_users = learner.demands_users.clone();
         self.streams.tracker.spawn(self.streams.stop.clone().run_until_cancelled_owned(
             async move {
                 tokio::select! {
                     biased;
-                    _ = demands_users.wait_for(|it| *it), if is_unchecked => {}
+                    // A client node that does not check users loses its channel as soon as
+                    // authentication is enabled.
+                    _ = demands_users.wait_for(|is_enabled| *is_enabled), if is_unchecked => {}
                     ended = async { carry(opened.await?, &learner, channel).await } => {
                         if let Err(error) = ended {
                             debug!("a channel for watches has ended: {error:#}");
@@ -98,31 +106,32 @@ impl StoreService {
     }
 }
 
-/// Moves messages in both directions until either end closes.
+/// Forwards messages between the connection and the hub until either side closes.
 async fn carry(
     Duplex { mut reader, writer }: Duplex,
     learner: &LearnerHandle,
     HubChannel { id, mut messages }: HubChannel,
 ) -> anyhow::Result<()> {
-    let forth = async {
+    let to_hub = async {
         loop {
             let frames = reader.next(TO_HUB_BYTES_MAX).await?;
-            // Copies, so that the keys of a watch do not keep the whole buffer.
-            let turn = frames.iter().map(|frame| ToHub::decode(Bytes::copy_from_slice(frame)));
-            let turn = turn.collect::<Result<_, _>>().context("decode a message")?;
-            learner.tell_hub(id, turn).await.context("the learner stops")?;
+            // Copy each frame, so that the keys of a watch do not keep the whole read buffer alive.
+            let batch = frames.iter().map(|frame| ToHub::decode(Bytes::copy_from_slice(frame)));
+            let batch = batch.collect::<Result<_, _>>().context("decode a message")?;
+            learner.tell_hub(id, batch).await.context("the learner stops")?;
         }
     };
     tokio::select! {
         ended = writer.write_all(&mut messages, FromHub::to_bytes) => Ok(ended?),
-        ended = forth => ended,
+        ended = to_hub => ended,
     }
 }
 
-fn found(found: &LookupResult) -> Response<Body> {
-    Response::new(Body::full(found.to_bytes()))
+fn encoded_response(result: &LookupResult) -> Response<Body> {
+    Response::new(Body::full(result.to_bytes()))
 }
 
+/// Returns the 400 error for an internal request that cannot be decoded.
 pub(super) fn unreadable(error: impl std::fmt::Display) -> Problem {
     Problem::bad_request("Bad question about keys")
         .detail(error.to_string())

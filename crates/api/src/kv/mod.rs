@@ -1,5 +1,5 @@
-//! Keys, transactions, leases and watches over HTTP. Client nodes take the calls, and learners
-//! serve the reads.
+//! Serves keys, transactions, leases and watches over HTTP. Client nodes accept all these calls
+//! ([`KvService`]), and learners serve the reads ([`StoreService`]).
 
 mod applied;
 mod caller;
@@ -50,7 +50,7 @@ pub(super) struct StoreService {
     pub(super) learner: LocalLearner,
 }
 
-/// The result of a `check` of the caller's `scope`, with a refusal as 403.
+/// Runs `check` on the caller's `scope`, and converts a refusal into a 403 error.
 fn allowed<T>(
     scope: &Scope,
     check: impl FnOnce(&Scope) -> Result<T, OutOfScope>,

@@ -1,5 +1,5 @@
-//! `GET /store` and the paths below it: how full the store is, its leases and its locks, and
-//! the versions of a key. Learners answer, and client nodes forward the calls to them.
+//! Serves `GET /store` and the paths below it: how full the store is, its leases and locks, and the
+//! versions of a key. Learners compute the responses, and client nodes forward the calls to them.
 
 use bytes::Bytes;
 use hyper::body::Incoming;
@@ -18,16 +18,19 @@ use super::stored::{bytes_of, limit_of, page};
 use super::{KvService, StoreService, allowed};
 use crate::response::HttpResult;
 
-/// The longest value of a holder or a waiter that is shown, in bytes.
+/// The list of locks shows the value of a holder or waiter only if it has at most this many bytes.
 const VALUE_BYTES_MAX: usize = 256;
 
-/// What a caller asks about.
+/// The reports below `/store`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Overview {
+    /// The size of the store, and its quota.
     Size,
     Leases,
     Locks,
+    /// Which keys and folders below a prefix take the most space.
     Usage,
+    /// The versions of one key.
     History,
 }
 
@@ -44,14 +47,14 @@ impl Overview {
             Self::Leases | Self::Locks | Self::Usage => check_read(scope, uri),
             Self::History => {
                 let key = KeyRange::One(key_of(Query::of(uri))?);
-                allowed(scope, |it| it.check_read(&key))
+                allowed(scope, |scope| scope.check_read(&key))
             }
         }
     }
 }
 
 impl KvService {
-    /// Asks a learner.
+    /// Checks the caller's permissions, and forwards the request to a learner.
     pub(crate) async fn overview(
         &self,
         overview: Overview,
@@ -64,7 +67,7 @@ impl KvService {
 }
 
 impl StoreService {
-    /// Answers from a copy of the store.
+    /// Computes the report from a copy of the store.
     pub(crate) async fn overview(
         &self,
         overview: Overview,
@@ -100,7 +103,8 @@ impl StoreService {
     }
 
     async fn usage(&self, query: Query<'_>) -> Result<Value, Problem> {
-        let (limit, prefix) = (limit_of(query)?, query.bytes("prefix").unwrap_or_default());
+        let limit = limit_of(query)?;
+        let prefix = query.bytes("prefix").unwrap_or_default();
         let store = self.store(query).await?;
         let read = move || {
             let (total, largest) = store.shares(&prefix, limit + 1);
@@ -123,31 +127,37 @@ impl StoreService {
     }
 
     async fn history(&self, query: Query<'_>) -> Result<Value, Problem> {
-        let (key, limit) = (key_of(query)?, limit_of(query)?);
+        let key = key_of(query)?;
+        let limit = limit_of(query)?;
         let before = Revision::new(query.parse("before")?.unwrap_or(u64::MAX));
         let store = self.store(query).await?;
         let read = move || {
             let versions = store.versions_of(&key, before);
-            let (versions, has_more) = page(versions, limit, |it| bytes_of(it, true));
+            let (versions, has_more) = page(versions, limit, |entry| bytes_of(entry, true));
+            let versions: Value = versions.into_iter().map(|entry| change(entry, true)).collect();
             json!({
                 "revision": store.revision().get(),
                 "compacted_revision": store.compacted().get(),
                 "has_more": has_more,
-                "versions": versions.into_iter().map(|it| change(it, true)).collect::<Value>(),
+                "versions": versions,
             })
         };
         self.read_blocking(query, read).await
     }
 
     async fn lease_page(&self, query: Query<'_>) -> Result<Value, Problem> {
-        let (limit, prefix) = (limit_of(query)?, query.bytes("prefix").unwrap_or_default());
+        let limit = limit_of(query)?;
+        let prefix = query.bytes("prefix").unwrap_or_default();
         let after = query.parse("after")?.and_then(LeaseId::new);
         let store = self.store(query).await?;
         let read = move || {
-            let bytes = |it: &LeaseSummary| it.keys.iter().map(|key| key.as_bytes().len()).sum();
+            let bytes =
+                |summary: &LeaseSummary| summary.keys.iter().map(|key| key.as_bytes().len()).sum();
             let (leases, has_more) = page(store.lease_summaries(&prefix, after), limit, bytes);
-            let leases: Value =
-                leases.iter().map(|it| lease(it, store.idle_seconds(it.id))).collect();
+            let leases: Value = leases
+                .iter()
+                .map(|summary| lease_json(summary, store.idle_seconds(summary.id)))
+                .collect();
             json!({ "revision": store.revision().get(), "has_more": has_more, "leases": leases })
         };
         self.read_blocking(query, read).await
@@ -155,36 +165,41 @@ impl StoreService {
 
     async fn lock_page(&self, query: Query<'_>) -> Result<Value, Problem> {
         let option = |name| query.bytes(name).unwrap_or_default();
-        let (limit, prefix, after) = (limit_of(query)?, option("prefix"), option("after"));
+        let limit = limit_of(query)?;
+        let prefix = option("prefix");
+        let after = option("after");
         let store = self.store(query).await?;
         let read = move || {
-            let bytes =
-                |it: &LockSummary<'_>| it.queue.iter().map(|it| bytes_of(it, is_short(it))).sum();
+            let bytes = |summary: &LockSummary<'_>| {
+                summary.queue.iter().map(|entry| bytes_of(entry, has_short_value(entry))).sum()
+            };
             let locks = store.locks(&prefix, &after, limit + 1);
             let (locks, has_more) = page(locks.into_iter(), limit, bytes);
-            let locks: Value = locks.iter().map(lock).collect();
+            let locks: Value = locks.iter().map(lock_json).collect();
             json!({ "revision": store.revision().get(), "has_more": has_more, "locks": locks })
         };
         self.read_blocking(query, read).await
     }
 }
 
-/// The numbers of keys and leases tell more about other callers than the size does.
+/// Returns whether the caller requests the numbers of keys and leases. These reveal more about
+/// other callers than the size does, so they need the permission to read all keys.
 fn wants_counts(query: Query<'_>) -> Result<bool, Problem> {
     query.flag("counts", false)
 }
 
 fn key_of(query: Query<'_>) -> Result<Bytes, Problem> {
-    query.bytes("key").filter(|it| !it.is_empty()).ok_or_else(|| {
+    query.bytes("key").filter(|key| !key.is_empty()).ok_or_else(|| {
         Problem::bad_request("Bad query").detail("`key` is missing or empty").hint("write ?key=KEY")
     })
 }
 
-fn is_short(entry: &Entry) -> bool {
+fn has_short_value(entry: &Entry) -> bool {
     entry.value().len() <= VALUE_BYTES_MAX
 }
 
-fn lease(LeaseSummary { id, ttl, left, key_count, keys }: &LeaseSummary, idle: u64) -> Value {
+/// Formats a lease as JSON. `idle` is in seconds.
+fn lease_json(LeaseSummary { id, ttl, left, key_count, keys }: &LeaseSummary, idle: u64) -> Value {
     let keys: Value = keys.iter().map(|key| name(key.as_bytes())).collect();
     let id = id.get();
     json!({
@@ -192,9 +207,11 @@ fn lease(LeaseSummary { id, ttl, left, key_count, keys }: &LeaseSummary, idle: u
     })
 }
 
-fn lock(LockSummary { name, queue, queue_length }: &LockSummary<'_>) -> Value {
-    let mut queue = queue.iter().map(|entry| describe(entry, is_short(entry)));
-    let (holder, waiters) = (queue.next(), queue.collect::<Value>());
+/// Formats a lock as JSON. The first entry of its queue is the holder.
+fn lock_json(LockSummary { name, queue, queue_length }: &LockSummary<'_>) -> Value {
+    let mut queue = queue.iter().map(|entry| describe(entry, has_short_value(entry)));
+    let holder = queue.next();
+    let waiters = queue.collect::<Value>();
     let waiter_count = queue_length.saturating_sub(1);
     let lock = json!({ "holder": holder, "waiters": waiters, "waiter_count": waiter_count });
     with_bytes(lock, "name", name)

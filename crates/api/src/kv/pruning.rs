@@ -1,4 +1,5 @@
-//! `POST /store/prune`: ends leases, but only those that have no keys at that moment.
+//! Serves `POST /store/prune`, which revokes leases, but only those that have no keys at that
+//! moment.
 
 use futures_util::{StreamExt as _, stream};
 use hyper::body::Incoming;
@@ -15,10 +16,10 @@ use super::KvService;
 use crate::request::{json_body, timeout_of};
 use crate::response::HttpResult;
 
-/// The most leases in one request.
+/// The maximum number of leases in one request.
 const LEASES_MAX: usize = 1000;
 
-/// How many of them are revoked at the same time.
+/// How many leases of a request are revoked concurrently.
 const IN_FLIGHT_MAX: usize = 128;
 
 #[derive(Deserialize)]
@@ -28,7 +29,7 @@ struct PruneBody {
 }
 
 impl KvService {
-    /// The route has checked that the caller may write all keys.
+    /// Handles `POST /store/prune`. The route has checked that the caller may write all keys.
     pub(crate) async fn prune(&self, mut request: Request<Incoming>) -> HttpResult {
         let config = self.settings.config();
         let PruneBody { leases } = parse_json(&json_body(&config, &mut request).await?)?;
@@ -37,12 +38,14 @@ impl KvService {
             return Err(Problem::bad_request("Bad lease").detail("there are too many").hint(hint));
         }
         let timeout = timeout_of(&config, Query::of(request.uri()))?;
-        // Learners let a caller end a lease only if it may write all of its keys.
+        // Learners revoke a lease only if the caller may write all its keys. With a scope that has
+        // no keys, they therefore revoke exactly the empty leases, without a race against new keys.
         let mut without_keys = Admission::of_node();
         without_keys.scope = Scope::of(&[], &[]);
         let revoke = |lease| self.kv.change_for(&without_keys, Change::Revoke(lease), timeout);
         let leases = stream::iter(leases.into_iter().filter_map(LeaseId::new));
-        let (mut outcomes, mut revoked) = (leases.map(revoke).buffer_unordered(IN_FLIGHT_MAX), 0);
+        let mut outcomes = leases.map(revoke).buffer_unordered(IN_FLIGHT_MAX);
+        let mut revoked = 0;
         while let Some(outcome) = outcomes.next().await {
             match outcome {
                 Ok(_) => revoked += 1,

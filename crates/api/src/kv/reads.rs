@@ -1,4 +1,4 @@
-//! `GET /keys` on a client node: forwards a read of keys to a learner that answers.
+//! Serves `GET /keys` on a client node, which forwards the read to an available learner.
 
 use std::time::Duration;
 
@@ -12,37 +12,41 @@ use paxosd_http::{Body, Problem, Query};
 use paxosd_node::client::{CallError, UseHttp};
 
 use super::KvService;
-use super::json::{check_uri, key_in, one, range_of, raw_value};
+use super::json::{check_uri, key_in, range_of, raw_value, single_key_response};
 use crate::request::{is_linearizable, timeout_of};
 use crate::response::{HttpResult, served_by};
 
 impl KvService {
-    /// One key goes over a link if it can. All else goes over HTTP: learners have the same paths.
+    /// Handles `GET /keys` and `GET /keys/{key}`. The read of one key uses the link to a learner if
+    /// it can. Other reads are forwarded over HTTP, because learners serve the same paths.
     pub(crate) async fn read_keys(
         &self,
         caller: &Admission,
         request: &Request<Incoming>,
     ) -> HttpResult {
-        let mut rights = self.kv.rights(caller);
-        rights.check(|scope| check_uri(scope, request.uri()), |_| None).await?;
+        let mut permissions = self.kv.rights(caller);
+        permissions.check(|scope| check_uri(scope, request.uri()), |_| None).await?;
         let query = Query::of(request.uri());
         let timeout = timeout_of(&self.settings.config(), query)?;
         let key = key_in(request.uri());
         if query.flag("raw", false)? {
             return Box::pin(self.read_raw(caller, key, query, timeout)).await;
         }
-        let use_http = match self.read_over_link(rights.pass(), key, query, timeout).await {
+        let use_http = match self.read_over_link(permissions.pass(), key, query, timeout).await {
             Ok(response) => return Ok(response),
             Err(use_http) => use_http,
         };
+        // A forwarded read carries no pass that the learner could check. So make sure here that the
+        // caller has not been revoked.
         if is_linearizable(query).unwrap_or(true) {
-            rights.confirm().await?;
-            rights.check(|scope| check_uri(scope, request.uri()), |_| None).await?;
+            permissions.confirm().await?;
+            permissions.check(|scope| check_uri(scope, request.uri()), |_| None).await?;
         }
         self.forward(use_http, request.uri()).await
     }
 
-    /// It is not forwarded, because an older learner would ignore the option.
+    /// Reads one key for `?raw`. The request is not forwarded, because an older learner would
+    /// ignore the option.
     async fn read_raw(
         &self,
         caller: &Admission,
@@ -58,7 +62,8 @@ impl KvService {
         raw_value(&key, &found)
     }
 
-    /// Lets a learner answer a `GET` of `uri`. It does so with the rights of this node.
+    /// Forwards a `GET` of `uri` to a learner. The learner sees this node's permissions, so the
+    /// caller's must have been checked before.
     pub(super) async fn forward(&self, use_http: UseHttp, uri: &Uri) -> HttpResult {
         let query = Query::of(uri);
         let timeout = timeout_of(&self.settings.config(), query)?;
@@ -69,8 +74,10 @@ impl KvService {
         Ok(served_by(self.settings.name_of(learner.node()), response))
     }
 
-    /// Lists, wrong options and refusals are left to HTTP: the learner explains them there, and
-    /// another learner may have what this one lacks.
+    /// Reads one key over the link to a learner, or returns `UseHttp` if the read must use HTTP.
+    ///
+    /// Lists of keys, invalid options and refusals are left to HTTP. The learner explains errors
+    /// there, and another learner may have a revision that this one lacks.
     async fn read_over_link(
         &self,
         pass: Option<Pass>,
@@ -93,7 +100,7 @@ impl KvService {
         else {
             return Err(UseHttp::default());
         };
-        let response = one(&key, &found).unwrap_or_else(Problem::into_response);
+        let response = single_key_response(&key, &found).unwrap_or_else(Problem::into_response);
         Ok(served_by(self.settings.name_of(learner.node()), response))
     }
 }

@@ -1,4 +1,5 @@
-//! `POST /revision`: raises the revision of the keys above that of a store which they come from.
+//! Serves `POST /revision`, which raises the store's revision above that of another store. After a
+//! migration, clients then never see the revision go backwards.
 
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
@@ -16,7 +17,7 @@ use crate::conditions;
 use crate::request::{json_body, timeout_of};
 use crate::response::HttpResult;
 
-/// The body of the request.
+/// The body of `POST /revision`.
 #[derive(Deserialize)]
 struct RaiseBody {
     /// The newest revision of the other store.
@@ -24,7 +25,7 @@ struct RaiseBody {
 }
 
 impl KvService {
-    /// Raises the revision, unless it is higher already.
+    /// Handles `POST /revision`: raises the revision, unless it is already higher.
     pub(crate) async fn raise_revision(
         &self,
         caller: &Admission,

@@ -1,4 +1,4 @@
-//! Streams the keys to a gateway, as a file that etcd can restore.
+//! Streams a learner's keys to a client node, as a snapshot file that etcd can restore.
 
 use bytes::Bytes;
 use hyper::body::Incoming;
@@ -14,13 +14,15 @@ use tokio::task::spawn_blocking;
 use super::StoreService;
 use crate::response::{HttpResult, abort_unless};
 
-/// About how many bytes are made and sent at a time.
+/// About how many bytes of the file are generated and sent at a time.
 const PART_BYTES: usize = 256 << 10;
 
 impl StoreService {
-    /// Streams the keys with every write that was answered before.
+    /// Handles `POST /saved-keys`. Unless the request is for a stale read, the file contains every
+    /// write that was confirmed before.
     pub(crate) async fn save_keys(&self, request: &Request<Incoming>) -> HttpResult {
-        // It keeps old values in memory until it is sent, so there is one at a time.
+        // The copy of the store keeps old values in memory until it is sent. So a learner makes
+        // only one snapshot or backup at a time.
         let permit = self.learner.serving()?.backups.clone().try_acquire_owned();
         let permit = permit.map_err(|_| {
             Problem::unavailable("This learner is making a backup", RETRY).hint("try again")
@@ -37,8 +39,8 @@ impl StoreService {
         self.streams.tracker.spawn(async move {
             let _permit = permit;
             let sent = closing.run_until_cancelled(send(snapshot, &mut to));
-            let is_whole = gone.run_until_cancelled(sent).await.flatten().unwrap_or(false);
-            abort_unless(is_whole, to);
+            let is_complete = gone.run_until_cancelled(sent).await.flatten().unwrap_or(false);
+            abort_unless(is_complete, to);
         });
         let mut response = Response::new(body);
         response.headers_mut().insert(CONTENT_LENGTH, bytes.into());
@@ -46,10 +48,11 @@ impl StoreService {
     }
 }
 
-/// Sends all parts. Returns whether somebody took them.
+/// Generates the file in a blocking thread, and sends it part by part. Returns whether all of it
+/// was sent.
 async fn send(mut snapshot: Snapshot, to: &mut BodySender) -> bool {
     loop {
-        let made = spawn_blocking(move || {
+        let generating = spawn_blocking(move || {
             let mut part = Vec::with_capacity(PART_BYTES);
             while part.len() < PART_BYTES
                 && let Some(page) = snapshot.next()
@@ -58,7 +61,7 @@ async fn send(mut snapshot: Snapshot, to: &mut BodySender) -> bool {
             }
             (part, snapshot)
         });
-        let Ok((part, rest)) = made.await else { return false };
+        let Ok((part, rest)) = generating.await else { return false };
         if part.is_empty() {
             return true;
         }

@@ -1,5 +1,6 @@
-//! `POST /watch` on a learner: the stream of one watch, for an older client node during an
-//! upgrade. Such a node knows no hub, so this looks for its events in the history.
+//! Serves `POST /watch` on a learner: the stream of one watch, for an older client node during an
+//! upgrade. Such a node cannot use the learner's hub, so this module polls the history of the store
+//! for its events.
 
 use std::time::Duration;
 
@@ -21,29 +22,29 @@ use super::lookups::unreadable;
 use crate::request::node_body;
 use crate::response::{HttpResult, abort_unless};
 
-/// How often a watch says how far it is, even if nothing changes.
+/// How often a watch reports its revision while the store does not change.
 const PROGRESS: Duration = Duration::from_secs(1);
 
-/// The same while others change keys that nobody watches here.
+/// How often a watch reports its revision while only keys outside the watch change.
 const NEWS: Duration = Duration::from_millis(250);
 
-/// A watch looks for events at most this often. So thousands of them cost little while there are
-/// many writes.
+/// The minimum time between two searches for events. It keeps thousands of watches cheap while
+/// there are many writes.
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// About how many bytes of events one message has. One revision is never split.
 const EVENTS_BYTES: usize = 256 << 10;
 
-/// How long a quorum may take to confirm that nothing has changed. After that, the gateway
-/// continues at another learner.
+/// How long a quorum may take to confirm that nothing has changed. After this time the stream ends,
+/// and the client node continues at another learner.
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(2);
 
-/// Messages between the task that reads events and its connection.
+/// The maximum number of messages that are queued for the connection.
 const MESSAGES_WAITING_MAX: usize = 1;
 
 impl StoreService {
-    /// Streams the events of a [`Watch`] to a gateway, each message with its length before it. The
-    /// first one comes at once, and then at least one every [`PROGRESS`].
+    /// Streams the events of a [`Watch`] to a client node, as messages with a length prefix. The
+    /// first message is sent at once, and then at least one every [`PROGRESS`].
     pub(crate) async fn watch_keys(&self, mut request: Request<Incoming>) -> HttpResult {
         let watch = Watch::decode(node_body(&self.settings.config(), &mut request).await?)
             .map_err(unreadable)?;
@@ -53,10 +54,11 @@ impl StoreService {
             Problem::too_many_requests("Too many watches", RETRY)
                 .detail(format!("this learner has {WATCHES_MAX} watches already"))
         })?;
-        // First of all, so that nothing is missed between this copy of the keys and the next one.
+        // Subscribe before taking the first copy of the store, so that no change is missed between
+        // them.
         let changes = self.learner.serving()?.keys.subscribe();
-        // It has every change that was answered before. So a learner that is cut off, or behind,
-        // takes no watch.
+        // This copy has every change that was confirmed before. So a learner that is cut off, or
+        // lags, does not accept the watch.
         let store = self.store(Query::of(request.uri())).await?;
         let from = from.unwrap_or(store.revision().next());
         let (mut to, gone, body) = Body::channel(MESSAGES_WAITING_MAX);
@@ -64,30 +66,34 @@ impl StoreService {
         self.streams.tracker.spawn(async move {
             let _permit = permit;
             let closing = service.streams.closing.clone();
-            let events = service.send_changes(store, (watch, from), changes, &mut to);
+            let events = service.send_changes(store, watch, from, changes, &mut to);
             gone.run_until_cancelled(closing.run_until_cancelled(events)).await;
-            // The gateway continues elsewhere, and need not know why.
+            // Always end the body normally. The client node continues at another learner, and need
+            // not know why.
             abort_unless(true, to);
         });
         Ok(Response::new(body))
     }
 
-    /// Goes on until the learner does not serve, the gateway has gone, or the watch is impossible.
+    /// Sends the events from the revision `from` on, until the learner stops serving, the client
+    /// node disconnects, or the store refuses the watch.
     async fn send_changes(
         &self,
         store: Store,
-        (watch, mut from): (Watch, Revision),
+        watch: Watch,
+        mut from: Revision,
         mut changes: watch::Receiver<Option<Store>>,
         to: &mut BodySender,
     ) {
         let mut store = Some(store);
-        let (mut sent_at, mut sent_through) = (None, Revision::ZERO);
-        while let Some(now) = store.take() {
+        let mut sent_at = None;
+        let mut sent_through = Revision::ZERO;
+        while let Some(current) = store.take() {
             let looked_at = Instant::now();
-            let found = now.events_from(&watch, from, EVENTS_BYTES);
-            let newest = now.revision();
-            // The caller may take long, and a copy keeps old values in memory.
-            drop(now);
+            let found = current.events_from(&watch, from, EVENTS_BYTES);
+            let newest = current.revision();
+            // Sending may take long, and a copy of the store keeps old values in memory.
+            drop(current);
             let (bytes, has_more) = match &found.content {
                 LookupContent::Events(events) => {
                     from = events.next;
@@ -109,7 +115,8 @@ impl StoreService {
                 if send(found, bytes, to).await.is_none() || is_refused {
                     return;
                 }
-                (sent_at, sent_through) = (Some(Instant::now()), newest);
+                sent_at = Some(Instant::now());
+                sent_through = newest;
             }
             if self.learner.serving().is_err() {
                 return;
@@ -123,20 +130,24 @@ impl StoreService {
                 }
             }
             if store.is_none() {
-                // Nothing has changed here. That counts only if a quorum confirms it.
+                // Fetch the next copy. If no change has arrived, a quorum must confirm that there
+                // was none, because this learner may be cut off.
                 store = self.store_soon(!has_more).await;
             }
         }
     }
 
-    /// A copy of the store. `None` if the learner does not provide it within [`CONFIRMED_WITHIN`].
+    /// Returns a copy of the store, or `None` if the learner does not provide it within
+    /// [`CONFIRMED_WITHIN`].
     async fn store_soon(&self, is_linearizable: bool) -> Option<Store> {
-        let asked = self.learner.serving().ok()?.ask(|reply| Call::Keys(is_linearizable, reply));
-        timeout(CONFIRMED_WITHIN, asked).await.ok()??.ok()
+        let reply_future =
+            self.learner.serving().ok()?.ask(|reply| Call::Keys(is_linearizable, reply));
+        timeout(CONFIRMED_WITHIN, reply_future).await.ok()??.ok()
     }
 }
 
-/// Sends events of about `bytes` bytes. Returns `None` if the gateway has gone.
+/// Sends one message, whose events have about `bytes` bytes. Returns `None` if the client node has
+/// disconnected.
 async fn send(found: LookupResult, bytes: usize, to: &mut BodySender) -> Option<()> {
     let permit = permit_for(&Budgets::of_process().learner_events, bytes).await;
     let message = found.to_bytes();

@@ -1,5 +1,7 @@
-//! Answers HTTP reads of one key, or of the keys with a prefix.
-//! The learner's task only hands out a copy of the store, which shares its memory.
+//! Serves HTTP reads of one key, or of the keys with a prefix, on a learner.
+//!
+//! The learner's task only hands out a copy of the store, which is cheap because it shares its
+//! memory. The read itself runs outside that task.
 
 use bytes::Bytes;
 use hyper::body::Incoming;
@@ -11,39 +13,43 @@ use paxosd_http::{Problem, Query};
 use paxosd_node::client::problem::refused;
 use serde_json::{Value, json};
 
-use super::json::{check_read, describe, key_in, list, one, range_of, raw_value, with_bytes};
+use super::json::{
+    check_read, describe, key_in, list, range_of, raw_value, single_key_response, with_bytes,
+};
 use super::{StoreService, allowed};
 use crate::request::{is_linearizable, timeout_of};
 use crate::response::HttpResult;
 
-/// Keys of one answer, unless asked for fewer or more.
+/// The number of keys on a page, unless `?limit=` sets another.
 const KEYS_DEFAULT: usize = 1000;
 
-/// The most keys of one answer.
+/// The maximum number of keys on a page.
 const KEYS_MAX: usize = 10_000;
 
-/// About how many bytes of keys and values one answer has. A longer key comes alone.
+/// The approximate maximum size of the keys and values on a page. A larger entry gets its own page.
 const PAGE_BYTES: usize = 4 << 20;
 
 impl StoreService {
-    /// One key.
+    /// Handles `GET /keys/{key}`.
     pub(crate) async fn key(&self, scope: &Scope, request: &Request<Incoming>) -> HttpResult {
         check_read(scope, request.uri())?;
-        let (key, query) = (key_in(request.uri()), Query::of(request.uri()));
-        let answer = if query.flag("raw", false)? { raw_value } else { one };
+        let key = key_in(request.uri());
+        let query = Query::of(request.uri());
+        let respond = if query.flag("raw", false)? { raw_value } else { single_key_response };
         let store = self.store(query).await?;
-        answer(&key, &store.range(&range_of(key.clone(), query)?).map_err(refused)?)
+        respond(&key, &store.range(&range_of(key.clone(), query)?).map_err(refused)?)
     }
 
-    /// The keys with a prefix, a page of them.
+    /// Handles `GET /keys`: returns one page of the keys with a prefix.
     pub(crate) async fn keys(&self, scope: &Scope, request: &Request<Incoming>) -> HttpResult {
         let query = Query::of(request.uri());
         let with_values = query.flag("values", true)?;
         let with_folders = query.flag("folders", false)?;
         let limit = limit_of(query)?;
         let option = |name| query.bytes(name).unwrap_or_default();
-        let (prefix, after) = (option("prefix"), option("after"));
-        allowed(scope, |it| it.check_read(&KeyRange::prefix(prefix.clone())))?;
+        let prefix = option("prefix");
+        let after = option("after");
+        allowed(scope, |scope| scope.check_read(&KeyRange::prefix(prefix.clone())))?;
         let at = query.parse("revision")?.map(Revision::new);
         let store = self.store(query).await?;
         let read = move || {
@@ -54,14 +60,14 @@ impl StoreService {
                 let keys = following(&after, prefix);
                 let bytes = |entry: &&Entry| bytes_of(entry, with_values);
                 let (entries, has_more) = page(store.entries(&keys, at)?, limit, bytes);
-                list(&entries, with_values, (has_more, revision))
+                list(&entries, with_values, has_more, revision)
             };
             Ok::<_, Refusal>(json_answer(StatusCode::OK, &body))
         };
         self.read_blocking(query, read).await?.map_err(refused)
     }
 
-    /// A copy of the store, with the consistency and within the timeout that `query` names.
+    /// Returns a copy of the store, with the consistency and within the timeout that `query` names.
     pub(super) async fn store(&self, query: Query<'_>) -> Result<Store, Problem> {
         Ok(self
             .learner
@@ -79,7 +85,7 @@ impl StoreService {
     }
 }
 
-/// The most items that the caller wants in one answer.
+/// Parses `?limit=`, the maximum number of items on a page.
 pub(super) fn limit_of(query: Query<'_>) -> Result<usize, Problem> {
     let limit = query.parse("limit")?.unwrap_or(KEYS_DEFAULT);
     if !(1..=KEYS_MAX).contains(&limit) {
@@ -89,12 +95,14 @@ pub(super) fn limit_of(query: Query<'_>) -> Result<usize, Problem> {
     Ok(limit)
 }
 
-/// The keys with `prefix` that come after the key `after`. If that is empty, all of them.
+/// Returns the range of the keys with `prefix` that sort after the key `after`. If `after` is
+/// empty, the range has all keys with the prefix.
 fn following(after: &[u8], prefix: Bytes) -> KeyRange {
     KeyRange::prefix(prefix).not_before([after, &[0]].concat().into())
 }
 
-/// An answer with the first `children`. A folder looks like a key with `"folder": true`.
+/// Formats one page of a folder's `children` as JSON. A subfolder looks like a key with
+/// `"folder": true`.
 fn folder(
     children: impl Iterator<Item = Child>,
     limit: usize,
@@ -112,7 +120,8 @@ fn folder(
     json!({ "revision": revision.get(), "has_more": has_more, "keys": keys.collect::<Value>() })
 }
 
-/// The first of `items` that fit into one answer, and whether there are more.
+/// Returns the leading `items` that fit on one page, and whether more follow. A page has at least
+/// one item, however large.
 pub(super) fn page<T>(
     items: impl Iterator<Item = T>,
     limit: usize,
@@ -129,7 +138,7 @@ pub(super) fn page<T>(
     (page, false)
 }
 
-/// About how many bytes a key takes in an answer.
+/// Returns about how many bytes `entry` takes in a response.
 pub(super) fn bytes_of(entry: &Entry, with_value: bool) -> usize {
     entry.bytes() - if with_value { 0 } else { entry.value().len() }
 }
@@ -140,7 +149,7 @@ mod tests {
 
     use super::*;
 
-    /// A store with these keys, each with a value of so many bytes.
+    /// Returns a store with these keys, each with a value of `length` bytes.
     fn store(keys: &[&'static str], length: usize) -> Store {
         let mut store = Store::default();
         for key in keys {
@@ -150,7 +159,8 @@ mod tests {
         store
     }
 
-    /// The keys of a page, whether there are more, and how many keys were looked at.
+    /// Reads one page. Returns its keys concatenated, whether more follow, and how many were
+    /// visited.
     fn read(store: &Store, keys: &KeyRange, limit: usize, values: bool) -> (String, bool, usize) {
         let mut seen = 0;
         let entries = store.entries(keys, None).unwrap().inspect(|_| seen += 1);

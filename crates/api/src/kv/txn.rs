@@ -1,5 +1,5 @@
-//! `POST /txn`: several reads and writes of keys together, if conditions hold. It can also
-//! append to the list.
+//! Serves `POST /txn`, which applies several reads and writes of keys atomically, depending on
+//! conditions. A transaction can also append to the list of values.
 //!
 //! ```json
 //! {"if": [{"key": "a", "revision": 5}], "then": [{"put": {"key": "a", "value": "x"}},
@@ -31,7 +31,7 @@ use crate::request::{json_body, timeout_of};
 use crate::response::HttpResult;
 
 impl KvService {
-    /// Applies a transaction. If it only reads, it does not go through the log.
+    /// Handles `POST /txn`. A transaction that only reads keys does not go through the log.
     pub(crate) async fn txn(
         &self,
         caller: &Admission,
@@ -47,14 +47,14 @@ impl KvService {
             let LookupContent::Txn(TxnAnswer { succeeded, answers }) = found.content else {
                 return Err(lost(found.revision));
             };
-            let body = kinds.describe(succeeded, Some(&answers), (found.revision, Index::ZERO));
+            let body = kinds.describe(succeeded, Some(&answers), found.revision, Index::ZERO);
             return Ok(json_answer(StatusCode::OK, &body));
         }
-        let applied = self.apply(caller, &request, (txn, extras)).await?;
+        let applied = self.apply(caller, &request, txn, extras).await?;
         let succeeded = applied.succeeded.ok_or_else(|| applied.lost())?;
         let last_index = applied.receipt.map_or(Index::ZERO, |it| it.last_index);
         let mut body =
-            kinds.describe(succeeded, applied.answers.as_deref(), (applied.after, last_index));
+            kinds.describe(succeeded, applied.answers.as_deref(), applied.after, last_index);
         if let (Value::Object(fields), true) = (&mut body, uses_list) {
             fields.insert("last_index".to_owned(), last_index.get().into());
         }
@@ -62,7 +62,7 @@ impl KvService {
     }
 }
 
-/// A transaction, split into what the store does and what the list does.
+/// A parsed transaction. `txn` has the operations on keys, and `extras` those on the list.
 #[derive(Debug)]
 struct Parsed {
     txn: Txn,
@@ -70,7 +70,8 @@ struct Parsed {
     kinds: Kinds,
 }
 
-/// The operations of both branches in the caller's order. The results have the same order.
+/// The kinds of the operations in both branches, in the caller's order. They are needed to merge
+/// the results for the keys and for the list back into that order.
 #[derive(Debug)]
 struct Kinds {
     then: Vec<Kind>,
@@ -81,7 +82,7 @@ struct Kinds {
 enum Kind {
     Put,
     Append,
-    /// Its result depends on the keys, which the cluster does not remember for a retry.
+    /// The result depends on the keys. The cluster does not store it, so a retry gets `omitted`.
     GetOrDelete,
 }
 
@@ -101,31 +102,36 @@ fn parse(limits: &Limits, body: &[u8]) -> Result<Parsed, Problem> {
     let kinds = |actions: &[Action]| actions.iter().map(Kind::of).collect();
     let kinds = Kinds { then: kinds(&then), or_else: kinds(&or_else) };
     let ops = |actions: Vec<Action>| -> Result<Vec<Op>, Problem> {
-        actions.into_iter().filter_map(|it| op_of(it).transpose()).collect()
+        actions.into_iter().filter_map(|action| op_of(action).transpose()).collect()
     };
-    let compares = conditions.into_iter().filter(|it| !it.is_only_about_list()).map(compares_of);
+    let compares =
+        conditions.into_iter().filter(|condition| !condition.is_only_about_list()).map(compares_of);
     let compares = compares.collect::<Result<Vec<_>, _>>()?.concat();
     Ok(Parsed { txn: Txn { compares, then: ops(then)?, or_else: ops(or_else)? }, extras, kinds })
 }
 
-/// What one branch appends.
+/// Checks the values that one branch appends to the list, and returns them in their stored form.
 fn values_of(limits: &Limits, actions: &[Action]) -> Result<Vec<Bytes>, Problem> {
     let values: Vec<_> = actions.iter().filter_map(Action::appended).collect();
     check_values(limits, &values)?;
-    let appends =
-        actions.iter().filter_map(|it| if let Action::Append(it) = it { Some(it) } else { None });
+    let appends = actions
+        .iter()
+        .filter_map(|action| if let Action::Append(append) = action { Some(append) } else { None });
     appends.map(stored).collect()
 }
 
+/// Returns the bytes that the list stores for an append: its JSON value, joined with its name if
+/// the append has a `key`.
 fn stored(AppendBody { key, key_base64, value }: &AppendBody) -> Result<Bytes, Problem> {
     let json = value.get().as_bytes();
-    let Some(name) = bytes("key", key.clone(), key_base64.clone())? else {
+    let Some(name) = optional_bytes("key", key.clone(), key_base64.clone())? else {
         return Ok(Bytes::copy_from_slice(json));
     };
     let why = || format!("the `key` of an append must have 1 to {} bytes", Named::NAME_BYTES_MAX);
     Named::join(&name, json).ok_or_else(|| bad(&why()))
 }
 
+/// Converts one condition into a comparison for each property that it names.
 fn compares_of(condition: ConditionBody) -> Result<Vec<Compare>, Problem> {
     let key = needed("key", condition.key, condition.key_base64)?;
     let number = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
@@ -133,11 +139,11 @@ fn compares_of(condition: ConditionBody) -> Result<Vec<Compare>, Problem> {
         let relation = if exists { Relation::Greater } else { Relation::Equal };
         (relation, Target::Created(0))
     });
-    let value = bytes("value", condition.value, condition.value_base64)?;
+    let value = optional_bytes("value", condition.value, condition.value_base64)?;
     let equal = [
-        condition.revision.map(|it| Target::Modified(number(it))),
-        condition.created_revision.map(|it| Target::Created(number(it))),
-        condition.version.map(|it| Target::Version(number(it))),
+        condition.revision.map(|expected| Target::Modified(number(expected))),
+        condition.created_revision.map(|expected| Target::Created(number(expected))),
+        condition.version.map(|expected| Target::Version(number(expected))),
         value.map(Target::Value),
     ];
     let equal = equal.into_iter().flatten().map(|target| (Relation::Equal, target));
@@ -153,7 +159,7 @@ fn compares_of(condition: ConditionBody) -> Result<Vec<Compare>, Problem> {
     Ok(compares)
 }
 
-/// `None` for an append.
+/// Converts an action into an operation on keys. Returns `None` for an append to the list.
 fn op_of(action: Action) -> Result<Option<Op>, Problem> {
     Ok(Some(match action {
         Action::Append(_) => return Ok(None),
@@ -171,7 +177,7 @@ fn op_of(action: Action) -> Result<Option<Op>, Problem> {
 }
 
 fn keys_of(which: Selection) -> Result<KeyRange, Problem> {
-    match (bytes("key", which.key, which.key_base64)?, which.prefix) {
+    match (optional_bytes("key", which.key, which.key_base64)?, which.prefix) {
         (Some(key), None) => Ok(KeyRange::One(key)),
         (None, Some(prefix)) => Ok(KeyRange::prefix(prefix.into())),
         (Some(_), Some(_)) | (None, None) => {
@@ -180,8 +186,9 @@ fn keys_of(which: Selection) -> Result<KeyRange, Problem> {
     }
 }
 
-/// Bytes that are given as text or in base64.
-fn bytes(
+/// Decodes a field that is given either as text in `name`, or in `name` with the suffix `_base64`.
+/// Returns `None` if both are absent.
+fn optional_bytes(
     name: &str,
     text: Option<String>,
     base64: Option<String>,
@@ -198,7 +205,7 @@ fn bytes(
 }
 
 fn needed(name: &str, text: Option<String>, base64: Option<String>) -> Result<Bytes, Problem> {
-    bytes(name, text, base64)?.ok_or_else(|| bad(&format!("`{name}` is missing")))
+    optional_bytes(name, text, base64)?.ok_or_else(|| bad(&format!("`{name}` is missing")))
 }
 
 fn bad(why: &str) -> Problem {
@@ -216,15 +223,18 @@ impl Kind {
 }
 
 impl Kinds {
-    /// The response, with one result for each operation. The appended values end at `last_index`.
+    /// Builds the response body, with one result for each operation of the branch that ran.
+    /// `answers` has the results of the operations on keys, if they are known. The last appended
+    /// value has the index `last_index`.
     fn describe(
         &self,
         succeeded: bool,
         answers: Option<&[OpAnswer]>,
-        (revision, last_index): (Revision, Index),
+        revision: Revision,
+        last_index: Index,
     ) -> Value {
         let kinds = if succeeded { &self.then } else { &self.or_else };
-        let appends = kinds.iter().filter(|it| **it == Kind::Append);
+        let appends = kinds.iter().filter(|kind| **kind == Kind::Append);
         let mut index = appends.fold(last_index, |index, _| index.previous());
         let mut answers = answers.unwrap_or_default().iter();
         let result = |kind: &Kind| {
@@ -234,7 +244,7 @@ impl Kinds {
             }
             match answers.next() {
                 Some(OpAnswer::Range(RangeAnswer { entries, has_more, .. })) => {
-                    list(&Vec::from_iter(entries), true, (*has_more, revision))
+                    list(&Vec::from_iter(entries), true, *has_more, revision)
                 }
                 Some(OpAnswer::Delete(DeleteAnswer { count, .. })) => json!({ "deleted": count }),
                 _ if *kind == Kind::Put => json!({ "revision": revision.get() }),

@@ -1,4 +1,4 @@
-//! Writes of keys over HTTP. Each is a transaction with at most one condition.
+//! Serves `PUT` and `DELETE` of keys. Each is a transaction with at most one condition.
 
 use bytes::Bytes;
 use hyper::body::Incoming;
@@ -23,7 +23,8 @@ use crate::request::any_body;
 use crate::response::HttpResult;
 
 impl KvService {
-    /// Writes a key. The body is its value, as it is. With `lease`, the key belongs to a lease.
+    /// Handles `PUT /keys/{key}`. The body is the value, byte for byte. `?lease=` attaches the key
+    /// to a lease.
     pub(crate) async fn put_key(
         &self,
         caller: &Admission,
@@ -38,7 +39,7 @@ impl KvService {
         Ok(with_etag(written(&applied), applied.after))
     }
 
-    /// Deletes a key.
+    /// Handles `DELETE /keys/{key}`. Responds with 404 if the key does not exist.
     pub(crate) async fn delete_key(
         &self,
         caller: &Admission,
@@ -55,7 +56,7 @@ impl KvService {
         Ok(written(&applied))
     }
 
-    /// Deletes all keys with a prefix, in one revision.
+    /// Handles `DELETE /keys`: deletes all keys with a prefix, in one revision.
     pub(crate) async fn delete_keys(
         &self,
         caller: &Admission,
@@ -64,17 +65,18 @@ impl KvService {
         conditions::refuse_in_unused(&self.settings.config(), &mut request).await?;
         let query = Query::of(request.uri());
         // An unset variable in a script must not delete everything.
-        let prefix = query.bytes("prefix").filter(|it| !it.is_empty()).ok_or_else(|| {
-            Problem::bad_request("Bad query")
+        let prefix =
+            query.bytes("prefix").filter(|prefix| !prefix.is_empty()).ok_or_else(|| {
+                Problem::bad_request("Bad query")
                 .detail("there is no key in the path, and `prefix` is missing or empty")
                 .outcome(Outcome::NotApplied)
                 .hint(
                     "name a key or a prefix; only POST /txn deletes all keys, with an empty prefix",
                 )
-        })?;
+            })?;
         let delete = Op::Delete(Delete { keys: KeyRange::prefix(prefix), returns_previous: false });
-        let txn = (Txn::of(vec![delete]), Extras::default());
-        let applied = self.apply(caller, &request, txn).await?;
+        let txn = Txn::of(vec![delete]);
+        let applied = self.apply(caller, &request, txn, Extras::default()).await?;
         let revision = applied.after.get();
         let body = match applied.answers.as_deref() {
             Some([OpAnswer::Delete(DeleteAnswer { count, .. })]) => {
@@ -86,7 +88,8 @@ impl KvService {
         Ok(json_answer(StatusCode::OK, &applied.mark(body)))
     }
 
-    /// Applies `op` if the conditions of the request hold.
+    /// Applies `op` if the condition in the request's headers holds. Otherwise fails with 412,
+    /// which names the key's current revision.
     async fn change_key(
         &self,
         caller: &Admission,
@@ -95,14 +98,15 @@ impl KvService {
         op: Op,
     ) -> Result<Applied, Problem> {
         let compares: Vec<Compare> = condition(request.headers(), key)?.into_iter().collect();
-        let is_certain = compares.is_empty();
+        let is_unconditional = compares.is_empty();
         let read = Range { content: Content::Keys, ..Range::of(KeyRange::One(key.clone())) };
-        // Without a condition, the caller need not be allowed to read.
-        let or_else = if is_certain { Vec::new() } else { vec![Op::Range(read)] };
+        // The `else` branch reads the key's revision for the error. Omit it without a condition, so
+        // that the caller needs no permission to read.
+        let or_else = if is_unconditional { Vec::new() } else { vec![Op::Range(read)] };
         let txn = Txn { compares, then: vec![op], or_else };
-        let applied = self.apply(caller, request, (txn, Extras::default())).await?;
-        // If the answer is lost: a transaction has changed something only if its condition held.
-        if applied.succeeded.unwrap_or(is_certain || applied.after > applied.before) {
+        let applied = self.apply(caller, request, txn, Extras::default()).await?;
+        // If the result was lost, go by the revision: it rises only if the condition held.
+        if applied.succeeded.unwrap_or(is_unconditional || applied.after > applied.before) {
             return Ok(applied);
         }
         let problem = Problem::new(
@@ -122,6 +126,7 @@ impl KvService {
     }
 }
 
+/// Returns the response to a successful write of one key.
 fn written(applied: &Applied) -> Response<Body> {
     let written = Written::new(applied.after.get());
     match applied.repeated() {
@@ -130,11 +135,12 @@ fn written(applied: &Applied) -> Response<Body> {
     }
 }
 
-/// The condition of a write: `If-Match` names the revision that the key must have, and
-/// `If-None-Match: *` says that it must not exist.
+/// Parses the condition of a write. `If-Match` names the revision that the key must have, or `*`
+/// for any. `If-None-Match: *` requires that the key does not exist.
 fn condition(headers: &HeaderMap, key: &Bytes) -> Result<Option<Compare>, Problem> {
     let compare = |relation, revision| {
-        let (keys, target) = (KeyRange::One(key.clone()), Target::Modified(revision));
+        let keys = KeyRange::One(key.clone());
+        let target = Target::Modified(revision);
         Some(Compare { keys, relation, target })
     };
     let wrong =

@@ -1,4 +1,10 @@
-//! `GET /events`: the values of the list whose names have a prefix, in pages or as a stream.
+//! Serves `GET /events`, in pages or as a stream. An event is a value of the list that was appended
+//! with a name, and the caller selects events by name or by prefix.
+//!
+//! A reader resumes with a cursor (`Bookmark`). A restore from a backup starts a new *history* of
+//! the list, and may lose values that the reader has already seen. So a cursor names its history
+//! and the last value that it passed, and a cursor from another history is verified before it is
+//! used.
 
 use std::time::Duration;
 
@@ -23,17 +29,18 @@ use super::{ListService, ValuesService, read_query};
 use crate::request::{first_event, key_or_prefix, millis};
 use crate::response::{HttpResult, served_by};
 
-/// The longest wait for an event. Many proxies give up after a minute.
+/// The longest time that a page waits for an event. Many proxies time out after a minute.
 const WAIT_MAX: Duration = Duration::from_secs(50);
 
-/// A request whose rights are checked.
+/// A parsed request for events, whose caller may read the selected names.
 struct Asked {
     wanted: Selection,
     is_stream: bool,
+    /// The first index to read. It takes precedence over the position of `cursor`.
     from: Option<Index>,
     cursor: Option<Bookmark>,
     is_linearizable: bool,
-    /// Until when a page waits for an event.
+    /// Until when an empty page waits for an event.
     deadline: Instant,
     timeout: Duration,
 }
@@ -43,15 +50,17 @@ impl Asked {
         let query = Query::of(request.uri());
         let names = key_or_prefix(query)?;
         scope.check_read(&names).map_err(|why| out_of_scope(scope, why))?;
-        let accepts = request.headers().get(ACCEPT).is_some_and(|it| it == "text/event-stream");
-        let (is_stream, cursor) = (query.flag("stream", accepts)?, query.parse("cursor")?);
+        let accepts_stream =
+            request.headers().get(ACCEPT).is_some_and(|value| value == "text/event-stream");
+        let is_stream = query.flag("stream", accepts_stream)?;
+        let cursor = query.parse("cursor")?;
         let (reading, timeout) = read_query(config, query)?;
         if is_stream && query.get("limit").is_some() {
             let why = "a stream has no end, so it takes no `limit`";
             return Err(Problem::bad_request("Bad query").detail(why));
         }
         let limit = reading.limit.try_into().ok().filter(|_| !is_stream).unwrap_or(usize::MAX);
-        let from = first_event(request)?.map(|it| Index::new(it).max(Index::FIRST));
+        let from = first_event(request)?.map(|index| Index::new(index).max(Index::FIRST));
         Ok(Self {
             wanted: Selection { names, limit, has_values: query.flag("values", true)? },
             is_stream,
@@ -64,11 +73,13 @@ impl Asked {
         })
     }
 
+    /// Returns how much longer a page may wait for an event.
     fn wait(&self) -> Duration {
         self.deadline - Instant::now()
     }
 
-    /// The same request for a learner, which then cannot read other names into it.
+    /// Returns the path and query that forward this request to a learner. The query is built anew,
+    /// so that the learner cannot read other names from it than those that were authorized.
     fn path(&self, query: Query<'_>) -> String {
         let kept = ["key", "prefix", "limit", "values", "consistency", "timeout_ms", "pretty"];
         let option = |name| {
@@ -77,18 +88,19 @@ impl Asked {
         let mut path =
             format!("/events?stream={}&wait_ms={}", self.is_stream, self.wait().as_millis());
         path.extend(kept.into_iter().filter_map(option));
-        path.extend(self.from.map(|it| format!("&from={it}")));
-        path.extend(self.cursor.map(|it| format!("&cursor={it}")));
+        path.extend(self.from.map(|from| format!("&from={from}")));
+        path.extend(self.cursor.map(|cursor| format!("&cursor={cursor}")));
         path
     }
 }
 
 impl ListService {
-    /// The learner of this process serves the events if it can.
+    /// Handles `GET /events` on a client node. The learner in this process serves the request if it
+    /// is ready. Otherwise the request is forwarded to another learner.
     pub(crate) async fn events(&self, scope: &Scope, request: &Request<Incoming>) -> HttpResult {
         let asked = Asked::of(&self.settings.config(), scope, request)?;
         if let Some((name, local)) = self.local_values()
-            && let Ok(response) = local.answer(&asked, asked.timeout.min(HEDGE)).await
+            && let Ok(response) = local.serve_events(&asked, asked.timeout.min(HEDGE)).await
         {
             return Ok(served_by(name, response));
         }
@@ -96,7 +108,8 @@ impl ListService {
         if asked.is_stream {
             return self.relay(&path, asked.timeout).await;
         }
-        let (is_linearizable, timeout) = (asked.is_linearizable, asked.timeout + asked.wait());
+        let is_linearizable = asked.is_linearizable;
+        let timeout = asked.timeout + asked.wait();
         let (learner, response) =
             self.learners.forward(UseHttp::default(), &path, is_linearizable, timeout).await?;
         Ok(served_by(self.settings.name_of(learner.node()), response))
@@ -104,50 +117,55 @@ impl ListService {
 }
 
 impl ValuesService {
+    /// Handles `GET /events` on a learner.
     pub(crate) async fn events(&self, scope: &Scope, request: &Request<Incoming>) -> HttpResult {
         let asked = Asked::of(&self.settings.config(), scope, request)?;
-        self.answer(&asked, asked.timeout).await
+        self.serve_events(&asked, asked.timeout).await
     }
 
-    /// Fails unless this learner has all confirmed values `within` this time.
-    async fn answer(&self, asked: &Asked, within: Duration) -> HttpResult {
+    /// Responds with a page or a stream. Fails if this learner cannot catch up with all confirmed
+    /// values within `catch_up_timeout`.
+    async fn serve_events(&self, asked: &Asked, catch_up_timeout: Duration) -> HttpResult {
         if !asked.is_stream {
-            return self.page(asked, self.start(asked, within).await?).await;
+            return self.page(asked, self.start(asked, catch_up_timeout).await?).await;
         }
         let has_start = asked.from.is_some() || asked.cursor.is_some();
-        let from = if has_start { Some(self.start(asked, within).await?.next) } else { None };
+        let from =
+            if has_start { Some(self.start(asked, catch_up_timeout).await?.next) } else { None };
         self.stream(from, Some(asked.wanted.clone())).await
     }
 
-    /// Where the reader begins in this history. It steps over indices that a restore has skipped,
-    /// unless it has read lost values.
-    async fn start(&self, asked: &Asked, within: Duration) -> Result<Bookmark, Problem> {
-        let newest = Reading { linearizable: asked.is_linearizable, ..reading(None) };
-        let end = self.learner.plan(newest, within).await?.delivered.next();
+    /// Returns the position in the current history at which the reader starts. The position steps
+    /// over indices that a restore has skipped. Fails if the reader has seen values that the
+    /// restore lost.
+    async fn start(&self, asked: &Asked, catch_up_timeout: Duration) -> Result<Bookmark, Problem> {
+        let newest = Reading { linearizable: asked.is_linearizable, ..stale_reading(None) };
+        let end = self.learner.plan(newest, catch_up_timeout).await?.delivered.next();
         let history = self.learner.history().ok_or(CallError::NotCaughtUp)?;
         let oldest = *self.learner.serving()?.oldest.borrow();
         let next = asked.from.or(asked.cursor.map(|it| it.next)).unwrap_or(oldest);
         let mut start = Bookmark { next, history, last: 0 };
-        match asked.cursor.filter(|it| it.history != history) {
-            // The read says that its values are deleted.
+        match asked.cursor.filter(|cursor| cursor.history != history) {
+            // The values are deleted. The read that follows reports this.
             Some(_) if next < oldest => return Ok(start),
-            // A stream that has resumed often may be far beyond its cursor.
+            // A stream that has resumed with `Last-Event-ID` may be far beyond its original cursor,
+            // whose values are deleted and cannot be verified.
             Some(cursor) if asked.from.is_some() && cursor.next <= oldest => {}
             Some(cursor) => self.check(cursor, Bookmark { next: end, ..start }, asked).await?,
             None => {}
         }
         start.last = match asked.cursor.filter(|_| asked.from.is_none()) {
             Some(cursor) => cursor.last,
-            // The reader may begin here because the value before is damaged.
+            // Ignore errors: the reader may start here because the previous value is damaged.
             None => self.digest_before(start, asked.timeout).await.unwrap_or(0),
         };
         let gap =
-            self.learner.gap_around(next).filter(|it| asked.from.is_none() || it.from == next);
-        Ok(Bookmark { next: gap.map_or(next, |it| it.until), ..start })
+            self.learner.gap_around(next).filter(|gap| asked.from.is_none() || gap.from == next);
+        Ok(Bookmark { next: gap.map_or(next, |gap| gap.until), ..start })
     }
 
-    /// Fails unless the list, which has this `end`, has all that a `cursor` of another history has
-    /// passed.
+    /// Verifies a `cursor` from another history: fails with 410 unless the list still has the last
+    /// value that the cursor has passed. `end` is the position after the list's newest value.
     async fn check(&self, cursor: Bookmark, end: Bookmark, asked: &Asked) -> Result<(), Problem> {
         let last = self.digest_before(Bookmark { next: cursor.next, ..end }, asked.timeout).await?;
         let detail = match last {
@@ -163,45 +181,55 @@ impl ValuesService {
             .hint("go on with from=INDEX; without it, reading begins at the oldest value"))
     }
 
-    /// The digest of the last value before `start`, or 0 if the list does not have it.
+    /// Returns the digest of the last value before `start`, or 0 if the list does not have that
+    /// value.
     async fn digest_before(&self, start: Bookmark, timeout: Duration) -> Result<u64, Problem> {
         let before = start.next.previous();
         let last = self.learner.gap_around(before).map_or(before, |gap| gap.from.previous());
         if last < *self.learner.serving()?.oldest.borrow() {
             return Ok(0);
         }
-        let plan = self.learner.plan(Reading { limit: 1, ..reading(Some(last)) }, timeout).await?;
-        let none = Selection { names: KeyRange::One(Bytes::new()), limit: 1, has_values: false };
-        let mut text = Text::event_page(none, &plan, start);
+        let plan =
+            self.learner.plan(Reading { limit: 1, ..stale_reading(Some(last)) }, timeout).await?;
+        // Read the value with a selection that matches no name, only to advance the bookmark.
+        let no_names =
+            Selection { names: KeyRange::One(Bytes::new()), limit: 1, has_values: false };
+        let mut text = Text::event_page(no_names, &plan, start);
         drop(plan);
         self.first_piece(&mut text, timeout).await?;
         Ok(text.bookmark().unwrap_or(start).last)
     }
 
-    /// Answers with the next events. At the end of the list, it may wait for one.
+    /// Responds with the next page of events. At the end of the list, waits for an event until the
+    /// request's deadline.
     async fn page(&self, asked: &Asked, mut start: Bookmark) -> HttpResult {
-        let (deadline, closing) = (asked.deadline, &self.streams.closing);
+        let deadline = asked.deadline;
+        let closing = &self.streams.closing;
         let mut delivered = self.learner.serving()?.delivered.clone();
-        let mut confirms = false;
+        let mut needs_quorum = false;
         loop {
-            let next = Reading { linearizable: confirms, ..reading(Some(start.next)) };
-            let plan =
-                self.learner.plan(next, asked.timeout).await.map_err(|it| self.explain(it))?;
-            let (mut text, last) =
-                (Text::event_page(asked.wanted.clone(), &plan, start), plan.delivered);
+            let next = Reading { linearizable: needs_quorum, ..stale_reading(Some(start.next)) };
+            let plan = self
+                .learner
+                .plan(next, asked.timeout)
+                .await
+                .map_err(|error| self.explain(error))?;
+            let mut text = Text::event_page(asked.wanted.clone(), &plan, start);
+            let last = plan.delivered;
             drop(plan);
-            let first = self.first_piece(&mut text, asked.timeout).await?;
+            let (caller, first) = self.first_piece(&mut text, asked.timeout).await?;
             start = text.bookmark().unwrap_or(start);
-            let is_over = Instant::now() >= deadline || closing.is_cancelled();
-            if is_over || text.found() != Some(0) || start.next <= last {
-                return Ok(self.respond_from(first, text));
+            let must_respond = Instant::now() >= deadline || closing.is_cancelled();
+            if must_respond || text.found() != Some(0) || start.next <= last {
+                return Ok(self.respond_from(caller, first, text));
             }
-            drop(first);
+            drop((caller, first));
             sleep(GATHER).await;
-            let grown = async { delivered.wait_for(|it| *it >= start.next).await.is_ok() };
-            // A quiet list looks like one that this learner no longer hears of.
+            let grown = async { delivered.wait_for(|index| *index >= start.next).await.is_ok() };
+            // An idle list looks the same as a learner that is cut off. So after a quiet period,
+            // the next read confirms the end of the list with a quorum.
             let quiet = sleep_until(deadline.min(Instant::now() + CONFIRM_AFTER));
-            confirms = tokio::select! {
+            needs_quorum = tokio::select! {
                 has_grown = grown => !has_grown,
                 () = closing.cancelled() => false,
                 () = quiet => asked.is_linearizable,
@@ -210,8 +238,9 @@ impl ValuesService {
     }
 }
 
-/// A read of all that this learner has from an index on, or of its newest value.
-const fn reading(from: Option<Index>) -> Reading {
+/// Returns a stale read of all values from the index `from` on, or of only the newest value if
+/// `from` is `None`.
+const fn stale_reading(from: Option<Index>) -> Reading {
     let limit = if from.is_some() { u32::MAX } else { 1 };
     Reading { linearizable: false, after: Index::ZERO, from, limit }
 }

@@ -1,4 +1,4 @@
-//! `/notify` and `/heartbeat`: routes of the original system that only check their fields now.
+//! Serves `/notify` and `/heartbeat`, which remain only for compatibility with old callers.
 
 use bytes::Bytes;
 use hyper::body::Incoming;
@@ -30,8 +30,8 @@ struct HeartbeatBody {
 }
 
 impl ListService {
-    /// For old callers: it checks the fields and does nothing else. Learners notify gateways over
-    /// links.
+    /// Handles `POST /notify`: validates the fields, and does nothing else. Learners notify
+    /// gateways over links.
     pub(crate) async fn notify(&self, request: &mut Request<Incoming>) -> HttpResult {
         let body = json_body(&self.settings.config(), request).await?;
         let fields: NotifyBody<'_> = parse_object(&body)?;
@@ -42,8 +42,8 @@ impl ListService {
         Ok(json_answer(StatusCode::OK, &json!({ "status": "acknowledged" })))
     }
 
-    /// For old callers: it checks the fields and does nothing else. A leader sends its heartbeats
-    /// to the acceptors, over links.
+    /// Handles `POST /heartbeat`: validates the fields, and does nothing else. A leader sends its
+    /// heartbeats to the acceptors, over links.
     pub(crate) async fn heartbeat(&self, request: &mut Request<Incoming>) -> HttpResult {
         let body: Bytes = json_body(&self.settings.config(), request).await?;
         let _checked: HeartbeatBody = parse_object(&body)?;

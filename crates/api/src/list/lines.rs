@@ -1,14 +1,15 @@
-//! `POST /send` with a stream: writes each line as a value, and answers each with a line.
+//! Serves `POST /send` with an NDJSON body: appends each line to the list as a value, and responds
+//! with one line for each.
 //!
 //! ```text
 //!  body ── Splitter ── Reader ── gateway          each line a command of its own
 //!                        │ replies: LINES_IN_FLIGHT_MAX, in the order of the lines
-//!                        └────── Writer ── answer
+//!                        └────── Writer ── response
 //! ```
 //!
-//! The reader stops while that many answers are not sent, so nobody can send lines without reading
-//! the answers. Such a caller does not delay others: the lines already sent are finished all the
-//! same, and then only their short answers stay in memory.
+//! The reader pauses while `LINES_IN_FLIGHT_MAX` responses are unsent, so a caller cannot send
+//! lines without reading the responses. A caller that stops reading does not delay others: its
+//! submitted lines still complete, and then only their short responses stay in memory.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -43,43 +44,43 @@ use super::{ListService, Write};
 use crate::request::{check_coding, millis};
 use crate::response::HttpResult;
 
-/// Lines of one request whose answers are not sent yet.
+/// The maximum number of lines of one request whose responses are not sent yet.
 const LINES_IN_FLIGHT_MAX: usize = 256;
 
-/// Bytes that a line holds beside its value.
+/// The memory that is charged for each line in addition to its value.
 const LINE_BYTES: usize = 1 << 10;
 
-/// Lines of one request that are handled at the same time. A line that must ask a learner, or finds
-/// a queue full, does not delay the next one.
+/// How many lines of one request are polled concurrently. A line that must query a learner, or
+/// finds a queue full, then does not delay the next line.
 const LINES_AWAITED_MAX: usize = 16;
 
 /// How long the reader waits for more of the body. An empty line keeps a stream alive.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Between two attempts of a line that found a queue full.
+/// The pause before a line that found a queue full is submitted again.
 const FULL_PAUSE: Duration = Duration::from_millis(20);
 
 /// How long the reader discards the rest of the body after the stream has failed.
 const DISCARD_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Answers that are ready leave together, in about so many bytes.
+/// Responses that are ready are sent together, in chunks of about this size.
 const CHUNK_BYTES: usize = 16 << 10;
 
-/// Chunks of answers that wait for the connection.
+/// The maximum number of response chunks that are queued for the connection.
 const CHUNKS_WAITING_MAX: usize = 4;
 
-/// Gives the answer to one line.
+/// A future that waits for the outcome of one line, and returns the response line.
 type Reply = Pin<Box<dyn Future<Output = Answered> + Send>>;
 
-/// The answer to one line.
+/// The response to one line.
 struct Answered {
-    /// Its text, with the newline.
+    /// The JSON text, including the newline.
     text: Vec<u8>,
-    /// One of [`LINES_IN_FLIGHT_MAX`], until the answer is sent.
+    /// One of the [`LINES_IN_FLIGHT_MAX`] permits, held until the response is sent.
     _permit: Option<OwnedSemaphorePermit>,
 }
 
-/// The answer to a line whose value was taken.
+/// The JSON response to a line whose value was accepted.
 #[derive(Serialize)]
 struct LineBody<'a> {
     line: u64,
@@ -87,21 +88,21 @@ struct LineBody<'a> {
     written: &'a WriteResponse,
 }
 
-/// Why no more lines are taken.
+/// Why the reader stops before the end of the body.
 enum End {
-    /// The caller has gone.
+    /// The caller has disconnected.
     Gone,
-    /// This is said in a last line.
+    /// The stream has failed. The last response line reports this error.
     Failed(Problem),
 }
 
-/// Takes lines, and hands their values to the gateway.
+/// Reads the lines of the body, submits their values to the gateway, and queues a `Reply` for each.
 struct Reader {
     service: Arc<ListService>,
     caller: Admission,
     body: Incoming,
     splitter: Splitter,
-    /// The number of the first line that is not taken.
+    /// The number of the first line that has not been submitted or rejected yet.
     next_line: u64,
     /// The longest value, in bytes, as configured when the request began.
     value_bytes_max: usize,
@@ -109,42 +110,44 @@ struct Reader {
     key: Option<Vec<u8>>,
     wait: bool,
     timeout_ms: Option<u64>,
-    /// Permits for lines whose answers are not sent.
+    /// Has one permit for each line whose response is not sent yet.
     permits: Arc<Semaphore>,
-    /// This request's budget for the values whose outcome is open. They also count in
-    /// [`Budgets::lines`].
+    /// This request's memory budget for values whose outcome is still unknown. These values also
+    /// count against [`Budgets::lines`], which all requests share.
     budget: Arc<MemoryBudget>,
     replies: mpsc::Sender<Reply>,
     /// Cancelled when the node stops or the body breaks off. Lines then stop retrying.
     ending: CancellationToken,
 }
 
-/// Writes answers in the order of their lines.
+/// Writes the responses in the order of their lines.
 struct Writer {
     replies: Replies,
     to: BodySender,
 }
 
-/// The replies to the lines that were taken, in their order.
+/// Polls the replies of several lines concurrently, and yields their results in line order.
 struct Replies {
     queue: mpsc::Receiver<Reply>,
-    /// The replies that have left the queue.
+    /// The replies that were taken from `queue`, oldest first.
     awaited: VecDeque<Awaited>,
     /// How many of the replies in `awaited` are still pending.
     pending: usize,
-    /// No more will come into the queue.
+    /// Whether `queue` is closed and empty.
     has_ended: bool,
 }
 
-/// A reply out of the queue.
+/// A reply that was taken from the queue.
 enum Awaited {
-    /// It goes on.
+    /// The line's outcome is not known yet.
     Pending(Reply),
-    /// It has come, and waits for those before it, or for the caller.
+    /// The response is ready, and waits for earlier lines, or for the caller to read.
     Ready(Answered),
 }
 
 impl ListService {
+    /// Handles `POST /send` with an NDJSON body. Returns the response at once, while a background
+    /// task reads the lines and writes their results.
     pub(crate) async fn send_lines(
         &self,
         caller: &Admission,
@@ -154,9 +157,10 @@ impl ListService {
         self.list.await_users().await;
         let query = Query::of(request.uri());
         let limits = self.settings.config().limits.clone();
-        let (wait, timeout_ms) = (query.flag("wait", true)?, millis(query, "timeout_ms")?);
+        let wait = query.flag("wait", true)?;
+        let timeout_ms = millis(query, "timeout_ms")?;
         let key = key_of(request.headers())?.map(Cow::into_owned);
-        let is_waited_for = request.headers().contains_key(EXPECT);
+        let expects_continue = request.headers().contains_key(EXPECT);
         let (sender, replies) = mpsc::channel(LINES_IN_FLIGHT_MAX);
         let mut reader = Reader {
             service: Arc::new(self.clone()),
@@ -176,7 +180,7 @@ impl ListService {
         };
         // The server sends `100 Continue` only before the response begins. So if the caller expects
         // it, read from the body first.
-        let first = if is_waited_for { reader.chunk().await? } else { Some(Bytes::new()) };
+        let first = if expects_continue { reader.chunk().await? } else { Some(Bytes::new()) };
         let (to, gone, body) = Body::channel(CHUNKS_WAITING_MAX);
         let writer = Writer { replies: Replies::new(replies), to };
         let writer = async move { gone.run_until_cancelled_owned(writer.run()).await };
@@ -186,12 +190,13 @@ impl ListService {
         Ok(sse::unbuffered(response))
     }
 
-    /// Waits for the outcome of a line. While a queue is full, it retries until the timeout of the
-    /// write: many lines are no reason to refuse some.
+    /// Waits for the outcome of a line. While a queue is full, submits the line again until the
+    /// write's timeout, because a long stream should be slowed down and not rejected in parts.
     async fn line_settled(
         &self,
         mut submitted: Result<Submitted, CallError>,
-        (pass, write): (Option<Pass>, Write),
+        pass: Option<Pass>,
+        write: Write,
         ending: &CancellationToken,
     ) -> Result<Settled, CallError> {
         let until = Instant::now() + self.timeout(write.timeout_ms);
@@ -213,7 +218,9 @@ impl ListService {
 }
 
 impl Reader {
-    /// Takes lines, of which `first` is the beginning, until there are no more.
+    /// Processes all lines. `first` has the bytes that were already read from the body, or is
+    /// `None` if the body has ended. After a failure, queues a last response that says which lines
+    /// were not processed.
     async fn run(mut self, first: Option<Bytes>) {
         let closing = self.service.streams.closing.clone();
         // Nothing is awaited between submitting a line, queueing its reply and counting it. So
@@ -229,7 +236,7 @@ impl Reader {
         };
         let number = self.next_line;
         let hint = if self.key.is_some() {
-            // The keys go by the numbers of the lines.
+            // Each line's idempotency key is derived from its line number.
             format!(
                 "nothing from line {number} on was taken: send all lines again under the same key, \
                  and none is applied twice"
@@ -240,11 +247,11 @@ impl Reader {
         let last = refused(number, not_applied(problem).hint(hint));
         let last = Answered { text: last, _permit: None };
         let Self { mut body, replies, .. } = self;
-        // The writer ends before this one only when the caller has gone.
+        // This fails only if the writer has ended, which means that the caller has disconnected.
         drop(replies.send(Box::pin(std::future::ready(last))).await);
         drop(replies);
         // Drain the body. Otherwise a caller that is still sending loses its connection before it
-        // has read the answers.
+        // has read the responses.
         drop(timeout(DISCARD_TIMEOUT, discard(&mut body, DISCARD_BYTES_MAX)).await);
     }
 
@@ -264,7 +271,7 @@ impl Reader {
         Ok(())
     }
 
-    /// The next bytes; `None` at the end.
+    /// Returns the next bytes of the body, or `None` at its end.
     async fn chunk(&mut self) -> Result<Option<Bytes>, Problem> {
         loop {
             let frame = timeout(IDLE_TIMEOUT, self.body.frame());
@@ -280,12 +287,13 @@ impl Reader {
         }
     }
 
-    /// Submits a line as soon as it has its permits.
+    /// Submits one line as soon as it has its permits, and queues its reply. An invalid line gets
+    /// an error response, and an empty line gets no response.
     async fn take(&mut self, line: &Line) -> Result<(), End> {
         let value = value_of(line, self.value_bytes_max).transpose();
         let Some(value) = value else { return Ok(()) };
-        // This comes first, so that a caller who does not read its answers waits here, and holds no
-        // memory that others need.
+        // Take this permit before any memory. A caller that does not read its responses then waits
+        // here, and holds no memory that others need.
         let permit = self.permits.clone().acquire_owned().await.map_err(|_| End::Gone)?;
         let value = match value {
             Ok(value) => value,
@@ -296,9 +304,9 @@ impl Reader {
                 return self.replies.send(reply).await.map_err(|_| End::Gone);
             }
         };
-        let own = self.budget.take_owned(value.len()).await;
-        let shared = shared_permit(value.len() + LINE_BYTES).await.map_err(End::Failed)?;
-        let next = self.replies.reserve().await.map_err(|_| End::Gone)?;
+        let request_memory = self.budget.take_owned(value.len()).await;
+        let shared_memory = shared_permit(value.len() + LINE_BYTES).await.map_err(End::Failed)?;
+        let queue_slot = self.replies.reserve().await.map_err(|_| End::Gone)?;
         let write = Write {
             values: vec![value],
             key: self.key.as_ref().map(|key| key_of_line(key, line.number)),
@@ -308,22 +316,26 @@ impl Reader {
         };
         let pass = self.service.list.rights(&self.caller).pass();
         let submitted = self.service.submit(pass, write.clone()).await;
-        next.send(self.reply(line.number, submitted, (pass, write), permit, (own, shared)));
+        let memory = (request_memory, shared_memory);
+        queue_slot.send(self.reply(line.number, submitted, pass, write, permit, memory));
         Ok(())
     }
 
-    /// The reply to a submitted line. It holds `memory` until the outcome is known.
+    /// Returns the future for the response to a submitted line. The future holds `memory` until the
+    /// outcome is known.
     fn reply(
         &self,
         number: u64,
         submitted: Result<Submitted, CallError>,
-        (pass, write): (Option<Pass>, Write),
+        pass: Option<Pass>,
+        write: Write,
         permit: OwnedSemaphorePermit,
         memory: (OwnedPermit, Permit),
     ) -> Reply {
-        let (service, ending) = (self.service.clone(), self.ending.clone());
+        let service = self.service.clone();
+        let ending = self.ending.clone();
         Box::pin(async move {
-            let settled = service.line_settled(submitted, (pass, write), &ending).await;
+            let settled = service.line_settled(submitted, pass, write, &ending).await;
             drop(memory);
             let text = match settled {
                 Ok(settled) => accepted(number, &WriteResponse::of(settled, "value sent", false)),
@@ -345,13 +357,13 @@ async fn shared_permit(bytes: usize) -> Result<Permit, Problem> {
 impl Writer {
     async fn run(mut self) {
         let mut text = Vec::new();
-        // Those whose answers are in `text`.
+        // The permits of the responses that are buffered in `text`.
         let mut permits = Vec::new();
         loop {
             let answered = tokio::select! {
                 biased;
                 answered = self.replies.next(), if text.len() < CHUNK_BYTES => answered,
-                // Send the answers that are ready before waiting for the next one.
+                // Send the responses that are ready before waiting for the next one.
                 () = std::future::ready(()), if !text.is_empty() => {
                     if !self.send(std::mem::take(&mut text)).await {
                         return;
@@ -365,7 +377,7 @@ impl Writer {
             permits.push(permit);
         }
         if !text.is_empty() {
-            // Whether the caller still reads changes nothing any more.
+            // This is the last chunk, so it does not matter whether the caller is still connected.
             self.send(text).await;
         }
     }
@@ -386,12 +398,12 @@ impl Replies {
         Self { queue, awaited: VecDeque::new(), pending: 0, has_ended: false }
     }
 
-    /// The next answer. This is cancel-safe.
+    /// Returns the response to the next line, or `None` after the last. This is cancel-safe.
     async fn next(&mut self) -> Option<Answered> {
         std::future::poll_fn(|cx| self.poll_next(cx)).await
     }
 
-    /// Polls the pending lines without taking their answers. It never returns.
+    /// Keeps polling the pending lines, without removing their responses. Never returns.
     async fn go_on(&mut self) -> Infallible {
         std::future::poll_fn(|cx| {
             self.poll_all(cx);
@@ -442,19 +454,21 @@ impl Replies {
     }
 }
 
+/// Returns the response line for a value that was accepted.
 fn accepted(line: u64, written: &WriteResponse) -> Vec<u8> {
     let mut text = with_ok(true, &LineBody { line, written });
     text.push(b'\n');
     text
 }
 
+/// Returns the response line for a line that failed.
 fn refused(line: u64, problem: Problem) -> Vec<u8> {
     let mut text = problem.member("line", line).to_json().to_vec();
     text.push(b'\n');
     text
 }
 
-/// The problem of a body of which nothing arrives any more.
+/// Returns the error for a body that has sent nothing for [`IDLE_TIMEOUT`].
 fn idle() -> Problem {
     Problem::request_timeout(IDLE_TIMEOUT)
         .detail(format!("nothing arrived for {} ms", IDLE_TIMEOUT.as_millis()))
@@ -466,16 +480,16 @@ fn key_of_line(key: &[u8], number: u64) -> IdempotencyKey {
     IdempotencyKey::of(&[key, b"/", number.to_string().as_bytes()].concat())
 }
 
-/// The value in a line, exactly as the caller wrote it. `None` for an empty line.
+/// Returns the JSON value in a line, exactly as the caller wrote it, or `None` for an empty line.
 ///
 /// # Errors
 /// 400 that names line and column, 413 over the limit of a value.
 fn value_of(line: &Line, bytes_max: usize) -> Result<Option<Bytes>, Problem> {
     let number = line.number;
     let too_long = |bytes: u64| {
-        let most = u64::try_from(bytes_max).unwrap_or(u64::MAX);
-        Problem::payload_too_large("limits.value_bytes", most, Some(bytes))
-            .detail(format!("line {number} has {bytes} bytes; limits.value_bytes allows {most}"))
+        let limit = u64::try_from(bytes_max).unwrap_or(u64::MAX);
+        Problem::payload_too_large("limits.value_bytes", limit, Some(bytes))
+            .detail(format!("line {number} has {bytes} bytes; limits.value_bytes allows {limit}"))
     };
     let text = match &line.text {
         Text::Whole(text) => text,
@@ -485,12 +499,12 @@ fn value_of(line: &Line, bytes_max: usize) -> Result<Option<Bytes>, Problem> {
         return Ok(None);
     }
     let value: &RawValue = serde_json::from_slice(text).map_err(|error| {
-        // It knows this line alone, as line 1.
-        let said = error.to_string();
+        // serde sees only this line, and calls it line 1. Replace its position with the real one.
+        let message = error.to_string();
         let position = format!(" at line {} column {}", error.line(), error.column());
-        let what = said.strip_suffix(&position).unwrap_or(&said);
+        let reason = message.strip_suffix(&position).unwrap_or(&message);
         Problem::bad_request("Malformed JSON")
-            .detail(format!("{what} at line {number} column {}", error.column()))
+            .detail(format!("{reason} at line {number} column {}", error.column()))
             .member("column", error.column())
     })?;
     if value.get() == "null" {
@@ -593,7 +607,7 @@ mod tests {
         for _ in 0..LINES_AWAITED_MAX {
             let begun = begun.clone();
             let reply = async move {
-                // No reply comes before all have begun.
+                // No reply completes before all replies have been polled.
                 begun.wait().await;
                 answered("x")
             };
@@ -614,7 +628,7 @@ mod tests {
         let (to, _, mut body) = Body::channel(1);
         let permits = Arc::new(Semaphore::new(LINES_IN_FLIGHT_MAX));
         let (memory, is_free) = mpsc::channel::<()>(1);
-        // Each answer fills a chunk, so that the first ones already wait for the caller.
+        // Each response fills a chunk, so that the writer blocks on the caller after the first few.
         let text = "x".repeat(CHUNK_BYTES);
         for _ in 0..LINES_IN_FLIGHT_MAX {
             let permit = permits.clone().acquire_owned().await.unwrap();

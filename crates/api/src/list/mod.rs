@@ -1,4 +1,5 @@
-//! The list of values over HTTP. Client nodes and proposers take writes, and learners serve reads.
+//! Serves the list of values over HTTP. Client nodes and proposers accept writes (`ListService`),
+//! and learners serve reads (`ValuesService`).
 
 mod events;
 mod legacy;
@@ -30,7 +31,7 @@ pub(super) struct ListService {
     pub(super) streams: Streams,
     pub(super) list: ListClient,
     pub(super) learners: LearnerClient,
-    /// Present in a proposer.
+    /// Present only on a proposer node.
     pub(super) proposer: Option<ProposerHandle>,
 }
 

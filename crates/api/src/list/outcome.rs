@@ -1,4 +1,5 @@
-//! `GET /requests/{id}`: what became of a write.
+//! Serves `GET /requests/{id}`, which reports the outcome of an earlier write to the list or the
+//! keys.
 
 use hyper::StatusCode;
 use paxosd_core::paxos::state_machine::Outcome;
@@ -12,8 +13,8 @@ use crate::request::parse_request_id;
 use crate::response::{Fields, HttpResult};
 
 impl ListService {
-    /// What the gateway can find out. It cancels a write that nobody retries any more, so that its
-    /// outcome is final.
+    /// Handles `GET /requests/{id}` on a node with a gateway. The gateway cancels a write that is
+    /// no longer being retried, so that the reported outcome is final.
     pub(crate) async fn request(&self, id: &str) -> HttpResult {
         let id = parse_request_id(id)?;
         let (outcome, chosen) = self.list.outcome(id).await?;
@@ -23,10 +24,11 @@ impl ListService {
 }
 
 impl ValuesService {
-    /// What the log knows of a request: the gateways ask this.
+    /// Handles `GET /requests/{id}` on a learner: reports the outcome according to the log.
+    /// Gateways use this route.
     pub(crate) async fn outcome(&self, id: &str) -> HttpResult {
-        let name = parse_request_id(id)?;
-        let verdict = self.learner.verdict(name).await?;
+        let command = parse_request_id(id)?;
+        let verdict = self.learner.verdict(command).await?;
         let verdict = verdict.ok_or_else(|| Problem::not_found(&format!("request {id}")))?;
         let mut body = describe(verdict.outcome, verdict.chosen);
         if let Some(target) = verdict.cancel {
@@ -36,8 +38,8 @@ impl ValuesService {
     }
 }
 
-/// The fields that describe `outcome`. If the request was applied, `chosen` adds its slot and the
-/// ballot at which it was chosen.
+/// Returns the JSON fields that describe `outcome`. If the request was applied, `chosen` adds its
+/// slot and the ballot at which it was chosen.
 fn describe(outcome: Outcome, chosen: Option<(Slot, Ballot)>) -> Fields {
     let state = Fields::of(json!({ "state": outcome.state() }));
     let applied = match (outcome.indices(), outcome.revision()) {

@@ -1,4 +1,4 @@
-//! `GET /read`: forwards a read of values to a learner that answers.
+//! Serves `GET /read` on a client node, which forwards the read of values to an available learner.
 
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
@@ -16,12 +16,13 @@ use crate::response::{HttpResult, served_by};
 const SHORT_VALUES_MAX: u32 = 16;
 
 impl ListService {
-    /// Short reads go over a link if they can, and all others over HTTP.
+    /// Handles `GET /read`. A short read uses the link to a learner if it can, and all others use
+    /// HTTP.
     pub(crate) async fn read(&self, request: Request<Incoming>) -> HttpResult {
         let query = Query::of(request.uri());
         let timeout = timeout_of(&self.settings.config(), query)?;
         let mut use_http = UseHttp::default();
-        // A learner would decline it while the users are enabled.
+        // While authentication is enabled, a learner declines reads over links.
         if let Some(reading) = short_reading(query)
             && !self.list.are_users_enabled()
         {
@@ -46,7 +47,8 @@ impl ListService {
     }
 }
 
-/// The read that a query asks for, if the query is valid and short enough for a link.
+/// Returns the read that `query` requests, if the query is valid and the read is short enough for a
+/// link.
 fn short_reading(query: Query<'_>) -> Option<Reading> {
     let linearizable = is_linearizable(query).ok()?;
     let limit = query.parse("limit").ok()??;

@@ -15,7 +15,7 @@ struct ResponsesBody<'a> {
     responses: Vec<ResponseBody<'a>>,
 }
 
-/// A delivered value in the answer of `/get-responses`.
+/// A delivered value in the response of `/get-responses`.
 #[derive(Serialize)]
 pub(crate) struct ResponseBody<'a> {
     learner_id: u8,

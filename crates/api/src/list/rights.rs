@@ -1,7 +1,7 @@
-//! Confirms a user's rights before events leave the node.
+//! Confirms a user's permissions before events leave the node.
 //!
-//! A node's copy of the users can be a second old. That would give a stream or a long wait the
-//! events that were appended after its right had ended.
+//! A node's copy of the users can be a second old. Without this check, a stream or a long poll
+//! could return events that were appended after its caller's permission was revoked.
 
 use std::sync::Arc;
 
@@ -18,17 +18,19 @@ use crate::request::is_linearizable;
 use crate::response::{HttpResult, abort_unless};
 use crate::revocation;
 
-/// Passes `response` on as long as the `caller` has its rights.
+/// Returns `response`, but lets its data through only while `caller` still has its permissions. A
+/// page is checked once, and a stream before each chunk. Only users from the log are checked.
 pub(crate) async fn while_allowed<B>(
     shared: &Arc<Shared>,
-    (caller, request): (&Admission, &Request<B>),
+    caller: &Admission,
+    request: &Request<B>,
     mut response: Response<Body>,
 ) -> HttpResult {
     if caller.user_pass.is_none() || !response.status().is_success() {
         return Ok(response);
     }
     if response.headers().get(CONTENT_TYPE) == Some(&JSON) {
-        // As with keys, a stale read goes by the node's copy.
+        // As with keys, a stale read relies on this node's copy of the users.
         if is_linearizable(Query::of(request.uri()))? {
             confirm(shared, caller).await?;
         }
@@ -36,7 +38,8 @@ pub(crate) async fn while_allowed<B>(
     }
     let (mut to, gone, body) = Body::channel(1);
     let mut events = std::mem::replace(response.body_mut(), body);
-    let (node, caller) = (shared.clone(), caller.clone());
+    let node = shared.clone();
+    let caller = caller.clone();
     shared.tracker.spawn(gone.run_until_cancelled_owned(async move {
         let pass_on = async {
             while let Some(frame) = events.frame().await {
@@ -50,7 +53,8 @@ pub(crate) async fn while_allowed<B>(
     Ok(response)
 }
 
-/// Readers that ask at the same time share one lookup.
+/// Updates this node's copy of the users, and fails if `caller` has lost its permissions.
+/// Concurrent readers share one lookup.
 async fn confirm(shared: &Shared, caller: &Admission) -> Result<(), Problem> {
     confirm_users(shared, None, shared.client_timeout()).await?;
     let is_allowed = shared.access.guard().still_allows(caller);

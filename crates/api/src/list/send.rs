@@ -1,4 +1,5 @@
-//! `POST /send` and `POST /propose`: hands a write to the gateway, and responds with its outcome.
+//! Serves `POST /send` and `POST /propose`, which hand a write to the gateway, and respond with its
+//! outcome.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -19,24 +20,24 @@ use super::{ListService, Write};
 use crate::request::{json_body, parse_object, timeout_or};
 use crate::response::HttpResult;
 
-/// The answer to a write that did not fail.
+/// The response to a write that did not fail.
 #[derive(Serialize)]
 #[serde(untagged)]
 pub(crate) enum WriteResponse {
     /// The write is under way, and its caller does not wait for it.
     Accepted(AcceptedBody),
-    /// It is delivered.
+    /// The write was chosen and delivered.
     Delivered(WrittenBody),
 }
 
-/// The answer to a caller that does not wait.
+/// The response to a write whose caller does not wait for the outcome.
 #[derive(Serialize)]
 pub(crate) struct AcceptedBody {
     request_id: String,
     status: &'static str,
 }
 
-/// The answer to a delivered write.
+/// The response to a delivered write.
 #[derive(Serialize)]
 pub(crate) struct WrittenBody {
     status: &'static str,
@@ -65,7 +66,8 @@ struct ProposeBody<'a> {
 }
 
 impl WriteResponse {
-    /// `status` is the word for a delivered write. `is_list` adds the first and the last index.
+    /// Builds the response. `status` is the text of the `status` field for a delivered write.
+    /// `is_list` adds the first and the last index.
     pub(super) fn of(settled: Settled, status: &'static str, is_list: bool) -> Self {
         match settled {
             Settled::Accepted(id) => {
@@ -89,6 +91,8 @@ impl WriteResponse {
 }
 
 impl ListService {
+    /// Handles `POST /send` on a client node: appends the values in a JSON body, or the lines of an
+    /// NDJSON body.
     pub(crate) async fn send(
         &self,
         caller: &Admission,
@@ -101,11 +105,14 @@ impl ListService {
         let query = Query::of(request.uri());
         let write = Write::parse(&self.settings.config().limits, &body, request.headers(), query)
             .map_err(not_applied)?;
-        // The values are copied. The body's memory is freed now, because the outcome may take long.
+        // The values are copied. Free the body's memory now, because the outcome may take a long
+        // time.
         drop(body);
         self.write(caller, write, "value sent").await
     }
 
+    /// Handles `POST /propose` on a proposer. With `?forward=false`, only the leader accepts the
+    /// write.
     pub(crate) async fn propose(
         &self,
         caller: &Admission,
@@ -134,12 +141,14 @@ impl ListService {
             }
         }
         write.wait = fields.wait.unwrap_or(write.wait);
-        // The values are copied. The body's memory is freed now, because the outcome may take long.
+        // The values are copied. Free the body's memory now, because the outcome may take a long
+        // time.
         drop(body);
         self.write(caller, write, "proposal received").await
     }
 
-    /// Hands a write to the gateway, which keeps the order of these calls.
+    /// Hands a write to the gateway, which keeps writes in the order of these calls. `pass` lets
+    /// the learners check that the user has not been revoked.
     pub(super) async fn submit(
         &self,
         pass: Option<Pass>,
@@ -149,7 +158,7 @@ impl ListService {
         self.list.submit_with(pass, write.values, write.key, timeout, write.wait).await
     }
 
-    /// How long the caller of a write waits: `timeout_ms`, or the configured time.
+    /// Returns how long a write waits for its outcome: `timeout_ms`, or else `client.timeout_ms`.
     pub(super) fn timeout(&self, timeout_ms: Option<u64>) -> Duration {
         timeout_or(timeout_ms, self.settings.config().client.timeout_ms)
     }
@@ -157,14 +166,17 @@ impl ListService {
     /// Writes the values, and responds with `status` when they are delivered.
     async fn write(&self, caller: &Admission, write: Write, status: &'static str) -> HttpResult {
         let is_list = write.is_list;
-        let mut rights = self.list.rights(caller);
+        let mut permissions = self.list.rights(caller);
+        // A write that does not wait cannot be submitted again if learners refuse its pass. So
+        // bring the pass up to date first.
         if !write.wait {
-            rights.confirm().await?;
+            permissions.confirm().await?;
             self.list.await_users().await;
         }
         let settled = loop {
-            let settled = self.list.settled(self.submit(rights.pass(), write.clone()).await?).await;
-            if !rights.retries(settled.as_ref().err()).await? {
+            let settled =
+                self.list.settled(self.submit(permissions.pass(), write.clone()).await?).await;
+            if !permissions.retries(settled.as_ref().err()).await? {
                 break settled?;
             }
         };

@@ -1,4 +1,7 @@
-//! Sends the answers to reads over HTTP, long ones in pieces as their callers take them.
+//! Sends the responses to reads and watches of the list. A long response is produced in pieces, at
+//! the pace at which its caller reads.
+//!
+//! A `Text` is a response in progress: it knows which values remain, and formats the next piece.
 
 use std::time::Duration;
 
@@ -18,30 +21,35 @@ use super::ValuesService;
 use crate::request::first_event;
 use crate::response::{HttpResult, abort_unless};
 
-/// Names the history of the list in which a watch runs.
+/// The response header that names the history of the list in which a watch runs. Each restore from
+/// a backup starts a new history.
 const HISTORY: HeaderName = HeaderName::from_static("paxos-history");
 
-/// Chunks between the task that writes an answer and its connection. One piece is made at a time,
-/// so it holds no more.
+/// The maximum number of chunks that are queued for the connection. A response has only one piece
+/// in memory at a time, so a longer queue would stay empty.
 const CHUNKS_MAX: usize = 1;
 
 /// How long a quorum may take to confirm the end of the list for a new watch. A client node then
 /// has time left for another learner.
 const OPENED_WITHIN: Duration = Duration::from_secs(2);
 
-/// After this time without a value, a watch asks again. Then it outlasts an election.
+/// After this time without a value, a watch asks a quorum whether the list has really not grown.
 pub(super) const CONFIRM_AFTER: Duration = Duration::from_secs(3);
+/// How long a quorum may take to confirm the end of the list for a running watch. It is long
+/// enough to outlast an election.
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(5);
 
-/// A stream that passes over values of other names tells its position at most this often.
+/// A stream of events that only skips values with other names sends its position at most this
+/// often.
 const POSITION_PAUSE: Duration = Duration::from_secs(1);
 
-/// After values of other names, a waiting reader lets some more gather.
+/// After values that it did not select, a waiting reader pauses for this time. It then scans
+/// several new values at once.
 pub(super) const GATHER: Duration = Duration::from_millis(10);
 
 impl ValuesService {
-    /// Answers with `text`, which begins where `plan` says. A long answer that gets no memory
-    /// within `timeout` is refused.
+    /// Responds with `text`, which covers the values in `plan`. A long response is refused if it
+    /// gets no memory within `timeout`.
     pub(crate) async fn respond_with(
         &self,
         mut text: Text,
@@ -51,12 +59,14 @@ impl ValuesService {
         if let Some(values) = plan.short(&text) {
             return Ok(json_bytes(StatusCode::OK, text.whole(values)));
         }
-        // The answer may take long, and the plan holds values.
+        // Sending may take long, and the plan keeps values in memory.
         drop(plan);
-        let first = self.first_piece(&mut text, timeout).await?;
-        Ok(self.respond_from(first, text))
+        let (caller, first) = self.first_piece(&mut text, timeout).await?;
+        Ok(self.respond_from(caller, first, text))
     }
 
+    /// Produces the first piece of `text`. Also returns the reader's share of the memory budget,
+    /// which the later pieces need. Fails with 429 if no memory is free within `timeout`.
     pub(super) async fn first_piece(
         &self,
         text: &mut Text,
@@ -67,10 +77,11 @@ impl ValuesService {
         Ok((caller, first.map_err(|_| no_memory())??))
     }
 
-    /// Answers with the first piece of `text`, and then with its rest.
+    /// Responds with the piece `first`. If `text` has more, a background task streams the rest.
     pub(super) fn respond_from(
         &self,
-        (caller, first): (Caller, Bytes),
+        caller: Caller,
+        first: Bytes,
         mut text: Text,
     ) -> Response<Body> {
         if text.is_whole() {
@@ -90,29 +101,32 @@ impl ValuesService {
         response(body)
     }
 
-    /// Streams values as they are delivered.
+    /// Handles `GET /watch` on a learner: streams values as they are delivered.
     pub(crate) async fn watch(&self, request: &Request<Incoming>) -> HttpResult {
         self.stream(first_event(request)?.map(Index::new), None).await
     }
 
-    /// Streams all values, or only some `events`.
+    /// Streams the values from the index `start` on, or only new values if `start` is `None`. With
+    /// `events`, only the selected events are sent.
     pub(super) async fn stream(
         &self,
-        wanted: Option<Index>,
+        start: Option<Index>,
         events: Option<Selection>,
     ) -> HttpResult {
         let next = self.learner.serving_for(false)?.delivered.borrow().next();
-        let from = match wanted {
+        let from = match start {
             Some(from) if from < next => from.max(Index::FIRST),
-            // It has nothing to send. If it is cut off, another learner should take the watch.
+            // This learner has nothing to send yet. Confirm that with a quorum: if the learner is
+            // cut off, another learner should serve the watch.
             _ => {
                 let end = self.confirmed_end(OPENED_WITHIN).await?;
-                wanted.unwrap_or(end)
+                start.unwrap_or(end)
             }
         };
-        self.learner.check_kept(from).await.map_err(|it| self.explain(it))?;
-        // Without data it is no event, but a browser continues after it.
-        let position = wanted.is_none().then(|| format!("id: {}\n\n", from.get() - 1));
+        self.learner.check_kept(from).await.map_err(|error| self.explain(error))?;
+        // Tell the caller where the stream starts. An id without data is not an event, but a
+        // browser resumes after it.
+        let position = start.is_none().then(|| format!("id: {}\n\n", from.get() - 1));
         let mut text = Text::events(from).selecting(events);
         let (mut to, gone, body) = Body::channel(CHUNKS_MAX);
         let service = self.clone();
@@ -126,36 +140,42 @@ impl ValuesService {
             abort_unless(!text.is_inside_value(), to);
         });
         let mut response = sse::stream(body);
-        let history = self.learner.history().and_then(|it| it.to_string().try_into().ok());
-        response.headers_mut().extend(history.map(|it| (HISTORY, it)));
+        let history =
+            self.learner.history().and_then(|history| history.to_string().try_into().ok());
+        response.headers_mut().extend(history.map(|history| (HISTORY, history)));
         Ok(response)
     }
 
-    /// The index after the newest value, as a quorum confirms it.
+    /// Returns the index after the newest value, as confirmed by a quorum.
     async fn confirmed_end(&self, timeout: Duration) -> Result<Index, Problem> {
         let newest = Reading { linearizable: true, after: Index::ZERO, from: None, limit: 1 };
         Ok(self.learner.plan(newest, timeout).await?.delivered.next())
     }
 
-    /// Goes on until the learner does not serve or is cut off, or the caller has gone.
+    /// Sends new values until the learner stops serving or is cut off, or the caller disconnects.
     async fn send_events(&self, text: &mut Text, to: &mut BodySender) {
         let Ok(learner) = self.learner.serving() else { return };
-        let (caller, mut delivered) = (learner.room.caller(), learner.delivered.clone());
-        let (mut position_at, mut untold) = (Instant::now(), None);
+        let caller = learner.room.caller();
+        let mut delivered = learner.delivered.clone();
+        let mut next_position_at = Instant::now();
+        let mut unsent_position = None;
         loop {
             text.extend(delivered.borrow_and_update().next());
             while !text.is_whole() {
                 let found = text.found();
                 let Ok(piece) = self.learner.piece(&caller, text).await else { return };
-                untold = None;
+                unsent_position = None;
+                // A piece without a selected event has only the stream's position. Limit their
+                // rate.
                 if found.is_some() && found == text.found() {
-                    if Instant::now() < position_at && text.is_whole() {
-                        // A copy, because the next piece waits for this one.
-                        untold = Some(Bytes::copy_from_slice(&piece));
+                    if Instant::now() < next_position_at && text.is_whole() {
+                        // Keep a copy, because the next piece is produced only after this piece is
+                        // dropped.
+                        unsent_position = Some(Bytes::copy_from_slice(&piece));
                         sleep(GATHER).await;
                         continue;
                     }
-                    position_at = Instant::now() + POSITION_PAUSE;
+                    next_position_at = Instant::now() + POSITION_PAUSE;
                 }
                 if to.send_data(piece).await.is_err() {
                     return;
@@ -164,8 +184,8 @@ impl ValuesService {
             let sent = tokio::select! {
                 changed = delivered.changed() => if changed.is_ok() { Ok(()) } else { return },
                 () = self.until_unconfirmed() => return,
-                () = sleep(POSITION_PAUSE), if untold.is_some() => {
-                    to.send_data(untold.take().unwrap_or_default()).await
+                () = sleep(POSITION_PAUSE), if unsent_position.is_some() => {
+                    to.send_data(unsent_position.take().unwrap_or_default()).await
                 }
                 () = sleep(sse::HEARTBEAT) => to.send_data(sse::HEARTBEAT_TEXT).await,
             };
@@ -175,7 +195,8 @@ impl ValuesService {
         }
     }
 
-    /// A quiet list looks like one that this learner no longer hears of.
+    /// Completes when a quorum fails to confirm the end of the list. Without this check, a learner
+    /// that is cut off would look like an idle list.
     async fn until_unconfirmed(&self) {
         loop {
             sleep(CONFIRM_AFTER).await;
@@ -185,7 +206,7 @@ impl ValuesService {
         }
     }
 
-    /// Sends what is left of `text`. Whether that worked.
+    /// Sends the rest of `text`. Returns whether all of it was sent.
     async fn send_rest(&self, caller: &Caller, text: &mut Text, to: &mut BodySender) -> bool {
         while !text.is_whole() {
             let Ok(piece) = self.learner.piece(caller, text).await else { return false };
@@ -197,8 +218,8 @@ impl ValuesService {
     }
 }
 
-/// An answer of one piece. The learner counts it until the caller has taken it, so do not count
-/// it again with the other answers of the node.
+/// Returns a response that consists of one piece. The learner's budget already counts the piece
+/// until the caller has read it, so the node's budget for responses must not count it again.
 fn in_one_piece(piece: Bytes) -> Response<Body> {
     response(Body::counted(piece))
 }
@@ -209,7 +230,7 @@ fn response(body: Body) -> Response<Body> {
     response
 }
 
-/// The error when slow callers have used up the memory budget for responses.
+/// Returns the 429 error for when slow callers have used up the memory budget for responses.
 fn no_memory() -> Problem {
     Problem::too_many_requests("Too many answers wait for their callers", RETRY)
         .detail("the memory for answers is in use by callers who read slowly")

@@ -1,4 +1,4 @@
-//! Reads of values at a learner: a page, one value, or the newest values of one gateway.
+//! Serves reads of the list on a learner: a page, one value, or the newest values of one gateway.
 
 use std::time::Duration;
 
@@ -23,18 +23,20 @@ use crate::response::HttpResult;
 /// The default number of values on a page.
 const PAGE_DEFAULT: usize = 1000;
 
-/// How many of the newest values are searched for those of one gateway.
+/// How many of the newest values `/deliveries` searches for those that one gateway has written.
 const DELIVERIES_SEARCHED: u64 = 10_000;
 
-/// The total size of the values that this search returns.
+/// The maximum total size of the values that `/deliveries` returns.
 const DELIVERIES_BYTES_MAX: usize = 4 << 20;
 
 impl ValuesService {
-    /// A page of values.
+    /// Handles `GET /get-values`: returns a page of values.
     pub(crate) async fn get_values(&self, request: &Request<Incoming>) -> HttpResult {
         let (reading, timeout) = read_query(&self.settings.config(), Query::of(request.uri()))?;
-        let plan = self.learner.plan(reading, timeout).await.map_err(|it| self.explain(it))?;
-        // Once the answer has begun, the caller cannot turn to another learner.
+        let plan =
+            self.learner.plan(reading, timeout).await.map_err(|error| self.explain(error))?;
+        // Check for lost values now. Once the response has started, the caller cannot fail over to
+        // another learner.
         let is_wanted =
             |[first, last]: &[u64; 2]| plan.from.get() <= *last && *first < plan.until.get();
         let lost = self.learner.disk_report().missing.iter().copied().find(is_wanted);
@@ -45,19 +47,22 @@ impl ValuesService {
         self.respond_with(Text::page(&plan).in_history(self.learner.history()), plan, timeout).await
     }
 
-    /// Tells skipped indices from deleted values: only a reader at their start has missed nothing.
+    /// Converts the error of a read into an HTTP error, which distinguishes deleted values from
+    /// indices that a restore has skipped. The error names the skipped range, because only a reader
+    /// that stands at its start has missed nothing.
     pub(super) fn explain(&self, error: CallError) -> Problem {
         let CallError::Deleted { from, .. } = error else { return error.into() };
-        let history = self.learner.history().map(|it| it.to_string());
+        let history = self.learner.history().map(|history| history.to_string());
         let problem = Problem::from(error).member("history", history);
         let Some(gap) = self.learner.gap_around(from) else { return problem };
-        let (first, last) = (gap.from.get(), gap.until.get() - 1);
+        let first = gap.from.get();
+        let last = gap.until.get() - 1;
         problem
             .detail(format!("a restore has skipped the indices from {first} to {last}"))
             .member("skipped", json!({ "first_index": first, "last_index": last }))
     }
 
-    /// One value.
+    /// Handles `GET /values/{index}`: returns one value.
     pub(crate) async fn value(&self, index: &str) -> HttpResult {
         let wanted: u64 = index.parse().ok().filter(|&index| index > 0).ok_or_else(|| {
             Problem::bad_request("Bad index").detail(format!("`{index}` is not an index from 1 on"))
@@ -65,7 +70,8 @@ impl ValuesService {
         let from = Some(Index::new(wanted));
         let reading = Reading { linearizable: true, after: Index::ZERO, from, limit: 1 };
         let timeout = self.settings.client_timeout();
-        let plan = self.learner.plan(reading, timeout).await.map_err(|it| self.explain(it))?;
+        let plan =
+            self.learner.plan(reading, timeout).await.map_err(|error| self.explain(error))?;
         if plan.from == plan.until {
             return Err(Problem::not_found(&format!("index {index}"))
                 .detail(format!("the highest index is {}", plan.delivered)));
@@ -73,7 +79,8 @@ impl ValuesService {
         self.respond_with(Text::object(&plan), plan, timeout).await
     }
 
-    /// The newest values that one gateway sent, for a gateway that has restarted.
+    /// Handles `GET /deliveries/{client}`: returns the newest values that one gateway has written.
+    /// A gateway that has restarted rebuilds its `/get-responses` from them.
     pub(crate) async fn deliveries(&self, client: &str, request: &Request<Incoming>) -> HttpResult {
         let client = client.parse().ok().and_then(|id| NodeId::new(id).ok()).ok_or_else(|| {
             Problem::bad_request("Bad client id").detail(format!("`{client}` is no node id"))
@@ -96,17 +103,17 @@ impl ValuesService {
     }
 }
 
-/// The read that the query of `/get-values` asks for, and its timeout.
+/// Parses the query of `/get-values` into a read and its timeout.
 pub(crate) fn read_query(
     config: &Config,
     query: Query<'_>,
 ) -> Result<(Reading, Duration), Problem> {
     let linearizable = is_linearizable(query)?;
     let limit: usize = query.parse("limit")?.unwrap_or(PAGE_DEFAULT);
-    let most = config.learner.page_values_max;
-    if limit == 0 || limit > most {
+    let limit_max = config.learner.page_values_max;
+    if limit == 0 || limit > limit_max {
         return Err(Problem::bad_request("Bad query")
-            .detail(format!("limit={limit} is not in 1 to {most}")));
+            .detail(format!("limit={limit} is not in 1 to {limit_max}")));
     }
     let reading = Reading {
         linearizable,
@@ -117,12 +124,12 @@ pub(crate) fn read_query(
     Ok((reading, timeout_of(config, query)?))
 }
 
-/// The JSON text of a value.
+/// Returns the JSON text of a value, or `None` if it is not valid JSON.
 pub(crate) fn raw(value: &ValueAt) -> Option<&RawValue> {
     serde_json::from_slice(&value.value).ok()
 }
 
-/// A value with all that is known of it.
+/// A value in a response, with its index and origin.
 #[derive(Serialize)]
 pub(crate) struct ValueBody<'a> {
     index: u64,

@@ -1,4 +1,4 @@
-//! `GET /watch` on a client node: passes on a learner's stream of new values.
+//! Serves `GET /watch` on a client node, which forwards a learner's stream of new values.
 
 use std::time::Duration;
 
@@ -13,12 +13,13 @@ use super::{ListService, ValuesService};
 use crate::request::{first_event, timeout_of};
 use crate::response::{HttpResult, abort_unless, served_by};
 
-/// A learner that sends not even its heartbeat for this long is gone.
+/// A learner that does not even send its heartbeat for this long is considered gone.
 const SILENCE: Duration = sse::HEARTBEAT.saturating_add(Duration::from_secs(5));
 
 impl ListService {
-    /// The learner of this process serves the stream if it can. The stream ends with its learner,
-    /// and the caller continues with `Last-Event-ID`.
+    /// Handles `GET /watch`. The learner in this process serves the stream if it can, and otherwise
+    /// another learner. The stream ends when that learner fails, and the caller resumes with
+    /// `Last-Event-ID`.
     pub(crate) async fn watch(&self, request: &Request<Incoming>) -> HttpResult {
         let from = first_event(request)?;
         let timeout = timeout_of(&self.settings.config(), Query::of(request.uri()))?;
@@ -31,14 +32,15 @@ impl ListService {
         self.relay(&path, timeout).await
     }
 
-    /// The learner of this process with its name, if there is one.
+    /// Returns the name of the learner in this process and a service that reads from it, if there
+    /// is such a learner.
     pub(super) fn local_values(&self) -> Option<(String, ValuesService)> {
         let (id, learner) = self.learners.local()?;
         let service = ValuesService::new(self.settings.clone(), self.streams.clone(), learner);
         Some((self.settings.name_of(id.node()), service))
     }
 
-    /// Passes on the stream that a learner has at `path`.
+    /// Opens the event stream at `path` on a learner, and forwards it to the caller.
     pub(super) async fn relay(&self, path: &str, timeout: Duration) -> HttpResult {
         let (learner, mut response) = self.learners.open_stream(path, timeout).await?;
         if response.status().is_success() {
@@ -56,7 +58,7 @@ impl ListService {
     }
 }
 
-/// Copies events to a caller.
+/// Copies a learner's server-sent events to a caller.
 struct Relay {
     to: BodySender,
     /// The last two bytes that were sent. An event ends with an empty line.
@@ -64,7 +66,7 @@ struct Relay {
 }
 
 impl Relay {
-    /// Goes on until the learner or the caller is gone.
+    /// Copies `events` until the learner's stream ends or falls silent, or the caller disconnects.
     async fn run(&mut self, mut events: Body) -> Option<()> {
         loop {
             let frame = timeout(SILENCE, events.frame()).await.ok()??.ok()?;

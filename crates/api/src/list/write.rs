@@ -1,4 +1,4 @@
-//! Reads a write from a request: its values, its idempotency key and its options.
+//! Parses a write to the list from a request: its values, its idempotency key and its options.
 
 use std::borrow::Cow;
 
@@ -20,7 +20,7 @@ pub(crate) const KEY_HEADER: HeaderName = HeaderName::from_static("idempotency-k
 /// The longest `Idempotency-Key`, in bytes.
 const KEY_BYTES_MAX: usize = 255;
 
-/// A write request.
+/// A parsed request to append values to the list.
 #[derive(Debug, Clone)]
 pub struct Write {
     /// The values, each exactly as the caller wrote it.
@@ -29,8 +29,10 @@ pub struct Write {
     pub key: Option<IdempotencyKey>,
     /// Whether the caller waits for the outcome.
     pub wait: bool,
+    /// The caller's `?timeout_ms=`.
     pub(crate) timeout_ms: Option<u64>,
-    /// Whether the caller sent a list, `values`. Then the answer has a first and a last index.
+    /// Whether the caller sent an array in `values`. The response then has a first and a last
+    /// index.
     pub(crate) is_list: bool,
 }
 
@@ -67,10 +69,12 @@ impl Write {
             return Err(value_required());
         }
         check_values(limits, &given)?;
-        // The usual body has no space for a condition, and is parsed only once.
-        let frame = if is_list { r#"{"values":[}"# } else { r#"{"value":"# }.len();
-        let known = frame + given.iter().map(|value| value.get().len() + 1).sum::<usize>();
-        if body.len() >= known + conditions::BYTES_MIN {
+        // Parse the body again only if it is longer than its values and their punctuation explain.
+        // The usual body has no space for a condition.
+        let punctuation_bytes = if is_list { r#"{"values":[}"# } else { r#"{"value":"# }.len();
+        let explained_bytes =
+            punctuation_bytes + given.iter().map(|value| value.get().len() + 1).sum::<usize>();
+        if body.len() >= explained_bytes + conditions::BYTES_MIN {
             conditions::refuse_in(body)?;
         }
         let key = key_of(headers)?.map(|key| IdempotencyKey::of(&key));
@@ -85,8 +89,8 @@ impl Write {
     }
 }
 
-/// The text of the caller's `Idempotency-Key`. It may be a quoted string as in RFC 8941:
-/// `"order-1"` is the same key as `order-1`.
+/// Returns the text of the caller's `Idempotency-Key`, if it has sent one. The header may be a
+/// quoted string as in RFC 8941: `"order-1"` is the same key as `order-1`.
 pub(crate) fn key_of(headers: &HeaderMap) -> Result<Option<Cow<'_, [u8]>>, Problem> {
     let Some(header) = headers.get(KEY_HEADER) else { return Ok(None) };
     let wrong = |why: String| Problem::bad_request("Bad Idempotency-Key").detail(why);
@@ -103,7 +107,8 @@ pub(crate) fn key_of(headers: &HeaderMap) -> Result<Option<Cow<'_, [u8]>>, Probl
     Err(wrong(format!("a key has 1 to {KEY_BYTES_MAX} bytes")))
 }
 
-/// The text of a quoted string. `quoted` is everything after the first quote.
+/// Unescapes a quoted string, or returns `None` if it is malformed. `quoted` is everything after
+/// the opening quote.
 fn unquoted(quoted: &[u8]) -> Option<Vec<u8>> {
     let mut bytes = quoted.strip_suffix(b"\"")?.iter();
     let mut text = Vec::with_capacity(quoted.len());
@@ -117,7 +122,7 @@ fn unquoted(quoted: &[u8]) -> Option<Vec<u8>> {
     Some(text)
 }
 
-/// Checks values that are appended together.
+/// Checks the number and the sizes of values that are appended together, and rejects `null`.
 pub(crate) fn check_values(limits: &Limits, values: &[&RawValue]) -> Result<(), Problem> {
     if values.iter().any(|value| value.get() == "null") {
         return Err(value_required());
@@ -141,34 +146,35 @@ pub(crate) fn check_value(limits: &Limits, value: &RawValue) -> Result<(), Probl
     Err(value_too_large(limits, bytes))
 }
 
-/// The values of a batch: one as it is, several as a list, `None` for a no-op.
+/// Returns the values of a batch as JSON: a single value as it is, several values as an array, and
+/// `None` if the batch has no values.
 pub(crate) fn render_values(batch: &Batch) -> Option<Box<RawValue>> {
     let mut values: Vec<Box<RawValue>> = Vec::new();
     for command in batch.commands() {
         let Ok(command) = command else { break };
         if let (_, Operation::Write { values: written, .. }) = command.operation.split() {
-            values.extend(written.iter().filter_map(|it| serde_json::from_slice(it).ok()));
+            values.extend(written.iter().filter_map(|value| serde_json::from_slice(value).ok()));
         }
     }
     if values.len() > 1 { to_raw_value(&values).ok() } else { values.pop() }
 }
 
-/// The error for a write with `count` values, which is more than `limits` allow.
+/// Returns the error for a write with `count` values, which is more than `limits` allow.
 fn too_many_values(limits: &Limits, count: usize) -> Problem {
-    let most = limits.request_values;
-    // Older programs read the two numbers from `limit_bytes` and `size_bytes`, so these stay.
-    too_large("limits.request_values", most, Some(count))
-        .detail(format!("the request has {count} values; limits.request_values allows {most}"))
-        .member("limit_values", most)
+    let limit = limits.request_values;
+    // Older clients read the two counts from `limit_bytes` and `size_bytes`, so those fields stay.
+    too_large("limits.request_values", limit, Some(count))
+        .detail(format!("the request has {count} values; limits.request_values allows {limit}"))
+        .member("limit_values", limit)
         .member("size_values", count)
         .hint("send the values in several requests, or as a stream of lines")
 }
 
-/// The error for a value of `bytes` bytes, which is more than `limits` allow.
+/// Returns the error for a value of `bytes` bytes, which is more than `limits` allow.
 fn value_too_large(limits: &Limits, bytes: usize) -> Problem {
-    let most = limits.value_bytes;
-    too_large("limits.value_bytes", most, Some(bytes))
-        .detail(format!("a value has {bytes} bytes; limits.value_bytes allows {most}"))
+    let limit = limits.value_bytes;
+    too_large("limits.value_bytes", limit, Some(bytes))
+        .detail(format!("a value has {bytes} bytes; limits.value_bytes allows {limit}"))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! `/prepare` and `/accept`: a person plays the proposer.
+//! Serves `/prepare` and `/accept`, with which a person acts as a proposer by hand.
 
 use std::time::Duration;
 
@@ -25,8 +25,8 @@ use crate::list::{check_value, render_values};
 use crate::request::{json_body, missing_information, parse_object};
 use crate::response::HttpResult;
 
-/// How far a round written by hand may be ahead of the clock. Without a limit, one call could use
-/// up all ballots.
+/// How far the round of a hand-written ballot may be ahead of the clock. Rounds are Unix times in
+/// milliseconds. Without a limit, one call could use up all ballots.
 const ROUND_AHEAD_MS_MAX: u64 = 24 * 3600 * 1000;
 
 #[derive(Deserialize)]
@@ -87,6 +87,8 @@ impl BallotService {
         Self { settings, clock, acceptor }
     }
 
+    /// Handles `POST /prepare`: sends a phase 1 message to the acceptor, and returns its promise
+    /// with the accepted values.
     pub(crate) async fn prepare(&self, request: &mut Request<Incoming>) -> HttpResult {
         check_protocol_calls(&self.settings.config())?;
         let body = json_body(&self.settings.config(), request).await?;
@@ -113,6 +115,8 @@ impl BallotService {
         Ok(json_answer(StatusCode::OK, &body))
     }
 
+    /// Handles `POST /accept`: sends a phase 2 message to the acceptor. Without `slot`, the value
+    /// goes into the slot after the acceptor's highest vote.
     pub(crate) async fn accept(&self, request: &mut Request<Incoming>) -> HttpResult {
         check_protocol_calls(&self.settings.config())?;
         let body: Bytes = json_body(&self.settings.config(), request).await?;
@@ -138,7 +142,8 @@ impl BallotService {
         Ok(json_answer(StatusCode::OK, &json!({ "status": "accepted", "slot": slot })))
     }
 
-    /// The ballot that a request names.
+    /// Returns the ballot that a request names. Fails if the proposal number belongs to another
+    /// proposer, or is too far ahead of the clock.
     fn ballot(&self, proposer: Option<u64>, number: Option<u64>) -> Result<Ballot, Problem> {
         let proposer = proposer.ok_or_else(|| missing_information("proposer_id"))?;
         let number = number.ok_or_else(|| missing_information("proposal_number"))?;
@@ -162,6 +167,7 @@ impl BallotService {
         Ok(ballot)
     }
 
+    /// Sends `message` to the acceptor in its current epoch. Fails if the acceptor does not vote.
     async fn ask_acceptor(&self, message: ToAcceptor) -> Result<Reply, Problem> {
         let acceptor = &self.acceptor;
         let epoch = match acceptor.status().state {
@@ -186,6 +192,7 @@ impl BallotService {
     }
 }
 
+/// Returns the response for a `Nack`: status 200, with `"status": "rejected"` and the reason.
 fn refused(reply: &Reply) -> HttpResult {
     let Reply::Nack { refusal, .. } = reply else { return Err(stopping()) };
     let message = match refusal {
@@ -203,8 +210,8 @@ fn refused(reply: &Reply) -> HttpResult {
     Ok(json_answer(StatusCode::OK, &json!({ "status": "rejected", "message": message })))
 }
 
-/// The batch for a value written by hand. Its session is a hash of the request, so the same call to
-/// three acceptors makes the same batch.
+/// Builds the batch for a hand-written value. Its session id is a hash of the request, so the same
+/// call to several acceptors produces the same batch.
 fn manual_batch(ballot: Ballot, slot: Slot, value: &str, origin: NodeId) -> Batch {
     let text = format!("{}/{slot}/{origin}/{value}", ballot.proposal_number());
     let digest = paxosd_core::types::xxh3::xxh3_128(text.as_bytes());

@@ -1,4 +1,4 @@
-//! `/learn`: a person tells a learner that an acceptor has voted.
+//! Serves `/learn`, with which a person tells a learner by hand that an acceptor has voted.
 
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
@@ -26,7 +26,8 @@ struct LearnBody<'a> {
     value: Option<&'a RawValue>,
 }
 
-/// The learner does not trust the request. It asks the named acceptor for its votes.
+/// Handles `POST /learn`. The learner treats the request only as a hint: it ignores the value, and
+/// asks the named acceptor for its votes.
 pub(crate) async fn learn(
     config: &Config,
     learner: &LocalLearner,

@@ -1,4 +1,4 @@
-//! Ballots by hand, for a person who learns the protocol at a development cluster.
+//! Lets a person send Paxos messages by hand, to study the protocol on a development cluster.
 
 mod ballots;
 mod learn;
@@ -9,7 +9,7 @@ use paxosd_http::Problem;
 pub(super) use self::ballots::BallotService;
 pub(super) use self::learn::learn;
 
-/// These calls can break agreement, so the configuration must allow them.
+/// Rejects the call unless `api.protocol_calls` is set. Hand-written messages can break agreement.
 fn check_protocol_calls(config: &Config) -> Result<(), Problem> {
     if config.api.protocol_calls {
         return Ok(());

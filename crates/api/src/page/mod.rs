@@ -1,4 +1,5 @@
-//! The pages that show the cluster and the keys in a browser. Their files are part of the program.
+//! The pages that show the cluster and the keys in a browser. Their files are embedded in the
+//! binary.
 
 use bytes::Bytes;
 use hyper::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderValue, LOCATION};
@@ -6,7 +7,7 @@ use hyper::{Response, StatusCode};
 use paxosd_core::kv::Scope;
 use paxosd_http::{Body, Problem};
 
-/// Nothing is loaded from anywhere else, and no other page can show this one.
+/// The content security policy: the pages load nothing from other origins, and cannot be framed.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
                       img-src 'self' data:; base-uri 'none'; form-action 'none'; \
                       frame-ancestors 'none'";
@@ -15,7 +16,7 @@ const HTML: &str = "text/html; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 const STYLE: &str = "text/css; charset=utf-8";
 
-/// What `GET /page/{file}` serves: its name, its type and its text.
+/// The files that `GET /page/{file}` serves, each with its name, content type and text.
 const FILES: &[(&str, &str, &str)] = &[
     ("bytes.js", SCRIPT, include_str!("bytes.js")),
     ("compare.js", SCRIPT, include_str!("compare.js")),
@@ -52,35 +53,35 @@ const FILES: &[(&str, &str, &str)] = &[
     ("words.js", SCRIPT, include_str!("words.js")),
 ];
 
-/// The page itself.
+/// Returns the HTML page that shows the cluster.
 #[must_use]
 pub fn index() -> Response<Body> {
-    answer(HTML, include_str!("index.html"))
+    static_response(HTML, include_str!("index.html"))
 }
 
-/// The page for a caller with this `scope`. One with prefixes may not see the cluster, and is sent
-/// to the keys.
+/// Returns the start page for a caller with this `scope`. A caller that is limited to key prefixes
+/// may not see the cluster, and is redirected to the page of the keys.
 pub(super) fn index_for(scope: &Scope) -> Response<Body> {
     if let [true, _] = scope.reaches_all() {
         return index();
     }
-    let mut response = answer(HTML, "");
+    let mut response = static_response(HTML, "");
     *response.status_mut() = StatusCode::SEE_OTHER;
     response.headers_mut().insert(LOCATION, HeaderValue::from_static("page/keys.html"));
     response
 }
 
-/// A file that the page needs.
+/// Returns a script, style sheet or page by its file name.
 ///
 /// # Errors
 /// 404 when there is no such file.
 pub fn file(name: &str) -> Result<Response<Body>, Problem> {
     let found = FILES.iter().find(|(known, ..)| *known == name);
     let (_, kind, text) = found.ok_or_else(|| Problem::not_found(&format!("/page/{name}")))?;
-    Ok(answer(kind, text))
+    Ok(static_response(kind, text))
 }
 
-fn answer(kind: &'static str, text: &'static str) -> Response<Body> {
+fn static_response(kind: &'static str, text: &'static str) -> Response<Body> {
     let mut response = Response::new(Body::full(Bytes::from_static(text.as_bytes())));
     for (name, value) in
         [(CONTENT_TYPE, kind), (CONTENT_SECURITY_POLICY, POLICY), (CACHE_CONTROL, "no-cache")]

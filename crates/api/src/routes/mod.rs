@@ -1,4 +1,4 @@
-//! The table of routes: which role serves which call, and what its caller needs for it.
+//! The route table: which role serves which call, and which permissions the caller needs.
 
 #[cfg(test)]
 mod tests;
@@ -12,7 +12,7 @@ use paxosd_node::machines::{EPOCH_PATH, calls, epochs, joins};
 
 use super::kv::Overview;
 
-/// What can be called.
+/// Identifies the handler of a route. `Services::call` dispatches on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Endpoint {
     Health,
@@ -25,18 +25,23 @@ pub(super) enum Endpoint {
     Page,
     PageFile,
     OpenApi,
+    /// Receives another node's gossip.
     Gossip,
     GossipNodes,
+    /// Upgrades the connection to a link from another node.
     Peer,
     Propose,
     Heartbeat,
     Members,
     ChangeMembers,
+    /// Applies the leader's configuration file without waiting for the other proposers.
     ApplyFile,
     MoveLeader,
+    /// Reads or changes the member table.
     ChangeMachines,
     Join,
     CompareEpochs,
+    /// Receives another machine's epoch, on a learner.
     TakeEpoch,
     Prepare,
     Accept,
@@ -44,30 +49,45 @@ pub(super) enum Endpoint {
     GetValues,
     Value,
     Watch,
+    /// The outcome of a write according to a learner's log.
     Outcome,
+    /// The newest values that one gateway has written.
     Deliveries,
     Backup,
+    /// The full backup that starts an archive chain.
     Base,
+    /// The slots after the end of an archive chain.
     Increment,
+    /// Discards the progress reports of archivers.
     Retire,
+    /// The state of the node's files.
     Files,
     Scrub,
     Send,
+    /// The outcome of a write, which a gateway resolves.
     Request,
     Notify,
     Read,
+    /// A watch of the list on a client node, which forwards it to a learner.
     ForwardWatch,
     Events,
     GetResponses,
+    /// A page of keys, on a learner.
     Keys,
+    /// One key, on a learner.
     Key,
     LookUpKeys,
     ScanRange,
+    /// Rebuilds the result of an applied change from a learner's history.
     RecallAnswer,
+    /// Streams the keys as an etcd snapshot file.
     SaveKeys,
     StoreSummary,
+    /// One watch of keys, for an older client node.
     WatchKeys,
+    /// Upgrades the connection to a channel for all watches of a client node.
     OpenChannel,
+    /// One key or a page of keys, on a client node.
     ReadKeys,
     PutKey,
     DeleteKey,
@@ -76,9 +96,13 @@ pub(super) enum Endpoint {
     RaiseRevision,
     PruneLeases,
     Compact,
+    /// `/store` and the paths below it, on a learner.
     Overview(Overview),
+    /// `/store` and the paths below it, on a client node, which forwards them.
     ReadOverview(Overview),
+    /// The caller's own name and permissions.
     Caller,
+    /// A caller's watch of keys.
     KeyEvents,
     Leases,
     Lease,
@@ -89,13 +113,21 @@ pub(super) enum Endpoint {
     AddUser,
     RevokeUser,
     RotateToken,
+    /// Tells another node whether this node runs with `api.users`.
     ObeysUsers,
     EtcdVersion,
     Etcd(Rpc),
 }
 
-/// A call, what a caller needs for it, and who answers.
+/// One row of the route table: the method, the path, the required permissions and the handler.
 pub(super) type Route = (Method, &'static str, Needs, Endpoint);
+
+/// The result of routing a request: the permissions that its caller needs, and its handler.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct RouteTarget {
+    pub(super) needs: Needs,
+    pub(super) endpoint: Endpoint,
+}
 
 pub(super) const OPEN: Needs = Needs::Nothing;
 pub(super) const READ: Needs = Needs::OneOf(&[Right::Read]);
@@ -103,36 +135,38 @@ pub(super) const WRITE: Needs = Needs::OneOf(&[Right::Write]);
 pub(super) const ADMINISTER: Needs = Needs::OneOf(&[Right::Administer]);
 const METRICS: Needs = Needs::OneOf(&[Right::Read, Right::Monitor]);
 const ARCHIVE: Needs = Needs::OneOf(&[Right::Backup, Right::Administer]);
-/// `read` is enough only until the cluster has users. The learner checks that.
+/// The permission `read` is enough only until the cluster has users, because a backup then contains
+/// their password hashes. The learner checks that.
 const BACKUP: Needs = Needs::OneOf(&[Right::Read, Right::Backup, Right::Administer]);
 
-// A caller with prefixes may make only the calls with one of these.
+// A caller that is limited to key prefixes may use only routes with `Needs::OnKeys`. Their handlers
+// check the keys.
 const READ_KEYS: Needs = Needs::OnKeys(&READ);
 const WRITE_KEYS: Needs = Needs::OnKeys(&WRITE);
-/// For transactions, which do both.
+/// For transactions and locks, which both read and write.
 const READ_AND_WRITE: Needs = Needs::OnKeys(&Needs::AllOf(&[Right::Read, Right::Write]));
 const READ_OR_WRITE: Needs = Needs::OnKeys(&Needs::OneOf(&[Right::Read, Right::Write]));
-/// For what became of a write: whoever has sent it may ask.
+/// For the outcome of a write, which a caller that can only write must be able to query too.
 const OUTCOME: Needs = READ_OR_WRITE;
-/// A user may ask for itself and its own roles.
+/// For reading users and roles. The handler limits a user to its own entry and its own roles.
 const OWN_RIGHTS: Needs =
     Needs::OnKeys(&Needs::OneOf(&[Right::Read, Right::Write, Right::Administer]));
 
-/// What every monitor port serves; it takes no write.
+/// The routes of every monitor port, which API ports serve too. None of them writes.
 pub(super) const MONITOR: &[Route] = &[
     (Method::GET, "/health", OPEN, Endpoint::Health),
     (Method::GET, "/livez", OPEN, Endpoint::Livez),
     (Method::GET, "/readyz", OPEN, Endpoint::Readyz),
     (Method::GET, "/view-logs", READ, Endpoint::ViewLogs),
     (Method::GET, "/metrics", METRICS, Endpoint::Metrics),
-    // Commands find the learners with it.
+    // The backup commands use this route to find the learners.
     (Method::GET, "/cluster", BACKUP, Endpoint::Cluster),
     (Method::GET, "/cluster/events", READ, Endpoint::ClusterEvents),
     (Method::GET, "/", READ_KEYS, Endpoint::Page),
     (Method::GET, "/page/{file}", READ_KEYS, Endpoint::PageFile),
 ];
 
-/// What every api port serves beside that.
+/// The routes that every API port serves, in addition to [`MONITOR`] and those of its role.
 pub(super) const EVERY_ROLE: &[Route] = &[
     (Method::GET, "/openapi.json", Needs::Encryption, Endpoint::OpenApi),
     (Method::POST, "/gossip", Needs::Node, Endpoint::Gossip),
@@ -141,6 +175,7 @@ pub(super) const EVERY_ROLE: &[Route] = &[
     (Method::GET, "/peer/users", Needs::Node, Endpoint::ObeysUsers),
 ];
 
+/// Returns the routes that are specific to `role`. For a client node, they include etcd's API.
 pub(super) fn role_routes(role: Role) -> impl Iterator<Item = &'static Route> {
     let etcd = if role == Role::Client { ETCD } else { &[] };
     own_routes(role).iter().chain(etcd)
@@ -237,20 +272,23 @@ const fn own_routes(role: Role) -> &'static [Route] {
     }
 }
 
-pub(super) fn api_routes(role: Role) -> Result<Router<(Needs, Endpoint)>, RouteError> {
+/// Builds the router for the API port of a node with `role`.
+pub(super) fn api_routes(role: Role) -> Result<Router<RouteTarget>, RouteError> {
     table(MONITOR.iter().chain(EVERY_ROLE).chain(role_routes(role)))
 }
 
+/// Builds a router from rows of the route table.
 pub(super) fn table<'r>(
     routes: impl Iterator<Item = &'r Route>,
-) -> Result<Router<(Needs, Endpoint)>, RouteError> {
-    let route =
-        |(method, path, needs, endpoint): &Route| (method.clone(), *path, (*needs, *endpoint));
+) -> Result<Router<RouteTarget>, RouteError> {
+    let route = |(method, path, needs, endpoint): &Route| {
+        (method.clone(), *path, RouteTarget { needs: *needs, endpoint: *endpoint })
+    };
     Router::new(routes.map(route))
 }
 
 impl Endpoint {
-    /// The route, as the metrics name it.
+    /// Returns the name of the route in metrics and in the audit trail.
     pub(super) const fn label(self) -> &'static str {
         match self {
             Self::Health => "/health",
@@ -327,15 +365,15 @@ impl Endpoint {
     }
 }
 
-/// What client nodes serve for clients of etcd. The paths of gRPC lead to the same routes, see
-/// [`paxosd_etcd::route_of`].
+/// The routes of etcd's API, which client nodes serve. [`paxosd_etcd::route_of`] maps the gRPC
+/// paths to these JSON paths.
 const ETCD: &[Route] = &[
     (Method::GET, "/version", Needs::Encryption, Endpoint::EtcdVersion),
     route(Rpc::Range, READ_KEYS),
     route(Rpc::RangeStream, READ_KEYS),
     route(Rpc::Put, WRITE_KEYS),
     route(Rpc::DeleteRange, WRITE_KEYS),
-    // What it needs depends on its operations.
+    // The handler checks the permissions, which depend on the transaction's operations.
     route(Rpc::Txn, READ_OR_WRITE),
     route(Rpc::Compact, WRITE),
     route(Rpc::Watch, READ_KEYS),

@@ -31,9 +31,13 @@ fn every_role_has_its_routes_and_none_contradict() {
     }
 }
 
-/// Who may make each call: the rights of which one is needed, with `prefix` if a caller with
-/// prefixes may too; or `node`; or `tls` if everybody may who encrypts; or nothing if everybody
-/// may. A new route needs a line.
+/// Who may make each call. A new route needs a line here. The second column lists:
+///
+/// - the permissions, of which the caller needs one (`read+write` means both);
+/// - `prefix` if a caller that is limited to key prefixes may make the call;
+/// - `node` if only nodes may make it;
+/// - `tls` if anyone may make it over an encrypted connection;
+/// - nothing if anyone may make it.
 const DECISIONS: &[(&str, &str)] = &[
     ("GET /health", ""),
     ("GET /livez", ""),
@@ -180,27 +184,27 @@ fn every_route_of_every_role_refuses_callers_without_the_right_token_or_certific
     let tokens = Some(Tokens::parse(&tokens).unwrap());
     let key = "0123456789abcdef0123456789abcdef";
     let keys = Some(NodeKeys::parse(key).unwrap());
-    let (certificates, [app, stranger]) = node_and_callers(["app", "stranger"]);
+    let (certificates, [app, unlisted]) = node_and_callers(["app", "stranger"]);
     let issuers = certificates.issuers().cloned();
-    let short = Guard { needs_certificate: true, issuers, ..Guard::default() };
-    let guard = Guard { tokens, keys, ..short.clone() };
+    let certificates_only = Guard { needs_certificate: true, issuers, ..Guard::default() };
+    let guard = Guard { tokens, keys, ..certificates_only.clone() };
     let encrypted = Guard { needs_tls: true, ..Guard::default() };
     let mut missing: BTreeMap<&str, &str> = DECISIONS.iter().copied().collect();
     for route @ (method, path, ..) in all_routes() {
         let call = format!("{method} {path}");
         let decision = DECISIONS.iter().find(|(it, _)| *it == call);
-        let (_, who) = decision.unwrap_or_else(|| panic!("nobody decided about {call}"));
+        let (_, allowed) = decision.unwrap_or_else(|| panic!("nobody decided about {call}"));
         missing.remove(&*call);
-        let is_open = matches!(*who, "" | "tls");
-        let has = |word| who.split(' ').any(|it| it == word);
+        let is_open = matches!(*allowed, "" | "tls");
+        let has = |word| allowed.split(' ').any(|it| it == word);
         let expected = |may: bool, refusal| if is_open || may { 200 } else { refusal };
         let with_token = |secret| status(&guard, route, Some(secret), None);
         let with_certificate = |guard, shown| status(guard, route, None, Some(shown));
         let unknown = [
             status(&guard, route, None, None),
-            status(&short, route, None, None),
+            status(&certificates_only, route, None, None),
             with_token("unknown"),
-            with_certificate(&guard, &stranger),
+            with_certificate(&guard, &unlisted),
         ];
         assert_eq!(unknown, [expected(false, 401); 4], "{call}");
         assert_eq!(with_token(key), 200, "{call}");
@@ -209,8 +213,12 @@ fn every_route_of_every_role_refuses_callers_without_the_right_token_or_certific
         }
         assert_eq!(with_token("team"), expected(has("prefix"), 403), "{call}");
         assert_eq!(with_certificate(&guard, &app), expected(has("read"), 403), "{call}");
-        let is_usual = !matches!(*who, "node" | "administer" | "backup administer");
-        assert_eq!(with_certificate(&short, &stranger), expected(is_usual, 403), "{call}");
+        let is_usual = !matches!(*allowed, "node" | "administer" | "backup administer");
+        assert_eq!(
+            with_certificate(&certificates_only, &unlisted),
+            expected(is_usual, 403),
+            "{call}"
+        );
         let plain = status(&encrypted, route, None, None);
         assert_eq!(plain, if who.is_empty() { 200 } else { 403 }, "{call}");
     }
@@ -235,21 +243,21 @@ fn every_route_gives_the_users_of_the_table_exactly_their_rights() {
     let (keys, issuers) = (NodeKeys::parse(key).ok(), certificates.issuers().cloned());
     let starting = Guard { keys, issuers, users: Some(Users::default()), ..Guard::default() };
     let disabled = Guard { users: users_after(&edits), ..starting.clone() };
-    let beside_file = Guard { tokens: Some(Tokens::default()), ..disabled.clone() };
+    let with_token_file = Guard { tokens: Some(Tokens::default()), ..disabled.clone() };
     edits.push(Edit::Enable(true));
     let enabled = Guard { users: users_after(&edits), ..starting.clone() };
     for route @ (method, path, ..) in all_routes() {
         let call = format!("{method} {path}");
-        let (_, who) = DECISIONS.iter().find(|(it, _)| *it == call).unwrap();
-        let has = |word| who.split(' ').any(|it| it == word);
+        let (_, allowed) = DECISIONS.iter().find(|(it, _)| *it == call).unwrap();
+        let has = |word| allowed.split(' ').any(|it| it == word);
         let check = |guard, token, certificate, may: bool, refusal| {
-            let expected = if may || matches!(*who, "" | "tls") { 200 } else { refusal };
+            let expected = if may || matches!(*allowed, "" | "tls") { 200 } else { refusal };
             assert_eq!(status(guard, route, token, certificate), expected, "{call} {token:?}");
         };
         check(&starting, None, None, false, 401);
         check(&starting, Some(key), None, true, 0);
         check(&disabled, None, None, !has("node"), 401);
-        for guard in [&beside_file, &enabled] {
+        for guard in [&with_token_file, &enabled] {
             for token in [None, Some("unknown"), Some("paxosd-login.expired")] {
                 check(guard, token, None, false, 401);
             }
@@ -264,7 +272,7 @@ fn every_route_gives_the_users_of_the_table_exactly_their_rights() {
     }
 }
 
-/// The copy of a node after these edits, with two logins of the user `roleless`.
+/// Returns a node's copy of the users after `edits`, with two logins of the user `roleless`.
 fn users_after(edits: &[Edit]) -> Option<Users> {
     let (mut store, users) = (Store::default(), Users::default());
     for edit in edits {
@@ -280,7 +288,7 @@ fn users_after(edits: &[Edit]) -> Option<Users> {
     users.take(&fetched, true)
 }
 
-/// What `guard` answers to a caller with this token and this certificate.
+/// Returns the HTTP status that `guard` gives a caller of `route` with this token and certificate.
 fn status(guard: &Guard, route: &Route, secret: Option<&str>, tls: Option<&Secured>) -> u16 {
     let (method, _, needs, _) = route;
     let mut request = Request::builder().method(method).uri("/").body(()).unwrap();
@@ -306,7 +314,7 @@ fn the_manual_lists_every_route_with_the_rights_that_it_needs() {
     assert_same(PAGE, &in_code.collect(), &in_table.collect());
 }
 
-/// `needs` as the manual writes it.
+/// Formats `needs` as the manual writes it.
 fn in_words(needs: Needs) -> String {
     let names = |rights: &[Right]| rights.iter().map(|it| it.as_str()).collect::<Vec<_>>();
     match needs {
@@ -324,8 +332,8 @@ fn the_monitor_takes_no_write() {
     assert!(MONITOR.iter().all(|(method, ..)| *method == Method::GET));
 }
 
-/// The certificates of a node, and what callers with these common names show. The callers have a CA
-/// of their own.
+/// Returns the certificates of a node, and the TLS sessions of callers with these common names. The
+/// callers have their own CA.
 fn node_and_callers(names: [&str; 2]) -> (Certificates, [Secured; 2]) {
     let [nodes, callers] = [(); 2].map(|()| {
         let mut params = CertificateParams::default();
