@@ -2,7 +2,8 @@
 //!
 //! The table of users lives in the log, but the `Guard` authorizes callers against this node's
 //! copy, which can be out of date. A revoked user must be rejected all the same, and a new user
-//! must be admitted. So each call is protected in one of the ways in [`Check`] (ADR 0052).
+//! must be admitted. So each call is protected in one of the ways in [`RevocationCheck`]
+//! (ADR 0052).
 //!
 //! Two terms recur here. A *pass* is a number that changes whenever its user may have lost a
 //! permission. To *confirm* the users is to update this node's copy by a linearizable lookup.
@@ -31,14 +32,14 @@ use super::{audit, options};
 
 /// How long a call that works without a quorum waits for this node's copy of the users to be
 /// updated. After this time, the call continues with the old copy.
-pub(super) const PATIENCE: Duration = Duration::from_millis(500);
+pub(super) const USERS_REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Receives a new `Guard` whenever the tokens, certificates or users change.
 type Guards = watch::Receiver<Arc<Guard>>;
 
 /// How a call is protected against a revoked user whom this node's copy of the users still lists.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Check {
+enum RevocationCheck {
     /// The call's commands and lookups carry the user's pass, which the learners check.
     Pass,
     /// The node updates its copy of the users by a linearizable lookup before it runs the call.
@@ -46,7 +47,7 @@ enum Check {
     /// Like `Confirm`, unless the caller requests a stale read.
     ConfirmUnlessStale,
     /// The node trusts its local copy of the users, because the call must work without a quorum.
-    Copy,
+    LocalCopy,
 }
 
 /// Checks that the caller may make this call, according to the newest guard in `guards`, and makes
@@ -61,16 +62,19 @@ pub(super) async fn admit(
     let mut admission = match authorized {
         Ok(admission) => admission,
         // The rare paths are boxed, so that they do not enlarge the future of every call.
-        Err(denial) => Box::pin(reconsider(shared, guards, route, request, denial)).await?,
+        Err(denial) => Box::pin(reauthorize(shared, guards, route, request, denial)).await?,
     };
     read_options(shared, endpoint, &admission.caller, request)?;
     // The lines of an NDJSON stream are not resubmitted with a newer pass after a refusal, so the
     // users must be confirmed before the first line.
     let is_line_stream = endpoint == Endpoint::Send && is_ndjson(request.headers());
-    let check = if is_line_stream { Check::Confirm } else { check_of(endpoint) };
-    if matches!(check, Check::Confirm | Check::ConfirmUnlessStale) && !needs.is_open() {
-        if shared.access.depends_on_users(&admission) && !check.takes_copy(request) {
-            match Box::pin(confirm(shared, guards, route, request)).await {
+    let check =
+        if is_line_stream { RevocationCheck::Confirm } else { revocation_check_of(endpoint) };
+    if matches!(check, RevocationCheck::Confirm | RevocationCheck::ConfirmUnlessStale)
+        && !needs.is_open()
+    {
+        if shared.access.depends_on_users(&admission) && !check.uses_local_users(request) {
+            match Box::pin(confirm_and_authorize(shared, guards, route, request)).await {
                 // Recovery from a lost quorum starts with a snapshot. So a node that is cut off
                 // serves the snapshot as a stale read, with the users that it knows.
                 Err(Denial::Other(problem))
@@ -101,7 +105,7 @@ pub(super) async fn admit(
 /// always safe.
 #[expect(clippy::wildcard_enum_match_arm, reason = "a new call gets the safe way")]
 #[rustfmt::skip]
-const fn check_of(endpoint: Endpoint) -> Check {
+const fn revocation_check_of(endpoint: Endpoint) -> RevocationCheck {
     use Endpoint as E;
     match endpoint {
         E::Send | E::Propose | E::ReadKeys | E::PutKey | E::DeleteKey | E::DeleteKeys | E::Txn
@@ -112,29 +116,31 @@ const fn check_of(endpoint: Endpoint) -> Check {
             | Rpc::LeaseGrant | Rpc::LeaseRevoke | Rpc::LeaseKeepAlive | Rpc::LeaseTimeToLive
             | Rpc::Lock | Rpc::Unlock | Rpc::Campaign | Rpc::Proclaim | Rpc::Leader | Rpc::Resign
             | Rpc::LeaseLeases | Rpc::Hash | Rpc::HashKv
-        ) => Check::Pass,
+        ) => RevocationCheck::Pass,
         E::Read | E::GetValues | E::Keys | E::Key | E::Overview(_) | E::ReadOverview(_)
-        | E::Backup | E::Events => Check::ConfirmUnlessStale,
+        | E::Backup | E::Events => RevocationCheck::ConfirmUnlessStale,
         E::Metrics | E::ViewLogs | E::Cluster | E::ClusterEvents | E::Page | E::PageFile
         | E::Caller | E::Members | E::Files | E::Request | E::GossipNodes | E::Gossip | E::Peer
-        | E::ObeysUsers | E::StoreSummary | E::TakeEpoch
-        | E::Etcd(Rpc::MemberList | Rpc::Status | Rpc::Alarm | Rpc::Defragment) => Check::Copy,
-        _ => Check::Confirm,
+        | E::UsersSupport | E::StoreSummary | E::TakeEpoch
+        | E::Etcd(
+            Rpc::MemberList | Rpc::Status | Rpc::Alarm | Rpc::Defragment
+        ) => RevocationCheck::LocalCopy,
+        _ => RevocationCheck::Confirm,
     }
 }
 
-impl Check {
+impl RevocationCheck {
     /// Returns whether `request` is authorized by the local copy of the users, without confirming
     /// it.
-    fn takes_copy(self, request: &Request<Incoming>) -> bool {
+    fn uses_local_users(self, request: &Request<Incoming>) -> bool {
         let is_stale = || matches!(is_linearizable(Query::of(request.uri())), Ok(false));
-        self == Self::Copy || self == Self::ConfirmUnlessStale && is_stale()
+        self == Self::LocalCopy || self == Self::ConfirmUnlessStale && is_stale()
     }
 }
 
 /// Authorizes a refused call again with newer users. The caller may be a new user, or have a new
 /// login, that this node's copy does not contain yet.
-async fn reconsider(
+async fn reauthorize(
     shared: &Shared,
     guards: &mut Guards,
     route @ RouteTarget { needs, endpoint }: RouteTarget,
@@ -143,24 +149,26 @@ async fn reconsider(
 ) -> Result<Admission, Denial> {
     let guard = shared.access.guard();
     if matches!(denial, Denial::NoTls) || !guard.could_admit(needs, request) {
-        return Err(report(shared, route, request, denial).await);
+        return Err(report_denial(shared, route, request, denial).await);
     }
-    if !check_of(endpoint).takes_copy(request) {
-        return confirm(shared, guards, route, request).await;
+    if !revocation_check_of(endpoint).uses_local_users(request) {
+        return confirm_and_authorize(shared, guards, route, request).await;
     }
     // The call must work without a quorum, so wait only briefly. A failed update is an error only
     // if the old copy cannot judge the caller.
-    let confirmed = confirm_users(shared, guard.unknown_login(request), PATIENCE).await;
+    let confirmed =
+        confirm_users(shared, guard.unknown_login(request), USERS_REFRESH_TIMEOUT).await;
     let guard = guards.borrow_and_update().clone();
     if guard.table().is_none() || guard.unknown_login(request).is_some() {
-        confirmed.map_err(|error| unconfirmed(shared, error, route.endpoint, request))?;
+        confirmed
+            .map_err(|error| unconfirmed_users_error(shared, error, route.endpoint, request))?;
     }
-    decide(shared, &guard, route, request).await
+    authorize_or_report(shared, &guard, route, request).await
 }
 
 /// Updates this node's copy of the users with every change that has completed so far, and then
 /// authorizes the call.
-async fn confirm(
+async fn confirm_and_authorize(
     shared: &Shared,
     guards: &mut Guards,
     route: RouteTarget,
@@ -172,14 +180,14 @@ async fn confirm(
     let waits_out_outage = matches!(route.endpoint, Endpoint::Etcd(_))
         && !demands_leader(Format::of(request.headers()), request.headers());
     let confirmed = confirm_users_patiently(shared, (login, wait_max), waits_out_outage).await;
-    confirmed.map_err(|error| unconfirmed(shared, error, route.endpoint, request))?;
+    confirmed.map_err(|error| unconfirmed_users_error(shared, error, route.endpoint, request))?;
     let guard = guards.borrow_and_update().clone();
-    decide(shared, &guard, route, request).await
+    authorize_or_report(shared, &guard, route, request).await
 }
 
 /// Returns the error for a call whose users could not be confirmed. A call of etcd's API gets
 /// etcd's own error text, by which clients decide whether to retry, and where.
-fn unconfirmed(
+fn unconfirmed_users_error(
     shared: &Shared,
     error: CallError,
     endpoint: Endpoint,
@@ -194,7 +202,7 @@ fn unconfirmed(
 }
 
 /// Makes the final decision with `guard`, and reports a refusal.
-async fn decide(
+async fn authorize_or_report(
     shared: &Shared,
     guard: &Guard,
     route: RouteTarget,
@@ -202,7 +210,7 @@ async fn decide(
 ) -> Result<Admission, Denial> {
     match guard.authorize(route.needs, request) {
         Ok(admission) => Ok(admission),
-        Err(denial) => Err(report(shared, route, request, denial).await),
+        Err(denial) => Err(report_denial(shared, route, request, denial).await),
     }
 }
 
@@ -238,14 +246,14 @@ fn is_unchecked(
 }
 
 /// Logs and audits `denial`, and returns it.
-async fn report(
+async fn report_denial(
     shared: &Shared,
     route @ RouteTarget { needs, endpoint }: RouteTarget,
     request: &mut Request<Incoming>,
     denial: Denial,
 ) -> Denial {
     if needs == Needs::Node {
-        tell_refused(shared, request, &denial.clone().into());
+        log_refused_link(shared, request, &denial.clone().into());
     }
     // Nodes retry their links and their gossip constantly, which would flood the audit trail.
     if !matches!(endpoint, Endpoint::Peer | Endpoint::Gossip) {
@@ -272,7 +280,7 @@ fn read_options(
 }
 
 /// Logs that another node's link was refused. Without TLS, the other node's own log is enough.
-fn tell_refused(shared: &Shared, request: &Request<Incoming>, problem: &Problem) {
+fn log_refused_link(shared: &Shared, request: &Request<Incoming>, problem: &Problem) {
     let Some(certificates) = shared.access.tls().now() else { return };
     if let Some(node) = link::caller(request.headers()) {
         let name = shared.name_of(node);

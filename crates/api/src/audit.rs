@@ -19,7 +19,7 @@ use super::revocation::REVOKED;
 use super::routes::{ADMINISTER, Endpoint, RouteTarget};
 
 /// The audit trail's explanation for a `MemberList` call that was refused for lack of a login.
-const MEMBER_LIST: &str = "it lists the members without a login; `api.open_member_list: true` \
+const MEMBER_LIST_HINT: &str = "it lists the members without a login; `api.open_member_list: true` \
                            allows that, for Patroni up to 4.1.0 and `etcdctl --cluster`";
 
 /// The audit state of an admitted call. Call `begin` before the handler runs, and `end` after.
@@ -101,7 +101,7 @@ pub(super) async fn refused(
     let is_member_list_before_login =
         endpoint == Endpoint::Etcd(Rpc::MemberList) && problem.status() == StatusCode::UNAUTHORIZED;
     let why =
-        if is_member_list_before_login { MEMBER_LIST.to_owned() } else { problem.to_string() };
+        if is_member_list_before_login { MEMBER_LIST_HINT.to_owned() } else { problem.to_string() };
     // Read the body only if the caller is authenticated.
     let object = match (endpoint, &origin.caller) {
         (Endpoint::Etcd(rpc), Caller::Named(_)) => etcd::object_in(rpc, request).await,

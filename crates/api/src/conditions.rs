@@ -14,22 +14,22 @@ use serde::de::{MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 use super::options::CONDITION;
-use super::request::any_body;
+use super::request::raw_body;
 
 /// Field names that can be conditions, but are allowed in a body, where they may just as well
 /// describe the value.
-const DESCRIPTIONS: [&str; 5] = ["revision", "rev", "index", "version", "etag"];
+const DESCRIPTIVE_FIELDS: [&str; 5] = ["revision", "rev", "index", "version", "etag"];
 
 /// The length of the shortest possible condition in a JSON object, including its comma.
-pub(super) const BYTES_MIN: usize = r#","if":1"#.len();
+pub(super) const CONDITION_BYTES_MIN: usize = r#","if":1"#.len();
 
 /// Rejects `body` if it is a JSON object with a field that looks like a condition.
-pub(super) fn refuse_in(body: &[u8]) -> Result<(), Problem> {
-    refuse(body, FirstCondition { except: &DESCRIPTIONS })
+pub(super) fn reject_in_body(body: &[u8]) -> Result<(), Problem> {
+    reject_condition(body, FirstCondition { except: &DESCRIPTIVE_FIELDS })
 }
 
 /// Rejects `body` if `visitor` finds a condition in it. A body that is no JSON object passes.
-fn refuse(body: &[u8], visitor: FirstCondition) -> Result<(), Problem> {
+fn reject_condition(body: &[u8], visitor: FirstCondition) -> Result<(), Problem> {
     let found = serde_json::Deserializer::from_slice(body).deserialize_map(visitor);
     let Ok(Some(name)) = found else { return Ok(()) };
     Err(Problem::bad_request("Unsupported option")
@@ -40,7 +40,7 @@ fn refuse(body: &[u8], visitor: FirstCondition) -> Result<(), Problem> {
 }
 
 /// Reads the body of a call that normally has none, and rejects it if it contains a condition.
-pub(super) async fn refuse_in_unused(
+pub(super) async fn reject_in_optional_body(
     config: &Config,
     request: &mut Request<Incoming>,
 ) -> Result<(), Problem> {
@@ -48,8 +48,8 @@ pub(super) async fn refuse_in_unused(
         return Ok(());
     }
     // A deletion has no value that a field such as `revision` could describe.
-    let except = if request.method() == Method::DELETE { &[][..] } else { &DESCRIPTIONS };
-    refuse(&Box::pin(any_body(config, request)).await?, FirstCondition { except })
+    let except = if request.method() == Method::DELETE { &[][..] } else { &DESCRIPTIVE_FIELDS };
+    reject_condition(&Box::pin(raw_body(config, request)).await?, FirstCondition { except })
 }
 
 fn is_condition(name: &str, except: &[&str]) -> bool {

@@ -10,15 +10,15 @@ use tracing::warn;
 
 /// Open files that are reserved for the disk, the configuration file, name lookups, listeners,
 /// timers and the log.
-const OWN: usize = 64;
+const RESERVED_FILES: usize = 64;
 
 /// Open files that are reserved for each other node: a link in each direction, and a second link
 /// while it replaces the first.
-const EACH_PEER: usize = 4;
+const FILES_PER_PEER: usize = 4;
 
 /// Each port gets at least this many connections, however low the limit is. Without any, an
 /// operator could not ask the node what is wrong.
-const LEAST: usize = 8;
+const CONNECTIONS_MIN: usize = 8;
 
 /// One of the two ports of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,12 +46,12 @@ pub fn raise_limit() {
 pub(super) fn connections_max(port: Port, role: Role, peers: usize, local_nodes: usize) -> usize {
     let limit = getrlimit(Resource::Nofile).current;
     let limit = limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
-    share(limit / local_nodes.max(1), port, role, peers)
+    port_connections(limit / local_nodes.max(1), port, role, peers)
 }
 
 /// Returns how many connections `port` may have if its node may open `limit` files.
-fn share(limit: usize, port: Port, role: Role, peers: usize) -> usize {
-    let reserved = OWN + EACH_PEER * peers + 2 * REFUSALS_MAX;
+fn port_connections(limit: usize, port: Port, role: Role, peers: usize) -> usize {
+    let reserved = RESERVED_FILES + FILES_PER_PEER * peers + 2 * REFUSALS_MAX;
     let files_per_connection = match role {
         Role::Acceptor => 1,
         // Serving a caller may open a segment, or a connection to another node.
@@ -62,11 +62,11 @@ fn share(limit: usize, port: Port, role: Role, peers: usize) -> usize {
     // least half of the connections if the limit on files is low.
     let callers = callers - (2 * RESERVE).min(callers / 2);
     let monitor = callers / 4;
-    let share = match port {
+    let port_connections = match port {
         Port::Api => callers - monitor,
         Port::Monitor => monitor,
     };
-    share.max(LEAST)
+    port_connections.max(CONNECTIONS_MIN)
 }
 
 #[cfg(test)]
@@ -77,28 +77,31 @@ mod tests {
     fn callers_of_both_ports_leave_the_files_that_a_node_needs() {
         for role in [Role::Acceptor, Role::Learner, Role::Client, Role::Proposer] {
             for limit in [256, 1024, 4096, 1 << 20] {
-                let [api, monitor] = [Port::Api, Port::Monitor].map(|it| share(limit, it, role, 9));
-                assert!(monitor >= LEAST && api > monitor, "{role} with {limit}");
-                assert!(api + monitor + OWN + 9 * EACH_PEER + 2 * REFUSALS_MAX <= limit);
+                let [api, monitor] =
+                    [Port::Api, Port::Monitor].map(|it| port_connections(limit, it, role, 9));
+                assert!(monitor >= CONNECTIONS_MIN && api > monitor, "{role} with {limit}");
+                assert!(
+                    api + monitor + RESERVED_FILES + 9 * FILES_PER_PEER + 2 * REFUSALS_MAX <= limit
+                );
             }
         }
     }
 
     #[test]
-    fn the_units_allow_each_node_of_a_machine_its_connections() {
+    fn the_systemd_units_allow_enough_open_files_for_each_node() {
         let wanted = paxosd_config::Limits::default().connections_max;
         for unit in ["paxosd@.service", "paxosd-host@.service"] {
             let text = testkit::documents::read(&format!("packaging/{unit}"));
             let limit = text.lines().find_map(|line| line.strip_prefix("LimitNOFILE=")).unwrap();
             let each = limit.parse::<usize>().unwrap() / 4;
-            assert!(share(each, Port::Api, Role::Client, 98) >= wanted, "{unit}");
+            assert!(port_connections(each, Port::Api, Role::Client, 98) >= wanted, "{unit}");
         }
     }
 
     #[test]
     fn a_tiny_limit_leaves_a_few_connections() {
-        assert_eq!(share(64, Port::Api, Role::Acceptor, 9), LEAST);
-        assert_eq!(share(64, Port::Monitor, Role::Acceptor, 9), LEAST);
+        assert_eq!(port_connections(64, Port::Api, Role::Acceptor, 9), CONNECTIONS_MIN);
+        assert_eq!(port_connections(64, Port::Monitor, Role::Acceptor, 9), CONNECTIONS_MIN);
     }
 
     #[test]

@@ -9,7 +9,7 @@
 //! 1. `listeners` opens the ports. On ports that the nodes of a machine share, `machine` picks the
 //!    node, and `separate` applies the rules of `callers.separate`.
 //! 2. `ports` finds the route in the table of `routes`. `cors` handles requests from other
-//!    websites, and `elsewhere` explains a path that this port does not serve.
+//!    websites, and `misdirected` explains a path that this port does not serve.
 //! 3. `release` rejects the call if the machine was removed from the cluster.
 //! 4. `admission` authorizes the caller. `options` and `conditions` reject options and body fields
 //!    that the call would silently ignore. `audit` writes the audit trail.
@@ -34,7 +34,6 @@ mod conditions;
 mod cors;
 #[doc(hidden)]
 pub mod daemon;
-mod elsewhere;
 mod etcd;
 mod event_source;
 pub mod files;
@@ -43,6 +42,7 @@ pub mod list;
 mod listeners;
 mod machine;
 mod manual;
+mod misdirected;
 mod openapi;
 mod options;
 pub mod page;

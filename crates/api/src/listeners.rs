@@ -13,7 +13,7 @@ use super::machine::Audience;
 /// The open listeners of a node, each with its address, its URL and the service behind it. [`bind`]
 /// opens them, and [`start`](crate::start) serves them.
 #[derive(Debug)]
-pub struct Listeners(pub(super) Vec<((Listener, Place), Url, Leads)>);
+pub struct Listeners(pub(super) Vec<((Listener, Place), Url, Destination)>);
 
 /// The address at which a listener accepts connections. It is kept so that the listener can be
 /// opened again.
@@ -29,7 +29,7 @@ pub(super) enum Place {
 
 /// Which nodes a listener serves.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Leads {
+pub(super) enum Destination {
     /// Only this node.
     Own(Port),
     /// All nodes of the machine. The prefix of a request's path selects the node.
@@ -45,7 +45,7 @@ pub async fn bind(shared: &Shared) -> anyhow::Result<Listeners> {
     let config = shared.config();
     let host = config.listen_host(&shared.me);
     let mut listeners = Vec::new();
-    for (leads, port, listen_urls) in ports(&config, &shared.me) {
+    for (destination, port, listen_urls) in ports(&config, &shared.me) {
         let default_url = port.filter(|_| listen_urls.is_empty()).map(|port| Url {
             is_https: config.callers_encrypt(),
             host: host.unwrap_or("::").to_owned(),
@@ -60,16 +60,18 @@ pub async fn bind(shared: &Shared) -> anyhow::Result<Listeners> {
             } else {
                 Place::At(Address::new(&url.host, url.port))
             };
-            let listener =
-                place.open().await.with_context(|| format!("open the {} port", leads.name()))?;
-            listeners.push(((listener, place), url, leads));
+            let listener = place
+                .open()
+                .await
+                .with_context(|| format!("open the {} port", destination.name()))?;
+            listeners.push(((listener, place), url, destination));
         }
     }
     for path in config.callers.sockets.iter().filter(|_| shared.me.role == Role::Client) {
         let place = Place::Socket(path.clone());
         let listener = place.open().await.with_context(|| format!("listen at {path}"))?;
         let url = Url { is_https: false, host: "localhost".to_owned(), port: 0 };
-        listeners.push(((listener, place), url, Leads::Shared(Audience::Callers)));
+        listeners.push(((listener, place), url, Destination::Shared(Audience::Callers)));
     }
     let is_guarded = shared.access.guard().is_on() || config.api.users;
     let is_exposed = |(_, url, _): &(_, Url, _)| !url.is_loopback();
@@ -81,16 +83,16 @@ pub async fn bind(shared: &Shared) -> anyhow::Result<Listeners> {
 
 /// Returns the ports of `me`. Each entry has the service behind the port, the port number (`None`
 /// if this node does not open the port), and the configured listen URLs that override the number.
-fn ports<'c>(config: &'c Config, me: &NodeConfig) -> Vec<(Leads, Option<u16>, &'c [String])> {
+fn ports<'c>(config: &'c Config, me: &NodeConfig) -> Vec<(Destination, Option<u16>, &'c [String])> {
     let sharing = config.sharing_machine(&me.name);
-    let own = |port, number| (Leads::Own(port), sharing.is_none().then_some(number), &[][..]);
+    let own = |port, number| (Destination::Own(port), sharing.is_none().then_some(number), &[][..]);
     let monitor = own(Port::Monitor, me.monitor_port);
     if me.role != Role::Client {
         return vec![own(Port::Api, me.api_port), monitor];
     }
     // Treat a client node's API port as shared even without machines, because a later version of
     // the configuration file may list machines.
-    let callers = Leads::Shared(Audience::Callers);
+    let callers = Destination::Shared(Audience::Callers);
     let Some(machine) = config.machine_of(&me.name) else {
         return vec![(callers, Some(me.api_port), &[]), monitor];
     };
@@ -101,8 +103,16 @@ fn ports<'c>(config: &'c Config, me: &NodeConfig) -> Vec<(Leads, Option<u16>, &'
             &machine.listen_urls,
         ),
         monitor,
-        (Leads::Shared(Audience::Machines), machine.open_peer_port(), &machine.peer_listen_urls),
-        (Leads::Shared(Audience::Monitoring), machine.monitor_port, &machine.monitor_listen_urls),
+        (
+            Destination::Shared(Audience::Machines),
+            machine.open_peer_port(),
+            &machine.peer_listen_urls,
+        ),
+        (
+            Destination::Shared(Audience::Monitoring),
+            machine.monitor_port,
+            &machine.monitor_listen_urls,
+        ),
     ]
 }
 
@@ -116,7 +126,7 @@ impl Place {
     }
 }
 
-impl Leads {
+impl Destination {
     /// Returns the name of the port in error messages.
     const fn name(self) -> &'static str {
         match self {

@@ -48,14 +48,14 @@ impl OtherRoles {
     }
 
     /// Returns the node with `role` on the machine of `client`, or `None` if it does not serve yet.
-    fn beside(&self, client: &Shared, role: Role) -> Option<Arc<NodeServices>> {
+    fn on_machine_of(&self, client: &Shared, role: Role) -> Option<Arc<NodeServices>> {
         let name = client.config().machine_of(&client.me.name)?.node_name(role);
         self.0.read().get(&name).cloned()
     }
 
     /// Returns the API port of the learner or proposer on the machine of `client`, if that port has
     /// this route and callers other than nodes may use it.
-    pub(super) fn serving(
+    pub(super) fn port_serving(
         &self,
         client: &Shared,
         method: &Method,
@@ -63,8 +63,8 @@ impl OtherRoles {
     ) -> Option<Arc<PortService>> {
         let roles = [Role::Learner, Role::Proposer].into_iter();
         let mut ports =
-            roles.filter_map(|role| Some(self.beside(client, role)?.api.service().clone()));
-        ports.find(|port| port.is_only_for_nodes(method, path) == Some(false))
+            roles.filter_map(|role| Some(self.on_machine_of(client, role)?.api.service().clone()));
+        ports.find(|port| port.is_node_only(method, path) == Some(false))
     }
 }
 
@@ -92,7 +92,7 @@ pub(super) struct MachinePort {
 
 impl Service for MachinePort {
     async fn call(self: Arc<Self>, mut request: Request<Incoming>) -> Response<Body> {
-        let prefixed = without_prefix(request.uri());
+        let prefixed = split_role_prefix(request.uri());
         if let Some(rules) = &self.separation
             && let Err(problem) =
                 rules.admit(&mut request, prefixed.as_ref().map(|(_, uri)| uri.path()))
@@ -102,7 +102,7 @@ impl Service for MachinePort {
         match prefixed {
             // Boxed, so that the future of a call to the client node need not hold a second
             // service's future.
-            Some((role, uri)) => Box::pin(self.pass_on(role, uri, request)).await,
+            Some((role, uri)) => Box::pin(self.dispatch(role, uri, request)).await,
             None => self.client.clone().call(request).await,
         }
     }
@@ -121,13 +121,13 @@ impl Service for MachinePort {
 impl MachinePort {
     /// Passes `request` to the node with `role`, with `uri` as its path. That node authorizes the
     /// caller itself.
-    async fn pass_on(
+    async fn dispatch(
         &self,
         role: Role,
         uri: Uri,
         mut request: Request<Incoming>,
     ) -> Response<Body> {
-        let Some(node) = self.other_roles.beside(&self.shared, role) else {
+        let Some(node) = self.other_roles.on_machine_of(&self.shared, role) else {
             if self.shared.config().sharing_machine(&self.shared.me.name).is_none() {
                 return self.client.clone().call(request).await;
             }
@@ -136,7 +136,7 @@ impl MachinePort {
                 .member("starting", true)
                 .into_response();
         };
-        let is_for_nodes = || node.api.service().is_only_for_nodes(request.method(), uri.path());
+        let is_for_nodes = || node.api.service().is_node_only(request.method(), uri.path());
         let service = match self.audience {
             // Hide the route: the client node responds that the path does not exist.
             Audience::Callers if is_for_nodes() == Some(true) => {
@@ -152,7 +152,7 @@ impl MachinePort {
 
 /// Splits a role prefix such as `/learner` off `uri`. Returns the role and the rest of the URI, or
 /// `None` if there is no such prefix.
-fn without_prefix(uri: &Uri) -> Option<(Role, Uri)> {
+fn split_role_prefix(uri: &Uri) -> Option<(Role, Uri)> {
     let path_and_query = uri.path_and_query()?.as_str();
     [Role::Proposer, Role::Acceptor, Role::Learner].into_iter().find_map(|role| {
         let rest = path_and_query.strip_prefix(Entrance::prefix_of(role))?;
@@ -181,7 +181,7 @@ mod tests {
             ("/learners", None),
             ("/keys/learner/x", None),
         ] {
-            let found = without_prefix(&uri.parse().unwrap());
+            let found = split_role_prefix(&uri.parse().unwrap());
             assert_eq!(found.map(|(role, uri)| format!("{role} {uri}")).as_deref(), picked);
         }
     }

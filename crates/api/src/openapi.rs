@@ -17,7 +17,7 @@ use super::kv::ONCE;
 use super::routes::{EVERY_ROLE, Endpoint, MONITOR, Route, role_routes};
 
 /// The parsed content of `openapi.yaml`.
-static WRITTEN: LazyLock<Map<String, Value>> = LazyLock::new(|| {
+static OPENAPI_YAML: LazyLock<Map<String, Value>> = LazyLock::new(|| {
     serde_yaml::from_str(include_str!("openapi.yaml")).expect("a test reads this file")
 });
 
@@ -43,7 +43,7 @@ fn describe(roles: &[Role]) -> Value {
             item.insert(method.as_str().to_ascii_lowercase(), operation.into());
         }
     }
-    let mut description = WRITTEN.clone();
+    let mut description = OPENAPI_YAML.clone();
     description.insert("paths".to_owned(), paths.into());
     if let Some(Value::Object(info)) = description.get_mut("info") {
         info.insert("version".to_owned(), env!("CARGO_PKG_VERSION").into());
@@ -68,13 +68,13 @@ fn operation((method, path, _, endpoint): &Route) -> Option<Value> {
         return (path.starts_with("/v3/") && *rpc != Rpc::Unknown).then(|| etcd_operation(*rpc));
     }
     let plain = path.strip_prefix(ONCE);
-    let item = WRITTEN.get("paths")?.get(plain.unwrap_or(path).replace('*', ""))?;
+    let item = OPENAPI_YAML.get("paths")?.get(plain.unwrap_or(path).replace('*', ""))?;
     let operation = item.get(method.as_str().to_ascii_lowercase())?.clone();
-    if plain.is_some() { demanding_key(operation) } else { Some(operation) }
+    if plain.is_some() { once_variant(operation) } else { Some(operation) }
 }
 
 /// Converts `operation` into its variant below `/once`, which requires an `Idempotency-Key`.
-fn demanding_key(mut operation: Value) -> Option<Value> {
+fn once_variant(mut operation: Value) -> Option<Value> {
     for (field, suffix) in [("operationId", "Once"), ("summary", ", safe to retry at any node")] {
         let text = operation.get_mut(field)?;
         *text = format!("{}{suffix}", text.as_str()?).into();
@@ -118,7 +118,7 @@ mod tests {
     const ROLES: [Role; 4] = [Role::Proposer, Role::Acceptor, Role::Learner, Role::Client];
 
     /// Routes that the description omits, because applications have no use for them.
-    const LEFT_OUT: [&str; 14] = [
+    const UNDOCUMENTED: [&str; 14] = [
         "DELETE /backup/reports",
         "GET /backup/base",
         "GET /backup/increment",
@@ -147,8 +147,8 @@ mod tests {
     fn the_description_has_exactly_the_routes_for_callers() {
         let in_table = routes(&ROLES).map(|it| format!("{} {}", it.0, it.1.replace('*', "")));
         let mut described = calls(&describe(&ROLES)["paths"]);
-        described.extend(calls(&WRITTEN["paths"]));
-        assert!(LEFT_OUT.iter().all(|call| described.insert((*call).to_owned())));
+        described.extend(calls(&OPENAPI_YAML["paths"]));
+        assert!(UNDOCUMENTED.iter().all(|call| described.insert((*call).to_owned())));
         assert_same("crates/api/src/openapi.yaml", &in_table.collect(), &described);
     }
 

@@ -29,20 +29,21 @@ const LIFETIME: &str = "ttl ttlms ttls ttlseconds lease leaseid expire expires e
                         expireat expiresat expirein expiresin ex px maxage lifetime refresh \
                         expirationttl keeplease keepttl ignorelease ttlsec ttlsecs";
 /// Options that address many keys instead of one.
-const MANY: &str = "prefix prefixes recurse recursive dir keys separator delimiter rangeend \
-                    fromkey all";
+const MANY_KEYS: &str = "prefix prefixes recurse recursive dir keys separator delimiter rangeend \
+                         fromkey all";
 /// Options that select some of many keys or values.
-const PART: &str = "key keybase64 prefixbase64 start startkey startafter startswith from after \
-                    since offset skip page cursor continue end endkey to until before limit max \
-                    count match pattern glob filter";
+const SELECTION: &str = "\
+    key keybase64 prefixbase64 start startkey startafter startswith from after \
+    since offset skip page cursor continue end endkey to until before limit max \
+    count match pattern glob filter";
 /// Options that choose an order, or the end to start from.
 const ORDER: &str = "order orderby sort sortby sortorder sorttarget reverse desc descending last \
                      tail newest latest";
 /// Options that filter keys by the revision of their creation or last change.
-const AGE: &str = "minmodrevision maxmodrevision mincreaterevision maxcreaterevision minrevision \
-                   maxrevision";
+const REVISION_FILTER: &str = "\
+    minmodrevision maxmodrevision mincreaterevision maxcreaterevision minrevision maxrevision";
 /// Options that select an earlier revision.
-const PAST: &str = "revision rev modrevision startrevision fromrevision at asof";
+const PAST_REVISION: &str = "revision rev modrevision startrevision fromrevision at asof";
 /// Options that make a read wait for a change.
 const WAIT: &str = "wait waitindex index watch";
 
@@ -59,143 +60,148 @@ const USE_VERSIONS: &str = "choose versions with key=KEY, before=REVISION and li
 /// Which query options one call supports, and which it rejects.
 struct Rules {
     /// The options that the call supports, in their exact spelling. They take precedence over
-    /// `refuses`.
-    takes: &'static [&'static str],
+    /// `rejected`.
+    supported: &'static [&'static str],
     /// Lists of options that the call would ignore, each with the hint that names the alternative.
-    refuses: &'static [(&'static str, &'static str)],
+    rejected: &'static [(&'static str, &'static str)],
 }
 
 /// The rules that apply to every write, in addition to its own.
 const ANY_WRITE: Rules = Rules {
-    takes: &[],
-    refuses: &[("dryrun dry validateonly", "no call only pretends to write; read first")],
+    supported: &[],
+    rejected: &[("dryrun dry validateonly", "no call only pretends to write; read first")],
 };
 
 const PUT_KEY: Rules = Rules {
-    takes: &["lease"],
-    refuses: &[
+    supported: &["lease"],
+    rejected: &[
         (CONDITION, USE_HEADERS),
-        (AGE, USE_HEADERS),
+        (REVISION_FILTER, USE_HEADERS),
         (LOCK, "take a lock by writing a key with ?lease=ID and the header If-None-Match: *"),
         (LIFETIME, USE_LEASE),
-        (MANY, "this call writes one key, and keys need no directories; POST /txn writes several"),
+        (
+            MANY_KEYS,
+            "this call writes one key, and keys need no directories; POST /txn writes several",
+        ),
         ("value", "send the value as the body"),
         ("ignorevalue", "this call always writes its body; etcd's API can keep the value"),
     ],
 };
 
 const DELETE_KEY: Rules = Rules {
-    takes: &[],
-    refuses: &[
+    supported: &[],
+    rejected: &[
         (CONDITION, USE_HEADERS),
-        (AGE, USE_HEADERS),
+        (REVISION_FILTER, USE_HEADERS),
         ("value", USE_HEADERS),
         (LOCK, USE_HEADERS),
         (LIFETIME, "DELETE /leases/ID deletes the keys of a lease; this call deletes at once"),
-        (MANY, "DELETE /keys?prefix=TEXT deletes all keys with a prefix"),
+        (MANY_KEYS, "DELETE /keys?prefix=TEXT deletes all keys with a prefix"),
         ("end endkey to until", "DELETE /keys?prefix=TEXT deletes all keys with a prefix"),
     ],
 };
 
 const DELETE_KEYS: Rules = Rules {
-    takes: &["prefix"],
-    refuses: &[
+    supported: &["prefix"],
+    rejected: &[
         (CONDITION, USE_TXN),
-        (AGE, USE_TXN),
+        (REVISION_FILTER, USE_TXN),
         (ORDER, USE_TXN),
         (LIFETIME, "DELETE /leases/ID deletes the keys of a lease; this call deletes at once"),
-        (PART, "this call deletes all keys with prefix=TEXT; POST /txn deletes chosen ones"),
+        (SELECTION, "this call deletes all keys with prefix=TEXT; POST /txn deletes chosen ones"),
         ("prefix rangeend fromkey folders separator delimiter value suffix", USE_TXN),
         ("recursive=false recurse=false", "DELETE /keys/KEY deletes one key"),
     ],
 };
 
 const GET_KEY: Rules = Rules {
-    takes: &["revision", "raw"],
-    refuses: &[
-        (PAST, "write revision=N"),
+    supported: &["revision", "raw"],
+    rejected: &[
+        (PAST_REVISION, "write revision=N"),
         ("version", "write revision=N"),
         (WAIT, USE_WATCH),
-        (MANY, "GET /keys?prefix=TEXT lists all keys with a prefix"),
+        (MANY_KEYS, "GET /keys?prefix=TEXT lists all keys with a prefix"),
         ("raw", "write raw"),
     ],
 };
 
 const GET_KEYS: Rules = Rules {
-    takes: &["prefix", "after", "limit", "revision"],
-    refuses: &[
-        (PAST, "write revision=N"),
+    supported: &["prefix", "after", "limit", "revision"],
+    rejected: &[
+        (PAST_REVISION, "write revision=N"),
         (WAIT, USE_WATCH),
-        (PART, USE_PAGES),
+        (SELECTION, USE_PAGES),
         ("prefix prefixes separator delimiter rangeend fromkey lease suffix value", USE_PAGES),
         (ORDER, "keys come in the order of their bytes; etcd's API can sort"),
-        (AGE, "etcd's API chooses keys by their revisions"),
+        (REVISION_FILTER, "etcd's API chooses keys by their revisions"),
         ("raw", "GET /keys/KEY?raw returns the value of one key; this path has no key"),
     ],
 };
 
 const WATCH_KEYS: Rules = Rules {
-    takes: &["key", "prefix", "from"],
-    refuses: &[
-        (PAST, "write from=REVISION, the first revision to get"),
+    supported: &["key", "prefix", "from"],
+    rejected: &[
+        (PAST_REVISION, "write from=REVISION, the first revision to get"),
         ("index waitindex lasteventid", "write from=REVISION, the first revision to get"),
-        (MANY, "write key=KEY or prefix=TEXT"),
-        (PART, "choose changes with key=KEY or prefix=TEXT, and from=REVISION"),
+        (MANY_KEYS, "write key=KEY or prefix=TEXT"),
+        (SELECTION, "choose changes with key=KEY or prefix=TEXT, and from=REVISION"),
     ],
 };
 
-const TXN: Rules =
-    Rules { takes: &[], refuses: &[(CONDITION, USE_TXN), (LIFETIME, USE_TXN), (MANY, USE_TXN)] };
+const TXN: Rules = Rules {
+    supported: &[],
+    rejected: &[(CONDITION, USE_TXN), (LIFETIME, USE_TXN), (MANY_KEYS, USE_TXN)],
+};
 
 const GRANT_LEASE: Rules =
-    Rules { takes: &[], refuses: &[(LIFETIME, "send the body {\"ttl\": SECONDS}")] };
+    Rules { supported: &[], rejected: &[(LIFETIME, "send the body {\"ttl\": SECONDS}")] };
 
 const CHANGE_LEASE: Rules = Rules {
-    takes: &[],
-    refuses: &[
+    supported: &[],
+    rejected: &[
         (LIFETIME, "a lease keeps its ttl; create another one with POST /leases"),
         (CONDITION, "calls for a lease have no conditions"),
     ],
 };
 
 const LEASES: Rules = Rules {
-    takes: &[],
-    refuses: &[
-        (PART, "GET /store/leases takes prefix=TEXT, after=ID and limit=N"),
+    supported: &[],
+    rejected: &[
+        (SELECTION, "GET /store/leases takes prefix=TEXT, after=ID and limit=N"),
         ("prefix", "GET /store/leases takes prefix=TEXT, after=ID and limit=N"),
     ],
 };
 
 const OVERVIEW: Rules = Rules {
-    takes: &["prefix", "after", "limit"],
-    refuses: &[
-        (PAST, "this call shows only the present"),
-        (PART, "choose with prefix=TEXT, after= and limit=N"),
+    supported: &["prefix", "after", "limit"],
+    rejected: &[
+        (PAST_REVISION, "this call shows only the present"),
+        (SELECTION, "choose with prefix=TEXT, after= and limit=N"),
         ("prefix name", "choose with prefix=TEXT, after= and limit=N"),
     ],
 };
 
 const HISTORY: Rules = Rules {
-    takes: &["key", "before", "limit"],
-    refuses: &[
-        (PAST, USE_VERSIONS),
-        (PART, USE_VERSIONS),
-        (MANY, "this call shows one key; GET /watch/keys has the changes of a prefix"),
+    supported: &["key", "before", "limit"],
+    rejected: &[
+        (PAST_REVISION, USE_VERSIONS),
+        (SELECTION, USE_VERSIONS),
+        (MANY_KEYS, "this call shows one key; GET /watch/keys has the changes of a prefix"),
         (ORDER, "the newest version comes first"),
     ],
 };
 
 const WHOLE_STORE: Rules = Rules {
-    takes: &[],
-    refuses: &[
-        (MANY, "this call always covers all keys"),
-        (PAST, "this call takes no revision in its query"),
+    supported: &[],
+    rejected: &[
+        (MANY_KEYS, "this call always covers all keys"),
+        (PAST_REVISION, "this call takes no revision in its query"),
     ],
 };
 
 const APPEND: Rules = Rules {
-    takes: &[],
-    refuses: &[
+    supported: &[],
+    rejected: &[
         (
             CONDITION,
             "POST /txn appends on a condition; the header Idempotency-Key makes a retry safe",
@@ -207,43 +213,43 @@ const APPEND: Rules = Rules {
 };
 
 const READ_LIST: Rules = Rules {
-    takes: &["from", "after", "limit"],
-    refuses: &[
-        (PART, "choose values with from=INDEX and limit=N"),
+    supported: &["from", "after", "limit"],
+    rejected: &[
+        (SELECTION, "choose values with from=INDEX and limit=N"),
         ("index fromindex firstindex nextindex", "choose values with from=INDEX and limit=N"),
         (ORDER, "values come in the order of the list; choose them with from=INDEX and limit=N"),
-        (PAST, "the list has indices, not revisions; write from=INDEX"),
+        (PAST_REVISION, "the list has indices, not revisions; write from=INDEX"),
         ("waitindex watch", "after=INDEX waits for a value, and GET /watch follows the list"),
     ],
 };
 
 const CHANGE_USER: Rules = Rules {
-    takes: &[],
-    refuses: &[
+    supported: &[],
+    rejected: &[
         (LIFETIME, "a user lasts until DELETE /users/NAME revokes it"),
-        (MANY, "the body of POST /users has the `prefixes` of one user"),
+        (MANY_KEYS, "the body of POST /users has the `prefixes` of one user"),
     ],
 };
 
 const WATCH_LIST: Rules = Rules {
-    takes: &["from"],
-    refuses: &[
-        (PART, "write from=INDEX, the first value to get; the stream has no end"),
+    supported: &["from"],
+    rejected: &[
+        (SELECTION, "write from=INDEX, the first value to get; the stream has no end"),
         ("index fromindex waitindex lasteventid", "write from=INDEX, the first value to get"),
         (ORDER, "write from=INDEX, the first value to get"),
-        (MANY, "this call follows the list; GET /watch/keys follows keys"),
-        (PAST, "this call follows the list; GET /watch/keys follows keys"),
+        (MANY_KEYS, "this call follows the list; GET /watch/keys follows keys"),
+        (PAST_REVISION, "this call follows the list; GET /watch/keys follows keys"),
     ],
 };
 
 const EVENTS: Rules = Rules {
-    takes: &["key", "prefix", "from", "cursor", "limit"],
-    refuses: &[
-        (PART, USE_NAMES),
-        (MANY, USE_NAMES),
+    supported: &["key", "prefix", "from", "cursor", "limit"],
+    rejected: &[
+        (SELECTION, USE_NAMES),
+        (MANY_KEYS, USE_NAMES),
         ("name names fromindex nextindex lasteventid", USE_NAMES),
         (ORDER, "events come in the order of the list"),
-        (PAST, "the list has indices, not revisions; write from=INDEX"),
+        (PAST_REVISION, "the list has indices, not revisions; write from=INDEX"),
         (WAIT, "wait_ms=N waits for an event, and stream=true follows them"),
     ],
 };
@@ -302,14 +308,14 @@ fn rules_of<B>(endpoint: Endpoint, request: &Request<B>) -> Option<&'static Rule
 }
 
 impl Rules {
-    /// Rejects the first option that `refuses` lists, or a supported option with two different
+    /// Rejects the first option that `rejected` lists, or a supported option with two different
     /// values.
     fn check(&self, query: Query<'_>) -> Result<(), Problem> {
         for (name, value) in query.options() {
             if name == "timeout_ms" {
                 continue;
             }
-            if self.takes.contains(&name) {
+            if self.supported.contains(&name) {
                 if query.get(name) != Some(value) {
                     return Err(Problem::bad_request("Bad query")
                         .detail(format!("`{name}` has two values, and this call takes one"))
@@ -323,7 +329,7 @@ impl Rules {
             // pass. But for a condition or a selection, as in `prevExist=false`, `false` is a real
             // value.
             let takes_any_text =
-                || [CONDITION, PART, "prefix suffix value"].into_iter().any(is_listed_in);
+                || [CONDITION, SELECTION, "prefix suffix value"].into_iter().any(is_listed_in);
             let is_switched_off = value.eq_ignore_ascii_case("false") && !takes_any_text()
                 || value.is_empty() && is_listed_in("ttl");
             let is_false = ["false", "no", "0"].iter().any(|word| value.eq_ignore_ascii_case(word));
@@ -334,7 +340,7 @@ impl Rules {
                     || is_false && false_only.any(|entry| entry == folded)
             };
             if let Some((_, alternative)) =
-                self.refuses.iter().find(|(names, _)| is_requested_by(names))
+                self.rejected.iter().find(|(names, _)| is_requested_by(names))
             {
                 return Err(Problem::bad_request("Unsupported option")
                     .detail(format!("this call has no option `{name}`, and would not obey it"))
@@ -392,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn an_option_that_would_be_ignored_is_refused_with_the_right_way() {
+    fn an_option_that_would_be_ignored_is_refused_with_an_alternative() {
         for (call, alternative) in [
             ("PUT /keys/a?ttl=1", "POST /leases"),
             ("PUT /keys/a?lease_id=7", "?lease=ID"),

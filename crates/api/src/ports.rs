@@ -27,13 +27,13 @@ use super::admission::{admit, refuse_unchecked};
 use super::audit::Audited;
 use super::cors::ListedOrigin;
 use super::files::Port;
-use super::listeners::{Leads, Listeners, Place};
+use super::listeners::{Destination, Listeners, Place};
 use super::machine::{Audience, MachinePort, NodeServices, OtherRoles};
 use super::response::{HttpResult, counted_status};
 use super::routes::{ADMINISTER, Endpoint, MONITOR, RouteTarget, api_routes, table};
 use super::separate::Separation;
 use super::services::Services;
-use super::{App, elsewhere, etcd, event_source, files, release, revocation};
+use super::{App, etcd, event_source, files, misdirected, release, revocation};
 
 /// How long an idle connection stays open. A request that arrives while the server closes the
 /// connection gets no response, so callers and proxies must close first. nginx and most load
@@ -76,16 +76,16 @@ pub fn start(
         is_client.then(|| other_roles.clone()),
     );
     let monitor = service(cluster.ignoring_namesakes(), table(MONITOR.iter())?, None, None);
-    for ((listener, place), url, leads) in listeners.0 {
-        let port = match leads {
-            Leads::Own(port) => port,
-            Leads::Shared(Audience::Callers | Audience::Machines) => Port::Api,
-            Leads::Shared(Audience::Monitoring) => Port::Monitor,
+    for ((listener, place), url, destination) in listeners.0 {
+        let port = match destination {
+            Destination::Own(port) => port,
+            Destination::Shared(Audience::Callers | Audience::Machines) => Port::Api,
+            Destination::Shared(Audience::Monitoring) => Port::Monitor,
         };
         let own = if port == Port::Api { api.clone() } else { monitor.clone() };
-        match leads {
-            Leads::Own(_) => spawn(&shared, port, listener, None, own, tracker),
-            Leads::Shared(audience) => {
+        match destination {
+            Destination::Own(_) => spawn(&shared, port, listener, None, own, tracker),
+            Destination::Shared(audience) => {
                 let other_roles = other_roles.clone();
                 let separation =
                     Separation::of(&shared.config(), &shared.access, audience, url.is_https);
@@ -190,23 +190,23 @@ impl Service for PortService {
             }
             request.extensions_mut().insert(ListedWebsite);
         }
-        let is_resumed_watch = event_source::resumes(&request);
+        let is_resumed_watch = event_source::is_resumed_watch(&request);
         let mut guards = self.shared.access.guards();
         let (route, (result, admitted)) = match self.router.find(&method, &path) {
             Err(missed) => {
                 let shared = &self.shared;
                 let other_roles = self.other_roles.as_ref();
                 if let Some(other) =
-                    other_roles.and_then(|roles| roles.serving(shared, &method, &path))
+                    other_roles.and_then(|roles| roles.port_serving(shared, &method, &path))
                 {
-                    return other.take_over(request).await;
+                    return other.call_boxed(request).await;
                 }
                 let problem =
-                    elsewhere::problem(missed, &shared.config(), &shared.me, &method, &path);
+                    misdirected::problem(missed, &shared.config(), &shared.me, &method, &path);
                 ("none", (Err(problem), None))
             }
             Ok(found) => {
-                let route = self.as_configured(*found.endpoint, &request);
+                let route = self.with_configured_needs(*found.endpoint, &request);
                 let param =
                     ["id", "index", "client", "file"].iter().find_map(|name| found.param(name));
                 let served =
@@ -216,7 +216,7 @@ impl Service for PortService {
         };
         let mut response = result.unwrap_or_else(Problem::into_response);
         if is_resumed_watch {
-            response = event_source::retrying(response);
+            response = event_source::error_to_retry(response);
         }
         if uri.query().is_some() && Query::of(&uri).flag("pretty", false).unwrap_or(true) {
             response = pretty(response);
@@ -239,7 +239,7 @@ impl Service for PortService {
 
 impl PortService {
     /// Returns whether only nodes may call this route, or `None` if the port has no such route.
-    pub(super) fn is_only_for_nodes(&self, method: &Method, path: &str) -> Option<bool> {
+    pub(super) fn is_node_only(&self, method: &Method, path: &str) -> Option<bool> {
         let RouteTarget { needs, endpoint } = *self.router.find(method, path).ok()?.endpoint;
         Some(needs == Needs::Node || matches!(endpoint, Endpoint::Join | Endpoint::CompareEpochs))
     }
@@ -261,7 +261,7 @@ impl PortService {
         }
         let is_etcd = matches!(endpoint, Endpoint::Etcd(_));
         if is_etcd {
-            etcd::take_token(request.headers_mut());
+            etcd::normalize_token(request.headers_mut());
         }
         let admission = match admit(&self.shared, guards, route, &mut request).await {
             Ok(admission) => admission,
@@ -290,7 +290,7 @@ impl PortService {
         let result = tokio::select! {
             biased;
             result = Origin::within(Some(audited.origin.clone()), call) => result,
-            () = revocation::overdue(guards, &admission) => {
+            () = revocation::grace_expired(guards, &admission) => {
                 format.map(etcd::revoked).ok_or_else(|| revocation::problem(&audited.origin.method))
             }
         };
@@ -305,7 +305,7 @@ impl PortService {
 
     /// Handles a request that arrived at the client node's port, with this port's own
     /// authorization. The future is boxed because `call` is recursive here.
-    fn take_over(
+    fn call_boxed(
         self: Arc<Self>,
         request: Request<Incoming>,
     ) -> Pin<Box<dyn Future<Output = Response<Body>> + Send>> {
@@ -315,7 +315,11 @@ impl PortService {
     /// Returns `route` with the permissions that the current settings require.
     /// `api.open_member_list` opens `MemberList`, and `callers.separate` opens `/metrics` on the
     /// ports for callers.
-    fn as_configured(&self, route: RouteTarget, request: &Request<Incoming>) -> RouteTarget {
+    fn with_configured_needs(
+        &self,
+        route: RouteTarget,
+        request: &Request<Incoming>,
+    ) -> RouteTarget {
         let RouteTarget { needs, endpoint } = route;
         let is_open = endpoint == Endpoint::Etcd(Rpc::MemberList)
             && self.shared.config().api.open_member_list

@@ -90,7 +90,7 @@ pub(super) fn refusal(
     if is_always_served || matches!(endpoint, E::Backup) && is_stale || needs == Needs::Node {
         None
     } else if matches!(endpoint, E::Etcd(_)) {
-        Some(Ok(Format::of(request.headers()).refuse(&Error::unavailable(why))))
+        Some(Ok(Format::of(request.headers()).error_response(&Error::unavailable(why))))
     } else {
         let problem = Problem::unavailable("This machine is not listed", RETRY).detail(why);
         Some(Err(problem.outcome(Outcome::NotApplied).hint("call another machine")))

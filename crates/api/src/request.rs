@@ -26,16 +26,16 @@ pub(super) async fn json_body(
     config: &Config,
     request: &mut Request<Incoming>,
 ) -> Result<Bytes, Problem> {
-    check_coding(request.headers())?;
+    check_content_encoding(request.headers())?;
     read_json(request, &body_limit(config)).await
 }
 
 /// Reads the body of a request with any content type, up to `limits.request_bytes`.
-pub(super) async fn any_body(
+pub(super) async fn raw_body(
     config: &Config,
     request: &mut Request<Incoming>,
 ) -> Result<Bytes, Problem> {
-    check_coding(request.headers())?;
+    check_content_encoding(request.headers())?;
     read(request, &body_limit(config)).await
 }
 
@@ -44,7 +44,7 @@ pub(super) async fn node_body(
     config: &Config,
     request: &mut Request<Incoming>,
 ) -> Result<Bytes, Problem> {
-    check_coding(request.headers())?;
+    check_content_encoding(request.headers())?;
     let limit = BodyLimit {
         name: "limits.frame_bytes_max",
         bytes_max: node_call_bytes_max(config),
@@ -62,7 +62,7 @@ const fn body_limit(config: &Config) -> BodyLimit {
 }
 
 /// Refuses a compressed body. It would otherwise look like malformed JSON.
-pub(super) fn check_coding(headers: &HeaderMap) -> Result<(), Problem> {
+pub(super) fn check_content_encoding(headers: &HeaderMap) -> Result<(), Problem> {
     for coding in headers.get_all(CONTENT_ENCODING) {
         let text = String::from_utf8_lossy(coding.as_bytes());
         if text.split(',').any(|name| !name.trim().eq_ignore_ascii_case("identity")) {
@@ -114,7 +114,7 @@ pub(super) fn is_linearizable(query: Query<'_>) -> Result<bool, Problem> {
 }
 
 /// Parses the query option `name` as milliseconds. The value may also have a unit, as in `2s`.
-pub(super) fn millis(query: Query<'_>, name: &str) -> Result<Option<u64>, Problem> {
+pub(super) fn millis_option(query: Query<'_>, name: &str) -> Result<Option<u64>, Problem> {
     let Some(text) = query.bytes(name) else { return Ok(None) };
     let unit = Unit::Milliseconds;
     unit.read(&String::from_utf8_lossy(&text)).map(Some).map_err(|why| {
@@ -140,7 +140,7 @@ pub(super) fn key_or_prefix(query: Query<'_>) -> Result<KeyRange, Problem> {
 ///
 /// # Errors
 /// 400 if the id is not a number. Starting somewhere else would skip events.
-pub(super) fn first_event<B>(request: &Request<B>) -> Result<Option<u64>, Problem> {
+pub(super) fn first_event_id<B>(request: &Request<B>) -> Result<Option<u64>, Problem> {
     let from = Query::of(request.uri()).parse("from")?;
     if request.headers().get("last-event-id").is_none_or(HeaderValue::is_empty) {
         return Ok(from);
@@ -153,11 +153,11 @@ pub(super) fn first_event<B>(request: &Request<B>) -> Result<Option<u64>, Proble
 
 /// Returns the request's timeout: `?timeout_ms=`, or else the setting `client.timeout_ms`.
 pub(super) fn timeout_of(config: &Config, query: Query<'_>) -> Result<Duration, Problem> {
-    Ok(timeout_or(millis(query, "timeout_ms")?, config.client.timeout_ms))
+    Ok(timeout_or_default(millis_option(query, "timeout_ms")?, config.client.timeout_ms))
 }
 
 /// Returns the requested timeout or the default, limited to between 1 ms and [`TIMEOUT_MS_MAX`].
-pub(super) fn timeout_or(requested_ms: Option<u64>, default_ms: u64) -> Duration {
+pub(super) fn timeout_or_default(requested_ms: Option<u64>, default_ms: u64) -> Duration {
     Duration::from_millis(requested_ms.unwrap_or(default_ms).clamp(1, TIMEOUT_MS_MAX))
 }
 
@@ -170,9 +170,9 @@ mod tests {
         let refused = |coding: &'static str| {
             let mut headers = HeaderMap::new();
             headers.insert(CONTENT_ENCODING, coding.parse().unwrap());
-            check_coding(&headers).err().map(|problem| problem.status().as_u16())
+            check_content_encoding(&headers).err().map(|problem| problem.status().as_u16())
         };
-        assert!(check_coding(&HeaderMap::new()).is_ok());
+        assert!(check_content_encoding(&HeaderMap::new()).is_ok());
         assert_eq!((refused("identity"), refused("Identity")), (None, None));
         assert_eq!((refused("gzip"), refused("identity, br")), (Some(415), Some(415)));
     }

@@ -58,7 +58,7 @@ pub(super) fn is_short(lengths: impl ExactSizeIterator<Item = usize>) -> bool {
 
 /// Calls `build`, on a blocking thread unless the response `is_short`. A long response must not
 /// occupy this thread, which may also send heartbeats. Returns `None` if the node is stopping.
-pub(super) async fn answer_with(
+pub(super) async fn build_response(
     is_short: bool,
     build: impl FnOnce() -> Response<Body> + Send + 'static,
 ) -> Option<Response<Body>> {
@@ -77,9 +77,9 @@ pub(super) fn served_by(learner_name: String, mut response: Response<Body>) -> R
 }
 
 /// Ends a streamed body. An incomplete body is aborted, so that the caller notices the truncation.
-pub(super) fn abort_unless(is_complete: bool, to: BodySender) {
+pub(super) fn finish_body(is_complete: bool, sender: BodySender) {
     if !is_complete {
-        to.abort(BodyError::Abandoned("the node could not go on".to_owned()));
+        sender.abort(BodyError::Abandoned("the node could not go on".to_owned()));
     }
 }
 

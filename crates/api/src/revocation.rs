@@ -44,7 +44,7 @@ async fn revoked(guards: &mut watch::Receiver<Arc<Guard>>, admission: &Admission
 
 /// Completes [`GRACE`] after `admission` was revoked. A call that is still running then must be
 /// aborted.
-pub(super) async fn overdue(guards: &mut watch::Receiver<Arc<Guard>>, admission: &Admission) {
+pub(super) async fn grace_expired(guards: &mut watch::Receiver<Arc<Guard>>, admission: &Admission) {
     revoked(guards, admission).await;
     // Boxed, so that the timer does not enlarge the future of every call.
     Box::pin(sleep(GRACE)).await;
@@ -70,8 +70,8 @@ pub(super) fn guard_stream(
         return;
     }
     let is_grpc = grpc::is_declared(response.headers());
-    let (interrupter, gone) = response.body_mut().interrupter();
-    tracker.spawn(gone.run_until_cancelled_owned(async move {
+    let (interrupter, disconnected) = response.body_mut().interrupter();
+    tracker.spawn(disconnected.run_until_cancelled_owned(async move {
         revoked(&mut guards, &admission).await;
         interrupter.end(if is_grpc {
             Ok(grpc::failure(Code::Unavailable.number(), REVOKED))

@@ -22,15 +22,15 @@ pub(super) struct Separation {
     port: SeparatePort,
     needs_tls: bool,
     needs_certificate: bool,
-    offer: Offer,
+    served_calls: ServedCalls,
 }
 
 /// Which calls a listener serves.
 #[derive(PartialEq, Eq)]
-enum Offer {
+enum ServedCalls {
     All,
     /// All calls except etcd's JSON gateway. etcd's API is then served only over gRPC.
-    NoGateway,
+    NoJsonGateway,
     /// Only the paths in [`PROBES`].
     Probes,
 }
@@ -53,12 +53,12 @@ impl Separation {
             (_, false) => (of_callers, Tls::default(), false),
         };
         let needs_certificate = needs_tls && !callers.ca_file.is_empty();
-        let offer = match audience {
-            Audience::Monitoring => Offer::Probes,
-            Audience::Callers if callers.only_grpc => Offer::NoGateway,
-            Audience::Callers | Audience::Machines => Offer::All,
+        let served_calls = match audience {
+            Audience::Monitoring => ServedCalls::Probes,
+            Audience::Callers if callers.only_grpc => ServedCalls::NoJsonGateway,
+            Audience::Callers | Audience::Machines => ServedCalls::All,
         };
-        callers.separate.then_some(Self { tls, port, needs_tls, needs_certificate, offer })
+        callers.separate.then_some(Self { tls, port, needs_tls, needs_certificate, served_calls })
     }
 
     /// Checks `request` against the rules of this listener, before the guard authorizes it.
@@ -78,14 +78,14 @@ impl Separation {
                 .hint("set PAXOSD_CERT_FILE and PAXOSD_KEY_FILE, or give your client both files"));
         }
         let path = path_after_prefix.unwrap_or(request.uri().path());
-        if self.offer == Offer::NoGateway
+        if self.served_calls == ServedCalls::NoJsonGateway
             && route_of(path).starts_with("/v3")
             && !grpc::is_declared(request.headers())
         {
             return Err(Problem::forbidden("Not allowed")
                 .detail("this port serves etcd's API only over gRPC"));
         }
-        if self.offer == Offer::Probes && !PROBES.contains(&path) {
+        if self.served_calls == ServedCalls::Probes && !PROBES.contains(&path) {
             return Err(Problem::forbidden("Not allowed")
                 .detail(format!("this port serves only {}", PROBES.join(", "))));
         }

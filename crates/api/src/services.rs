@@ -17,7 +17,7 @@ use paxosd_node::{Settings, Shared, Streams};
 use super::admin::{AdminService, ArchiveService, LiveCluster, MembersService};
 use super::etcd::EtcdService;
 use super::kv::{KvService, StoreService, caller};
-use super::list::{ListService, ValuesService, while_allowed};
+use super::list::{ListService, ValuesService, guard_events};
 use super::manual::BallotService;
 use super::response::HttpResult;
 use super::routes::Endpoint;
@@ -198,7 +198,7 @@ impl Services {
                     Some(own) => own.events(scope, &request).await,
                     None => required(self.list.as_ref()).events(scope, &request).await,
                 };
-                while_allowed(&self.shared, admission, &request, events?).await
+                guard_events(&self.shared, admission, &request, events?).await
             }),
             Endpoint::Outcome => Box::pin(required(self.values.as_ref()).outcome(param)),
             Endpoint::Deliveries => {
@@ -247,8 +247,8 @@ impl Services {
             }
             Endpoint::LookUpKeys => Box::pin(required(self.store.as_ref()).look_up_keys(request)),
             Endpoint::ScanRange => Box::pin(required(self.store.as_ref()).scan_range(request)),
-            Endpoint::RecallAnswer => {
-                Box::pin(required(self.store.as_ref()).recall_answer(request))
+            Endpoint::RebuildResult => {
+                Box::pin(required(self.store.as_ref()).rebuild_result(request))
             }
             Endpoint::WatchKeys => Box::pin(required(self.store.as_ref()).watch_keys(request)),
             Endpoint::OpenChannel => {
@@ -288,23 +288,23 @@ impl Services {
                 Box::pin(required(self.kv.as_ref()).grant_lease(admission, request))
             }
             Endpoint::RenewLease => boxed(move || async move {
-                conditions::refuse_in_unused(&self.shared.config(), &mut request).await?;
+                conditions::reject_in_optional_body(&self.shared.config(), &mut request).await?;
                 required(self.kv.as_ref()).renew_lease(admission, param, &request).await
             }),
             Endpoint::RevokeLease => Box::pin(async move {
-                conditions::refuse_in_unused(&self.shared.config(), &mut request).await?;
+                conditions::reject_in_optional_body(&self.shared.config(), &mut request).await?;
                 required(self.kv.as_ref()).revoke_lease(admission, param, &request).await
             }),
             Endpoint::Users => Box::pin(required(self.users.as_ref()).list()),
             Endpoint::AddUser => Box::pin(required(self.users.as_ref()).add(admission, request)),
             Endpoint::RevokeUser => Box::pin(async move {
-                conditions::refuse_in_unused(&self.shared.config(), &mut request).await?;
+                conditions::reject_in_optional_body(&self.shared.config(), &mut request).await?;
                 required(self.users.as_ref()).revoke(admission, param).await
             }),
             Endpoint::RotateToken => {
                 Box::pin(required(self.users.as_ref()).rotate(admission, param, request))
             }
-            Endpoint::ObeysUsers => Box::pin(users::obeys(&self.shared)),
+            Endpoint::UsersSupport => Box::pin(users::report_support(&self.shared)),
             Endpoint::EtcdVersion => Box::pin(ready(Ok(etcd::version(&self.shared.config())))),
             Endpoint::Etcd(rpc) => boxed(move || async move {
                 Ok(required(self.etcd.as_ref()).call(rpc, admission, request).await)

@@ -11,7 +11,7 @@ use paxosd_core::kv::users::{Edit, Table, User};
 use paxosd_core::kv::{Refusal, Request as Change};
 use paxosd_core::types::{Revision, Role};
 use paxosd_http::access::{Admission, Entry, Tokens, rights_of};
-use paxosd_http::body::{json as json_answer, parse_json};
+use paxosd_http::body::{json as json_response, parse_json};
 use paxosd_http::{Address, Guard, HttpClient, Problem, Right};
 use paxosd_node::Shared;
 use paxosd_node::access::Access;
@@ -20,7 +20,7 @@ use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::admission::PATIENCE;
+use super::admission::USERS_REFRESH_TIMEOUT;
 use super::kv::prefixes_of;
 use super::request::json_body;
 use super::response::HttpResult;
@@ -59,10 +59,10 @@ pub(super) enum UsersError {
     OldFormat,
     /// These nodes run without `api.users`.
     #[error("all nodes must run with `api.users: true`, and these do not: {}", .0.join(", "))]
-    Ignored(Vec<String>),
+    Unsupported(Vec<String>),
     /// These nodes did not respond.
     #[error("all nodes must run for this, and these do not answer: {}", .0.join(", "))]
-    Silent(Vec<String>),
+    Unreachable(Vec<String>),
     #[error(transparent)]
     Call(#[from] CallError),
 }
@@ -72,7 +72,7 @@ impl From<UsersError> for Problem {
         if let UsersError::Call(error) = error {
             return error.into();
         }
-        not_ready(&error)
+        not_ready_error(&error)
     }
 }
 
@@ -83,16 +83,16 @@ impl UsersService {
 
     /// Handles `GET /users`: lists the users in the log, and the names in the token file.
     pub(super) async fn list(&self) -> HttpResult {
-        let guard = self.confirmed().await?;
+        let guard = self.confirmed_guard().await?;
         let all = |table: &Table| {
-            table.users.iter().map(|user| described(table, user)).collect::<Value>()
+            table.users.iter().map(|user| user_json(table, user)).collect::<Value>()
         };
         let body = json!({
             "in_force": guard.users_in_force().is_some(),
             "users": guard.table().map(all),
             "in_file": guard.tokens.iter().flat_map(Tokens::names).collect::<Value>(),
         });
-        Ok(json_answer(StatusCode::OK, &body))
+        Ok(json_response(StatusCode::OK, &body))
     }
 
     /// Handles `POST /users`: adds a user. The body has the same form as an entry of the token
@@ -109,8 +109,8 @@ impl UsersService {
             return Err(wrong(format!("a user can have at most {PREFIXES_MAX} prefixes")));
         }
         let edit = entry.into_edit().map_err(|error| wrong(error.to_string()))?;
-        if self.is_in_file(&name) {
-            return Err(in_file(&name).hint("choose another name"));
+        if self.is_in_token_file(&name) {
+            return Err(token_file_conflict(&name).hint("choose another name"));
         }
         let taken = || {
             Problem::conflict("The user exists")
@@ -125,7 +125,7 @@ impl UsersService {
     /// Handles `DELETE /users/{id}`: deletes a user.
     pub(super) async fn revoke(&self, caller: &Admission, name: &str) -> HttpResult {
         let name = percent_decode_str(name).decode_utf8_lossy();
-        let missing = || self.missing(&name, "delete its line");
+        let missing = || self.not_found_error(&name, "delete its line");
         let edited = self.edit(caller, Edit::DeleteUser(name.to_string())).await;
         self.respond_to_edit(edited, Refusal::UserNotFound, missing)
     }
@@ -162,7 +162,7 @@ impl UsersService {
                 "this user has a password or a certificate, and no token"
             }
             edited => {
-                let missing = || self.missing(&name, "change its sha256");
+                let missing = || self.not_found_error(&name, "change its sha256");
                 return self.respond_to_edit(edited, Refusal::UserNotFound, missing);
             }
         };
@@ -174,7 +174,8 @@ impl UsersService {
     async fn has_older_client(&self) -> bool {
         // `None` if the node does not respond.
         let is_older = async |to: Address| {
-            let reply = self.shared.http.get(&to, "/peer/users", 2 * PATIENCE).await.ok()?;
+            let reply =
+                self.shared.http.get(&to, "/peer/users", 2 * USERS_REFRESH_TIMEOUT).await.ok()?;
             let features: Value = serde_json::from_slice(&reply.body).ok()?;
             Some(reply.status == StatusCode::OK && features.get("rotates_tokens").is_none())
         };
@@ -194,9 +195,10 @@ impl UsersService {
 
     /// Returns the error for a name that no user in the log has. If the token file has the name,
     /// the hint tells the operator to do `action` in that file.
-    fn missing(&self, name: &str, action: &str) -> Problem {
-        if self.is_in_file(name) {
-            return in_file(name).hint(format!("{action} in that file, on all machines"));
+    fn not_found_error(&self, name: &str, action: &str) -> Problem {
+        if self.is_in_token_file(name) {
+            return token_file_conflict(name)
+                .hint(format!("{action} in that file, on all machines"));
         }
         Problem::not_found("this name")
             .detail(format!("there is no user `{name}`"))
@@ -204,8 +206,8 @@ impl UsersService {
     }
 
     /// Returns the guard, once it reflects every change of the users that was confirmed before.
-    pub(super) async fn confirmed(&self) -> Result<Arc<Guard>, UsersError> {
-        check_on(&self.shared.access)?;
+    pub(super) async fn confirmed_guard(&self) -> Result<Arc<Guard>, UsersError> {
+        check_users_supported(&self.shared.access)?;
         self.kv.confirm_users().await?;
         Ok(self.shared.access.guard())
     }
@@ -217,9 +219,9 @@ impl UsersService {
         caller: &Admission,
         edit: Edit,
     ) -> Result<Revision, UsersError> {
-        check_on(&self.shared.access)?;
-        if edit == Edit::Enable(true) && !self.confirmed().await?.are_users_enabled() {
-            self.check_all_obey().await?;
+        check_users_supported(&self.shared.access)?;
+        if edit == Edit::Enable(true) && !self.confirmed_guard().await?.are_users_enabled() {
+            self.check_all_support_users().await?;
         }
         let change = Change::Users(Box::new(edit));
         let changed = match self.kv.change_for(caller, change, self.shared.client_timeout()).await {
@@ -227,33 +229,33 @@ impl UsersService {
             changed => changed?,
         };
         // Update this node's copy now, so that its status and its streams reflect the edit at once.
-        confirm_users(&self.shared, None, PATIENCE).await.ok();
+        confirm_users(&self.shared, None, USERS_REFRESH_TIMEOUT).await.ok();
         Ok(changed.after)
     }
 
     /// Checks, before authentication is enabled, that all other nodes run with `api.users`.
-    async fn check_all_obey(&self) -> Result<(), UsersError> {
+    async fn check_all_support_users(&self) -> Result<(), UsersError> {
         let shared = &self.shared;
         let config = self.shared.config();
         let others = config.nodes.iter().filter(|node| !shared.neighbours.has(node.id));
-        let queries: Vec<_> = others.map(|node| ask_whether_obeying(&shared.http, node)).collect();
+        let queries: Vec<_> = others.map(|node| query_users_support(&shared.http, node)).collect();
         let replies = join_all(queries).await;
-        let [ignoring, silent] = [Some(false), None].map(|wanted| {
-            let nodes = replies.iter().filter(|(_, obeys)| *obeys == wanted);
+        let [unsupported, unreachable] = [Some(false), None].map(|wanted| {
+            let nodes = replies.iter().filter(|(_, is_supported)| *is_supported == wanted);
             nodes.map(|(name, _)| name.clone()).collect::<Vec<_>>()
         });
-        if !ignoring.is_empty() {
-            return Err(UsersError::Ignored(ignoring));
+        if !unsupported.is_empty() {
+            return Err(UsersError::Unsupported(unsupported));
         }
         // With etcd's flags, every member has `api.users`, so an unreachable node is no obstacle.
-        if silent.is_empty() || config.is_from_flags() {
+        if unreachable.is_empty() || config.is_from_flags() {
             Ok(())
         } else {
-            Err(UsersError::Silent(silent))
+            Err(UsersError::Unreachable(unreachable))
         }
     }
 
-    fn is_in_file(&self, name: &str) -> bool {
+    fn is_in_token_file(&self, name: &str) -> bool {
         self.shared
             .access
             .guard()
@@ -286,44 +288,44 @@ impl UsersService {
         let guard = self.shared.access.guard();
         let in_file: Value = guard.tokens.iter().flat_map(Tokens::names).collect();
         let body = json!({ "in_force": guard.users_in_force().is_some(), "in_file": in_file });
-        Ok(json_answer(StatusCode::OK, &body))
+        Ok(json_response(StatusCode::OK, &body))
     }
 }
 
 /// Handles `GET /peer/users`, which another node calls before it enables authentication. Fails
 /// unless this node runs with `api.users`.
-pub(super) async fn obeys(shared: &Shared) -> HttpResult {
-    check_on(&shared.access)?;
+pub(super) async fn report_support(shared: &Shared) -> HttpResult {
+    check_users_supported(&shared.access)?;
     // Refresh the user table now, so that token-file callers are ready when auth is enabled.
-    confirm_users(shared, None, PATIENCE).await.ok();
-    Ok(json_answer(StatusCode::OK, &json!({ "obeys_users": true, "rotates_tokens": true })))
+    confirm_users(shared, None, USERS_REFRESH_TIMEOUT).await.ok();
+    Ok(json_response(StatusCode::OK, &json!({ "obeys_users": true, "rotates_tokens": true })))
 }
 
 /// Fails unless this node was started with `api.users`.
-const fn check_on(access: &Access) -> Result<(), UsersError> {
+const fn check_users_supported(access: &Access) -> Result<(), UsersError> {
     if access.obeys_users { Ok(()) } else { Err(UsersError::Off) }
 }
 
 /// Asks `node` whether it runs with `api.users`. Returns the node's name, and its reply, or `None`
 /// if it did not respond.
-async fn ask_whether_obeying(http: &HttpClient, node: &NodeConfig) -> (String, Option<bool>) {
+async fn query_users_support(http: &HttpClient, node: &NodeConfig) -> (String, Option<bool>) {
     let address = Address::new(&node.host, node.api_port);
-    let reply = http.get(&address, "/peer/users", 6 * PATIENCE).await;
+    let reply = http.get(&address, "/peer/users", 6 * USERS_REFRESH_TIMEOUT).await;
     let status = reply.ok().map(|reply| reply.status).filter(|status| !status.is_server_error());
     (node.name.clone(), status.map(|status| status == StatusCode::OK))
 }
 
-fn not_ready(error: &UsersError) -> Problem {
+fn not_ready_error(error: &UsersError) -> Problem {
     Problem::conflict("The cluster is not ready for users").detail(error.to_string())
 }
 
 /// Returns the error for a name that belongs to the token file, and not to a user in the log.
-fn in_file(name: &str) -> Problem {
+fn token_file_conflict(name: &str) -> Problem {
     Problem::conflict("Not possible").detail(format!("`{name}` is a caller of the token file"))
 }
 
 /// Returns one user as an entry of `GET /users`.
-fn described(table: &Table, (name, user): (&String, &User)) -> Value {
+fn user_json(table: &Table, (name, user): (&String, &User)) -> Value {
     let scope = table.scope_of(user);
     let may = rights_of(table, user, scope.reaches_any());
     let (prefixes, read_prefixes) = prefixes_of(&scope);

@@ -15,7 +15,7 @@ use paxosd_core::backup::archive::{StoredLog, Tip};
 use paxosd_core::paxos::log_file::{LogReader as _, StoredEntry};
 use paxosd_core::types::{FormatVersion, Slot};
 use paxosd_http::access::Admission;
-use paxosd_http::body::json as json_answer;
+use paxosd_http::body::json as json_response;
 use paxosd_http::{Problem, Query};
 use paxosd_node::client::LocalLearner;
 use paxosd_node::client::problem::stopping;
@@ -28,7 +28,7 @@ use serde_json::json;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
-use super::backup::{self, BackupParts, not_now};
+use super::backup::{self, BackupParts, backup_unavailable};
 use crate::response::HttpResult;
 
 /// The maximum number of archive increments that a learner sends at the same time.
@@ -70,13 +70,13 @@ impl ArchiveService {
     /// Handles `GET /backup/base`: streams the base of a new archive chain, which is a `Head`
     /// followed by an ordinary backup.
     pub(crate) async fn base(&self) -> HttpResult {
-        let learner = self.up_to_date().await?;
-        let permit = backup::permit(&self.local, learner)?;
+        let learner = self.caught_up_learner().await?;
+        let permit = backup::acquire_permit(&self.local, learner)?;
         let (head, contents, state) = backup::head(learner, true).await?;
         if contents.format < FormatVersion::VOLUMES {
-            return Err(not_now("an archive needs format version 7"));
+            return Err(backup_unavailable("an archive needs format version 7"));
         }
-        let head = on_disk(learner, contents.slot, |log| head.anchored(log)).await?;
+        let head = read_stored_log(learner, contents.slot, |log| head.anchored(log)).await?;
         let source = backup::source(learner, contents.slot, state).await?;
         let header = [head.to_part(), contents.to_bytes()].concat();
         Ok(backup::respond(&self.streams, &self.local, permit, header, contents, source))
@@ -94,11 +94,11 @@ impl ArchiveService {
             Problem::bad_request("Bad query").hint("only the archiver makes this call")
         })?;
         let age_ms: Option<u64> = query.parse("age_ms")?;
-        let learner = self.up_to_date().await?;
+        let learner = self.caught_up_learner().await?;
         let permit = self.increments.clone().try_acquire_owned();
-        let permit = permit.map_err(|_| not_now("too many archivers ask at once"))?;
+        let permit = permit.map_err(|_| backup_unavailable("too many archivers ask at once"))?;
         let (head, contents, _) = backup::head(learner, false).await?;
-        let continuation = on_disk(learner, contents.slot, move |log| {
+        let continuation = read_stored_log(learner, contents.slot, move |log| {
             let head = head.anchored(log)?;
             Ok(head.follows(tip, log)?.then(|| (head, log.start.marks.before(tip.slot.next()))))
         });
@@ -127,26 +127,29 @@ impl ArchiveService {
         reports.retire(self.clock.unix_ms());
         spawn_blocking(move || reports.save()).await.map_err(|_| stopping())?;
         let body = json!({ "max_age_s": self.settings.config().backup.max_age_s });
-        Ok(json_answer(StatusCode::OK, &body))
+        Ok(json_response(StatusCode::OK, &body))
     }
 
     /// Waits until the learner has applied every write that was confirmed before this call, and
     /// returns its handle.
-    async fn up_to_date(&self) -> Result<&LearnerHandle, Problem> {
+    async fn caught_up_learner(&self) -> Result<&LearnerHandle, Problem> {
         self.local.store(true, self.settings.client_timeout()).await?;
         Ok(self.local.serving()?)
     }
 }
 
 /// Waits until the slot `last` is on disk, and then runs `read` on the log in a blocking thread.
-async fn on_disk<T: Send + 'static>(
+async fn read_stored_log<T: Send + 'static>(
     learner: &LearnerHandle,
     last: Slot,
     read: impl FnOnce(&Log) -> io::Result<T> + Send + 'static,
 ) -> Result<T, Problem> {
-    let log = Log { start: backup::stored(learner, last).await?, reader: learner.reader.clone() };
+    let log = Log {
+        start: backup::stored_log_start(learner, last).await?,
+        reader: learner.reader.clone(),
+    };
     let read = spawn_blocking(move || read(&log)).await.map_err(|_| stopping())?;
-    read.map_err(|error| not_now(&format!("it cannot read its log: {error}")))
+    read.map_err(|error| backup_unavailable(&format!("it cannot read its log: {error}")))
 }
 
 /// A learner's log files, as the archive code of the core reads them.

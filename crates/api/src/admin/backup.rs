@@ -28,7 +28,7 @@ use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 use crate::list::read_query;
-use crate::response::{HttpResult, abort_unless};
+use crate::response::{HttpResult, finish_body};
 
 /// While clients write, the backup pauses after each part for this multiple of the time that the
 /// part took to produce. The backup then works for only a tenth of the time.
@@ -41,7 +41,7 @@ const DISK_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// How many parts of a snapshot one blocking task encodes. Each part has about 256 KiB.
-const PARTS_AT_ONCE: usize = 8;
+const PARTS_PER_BATCH: usize = 8;
 
 /// The data that a backup sends after its header.
 pub(super) enum BackupParts {
@@ -66,7 +66,7 @@ pub(super) async fn backup(
     let (reading, timeout) = read_query(&settings.config(), Query::of(request.uri()))?;
     local.plan(reading, timeout).await?;
     let learner = local.serving()?;
-    let permit = permit(local, learner)?;
+    let permit = acquire_permit(local, learner)?;
     let (_, contents, state) = head(learner, true).await?;
     let source = source(learner, contents.slot, state).await?;
     // Check for users only after the backup's last slot is fixed. A user who was added in any slot
@@ -79,14 +79,18 @@ pub(super) async fn backup(
 
 /// Acquires the permit to make a backup. A learner makes only one backup at a time, and none while
 /// it is missing values.
-pub(super) fn permit(
+pub(super) fn acquire_permit(
     local: &LocalLearner,
     learner: &LearnerHandle,
 ) -> Result<OwnedSemaphorePermit, Problem> {
     if local.disk_report().missing_count > 0 {
-        return Err(not_now("it has lost values; `paxosd why` says which"));
+        return Err(backup_unavailable("it has lost values; `paxosd why` says which"));
     }
-    learner.backups.clone().try_acquire_owned().map_err(|_| not_now("it is making another backup"))
+    learner
+        .backups
+        .clone()
+        .try_acquire_owned()
+        .map_err(|_| backup_unavailable("it is making another backup"))
 }
 
 /// Returns the learner's current position, as an archive `Head` and as a backup's `Contents`. With
@@ -96,7 +100,7 @@ pub(super) async fn head(
     with_snapshot: bool,
 ) -> Result<(Head, Contents, Option<Snapshot>), Problem> {
     let head = learner.ask(|reply| Call::Head(with_snapshot, reply)).await.ok_or_else(stopping)?;
-    head.ok_or_else(|| not_now("it does not have the cluster's state yet"))
+    head.ok_or_else(|| backup_unavailable("it does not have the cluster's state yet"))
 }
 
 /// Returns a response that streams `header`, and then the parts of `source`. A background task
@@ -109,17 +113,18 @@ pub(super) fn respond(
     contents: Contents,
     source: BackupParts,
 ) -> Response<Body> {
-    let (mut to, gone, body) = Body::channel(1);
+    let (mut sender, disconnected, body) = Body::channel(1);
     let local = local.clone();
     let closing = streams.closing.clone();
     streams.tracker.spawn(async move {
         let _permit = permit;
         let sent = closing.run_until_cancelled(async {
-            send(&mut to, header).await?;
-            send_backup(&local, &contents, source, &mut to).await
+            send(&mut sender, header).await?;
+            send_backup(&local, &contents, source, &mut sender).await
         });
-        let is_complete = gone.run_until_cancelled(sent).await.flatten().flatten().is_some();
-        abort_unless(is_complete, to);
+        let is_complete =
+            disconnected.run_until_cancelled(sent).await.flatten().flatten().is_some();
+        finish_body(is_complete, sender);
     });
     let mut response = Response::new(body);
     let binary = HeaderValue::from_static("application/octet-stream");
@@ -129,12 +134,15 @@ pub(super) fn respond(
 
 /// Waits until the slot `last` is on disk, and returns where the stored log starts. Fails if the
 /// log no longer starts early enough for a backup at that slot.
-pub(super) async fn stored(learner: &LearnerHandle, last: Slot) -> Result<Start, Problem> {
+pub(super) async fn stored_log_start(
+    learner: &LearnerHandle,
+    last: Slot,
+) -> Result<Start, Problem> {
     wait_until_stored(learner, last).await?;
     let start = learner.ask(Call::Start).await.ok_or_else(stopping)?;
     let deleted = start.deleted.slot;
     if deleted > last || start.marks.before(deleted.next()).is_none() && deleted < last {
-        return Err(not_now("its log has just changed"));
+        return Err(backup_unavailable("its log has just changed"));
     }
     Ok(start)
 }
@@ -149,13 +157,13 @@ pub(super) async fn source(
     if let Some(state) = state {
         return Ok(BackupParts::Copy(Box::new(state)));
     }
-    let Start { deleted, marks, snapshots, volumes } = stored(learner, last).await?;
+    let Start { deleted, marks, snapshots, volumes } = stored_log_start(learner, last).await?;
     let mark = marks.before(deleted.slot.next());
     // The snapshot file is sent without verification, so only the caller would notice damage. Have
     // the learner check the file too.
     learner.reader.suspect(FileId::Snapshot(deleted));
     let snapshot = (deleted.slot > Slot::ZERO).then(|| snapshots.open(deleted)).transpose();
-    let snapshot = snapshot.map_err(|_| not_now("it is deleting old values"))?;
+    let snapshot = snapshot.map_err(|_| backup_unavailable("it is deleting old values"))?;
     let parts = PartsLeft::new(deleted.slot.next(), last, mark).after(snapshot);
     let values = volumes.iter().map(|volume| (volume.mark(), deleted.slot.next()));
     Ok(BackupParts::Log(parts.with_values(values)))
@@ -166,7 +174,7 @@ async fn send_backup(
     local: &LocalLearner,
     contents: &Contents,
     source: BackupParts,
-    to: &mut BodySender,
+    sender: &mut BodySender,
 ) -> Option<()> {
     match source {
         BackupParts::Copy(state) => {
@@ -175,26 +183,26 @@ async fn send_backup(
             // memory for as long as it exists.
             let parts = snapshot_parts(&contents.epoch, &state);
             drop(state);
-            send_state(parts, to).await?;
-            send_values(local, contents.index, |index| gaps.next_value(index), to).await?;
+            send_state(parts, sender).await?;
+            send_values(local, contents.index, |index| gaps.next_value(index), sender).await?;
         }
-        BackupParts::Log(parts) => send_log(local, parts, true, to).await?,
-        BackupParts::Increment(parts) => send_log(local, parts, false, to).await?,
+        BackupParts::Log(parts) => send_log(local, parts, true, sender).await?,
+        BackupParts::Increment(parts) => send_log(local, parts, false, sender).await?,
     }
     // A learner that has stopped serving in the meantime must not mark the backup as complete.
     local.serving().ok()?;
-    send(to, end_part()).await
+    send(sender, end_part()).await
 }
 
 /// Encodes the `parts` of a snapshot in a blocking thread, and sends them. Returns `None` if that
 /// fails.
 async fn send_state(
     mut parts: impl Iterator<Item = Vec<u8>> + Send + 'static,
-    to: &mut BodySender,
+    sender: &mut BodySender,
 ) -> Option<()> {
     loop {
         let encoding = tokio::task::spawn_blocking(move || {
-            let batch = parts.by_ref().take(PARTS_AT_ONCE).map(|part| snapshot_part(&part));
+            let batch = parts.by_ref().take(PARTS_PER_BATCH).map(|part| snapshot_part(&part));
             (batch.collect::<Vec<_>>(), parts)
         });
         let batch;
@@ -203,7 +211,7 @@ async fn send_state(
             return Some(());
         }
         for part in batch {
-            send(to, part).await?;
+            send(sender, part).await?;
         }
     }
 }
@@ -214,18 +222,18 @@ async fn send_values(
     local: &LocalLearner,
     last: Index,
     next_value: impl Fn(Index) -> Index,
-    to: &mut BodySender,
+    sender: &mut BodySender,
 ) -> Option<()> {
     let mut next = next_value(Index::FIRST);
     let mut has_begun = false;
     while next <= last {
         let learner = local.serving().ok()?;
-        let pause = Pause::begin(learner);
+        let throttle = Throttle::begin(learner);
         match learner.list_entries(next, last).await? {
             Ok((entries, through)) => {
                 let part = tokio::task::spawn_blocking(move || values_part(&entries)).await.ok()?;
-                pause.wait(learner).await;
-                send(to, part).await?;
+                throttle.wait(learner).await;
+                send(sender, part).await?;
                 next = next_value(through.next());
                 has_begun = true;
             }
@@ -246,12 +254,12 @@ async fn send_log(
     local: &LocalLearner,
     mut parts: PartsLeft,
     is_throttled: bool,
-    to: &mut BodySender,
+    sender: &mut BodySender,
 ) -> Option<()> {
     loop {
         let learner = local.serving().ok()?;
         let permit = learner.reading.clone().acquire_owned().await.ok()?;
-        let pause = Pause::begin(learner);
+        let throttle = Throttle::begin(learner);
         let reader = learner.reader.clone();
         let read = tokio::task::spawn_blocking(move || {
             let _permit = permit;
@@ -267,42 +275,42 @@ async fn send_log(
             .ok()?;
         let Some(part) = part else { return Some(()) };
         if is_throttled {
-            pause.wait(learner).await;
+            throttle.wait(learner).await;
         }
-        send(to, part).await?;
+        send(sender, part).await?;
     }
 }
 
-async fn send(to: &mut BodySender, part: Vec<u8>) -> Option<()> {
-    to.send_data(Bytes::from(part)).await.ok()
+async fn send(sender: &mut BodySender, part: Vec<u8>) -> Option<()> {
+    sender.send_data(Bytes::from(part)).await.ok()
 }
 
 /// Slows down a backup while clients write. Call `begin` before producing a part, and `wait` after.
-struct Pause {
-    begun: Instant,
+struct Throttle {
+    started_at: Instant,
     /// The learner's newest index when the part was started.
     delivered: Index,
 }
 
-impl Pause {
+impl Throttle {
     fn begin(learner: &LearnerHandle) -> Self {
-        Self { begun: Instant::now(), delivered: *learner.delivered.borrow() }
+        Self { started_at: Instant::now(), delivered: *learner.delivered.borrow() }
     }
 
     /// Sleeps if a value was delivered since `begin`. An idle learner does not pause.
     async fn wait(self, learner: &LearnerHandle) {
         if *learner.delivered.borrow() > self.delivered {
-            sleep(self.begun.elapsed() * PAUSE_FACTOR).await;
+            sleep(self.started_at.elapsed() * PAUSE_FACTOR).await;
         }
     }
 }
 
 /// Waits until all slots through `slot` are on disk. Fails after [`DISK_TIMEOUT`].
 async fn wait_until_stored(learner: &LearnerHandle, slot: Slot) -> Result<(), Problem> {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     while learner.ask(Call::Status).await.ok_or_else(stopping)?.durable_slot < slot {
-        if begun.elapsed() > DISK_TIMEOUT {
-            return Err(not_now("its disk is too slow"));
+        if started_at.elapsed() > DISK_TIMEOUT {
+            return Err(backup_unavailable("its disk is too slow"));
         }
         sleep(POLL_INTERVAL).await;
     }
@@ -310,7 +318,7 @@ async fn wait_until_stored(learner: &LearnerHandle, slot: Slot) -> Result<(), Pr
 }
 
 /// Returns the 503 error for a backup that may succeed later, or at another learner.
-pub(super) fn not_now(why: &str) -> Problem {
+pub(super) fn backup_unavailable(why: &str) -> Problem {
     Problem::unavailable("This learner cannot make a backup now", FAULT_RETRY)
         .detail(why)
         .hint("try again, or ask another learner")

@@ -7,7 +7,7 @@ use hyper::{Response, StatusCode};
 use paxosd_core::paxos::log_file::ValueAt;
 use paxosd_core::paxos::machines::ServiceRefusal;
 use paxosd_core::types::{AcceptorId, Ballot, FormatVersion, Index, NodeId, Role};
-use paxosd_http::body::json as json_answer;
+use paxosd_http::body::json as json_response;
 use paxosd_http::link::damaged_records;
 use paxosd_http::resolver::RESOLVER;
 use paxosd_http::{Body, Problem, Query};
@@ -28,11 +28,11 @@ use serde_json::json;
 use tokio::time::{sleep, timeout};
 
 use super::AdminService;
-use crate::request::millis;
+use crate::request::millis_option;
 use crate::response::Fields;
 
 /// How many of its newest values a learner includes in a brief response.
-const VALUES: usize = 10;
+const VALUES_SHOWN: usize = 10;
 
 /// The maximum total size of the values in a brief response. The newest value is always included.
 const VALUES_BYTES_MAX: usize = 64 << 10;
@@ -48,11 +48,11 @@ const EVENTS_DEFAULT: usize = 100;
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// How long a waiting request collects further events after the first one has arrived.
-const GATHER: Duration = Duration::from_millis(20);
+const EVENT_BATCH_DELAY: Duration = Duration::from_millis(20);
 
 /// A value of the list, with its text shortened for display.
 #[derive(Serialize)]
-struct CutValue {
+struct TruncatedValue {
     index: u64,
     text: String,
     /// The length of the full value.
@@ -61,7 +61,7 @@ struct CutValue {
     origin: Origin,
 }
 
-impl CutValue {
+impl TruncatedValue {
     fn of(value: &ValueAt) -> Self {
         let (text, bytes) = Value::cut(&String::from_utf8_lossy(&value.value));
         Self { index: value.index.get(), text, bytes, origin: Origin::of(value) }
@@ -83,7 +83,7 @@ impl AdminService {
             let brief = self.brief().await.ok_or_else(stopping)?;
             let mut state = Fields::of(json!(brief));
             if let Some(newest) = brief.delivered_index.map(Index::new) {
-                state = state.with("recent_learned_values", &self.cut_values(newest).await);
+                state = state.with("recent_learned_values", &self.truncated_values(newest).await);
             }
             let mut credentials = self.shared.access.report();
             if let Some(fields) = credentials.as_object_mut() {
@@ -107,18 +107,19 @@ impl AdminService {
             from_slot: query.parse("from_slot")?.unwrap_or(0),
             every: query.parse("every")?.unwrap_or(1).max(1),
         };
-        let wait = Duration::from_millis(millis(query, "wait_ms")?.unwrap_or(0)).min(WAIT_MAX);
+        let wait =
+            Duration::from_millis(millis_option(query, "wait_ms")?.unwrap_or(0)).min(WAIT_MAX);
         let events = self.next_events(&wanted, wait).await;
         let lines: Vec<_> = events.iter().map(Entry::line).collect();
         let body = state.with("name", &self.shared.me.name).with("events", &lines);
-        Ok(Some(json_answer(StatusCode::OK, &body)))
+        Ok(Some(json_response(StatusCode::OK, &body)))
     }
 
     /// Returns the part of this node's state that cluster surveys use. Returns `None` if the role's
     /// task does not respond.
     async fn brief(&self) -> Option<Brief> {
         let shared = &self.shared;
-        let of_role = self.brief_of_role().await?;
+        let role_fields = self.brief_of_role().await?;
         let pending_edit = file::pending(shared, &self.roles, &self.gossip).await;
         let pending_edit = pending_edit.or(report::pending_edit(shared, &self.gossip).await);
         let capacity = capacity(shared, &self.roles).await;
@@ -136,8 +137,8 @@ impl AdminService {
             table: report::table(shared),
             is_removed: Some(shared.life.refusal() == Some(ServiceRefusal::Removed)),
             is_cut_off: shared.is_cut_off(),
-            detours: shared.peers.detours().into_keys().map(number).collect(),
-            linked: Some(self.linked()),
+            detours: shared.peers.detours().into_keys().map(node_number).collect(),
+            linked: Some(self.linked_nodes()),
             twins: shared.links.twins().all(),
             archive: archive.newest(now_ms),
             archives: archive.destinations(now_ms),
@@ -150,7 +151,7 @@ impl AdminService {
             round_trips_us: shared.metrics.round_trips().micros(),
             slow_names: RESOLVER.slow_names(),
             link_damage_age_s: damaged_records().map(|(_, age)| age.as_secs()),
-            ..of_role
+            ..role_fields
         })
     }
 
@@ -163,9 +164,9 @@ impl AdminService {
     }
 
     /// Returns the ids of the nodes to which this node has a working link.
-    fn linked(&self) -> Vec<u64> {
+    fn linked_nodes(&self) -> Vec<u64> {
         let known: Vec<NodeId> = self.shared.peers.known().0.keys().copied().collect();
-        known.into_iter().filter(|node| self.shared.peers.is_up(*node)).map(number).collect()
+        known.into_iter().filter(|node| self.shared.peers.is_up(*node)).map(node_number).collect()
     }
 
     /// Returns the `wanted` events. If there are none yet, waits up to `wait` for new ones.
@@ -183,7 +184,7 @@ impl AdminService {
                     return events;
                 }
                 // One slot causes several events. Wait for the rest, so that they share a response.
-                sleep(GATHER).await;
+                sleep(EVENT_BATCH_DELAY).await;
             }
         };
         let next = self.shared.closing.run_until_cancelled(next);
@@ -196,7 +197,7 @@ impl AdminService {
     /// Returns a `Brief` with only the leader, and the members of the newest epoch that this node
     /// knows. Without a quorum, only acceptors and learners know an epoch, from their disks.
     fn brief_of_members(&self) -> Brief {
-        let current_leader = self.shared.leader_node().map(number);
+        let current_leader = self.shared.leader_node().map(node_number);
         let epoch = self.shared.epoch.borrow();
         let Some(epoch) = epoch.as_ref() else {
             return Brief { current_leader, ..Brief::default() };
@@ -208,9 +209,11 @@ impl AdminService {
         Brief {
             current_leader,
             epoch_number: epoch.number(),
-            voters: voters.map(number).collect(),
-            counted_learners: Some(learners.map(number).collect()),
-            member_names: members.map(|node| (self.shared.name_of(node), number(node))).collect(),
+            voters: voters.map(node_number).collect(),
+            counted_learners: Some(learners.map(node_number).collect()),
+            member_names: members
+                .map(|node| (self.shared.name_of(node), node_number(node)))
+                .collect(),
             unlisted: unlisted.map(|(name, id)| (name, id.into())).collect(),
             ..Brief::default()
         }
@@ -241,7 +244,7 @@ impl AdminService {
                 Brief {
                     is_leader: status.is_leader,
                     in_election: status.in_election,
-                    current_leader: status.leader.map(|ballot| number(ballot.proposer.node())),
+                    current_leader: status.leader.map(|ballot| node_number(ballot.proposer.node())),
                     first_unchosen_slot: Some(status.first_unchosen.get()),
                     listed: Some(config.nodes.iter().map(|node| node.id.get()).collect()),
                     missing_acceptors: missing.map(|acceptor| name_of(acceptor.node())).collect(),
@@ -298,21 +301,21 @@ impl AdminService {
 
     /// Returns the last values through the index `newest`, shortened for display. The result is
     /// empty if the learner fails or is too slow.
-    async fn cut_values(&self, newest: Index) -> Vec<CutValue> {
+    async fn truncated_values(&self, newest: Index) -> Vec<TruncatedValue> {
         let Some(learner) = &self.roles.learner else { return Vec::new() };
-        let count = u64::try_from(VALUES).unwrap_or(u64::MAX);
+        let count = u64::try_from(VALUES_SHOWN).unwrap_or(u64::MAX);
         let wanted = Wanted {
             from: Index::new(newest.get().saturating_sub(count)).next(),
             origin: None,
-            count_max: VALUES,
+            count_max: VALUES_SHOWN,
             bytes_max: VALUES_BYTES_MAX,
         };
         let values = timeout(VALUES_TIMEOUT, learner.newest(wanted)).await.ok().flatten();
         let values = values.and_then(Result::ok).unwrap_or_default();
-        values.iter().map(CutValue::of).collect()
+        values.iter().map(TruncatedValue::of).collect()
     }
 }
 
-fn number(node: NodeId) -> u64 {
+fn node_number(node: NodeId) -> u64 {
     node.get().into()
 }

@@ -21,7 +21,7 @@ use tokio::time::sleep;
 use crate::response::HttpResult;
 
 /// The period over which a survey counts restarts and leader changes.
-const LATELY: Duration = Duration::from_secs(600);
+const RECENT_PERIOD: Duration = Duration::from_secs(600);
 
 /// How often the incarnations in the gossip view are checked, to detect restarts.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -37,35 +37,39 @@ pub type LiveCluster = Arc<Live<Nodes>>;
 pub struct Nodes {
     shared: Arc<Shared>,
     gossip: GossipHandle,
-    past: Arc<Mutex<Past>>,
+    recent_changes: Arc<Mutex<RecentChanges>>,
 }
 
 /// The times of recent restarts and leader changes.
 #[derive(Debug, Default)]
-struct Past {
+struct RecentChanges {
     /// For each node: its last seen incarnation, and the times at which the incarnation changed.
     restarts: BTreeMap<NodeId, (u64, VecDeque<Instant>)>,
     leader_changes: VecDeque<Instant>,
 }
 
-impl Past {
+impl RecentChanges {
     /// Records a restart for each node whose incarnation differs from the one seen last.
-    fn see(&mut self, now: Instant, incarnations: impl Iterator<Item = (NodeId, u64)>) {
+    fn observe_incarnations(
+        &mut self,
+        now: Instant,
+        incarnations: impl Iterator<Item = (NodeId, u64)>,
+    ) {
         for (node, incarnation) in incarnations {
             let (last_seen, times) =
                 self.restarts.entry(node).or_insert((incarnation, VecDeque::new()));
             if *last_seen != incarnation {
                 *last_seen = incarnation;
-                note(times, now);
+                push_time(times, now);
             }
         }
     }
 
     /// Returns the number of restarts of each node, and the number of leader changes, within the
-    /// last [`LATELY`].
-    fn lately(&self, now: Instant) -> (BTreeMap<NodeId, u64>, u64) {
+    /// last [`RECENT_PERIOD`].
+    fn recent_counts(&self, now: Instant) -> (BTreeMap<NodeId, u64>, u64) {
         let count = |times: &VecDeque<Instant>| {
-            let recent = times.iter().filter(|at| now.since(**at) < LATELY).count();
+            let recent = times.iter().filter(|at| now.since(**at) < RECENT_PERIOD).count();
             u64::try_from(recent).unwrap_or(u64::MAX)
         };
         let restarts = self.restarts.iter().map(|(node, (_, times))| (*node, count(times)));
@@ -74,7 +78,7 @@ impl Past {
 }
 
 /// Appends `now` to `times`, and drops the oldest entry if there are too many.
-fn note(times: &mut VecDeque<Instant>, now: Instant) {
+fn push_time(times: &mut VecDeque<Instant>, now: Instant) {
     if times.len() == TIMES_MAX {
         times.pop_front();
     }
@@ -84,19 +88,27 @@ fn note(times: &mut VecDeque<Instant>, now: Instant) {
 /// Starts the task that counts restarts and leader changes, and returns the handle for surveys. No
 /// survey runs until the first request.
 pub(crate) fn start_surveys(shared: &Arc<Shared>, gossip: &GossipHandle) -> LiveCluster {
-    let past = Arc::<Mutex<Past>>::default();
-    let nodes = Nodes { shared: shared.clone(), gossip: gossip.clone(), past: past.clone() };
+    let recent_changes = Arc::<Mutex<RecentChanges>>::default();
+    let nodes = Nodes {
+        shared: shared.clone(),
+        gossip: gossip.clone(),
+        recent_changes: recent_changes.clone(),
+    };
     let task_shared = shared.clone();
     let task_gossip = gossip.clone();
     let stop = shared.stop.clone();
     shared.tracker.spawn(async move {
-        stop.run_until_cancelled(remember(&task_shared, &task_gossip, &past)).await;
+        stop.run_until_cancelled(record_changes(&task_shared, &task_gossip, &recent_changes)).await;
     });
     Live::new(nodes, shared.http.clone(), shared.closing.clone(), (*shared.tracker).clone())
 }
 
-/// Records leader changes and restarts in `past`, until the gossip task stops.
-async fn remember(shared: &Shared, gossip: &GossipHandle, past: &Mutex<Past>) {
+/// Records leader changes and restarts in `recent_changes`, until the gossip task stops.
+async fn record_changes(
+    shared: &Shared,
+    gossip: &GossipHandle,
+    recent_changes: &Mutex<RecentChanges>,
+) {
     let mut leader = shared.leader_changes();
     loop {
         tokio::select! {
@@ -105,14 +117,14 @@ async fn remember(shared: &Shared, gossip: &GossipHandle, past: &Mutex<Past>) {
                 if leader.borrow().is_some_and(|it| it.is_continued) {
                     continue;
                 }
-                let mut past = past.lock();
-                note(&mut past.leader_changes, shared.clock.now());
+                let mut recent_changes = recent_changes.lock();
+                push_time(&mut recent_changes.leader_changes, shared.clock.now());
             }
             () = sleep(POLL_INTERVAL) => {
                 let Some(view) = gossip.ask(Call::View).await else { return };
                 let heard = view.nodes.iter().filter(|node| node.age.is_some());
                 let incarnations = heard.map(|node| (node.member.id, node.incarnation));
-                past.lock().see(shared.clock.now(), incarnations);
+                recent_changes.lock().observe_incarnations(shared.clock.now(), incarnations);
             }
         }
     }
@@ -147,22 +159,25 @@ impl Source for Nodes {
                     target.monitor = Some(target.api.clone());
                 }
             }
-            let others = joined(&view, |node| config.node(node).is_some());
+            let others = unlisted_nodes(&view, |node| config.node(node).is_some());
             let named =
                 |node: &NodeStatus| target(node, shared.name_of(node.member.id), config.scheme());
             plan.nodes.extend(
-                others.map(named).map(|target| on_its_machine(target, &config, &shared.me)),
+                others.map(named).map(|target| with_machine_ports(target, &config, &shared.me)),
             );
         }
-        let past = self.past.lock();
-        (plan.restarts, plan.leader_changes) = past.lately(shared.clock.now());
+        let recent_changes = self.recent_changes.lock();
+        (plan.restarts, plan.leader_changes) = recent_changes.recent_counts(shared.clock.now());
         plan
     }
 }
 
 /// Returns the nodes that gossip knows but the configuration does not list. Dead nodes are omitted,
 /// because they have left the cluster.
-fn joined(view: &View, is_listed: impl Fn(NodeId) -> bool) -> impl Iterator<Item = &NodeStatus> {
+fn unlisted_nodes(
+    view: &View,
+    is_listed: impl Fn(NodeId) -> bool,
+) -> impl Iterator<Item = &NodeStatus> {
     let is_live_and_unlisted =
         move |node: &&NodeStatus| node.state != State::Dead && !is_listed(node.member.id);
     view.nodes.iter().filter(is_live_and_unlisted)
@@ -190,7 +205,7 @@ fn target(node: &NodeStatus, name: String, scheme: &'static str) -> Target {
 
 /// Rewrites the addresses of an unlisted node to the shared ports of its machine, if `me` calls the
 /// node there. Otherwise returns `target` unchanged.
-fn on_its_machine(target: Target, config: &Config, me: &NodeConfig) -> Target {
+fn with_machine_ports(target: Target, config: &Config, me: &NodeConfig) -> Target {
     let Address { host, port } = target.api.clone();
     let endpoint = config.peer_entrance(&me.host, &host, port);
     let Some((endpoint, own_machine)) = endpoint.zip(config.sharing_machine(&me.name)) else {
@@ -229,14 +244,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_that_the_file_lacks_is_shown_at_the_ports_of_its_machine() {
+    fn an_unlisted_node_is_shown_at_the_ports_of_its_machine() {
         let shown = |ports: &str| {
             let text = format!("machines: [{{name: a, host: ha, number: 1, {ports}}}]");
             let config = Config::parse(String::new(), text, &Env::new()).unwrap();
             let me = config.named("client1").unwrap();
             let acceptor = config.named("acceptor1").unwrap().clone();
             let joined = Target::of(&NodeConfig { host: "new".to_owned(), ..acceptor }, "http");
-            let Target { api, ask_at, prefix, .. } = on_its_machine(joined, &config, me);
+            let Target { api, ask_at, prefix, .. } = with_machine_ports(joined, &config, me);
             format!("{api}{prefix} asked at {ask_at}")
         };
         assert_eq!(shown("port: 2379, peer_port: 2380"), "new:2379/acceptor asked at new:2380");
@@ -247,12 +262,19 @@ mod tests {
     fn restarts_are_counted_for_ten_minutes() {
         let (node, other) = (NodeId::new(4).unwrap(), NodeId::new(5).unwrap());
         let at = |seconds| Instant::default() + Duration::from_secs(seconds);
-        let mut past = Past::default();
+        let mut recent_changes = RecentChanges::default();
         for (second, incarnation) in [(0, 7), (5, 7), (10, 8), (20, 9), (500, 9)] {
-            past.see(at(second), [(node, incarnation), (other, 1)].into_iter());
+            recent_changes
+                .observe_incarnations(at(second), [(node, incarnation), (other, 1)].into_iter());
         }
-        note(&mut past.leader_changes, at(0));
-        assert_eq!(past.lately(at(500)), (BTreeMap::from([(node, 2), (other, 0)]), 1));
-        assert_eq!(past.lately(at(615)), (BTreeMap::from([(node, 1), (other, 0)]), 0));
+        push_time(&mut recent_changes.leader_changes, at(0));
+        assert_eq!(
+            recent_changes.recent_counts(at(500)),
+            (BTreeMap::from([(node, 2), (other, 0)]), 1)
+        );
+        assert_eq!(
+            recent_changes.recent_counts(at(615)),
+            (BTreeMap::from([(node, 1), (other, 0)]), 0)
+        );
     }
 }

@@ -22,7 +22,7 @@ pub(super) fn respond(request: &HeaderMap, metrics: String, as_etcd: bool) -> Re
         text_quality > open_metrics_quality
     };
     let (kind, text) =
-        if prefers_text { (TEXT, as_text(&metrics)) } else { (OPEN_METRICS, metrics) };
+        if prefers_text { (TEXT, to_text_format(&metrics)) } else { (OPEN_METRICS, metrics) };
     let mut response = Response::new(Body::full(text));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));
     response.headers_mut().insert(VARY, HeaderValue::from(ACCEPT));
@@ -45,7 +45,7 @@ fn quality(headers: &HeaderMap, media_type: &str) -> f32 {
 
 /// Converts `OpenMetrics` to the text format of Prometheus. The samples are the same in both. But
 /// the text format has no type `info`, and its comments use the full name of a sample.
-fn as_text(metrics: &str) -> String {
+fn to_text_format(metrics: &str) -> String {
     let mut lines = Vec::new();
     let mut help = "";
     for line in metrics.lines() {
@@ -94,6 +94,6 @@ mod tests {
                     # HELP b A b.\n# TYPE b counter\n# UNIT b seconds\nb_total 2\n# EOF\n";
         let text = "# HELP a_info An a.\n# TYPE a_info gauge\na_info{v=\"1\"} 1\n\
                     # HELP b_total A b.\n# TYPE b_total counter\nb_total 2\n";
-        assert_eq!(as_text(open), text);
+        assert_eq!(to_text_format(open), text);
     }
 }

@@ -4,7 +4,7 @@
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
 use paxosd_core::gossip::GossipMessage;
-use paxosd_http::body::{check_json, json as json_answer};
+use paxosd_http::body::{check_json, json as json_response};
 use paxosd_node::client::problem::stopping;
 use paxosd_node::gossip;
 
@@ -20,7 +20,7 @@ impl AdminService {
         let body = node_body(&self.shared.config(), request).await?;
         let refuse = |refusal: paxosd_core::gossip::Refusal| {
             let status = StatusCode::from_u16(refusal.status()).unwrap_or(StatusCode::BAD_REQUEST);
-            json_answer(status, &refusal.body())
+            json_response(status, &refusal.body())
         };
         let message = match GossipMessage::parse(&body) {
             Ok(message) => message,
@@ -28,7 +28,7 @@ impl AdminService {
         };
         let result = self.gossip.ask(|reply| gossip::Call::Asked(message, reply)).await;
         match result.ok_or_else(stopping)? {
-            Ok(reply) => Ok(json_answer(StatusCode::OK, &reply)),
+            Ok(reply) => Ok(json_response(StatusCode::OK, &reply)),
             Err(refusal) => Ok(refuse(refusal)),
         }
     }
@@ -38,6 +38,6 @@ impl AdminService {
         let mut view = self.gossip.ask(gossip::Call::View).await.ok_or_else(stopping)?;
         // Prefer the leader that this node has observed itself to the one that gossip reports.
         view.leader = self.shared.leader_node().or(view.leader);
-        Ok(json_answer(StatusCode::OK, &view.render(self.shared.clock.unix())))
+        Ok(json_response(StatusCode::OK, &view.render(self.shared.clock.unix())))
     }
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use hyper::body::Incoming;
 use hyper::{Request, Response, StatusCode};
 use paxosd_core::types::{FormatVersion, Role};
-use paxosd_http::body::json as json_answer;
+use paxosd_http::body::json as json_response;
 use paxosd_http::{Body, Query};
 use paxosd_node::acceptor::{AcceptorHandle, AcceptorState};
 use paxosd_node::client::{LOADING, LearnerClient, NOT_CAUGHT_UP};
@@ -68,7 +68,7 @@ impl AdminService {
             body.insert("health".to_owned(), is_serving.to_string().into());
         }
         let status = if healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-        json_answer(status, &body)
+        json_response(status, &body)
     }
 
     /// Returns a failed check if this machine refuses callers, for example after its removal.
@@ -122,7 +122,7 @@ impl AdminService {
         } else {
             Check::failed("loop", "the role does not answer")
         };
-        probe(request, &[check])
+        probe_response(request, &[check])
     }
 
     /// Handles `GET /readyz`. Two options add a check each:
@@ -147,7 +147,7 @@ impl AdminService {
             checks
                 .push(fault.map_or(Check::passed("reached"), |why| Check::failed("reached", why)));
         }
-        probe(request, &checks)
+        probe_response(request, &checks)
     }
 
     /// Checks that the node is part of a working quorum, if `etcd.quorum_health` is set. Returns
@@ -232,9 +232,9 @@ impl AdminService {
 
 /// Returns the response to a probe: 200 if all `checks` passed, or else 503. The body lists the
 /// checks only with `?verbose`.
-fn probe(request: &Request<Incoming>, checks: &[Check]) -> HttpResult {
+fn probe_response(request: &Request<Incoming>, checks: &[Check]) -> HttpResult {
     let ok = checks.iter().all(|check| check.ok);
     let status = if ok { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     let verbose = Query::of(request.uri()).flag("verbose", false)?;
-    Ok(json_answer(status, &if verbose { json!({ "checks": checks }) } else { json!({}) }))
+    Ok(json_response(status, &if verbose { json!({ "checks": checks }) } else { json!({}) }))
 }

@@ -2,7 +2,7 @@
 
 use hyper::body::Incoming;
 use hyper::{Request, Response, StatusCode};
-use paxosd_http::body::json as json_answer;
+use paxosd_http::body::json as json_response;
 use paxosd_http::{Body, Query, sse};
 use paxosd_node::client::problem::stopping;
 use paxosd_node::ring::Entry;
@@ -38,7 +38,7 @@ impl AdminService {
         let events = since.map_or_else(|| ring.newest(limit), |since| ring.since(since, limit));
         let lines: Vec<_> = events.iter().map(Entry::line).collect();
         let body = state.with("name", &self.shared.me.name).with("events", &lines);
-        Ok(json_answer(StatusCode::OK, &body))
+        Ok(json_response(StatusCode::OK, &body))
     }
 
     /// Streams the events after the sequence number `last` as server-sent events. Without `last`,

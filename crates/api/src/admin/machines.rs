@@ -9,7 +9,7 @@ use hyper::{Request, StatusCode};
 use paxosd_core::paxos::machines::{CallRefusal, FileEdit, MACHINES_KEY, MemberCall, Roster};
 use paxosd_core::types::Epoch;
 use paxosd_core::types::machines::Entry;
-use paxosd_http::body::{BodyLimit, json as json_answer, read_json};
+use paxosd_http::body::{BodyLimit, json as json_response, read_json};
 use paxosd_http::tls::{Certificate, Secured};
 use paxosd_http::{Caller, Needs, Problem, Query};
 use paxosd_node::audit::Origin;
@@ -24,9 +24,9 @@ use paxosd_storage::roster::TableEpoch;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::members::{TIMEOUT_MS, in_doubt};
+use super::members::{TIMEOUT_MS, outcome_unknown};
 use super::{AdminService, MembersService};
-use crate::request::{json_body, millis, node_body, parse_object, timeout_or};
+use crate::request::{json_body, millis_option, node_body, parse_object, timeout_or_default};
 use crate::response::HttpResult;
 
 /// The body limit for join requests. It is small, because unauthenticated callers may send them.
@@ -45,7 +45,8 @@ impl MembersService {
     /// Handles `POST /members/machines`: reads or changes the member table. Any proposer accepts
     /// the call, and forwards it to the leader.
     pub(crate) async fn change_machines(&self, mut request: Request<Incoming>) -> HttpResult {
-        let timeout = timeout_or(millis(Query::of(request.uri()), "timeout_ms")?, TIMEOUT_MS);
+        let timeout =
+            timeout_or_default(millis_option(Query::of(request.uri()), "timeout_ms")?, TIMEOUT_MS);
         let body: CallRequest =
             parse_object(&json_body(&self.shared.config(), &mut request).await?)?;
         Origin::name_object(Some(body.call.to_string()));
@@ -55,7 +56,9 @@ impl MembersService {
             // members.
             MemberCall::Read | MemberCall::Arrive(..) => {}
             MemberCall::Start(_, name) => check_name(name.as_deref())?,
-            MemberCall::Edit(epoch, edit) => files_agree = self.is_confirmed(*epoch, edit).await,
+            MemberCall::Edit(epoch, edit) => {
+                files_agree = self.is_edit_confirmed(*epoch, edit).await;
+            }
             MemberCall::Add(_)
             | MemberCall::Promote(_)
             | MemberCall::Update(..)
@@ -80,7 +83,7 @@ impl MembersService {
             Err(_) if response.is_unknown() => StatusCode::GATEWAY_TIMEOUT,
             Err(_) => StatusCode::CONFLICT,
         };
-        Ok(json_answer(status, &response))
+        Ok(json_response(status, &response))
     }
 
     /// Applies the member changes in this leader's configuration file, on an operator's request,
@@ -95,7 +98,7 @@ impl MembersService {
                     .hint("look at GET /members, and decide again"))
             }
             Ok(_) => self.members().await,
-            Err(_) if response.is_unknown() => Err(in_doubt("The change is not over yet")),
+            Err(_) if response.is_unknown() => Err(outcome_unknown("The change is not over yet")),
             Err(why) => {
                 Err(Problem::conflict("The file cannot be applied yet").detail(why.to_string()))
             }
@@ -104,17 +107,17 @@ impl MembersService {
 
     /// Handles `POST /members/join`: responds to a machine that wants to join the cluster.
     pub(crate) async fn join(&self, mut request: Request<Incoming>) -> HttpResult {
-        self.check_machine(&request)?;
+        self.check_caller_is_machine(&request)?;
         let body: JoinRequest = parse_object(&read_json(&mut request, &JOIN_LIMIT).await?)?;
         check_name(body.name.as_deref())?;
-        Ok(json_answer(StatusCode::OK, &joins::answer(&self.shared, &body).await))
+        Ok(json_response(StatusCode::OK, &joins::answer(&self.shared, &body).await))
     }
 
     /// Handles `POST /members/epoch`, by which two machines compare their epochs. The caller may be
     /// a machine that this node does not list, so the route is open and the handler checks the
     /// caller.
     pub(crate) async fn compare_epochs(&self, mut request: Request<Incoming>) -> HttpResult {
-        let certificate = self.check_machine(&request)?;
+        let certificate = self.check_caller_is_machine(&request)?;
         let caller = match self.shared.access.guard().admit(Needs::Node, &request) {
             Err(problem) if certificate.is_none() => return Err(problem),
             caller => caller.ok(),
@@ -129,12 +132,12 @@ impl MembersService {
         let proven = epoch.filter(|epoch| {
             caller == Some(Caller::Node) || epoch.table().entries.iter().any(matches_certificate)
         });
-        Ok(json_answer(StatusCode::OK, &epochs::answer(&self.shared, proven.as_ref())))
+        Ok(json_response(StatusCode::OK, &epochs::answer(&self.shared, proven.as_ref())))
     }
 
     /// Rejects a caller that cannot be a machine, whether listed or not. Returns the caller's peer
     /// certificate, if it has presented one.
-    fn check_machine(
+    fn check_caller_is_machine(
         &self,
         request: &Request<Incoming>,
     ) -> Result<Option<Arc<Certificate>>, Problem> {
@@ -165,7 +168,7 @@ impl MembersService {
     /// Returns whether enough machines report a configuration file with `edit`. The leader counts
     /// these reports itself, and does not trust the caller. An edit for an earlier epoch passes,
     /// because it changes nothing.
-    async fn is_confirmed(&self, epoch: u64, edit: &FileEdit) -> bool {
+    async fn is_edit_confirmed(&self, epoch: u64, edit: &FileEdit) -> bool {
         let known = self.gossip.ask(Call::View).await.zip(self.shared.roster());
         known.is_some_and(|(view, roster)| {
             epoch < roster.epoch().number()
@@ -186,7 +189,7 @@ impl AdminService {
             return Err(Problem::conflict("This learner has no data of that cluster"));
         }
         self.shared.take_table(epoch.epoch());
-        Ok(json_answer(StatusCode::OK, &json!({})))
+        Ok(json_response(StatusCode::OK, &json!({})))
     }
 }
 

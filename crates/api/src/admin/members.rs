@@ -12,7 +12,7 @@ use paxosd_core::paxos::proposer::{
     ChangeMembers, ChangeRefusal, ChangeStatus, HandOverRefusal, Members, ProposerStatus,
 };
 use paxosd_core::types::{AcceptorId, Epoch, LearnerId, NodeId, ProposerId, Role};
-use paxosd_http::body::{check_json, json as json_answer};
+use paxosd_http::body::{check_json, json as json_response};
 use paxosd_http::{Caller, Problem, Query};
 use paxosd_node::Shared;
 use paxosd_node::audit::Origin;
@@ -25,7 +25,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use crate::request::{json_body, millis, parse_object, timeout_or};
+use crate::request::{json_body, millis_option, parse_object, timeout_or_default};
 use crate::response::HttpResult;
 
 /// How often a handler polls the proposer while it waits for a change to start or finish.
@@ -84,14 +84,14 @@ impl MembersService {
     /// Handles `GET /members`: returns the members, and the progress of a running change.
     pub(crate) async fn members(&self) -> HttpResult {
         let (epoch, status) = self.membership().await?;
-        Ok(json_answer(StatusCode::OK, &self.members_body(&epoch, &status).await))
+        Ok(json_response(StatusCode::OK, &self.members_body(&epoch, &status).await))
     }
 
     /// Handles `POST /members`: changes the members, and responds when the change has finished.
     pub(crate) async fn change_members(&self, mut request: Request<Incoming>) -> HttpResult {
         self.check_admin_calls(&request)?;
-        let timeout_ms = millis(Query::of(request.uri()), "timeout_ms")?;
-        let deadline = Instant::now() + timeout_or(timeout_ms, TIMEOUT_MS);
+        let timeout_ms = millis_option(Query::of(request.uri()), "timeout_ms")?;
+        let deadline = Instant::now() + timeout_or_default(timeout_ms, TIMEOUT_MS);
         let body = json_body(&self.shared.config(), &mut request).await?;
         let wanted: MembersBody = parse_object(&body)?;
         let (current, status) = self.membership().await?;
@@ -111,7 +111,7 @@ impl MembersService {
 
         self.audit(&Members::of(&current), &members, &renewed);
         let request = ChangeMembers { epoch, members, renewed };
-        let elected_by = deadline.min(Instant::now() + ELECTION_MAX);
+        let election_deadline = deadline.min(Instant::now() + ELECTION_MAX);
         loop {
             let started = self.proposer.change(request.clone()).await.ok_or_else(stopping)?;
             let Err(refusal) = started else { break };
@@ -124,10 +124,10 @@ impl MembersService {
                 ChangeRefusal::Format(_) => true,
                 ChangeRefusal::OtherEpoch(_) | ChangeRefusal::Busy | ChangeRefusal::Nobody => false,
             };
-            if !is_transient || Instant::now() >= elected_by {
-                let problem = self.refused(&refusal);
+            if !is_transient || Instant::now() >= election_deadline {
+                let problem = self.refusal_error(&refusal);
                 return Err(if refusal == ChangeRefusal::Busy {
-                    let waits = self.waits_for(&status);
+                    let waits = self.describe_wait(&status);
                     problem.detail(format!("another change is under way, and {waits}"))
                 } else {
                     problem
@@ -135,7 +135,7 @@ impl MembersService {
             }
             sleep(POLL_INTERVAL).await;
         }
-        self.until_changed(epoch, &request.members, deadline).await
+        self.wait_for_change(epoch, &request.members, deadline).await
     }
 
     /// Handles `POST /members/apply`: applies this leader's configuration file, even though too few
@@ -145,16 +145,16 @@ impl MembersService {
     /// The caller does not choose the members, so the call needs no `api.admin_calls`.
     pub(crate) async fn apply_file(&self, request: Request<Incoming>) -> HttpResult {
         check_json(request.headers())?;
-        let timeout_ms = millis(Query::of(request.uri()), "timeout_ms")?;
-        let deadline = Instant::now() + timeout_or(timeout_ms, TIMEOUT_MS);
+        let timeout_ms = millis_option(Query::of(request.uri()), "timeout_ms")?;
+        let deadline = Instant::now() + timeout_or_default(timeout_ms, TIMEOUT_MS);
         let start_deadline = deadline.min(Instant::now() + ELECTION_MAX);
         loop {
             let (epoch, status) = self.membership().await?;
             if !status.is_leader {
-                return Err(self.refused(&ChangeRefusal::NotLeader));
+                return Err(self.refusal_error(&ChangeRefusal::NotLeader));
             }
             if let Some(roster) = self.shared.roster() {
-                return self.apply_edit(roster, timeout_or(timeout_ms, TIMEOUT_MS)).await;
+                return self.apply_edit(roster, timeout_or_default(timeout_ms, TIMEOUT_MS)).await;
             }
             let plan = file::plan(&self.shared, &self.proposer, &self.gossip, &epoch).await;
             let current = Members::of(&epoch);
@@ -174,18 +174,18 @@ impl MembersService {
                     // The members stay the same, so no seal ends the epoch. The plan disappears
                     // once the log has recorded the file.
                     if Instant::now() >= deadline {
-                        return Err(in_doubt("The log does not have the file yet"));
+                        return Err(outcome_unknown("The log does not have the file yet"));
                     }
                     sleep(POLL_INTERVAL).await;
                     continue;
                 }
-                return self.until_changed(epoch.number(), &next, deadline).await;
+                return self.wait_for_change(epoch.number(), &next, deadline).await;
             };
             // Retry for a moment: the other proposers report their files only once a second.
             if Instant::now() < start_deadline {
                 sleep(POLL_INTERVAL).await;
             } else if waits_for.is_empty() {
-                return Err(self.refused(&refusal));
+                return Err(self.refusal_error(&refusal));
             } else {
                 return Err(Problem::conflict("The file cannot be applied yet")
                     .detail(format!(
@@ -201,13 +201,13 @@ impl MembersService {
     /// that proposer leads.
     pub(crate) async fn move_leader(&self, mut request: Request<Incoming>) -> HttpResult {
         self.check_admin_calls(&request)?;
-        let timeout_ms = millis(Query::of(request.uri()), "timeout_ms")?;
-        let deadline = Instant::now() + timeout_or(timeout_ms, TIMEOUT_MS);
+        let timeout_ms = millis_option(Query::of(request.uri()), "timeout_ms")?;
+        let deadline = Instant::now() + timeout_or_default(timeout_ms, TIMEOUT_MS);
         let LeaderBody { leader } =
             parse_object(&json_body(&self.shared.config(), &mut request).await?)?;
-        let successor = self.proposer_called(&leader)?;
+        let successor = self.find_proposer(&leader)?;
         let name = self.shared.name_of(successor);
-        Origin::name_object(Some(self.located([successor].into_iter())));
+        Origin::name_object(Some(self.names_with_machines([successor].into_iter())));
         let previous_ballot = self.shared.leader();
         if let Err(refusal) =
             self.proposer.hand_over(ProposerId(successor)).await.ok_or_else(stopping)?
@@ -221,7 +221,7 @@ impl MembersService {
                 }
                 HandOverRefusal::Busy | _ => ChangeRefusal::Busy,
             };
-            return Err(self.refused(&refusal));
+            return Err(self.refusal_error(&refusal));
         }
         loop {
             let leader = self.shared.leader();
@@ -242,11 +242,11 @@ impl MembersService {
     fn audit(&self, old: &Members, new: &Members, renewed: &BTreeSet<AcceptorId>) {
         let only_in = |one: &Members, other: &Members| {
             let acceptors = one.acceptors.difference(&other.acceptors).map(|it| it.node());
-            self.located(
+            self.names_with_machines(
                 acceptors.chain(one.learners.difference(&other.learners).map(|it| it.node())),
             )
         };
-        let renewed = self.located(renewed.iter().map(|it| it.node()));
+        let renewed = self.names_with_machines(renewed.iter().map(|it| it.node()));
         let parts = [("add", only_in(new, old)), ("remove", only_in(old, new)), ("renew", renewed)];
         let parts = parts.iter().filter(|(_, nodes)| !nodes.is_empty());
         let parts: Vec<_> = parts.map(|(action, nodes)| format!("{action} {nodes}")).collect();
@@ -254,7 +254,7 @@ impl MembersService {
     }
 
     /// Returns the proposer with this name or id, or the proposer of the machine with this name.
-    fn proposer_called(&self, name: &str) -> Result<NodeId, Problem> {
+    fn find_proposer(&self, name: &str) -> Result<NodeId, Problem> {
         let of_machine =
             self.shared.config().machine(name).map(|machine| machine.node_name(Role::Proposer));
         let mut known: BTreeSet<NodeId> =
@@ -274,27 +274,26 @@ impl MembersService {
 
     /// Waits until a newer epoch has replaced the epoch numbered `epoch`, and returns the response.
     /// Fails if the new members are not `next`, or if the leader abandons the change.
-    async fn until_changed(&self, epoch: u64, next: &Members, deadline: Instant) -> HttpResult {
+    async fn wait_for_change(&self, epoch: u64, next: &Members, deadline: Instant) -> HttpResult {
         loop {
             let (current, status) = self.membership().await?;
             if current.number() > epoch && Members::of(&current) != *next {
-                return Err(self.refused(&ChangeRefusal::OtherEpoch(current.number())));
+                return Err(self.refusal_error(&ChangeRefusal::OtherEpoch(current.number())));
             }
             if current.number() > epoch {
-                return Ok(json_answer(
+                return Ok(json_response(
                     StatusCode::OK,
                     &self.members_body(&current, &status).await,
                 ));
             }
             match &status.change {
-                Some(change) if change.is_over => return Err(self.given_up(change)),
+                Some(change) if change.is_over => return Err(self.abandoned_error(change)),
                 None if !status.is_leader => {
-                    return Err(in_doubt("This proposer no longer leads"));
+                    return Err(outcome_unknown("This proposer no longer leads"));
                 }
                 Some(_) | None if Instant::now() >= deadline => {
-                    return Err(
-                        in_doubt("The change is not over yet").detail(self.waits_for(&status))
-                    );
+                    return Err(outcome_unknown("The change is not over yet")
+                        .detail(self.describe_wait(&status)));
                 }
                 Some(_) | None => sleep(POLL_INTERVAL).await,
             }
@@ -334,7 +333,7 @@ impl MembersService {
             json!({
                 "acceptors": self.names(change.members.acceptors.iter().map(|it| it.node())),
                 "learners": self.names(change.members.learners.iter().map(|it| it.node())),
-                "waits_for": self.names(waited_for(change)),
+                "waits_for": self.names(blocking_nodes(change)),
                 "given_up": change.is_over,
             })
         });
@@ -428,7 +427,7 @@ impl MembersService {
     }
 
     /// Converts the proposer's refusal of a change into an HTTP error.
-    fn refused(&self, refusal: &ChangeRefusal) -> Problem {
+    fn refusal_error(&self, refusal: &ChangeRefusal) -> Problem {
         match refusal {
             ChangeRefusal::NotLeader => {
                 let leader = self.shared.leader_node();
@@ -436,9 +435,14 @@ impl MembersService {
                     .leader(leader.map(|node| u64::from(node.get())));
                 match leader {
                     Some(leader) => problem
-                        .detail(format!("the leader is {}", self.located([leader].into_iter())))
+                        .detail(format!(
+                            "the leader is {}",
+                            self.names_with_machines([leader].into_iter())
+                        ))
                         .hint(format!("ask {}", self.shared.name_of(leader))),
-                    None => problem.detail(self.no_leader()).hint("wait until there is a leader"),
+                    None => problem
+                        .detail(self.explain_no_leader())
+                        .hint("wait until there is a leader"),
                 }
             }
             ChangeRefusal::OtherEpoch(_) => Problem::conflict("The members have changed meanwhile")
@@ -459,50 +463,51 @@ impl MembersService {
     }
 
     /// Returns the error for a change that the leader abandoned because acceptors did not reply.
-    fn given_up(&self, change: &ChangeStatus) -> Problem {
-        let silent = self.located(change.silent.iter().map(|it| it.node()));
+    fn abandoned_error(&self, change: &ChangeStatus) -> Problem {
+        let silent = self.names_with_machines(change.silent.iter().map(|it| it.node()));
         Problem::unavailable("The members have not changed", Duration::from_secs(1))
             .detail(format!("these acceptors do not answer: {silent}"))
             .hint("start them, or leave them out")
     }
 
     /// Describes which nodes the running change waits for.
-    fn waits_for(&self, status: &ProposerStatus) -> String {
-        let waits = status.change.iter().flat_map(waited_for);
-        match self.located(waits) {
+    fn describe_wait(&self, status: &ProposerStatus) -> String {
+        let waits = status.change.iter().flat_map(blocking_nodes);
+        match self.names_with_machines(waits) {
             nodes if nodes.is_empty() => "the leader is completing it".to_owned(),
             nodes => format!("the leader waits for {nodes}"),
         }
     }
 
     /// Explains why there is no leader, judging by this proposer's links to the acceptors.
-    fn no_leader(&self) -> String {
+    fn explain_no_leader(&self) -> String {
         let epoch = self.shared.epoch.borrow().clone();
         let acceptors = epoch.iter().flat_map(|epoch| epoch.acceptors.keys()).map(|it| it.node());
-        match self.located(acceptors.filter(|node| !self.shared.peers.is_up(*node))) {
+        match self.names_with_machines(acceptors.filter(|node| !self.shared.peers.is_up(*node))) {
             down if down.is_empty() => "there is no leader".to_owned(),
             down => format!("there is no leader, and these acceptors do not answer: {down}"),
         }
     }
 
     /// Lists the names of `nodes` with their machines, such as `acceptor3 on machine3`.
-    fn located(&self, nodes: impl Iterator<Item = NodeId>) -> String {
+    fn names_with_machines(&self, nodes: impl Iterator<Item = NodeId>) -> String {
         let config = self.shared.config();
-        let located = self.names(nodes).into_iter().map(|name| match config.machine_of(&name) {
-            Some(machine) => format!("{name} on {}", machine.name),
-            None => name,
-        });
-        located.collect::<Vec<_>>().join(", ")
+        let names_with_machines =
+            self.names(nodes).into_iter().map(|name| match config.machine_of(&name) {
+                Some(machine) => format!("{name} on {}", machine.name),
+                None => name,
+            });
+        names_with_machines.collect::<Vec<_>>().join(", ")
     }
 }
 
 /// Returns the nodes that hold up `change`: acceptors that have not replied, and lagging learners.
-fn waited_for(change: &ChangeStatus) -> impl Iterator<Item = NodeId> {
+fn blocking_nodes(change: &ChangeStatus) -> impl Iterator<Item = NodeId> {
     let acceptors = change.silent.iter().map(|it| it.node());
     acceptors.chain(change.behind.iter().map(|it| it.node()))
 }
 
 /// Returns the 504 error for a membership change that may or may not take effect.
-pub(super) fn in_doubt(error: &str) -> Problem {
+pub(super) fn outcome_unknown(error: &str) -> Problem {
     Problem::gateway_timeout(error).hint("GET /members shows whether the members have changed")
 }

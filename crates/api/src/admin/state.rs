@@ -13,14 +13,14 @@ use serde_json::value::RawValue;
 use tokio::time::timeout;
 
 use super::AdminService;
-use crate::list::{ResponseBody, ValueBody, raw, render_values};
+use crate::list::{ResponseBody, ValueBody, raw_json, render_values};
 use crate::response::Fields;
 
 /// How many of the newest values or responses are shown with all their details.
-const RECENT: usize = 10;
+const DETAILED_COUNT: usize = 10;
 
 /// How many of the newest values a learner shows without details.
-const SHARED_DATA: usize = 100;
+const SHARED_DATA_COUNT: usize = 100;
 
 /// The maximum total size of the values that a learner shows. The newest value is always shown.
 const SHOWN_BYTES_MAX: usize = 256 << 10;
@@ -134,10 +134,10 @@ impl AdminService {
     async fn learner_state(&self) -> Option<Fields> {
         let status = self.roles.learner_status().await?;
         // A learner with a fault shows no values, but its state says why.
-        let newest = self.shown().await.unwrap_or_default();
-        let older = newest.len().saturating_sub(RECENT);
+        let newest = self.newest_values().await.unwrap_or_default();
+        let older = newest.len().saturating_sub(DETAILED_COUNT);
         let recent: Vec<_> = newest.iter().skip(older).map(ValueBody::of).collect();
-        let values: Vec<_> = newest.iter().filter_map(raw).collect();
+        let values: Vec<_> = newest.iter().filter_map(raw_json).collect();
         let fault = self.roles.learner.as_ref().and_then(|learner| learner.fault.borrow().clone());
         let directory = self.shared.peers.directory();
         let clients = directory.borrow().with_role(Role::Client).count();
@@ -167,7 +167,7 @@ impl AdminService {
     async fn client_state(&self) -> Option<Fields> {
         let status = self.roles.gateway_status().await?;
         let responses = self.roles.gateway.as_ref()?.ask(gateway::Call::Responses).await?;
-        let older = responses.len().saturating_sub(RECENT);
+        let older = responses.len().saturating_sub(DETAILED_COUNT);
         let recent: Vec<_> = responses.iter().skip(older).map(ResponseBody::of).collect();
         let directory = self.shared.peers.directory();
         let proposers = directory.borrow().with_role(Role::Proposer).count();
@@ -185,14 +185,14 @@ impl AdminService {
     }
 
     /// Returns the learner's newest values, or `None` if the learner has a fault or is too slow.
-    async fn shown(&self) -> Option<Vec<ValueAt>> {
+    async fn newest_values(&self) -> Option<Vec<ValueAt>> {
         let learner =
             self.roles.learner.as_ref().filter(|learner| learner.fault.borrow().is_none())?;
-        let count = u64::try_from(SHARED_DATA).unwrap_or(u64::MAX);
+        let count = u64::try_from(SHARED_DATA_COUNT).unwrap_or(u64::MAX);
         let wanted = Wanted {
             from: Index::new(learner.delivered.borrow().get().saturating_sub(count)).next(),
             origin: None,
-            count_max: SHARED_DATA,
+            count_max: SHARED_DATA_COUNT,
             bytes_max: SHOWN_BYTES_MAX,
         };
         timeout(SHOWN_TIMEOUT, learner.newest(wanted)).await.ok()??.ok()

@@ -8,28 +8,30 @@ use paxosd_etcd::messages::{
     StatusResponse,
 };
 
-use super::{Etcd, storage_version, unexpected};
+use super::{EtcdCall, storage_version, unexpected_result};
 
 /// Added to the reported database size, so that it is never 0. Tools divide by the size, and an
 /// empty etcd database has a size too.
-const EMPTY_BYTES: u64 = 4096;
+const EMPTY_DB_BYTES: u64 = 4096;
 
-impl Etcd {
+impl EtcdCall {
     /// Handles `Status`. Slots stand in for Raft indices, and the size of the keys and their
     /// history for the size of the database.
     pub(super) async fn status(&self) -> Result<StatusResponse, Error> {
         let found = self.look_up(Lookup::Size, false).await?;
-        let LookupContent::Size(keys, history) = found.content else { return Err(unexpected()) };
+        let LookupContent::Size(keys, history) = found.content else {
+            return Err(unexpected_result());
+        };
         let to_i64 = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
         let header = self.header_of_read(true, found.revision);
         let summary = self.service.kv.summary().await.unwrap_or_default();
         let leader = self.leading_member();
         Ok(StatusResponse {
             version: self.service.shared.config().client.etcd_version.clone(),
-            dbSize: to_i64(EMPTY_BYTES + keys + history),
+            dbSize: to_i64(EMPTY_DB_BYTES + keys + history),
             // Report the same size as in use. A difference would make maintenance jobs defragment,
             // which frees nothing here.
-            dbSizeInUse: to_i64(EMPTY_BYTES + keys + history),
+            dbSizeInUse: to_i64(EMPTY_DB_BYTES + keys + history),
             leader: leader.unwrap_or(0),
             isLearner: self.is_learner(),
             raftIndex: summary.seen_slot,
@@ -57,8 +59,8 @@ impl Etcd {
     pub(super) async fn hash(&self, request: &HashKVRequest) -> Result<HashKVResponse, Error> {
         let at = u64::try_from(request.revision).ok().filter(|revision| *revision > 0);
         let found = self.look_up(Lookup::Hash(at.map(Revision::new)), false).await?;
-        let LookupContent::Hash(hash) = found.content else { return Err(unexpected()) };
-        let hash = u32::try_from(hash).map_err(|_| unexpected())?;
+        let LookupContent::Hash(hash) = found.content else { return Err(unexpected_result()) };
+        let hash = u32::try_from(hash).map_err(|_| unexpected_result())?;
         let to_i64 = |revision: Revision| i64::try_from(revision.get()).unwrap_or(i64::MAX);
         Ok(HashKVResponse {
             header: self.header_of_read(true, found.revision),

@@ -18,10 +18,10 @@ use paxosd_http::{Body, Caller};
 use paxosd_node::access::PASSWORD_BYTES_MAX;
 use paxosd_node::audit::Origin;
 
-use super::object::named;
-use super::{Etcd, Format, unexpected};
+use super::object::named_object;
+use super::{EtcdCall, Format, unexpected_result};
 
-impl Etcd {
+impl EtcdCall {
     /// Handles the calls of etcd's Auth service that read or change users and roles.
     pub(super) async fn manage_users(
         &self,
@@ -29,29 +29,29 @@ impl Etcd {
         format: Format,
         body: &Bytes,
     ) -> Result<Response<Body>, Error> {
-        let guard = self.service.users.confirmed().await?;
+        let guard = self.service.users.confirmed_guard().await?;
         if let Some(edit) = self.edit_of(rpc, format, body).await? {
             let revision = self.service.users.edit(&self.caller, edit).await?;
-            return Ok(format.answer(&EditResponse { header: self.header(revision) }));
+            return Ok(format.respond(&EditResponse { header: self.header(revision) }));
         }
-        let table = guard.table().ok_or_else(unexpected)?;
+        let table = guard.table().ok_or_else(unexpected_result)?;
         let header = self.header(self.revision().await?);
         Ok(match rpc {
             Rpc::UserGet => {
                 let roles = self.roles_of(table, &format.read::<NameRequest>(body)?.name)?;
-                format.answer(&RolesResponse { header, roles })
+                format.respond(&RolesResponse { header, roles })
             }
             Rpc::RoleGet => {
                 let perm = self.permissions_of(table, &format.read::<RoleRequest>(body)?.role)?;
-                format.answer(&RoleResponse { header, perm })
+                format.respond(&RoleResponse { header, perm })
             }
             Rpc::UserList => {
                 let users = table.users.keys().cloned().collect();
-                format.answer(&UsersResponse { header, users })
+                format.respond(&UsersResponse { header, users })
             }
             Rpc::RoleList => {
                 let roles = table.roles.keys().cloned().collect();
-                format.answer(&RolesResponse { header, roles })
+                format.respond(&RolesResponse { header, roles })
             }
             _ => return Err(Error::unimplemented("this call")),
         })
@@ -68,7 +68,7 @@ impl Etcd {
                     Edit::AddUser(name, Credential::NoPassword)
                 }
                 UserAddRequest { name, password, .. } => {
-                    Edit::AddUser(name, Credential::Password(self.hashed(password).await?))
+                    Edit::AddUser(name, Credential::Password(self.hash_password(password).await?))
                 }
             },
             Rpc::UserDelete => Edit::DeleteUser(format.read::<NameRequest>(body)?.name),
@@ -80,7 +80,7 @@ impl Etcd {
                 let hash = if password.is_empty() || !given.is_empty() {
                     STANDARD.decode(given).map_err(|_| Refusal::InvalidUsers)?.into()
                 } else {
-                    self.hashed(password).await?
+                    self.hash_password(password).await?
                 };
                 Edit::SetPassword(name, hash)
             }
@@ -108,7 +108,7 @@ impl Etcd {
     }
 
     /// Checks the length of `password`, and returns its hash.
-    async fn hashed(&self, password: String) -> Result<Bytes, Error> {
+    async fn hash_password(&self, password: String) -> Result<Bytes, Error> {
         if password.len() > PASSWORD_BYTES_MAX {
             return Err(Error::invalid(format!(
                 "a password has at most {PASSWORD_BYTES_MAX} bytes"
@@ -120,7 +120,7 @@ impl Etcd {
     /// Returns the roles of `user`. Only an administrator and that user may read them.
     fn roles_of(&self, table: &Table, user: &str) -> Result<Vec<String>, Error> {
         if !self.caller.may_administer && self.user_name() != Some(user) {
-            Origin::name_object(Some(named("user", user)));
+            Origin::name_object(Some(named_object("user", user)));
             return Err(Error::permission_denied());
         }
         let user = table.users.get(user).ok_or(Refusal::UserNotFound)?;
@@ -132,7 +132,7 @@ impl Etcd {
     fn permissions_of(&self, table: &Table, name: &str) -> Result<Vec<Permission>, Error> {
         let user = self.user_name().and_then(|user_name| table.users.get(user_name));
         if !self.caller.may_administer && !user.is_some_and(|user| user.roles.contains(name)) {
-            Origin::name_object(Some(named("role", name)));
+            Origin::name_object(Some(named_object("role", name)));
             return Err(Error::permission_denied());
         }
         let role = table.roles.get(name).ok_or(Refusal::RoleNotFound)?;

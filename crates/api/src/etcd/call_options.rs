@@ -11,7 +11,7 @@ use paxosd_node::{Break, Shared};
 use tokio::time::{Instant, sleep_until};
 
 use super::admin::NO_LEADER;
-use super::error::{repeatable, repeatable_login};
+use super::error::{retryable_error, retryable_login_error};
 use super::format::Format;
 
 /// The header by which a call requires a leader, instead of waiting for one.
@@ -25,8 +25,8 @@ const CONNECTION_LOST: &str = "etcdserver: request timed out, possibly due to co
 
 /// The deadline of one call, and whether it requires a leader.
 ///
-/// Call `check` before the handler runs, race the handler against `broken`, and pass any error
-/// through `explain`.
+/// Call `check` before the handler runs, race the handler against `aborted`, and pass any error
+/// through `map_error`.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct CallOptions {
     rpc: Rpc,
@@ -51,7 +51,7 @@ impl CallOptions {
 
     /// Returns how long this node must be cut off from the leader before the call is aborted, or
     /// `None` if the call is never aborted for that reason.
-    fn fatal_break(&self) -> Option<Break> {
+    fn fatal_outage(&self) -> Option<Break> {
         if self.needs_leader {
             return Some(Break::Short);
         }
@@ -65,7 +65,7 @@ impl CallOptions {
     /// # Errors
     /// When the node is cut off for too long, or the deadline has passed. Nothing was changed then.
     pub(super) fn check(&self, shared: &Shared) -> Result<(), Error> {
-        if self.fatal_break().is_some_and(|outage| shared.is_in_break(outage)) {
+        if self.fatal_outage().is_some_and(|outage| shared.is_in_break(outage)) {
             return Err(Error::unavailable(NO_LEADER));
         }
         if self.time_left().is_some_and(|left| left.is_zero()) {
@@ -80,14 +80,14 @@ impl CallOptions {
     }
 
     /// Completes when the call must be aborted, and returns the error for the caller.
-    pub(super) async fn broken(&self, shared: &Shared) -> Error {
+    pub(super) async fn aborted(&self, shared: &Shared) -> Error {
         let deadline_passed = async {
             match self.deadline {
                 Some(deadline) => sleep_until(deadline).await,
                 None => pending().await,
             }
         };
-        let Some(outage) = self.fatal_break() else {
+        let Some(outage) = self.fatal_outage() else {
             deadline_passed.await;
             return deadline_exceeded();
         };
@@ -108,16 +108,16 @@ impl CallOptions {
     /// The gateway abandons a write at the caller's deadline, and may notice the deadline first.
     /// Its error then becomes `DeadlineExceeded`. Errors of calls that are safe to repeat become
     /// retryable.
-    pub(super) fn explain(&self, error: Error) -> Error {
+    pub(super) fn map_error(&self, error: Error) -> Error {
         let is_late = self.time_left().is_some_and(|left| left.is_zero());
         if is_late && error.code == Code::Unavailable {
             deadline_exceeded()
         } else if is_write(self.rpc) || self.needs_leader && error.text == NO_LEADER {
             error
         } else if self.rpc == Rpc::Authenticate {
-            repeatable_login(error)
+            retryable_login_error(error)
         } else {
-            repeatable(error)
+            retryable_error(error)
         }
     }
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use paxosd_http::budget::{Budgets, Permit, hold};
 use tokio::time::timeout;
 
-use super::format::Answers;
+use super::format::ResponseStream;
 
 /// The longest message that is buffered into one chunk. A longer message is sent in several chunks,
 /// which only clients that split the stream at newlines can read.
@@ -28,36 +28,36 @@ pub(super) struct Chunks {
     is_inside_line: bool,
     /// The unfinished line, with its memory permit. `None` if there is no such line, or if it is
     /// sent in several chunks.
-    collected: Option<(Vec<u8>, Permit)>,
+    partial_line: Option<(Vec<u8>, Permit)>,
 }
 
 impl Chunks {
     /// Announces a revision that arrives in pieces, with its size in protobuf. Only such a revision
     /// can make the text of a `send` end in the middle of a line.
-    pub(super) fn expect(&mut self, encoded_len: u64) {
+    pub(super) fn announce_revision(&mut self, encoded_len: u64) {
         self.revision_bytes = usize::try_from(encoded_len).unwrap_or(usize::MAX);
     }
 
     /// Sends the lines that `text` completes, and buffers the rest.
-    pub(super) async fn send(&mut self, mut text: Bytes, answers: &mut Answers) {
+    pub(super) async fn send(&mut self, mut text: Bytes, responses: &mut ResponseStream) {
         while !text.is_empty() {
             let end = text.iter().position(|byte| *byte == b'\n');
             let part = text.split_to(end.map_or(text.len(), |at| at + 1));
             if end.is_none() && !self.is_inside_line {
-                self.collected = self.reserve().await.map(|permit| (Vec::new(), permit));
+                self.partial_line = self.reserve().await.map(|permit| (Vec::new(), permit));
             }
             self.is_inside_line = end.is_none();
-            let Some((mut line, mut permit)) = self.collected.take() else {
-                answers.send_encoded(part).await;
+            let Some((mut line, mut permit)) = self.partial_line.take() else {
+                responses.send_encoded(part).await;
                 continue;
             };
             line.extend_from_slice(&part);
             if self.is_inside_line && line.len() <= permit.bytes() {
-                self.collected = Some((line, permit));
+                self.partial_line = Some((line, permit));
             } else {
                 line.shrink_to_fit();
                 permit.shrink_to(line.len());
-                answers.send_encoded(hold(line.into(), permit)).await;
+                responses.send_encoded(hold(line.into(), permit)).await;
             }
         }
     }
@@ -84,14 +84,15 @@ mod tests {
     /// Returns the chunks that `texts` become after a revision of `encoded_len` bytes was
     /// announced.
     async fn chunks_of(encoded_len: u64, texts: &[&'static str]) -> Vec<Bytes> {
-        let (mut answers, _gone, response) = Answers::begin(Format::Json, CountedCall::default());
+        let (mut responses, _disconnected, response) =
+            ResponseStream::begin(Format::Json, CountedCall::default());
         let write = async {
             let mut chunks = Chunks::default();
-            chunks.expect(encoded_len);
+            chunks.announce_revision(encoded_len);
             for text in texts {
-                chunks.send(Bytes::from_static(text.as_bytes()), &mut answers).await;
+                chunks.send(Bytes::from_static(text.as_bytes()), &mut responses).await;
             }
-            answers.end(Ok(())).await;
+            responses.end(Ok(())).await;
         };
         let read = async {
             let (mut body, mut all) = (response.into_body(), Vec::new());

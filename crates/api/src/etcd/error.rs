@@ -17,7 +17,7 @@ impl From<UsersError> for Error {
             UsersError::Call(error) => error.into(),
             // Older versions of paxosd, which have no users, respond with this code too.
             UsersError::Off => Self::new(Code::Unimplemented, error.to_string()),
-            UsersError::OldFormat | UsersError::Ignored(_) | UsersError::Silent(_) => {
+            UsersError::OldFormat | UsersError::Unsupported(_) | UsersError::Unreachable(_) => {
                 Self::new(Code::FailedPrecondition, error.to_string())
             }
         }
@@ -26,7 +26,7 @@ impl From<UsersError> for Error {
 
 /// Converts an overload error into `Unavailable`, the only code that etcd's Go client retries. Use
 /// this only for calls that are safe to repeat.
-pub(super) fn repeatable(error: Error) -> Error {
+pub(super) fn retryable_error(error: Error) -> Error {
     if error == too_many_requests() {
         Error::unavailable("too many requests; try again")
     } else {
@@ -38,7 +38,7 @@ pub(super) fn repeatable(error: Error) -> Error {
 ///
 /// etcd's Go client logs in for each new stream, and there drops the code of any error that has one
 /// of etcd's own texts. The client would then close its watches for good.
-pub(super) fn repeatable_login(error: Error) -> Error {
+pub(super) fn retryable_login_error(error: Error) -> Error {
     match error.text.strip_prefix("etcdserver: ") {
         Some(why) if matches!(error.code, Code::Unavailable | Code::ResourceExhausted) => {
             Error::unavailable(format!("cannot log in now: {why}"))
@@ -49,12 +49,12 @@ pub(super) fn repeatable_login(error: Error) -> Error {
 
 /// Returns the response to a call that the guard refused, before its message was read.
 pub(crate) fn refused(headers: &HeaderMap, denial: &Denial) -> Response<Body> {
-    Format::of(headers).refuse(&denied(denial, headers.contains_key(AUTHORIZATION)))
+    Format::of(headers).error_response(&denied(denial, headers.contains_key(AUTHORIZATION)))
 }
 
 /// Returns the response to a call that was aborted because its caller lost the permission for it.
 pub(crate) fn revoked(format: Format) -> Response<Body> {
-    format.refuse(&Error::unavailable(REVOKED))
+    format.error_response(&Error::unavailable(REVOKED))
 }
 
 #[cfg(test)]
@@ -66,12 +66,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_passing_failure_of_a_login_is_retried() {
+    fn only_a_transient_login_failure_is_retried() {
         for transient in [Busy.into(), Error::timed_out(), CallError::Stopping.into()] {
-            let Error { code, text } = repeatable_login(transient);
+            let Error { code, text } = retryable_login_error(transient);
             assert!(code == Code::Unavailable && !text.starts_with("etcdserver"), "{text}");
         }
-        assert_eq!(repeatable_login(Refusal::WrongPassword.into()), Refusal::WrongPassword.into());
-        assert_eq!(repeatable(CallError::TooManyReads.into()).code, Code::Unavailable);
+        assert_eq!(
+            retryable_login_error(Refusal::WrongPassword.into()),
+            Refusal::WrongPassword.into()
+        );
+        assert_eq!(retryable_error(CallError::TooManyReads.into()).code, Code::Unavailable);
     }
 }

@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 use crate::response::CountedAs;
 
 /// The initial capacity of a buffer for JSON. Most messages fit, so the buffer need not grow.
-const USUAL_BYTES: usize = 512;
+const JSON_CAPACITY_BYTES: usize = 512;
 
 /// The encoding of a request's messages. The response uses the same encoding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,9 +71,9 @@ impl Format {
     }
 
     /// Returns a successful response with one message.
-    pub(super) fn answer(self, message: &(impl Message + Serialize)) -> Response<Body> {
+    pub(super) fn respond(self, message: &(impl Message + Serialize)) -> Response<Body> {
         match self {
-            Self::Json => json_bytes(StatusCode::OK, line(message)),
+            Self::Json => json_bytes(StatusCode::OK, json_line(message)),
             Self::Grpc => {
                 let bytes = frame(message);
                 GRPC_SENT.add(bytes.len());
@@ -85,7 +85,7 @@ impl Format {
     }
 
     /// Returns a response that reports `error`.
-    pub(crate) fn refuse(self, error: &Error) -> Response<Body> {
+    pub(crate) fn error_response(self, error: &Error) -> Response<Body> {
         let status = StatusCode::from_u16(error.code.status());
         let status = status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         match self {
@@ -100,14 +100,14 @@ impl Format {
 }
 
 fn to_json(value: &impl Serialize) -> Vec<u8> {
-    let mut text = Vec::with_capacity(USUAL_BYTES);
+    let mut text = Vec::with_capacity(JSON_CAPACITY_BYTES);
     serde_json::to_writer(&mut text, value).expect("messages have only texts and numbers");
     text
 }
 
 /// Returns a complete JSON response with one line for each message, in the form of a stream.
 pub(super) fn json_stream<T: Serialize>(messages: &[T]) -> Response<Body> {
-    let lines = messages.iter().flat_map(|message| line(&json_result(message)));
+    let lines = messages.iter().flat_map(|message| json_line(&json_result(message)));
     json_bytes(StatusCode::OK, lines.collect())
 }
 
@@ -174,44 +174,48 @@ impl<T: Message + Default + DeserializeOwned> Requests<T> {
 }
 
 /// The maximum number of outgoing messages that are queued for a caller's connection.
-const WAITING_MAX: usize = 2;
+const QUEUED_MESSAGES_MAX: usize = 2;
 
 /// Writes the response of a streaming call: `begin`, any number of `send`s, and then `end`.
 ///
 /// Clones share the response, so a clone can still end it after the writing future was dropped.
 /// Only the first `end` has an effect.
 #[derive(Clone)]
-pub(super) struct Answers {
+pub(super) struct ResponseStream {
     format: Format,
     /// `None` after `end`.
-    to: Arc<Mutex<Option<Sending>>>,
+    sender: Arc<Mutex<Option<OpenResponse>>>,
 }
 
 /// The state of a streamed response that has not ended.
-struct Sending {
-    to: BodySender,
+struct OpenResponse {
+    sender: BodySender,
     /// Whether the bytes sent so far end with a newline. A JSON error can follow only then.
     has_ended_line: bool,
     counted: CountedCall,
 }
 
-impl Answers {
+impl ResponseStream {
     /// Starts a response. Returns the writer, a token that is cancelled when the caller
     /// disconnects, and the response to return to the server.
     pub(super) fn begin(
         format: Format,
         counted: CountedCall,
     ) -> (Self, CancellationToken, Response<Body>) {
-        let (to, gone, body) = Body::channel(WAITING_MAX);
+        let (sender, disconnected, body) = Body::channel(QUEUED_MESSAGES_MAX);
         let mut response = unbuffered(Response::new(body));
         let kind = if format == Format::Json { JSON } else { GRPC };
         response.headers_mut().insert(CONTENT_TYPE, kind);
         (
             Self {
                 format,
-                to: Arc::new(Mutex::new(Some(Sending { to, has_ended_line: true, counted }))),
+                sender: Arc::new(Mutex::new(Some(OpenResponse {
+                    sender,
+                    has_ended_line: true,
+                    counted,
+                }))),
             },
-            gone,
+            disconnected,
             response,
         )
     }
@@ -233,7 +237,7 @@ impl Answers {
         permit: impl Send + 'static,
     ) {
         let bytes = match self.format {
-            Format::Json => line(&json_result(message)),
+            Format::Json => json_line(&json_result(message)),
             Format::Grpc => frame(message),
         };
         self.send_encoded(hold(bytes, permit)).await;
@@ -241,19 +245,21 @@ impl Answers {
 
     /// Sends bytes that are already encoded in the format of this response.
     pub(super) async fn send_encoded(&mut self, bytes: Bytes) {
-        let mut sending = self.to.lock().await;
-        let Some(Sending { to, has_ended_line, .. }) = &mut *sending else { return };
+        let mut open = self.sender.lock().await;
+        let Some(OpenResponse { sender, has_ended_line, .. }) = &mut *open else { return };
         if self.format == Format::Grpc {
             GRPC_SENT.add(bytes.len());
         }
         let ends_line = bytes.ends_with(b"\n");
-        drop(to.send_data(bytes).await);
+        drop(sender.send_data(bytes).await);
         *has_ended_line = ends_line;
     }
 
     /// Ends the response, with the error in `result` if there is one.
     pub(super) async fn end(self, result: Result<(), Error>) {
-        let Some(Sending { mut to, has_ended_line, counted }) = self.to.lock().await.take() else {
+        let Some(OpenResponse { mut sender, has_ended_line, counted }) =
+            self.sender.lock().await.take()
+        else {
             return;
         };
         counted.end(result.as_ref().err());
@@ -261,12 +267,12 @@ impl Answers {
         drop(match (self.format, result) {
             (Format::Json, Ok(())) => Ok(()),
             (Format::Json, Err(error)) if !has_ended_line => {
-                return to.abort(BodyError::Abandoned(error.text.to_string()));
+                return sender.abort(BodyError::Abandoned(error.text.to_string()));
             }
-            (Format::Json, Err(error)) => to.send_data(line(&json_error(&error))).await,
-            (Format::Grpc, Ok(())) => to.send_trailers(grpc::success()).await,
+            (Format::Json, Err(error)) => sender.send_data(json_line(&json_error(&error))).await,
+            (Format::Grpc, Ok(())) => sender.send_trailers(grpc::success()).await,
             (Format::Grpc, Err(Error { code, text })) => {
-                to.send_trailers(grpc::failure(code.number(), &text)).await
+                sender.send_trailers(grpc::failure(code.number(), &text)).await
             }
         });
     }
@@ -291,7 +297,7 @@ fn json_error(error: &Error) -> impl Serialize {
 }
 
 /// Serializes `value` as JSON with a final newline, because some clients split streams into lines.
-fn line(value: &impl Serialize) -> Bytes {
+fn json_line(value: &impl Serialize) -> Bytes {
     let mut line = to_json(value);
     line.push(b'\n');
     line.into()
@@ -307,10 +313,10 @@ mod tests {
     #[tokio::test]
     async fn an_error_never_continues_a_line_of_json() {
         for (sent, is_aborted) in [("{}\n", false), ("{\"result\":", true)] {
-            let (mut answers, _gone, response) =
-                Answers::begin(Format::Json, CountedCall::default());
-            answers.send_encoded(sent.into()).await;
-            answers.end(Err(Error::timed_out())).await;
+            let (mut responses, _disconnected, response) =
+                ResponseStream::begin(Format::Json, CountedCall::default());
+            responses.send_encoded(sent.into()).await;
+            responses.end(Err(Error::timed_out())).await;
             assert_eq!(response.into_body().collect().await.is_err(), is_aborted);
         }
     }
@@ -321,7 +327,7 @@ mod tests {
         let inner = Some(of(RequestOp::default()));
         let txn = of(RequestOp { request_txn: inner, ..RequestOp::default() });
         for (format, body) in
-            [(Format::Grpc, txn.encode_to_vec().into()), (Format::Json, line(&txn))]
+            [(Format::Grpc, txn.encode_to_vec().into()), (Format::Json, json_line(&txn))]
         {
             let error = format.read_txn(&body).err();
             assert_eq!(error, Some(Refusal::TooManyOperations.into()), "{format:?}");

@@ -6,9 +6,9 @@ use paxosd_etcd::messages::{HealthCheckRequest, HealthCheckResponse, ServingStat
 use paxosd_etcd::{Code, Error};
 use tokio::time::sleep;
 
-use super::Etcd;
-use super::format::Answers;
-use super::lease::stopped;
+use super::EtcdCall;
+use super::format::ResponseStream;
+use super::lease::server_stopped;
 
 /// The service names that a caller can query. The empty name means the whole server.
 const SERVICES: [&str; 9] = [
@@ -26,7 +26,7 @@ const SERVICES: [&str; 9] = [
 /// How often a stream checks whether the status has changed.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
-impl Etcd {
+impl EtcdCall {
     pub(super) fn check_health(
         &self,
         request: &HealthCheckRequest,
@@ -39,7 +39,11 @@ impl Etcd {
     }
 
     /// Sends the status at once, and again whenever it changes.
-    pub(super) async fn watch_health(self, request: HealthCheckRequest, mut answers: Answers) {
+    pub(super) async fn watch_health(
+        self,
+        request: HealthCheckRequest,
+        mut responses: ResponseStream,
+    ) {
         let is_known = SERVICES.contains(&request.service.as_str());
         drop(request);
         let closing = &self.service.shared.closing;
@@ -49,10 +53,10 @@ impl Etcd {
             let is_closing = closing.is_cancelled();
             let status = self.serving_status(is_known);
             if sent.replace(status) != Some(status) {
-                answers.send(&HealthCheckResponse { status }).await;
+                responses.send(&HealthCheckResponse { status }).await;
             }
             if is_closing {
-                return answers.end(Err(stopped())).await;
+                return responses.end(Err(server_stopped())).await;
             }
             closing.run_until_cancelled(sleep(CHECK_INTERVAL)).await;
         }

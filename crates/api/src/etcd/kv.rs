@@ -15,12 +15,12 @@ use paxosd_etcd::messages::{
 use paxosd_node::client::Changed;
 use prost::Message as _;
 
-use super::{Etcd, unexpected};
+use super::{EtcdCall, unexpected_result};
 
-impl Etcd {
+impl EtcdCall {
     pub(super) async fn put(&self, request: PutRequest) -> Result<PutResponse, Error> {
         let wants_previous = request.prev_kv;
-        self.check_rights(wants_previous, true)?;
+        self.check_permissions(wants_previous, true)?;
         self.check_length(request.encoded_len())?;
         let (result, after) = self.apply(Op::Put(request.try_into()?)).await?;
         let header = self.header(after);
@@ -36,7 +36,7 @@ impl Etcd {
         &self,
         request: DeleteRangeRequest,
     ) -> Result<DeleteRangeResponse, Error> {
-        self.check_rights(request.prev_kv, true)?;
+        self.check_permissions(request.prev_kv, true)?;
         let (result, after) = self.apply(Op::Delete(request.into())).await?;
         let Some(OpAnswer::Delete(result)) = result else { return Err(Error::timed_out()) };
         Ok(DeleteRangeResponse { header: self.header(after), ..result.into() })
@@ -58,13 +58,13 @@ impl Etcd {
         self.check_length(request.encoded_len())?;
         let is_linearizable = !is_serializable(&request);
         let txn = Txn::try_from(request)?;
-        self.check_rights(txn.reads(), !txn.is_read_only())?;
+        self.check_permissions(txn.reads(), !txn.is_read_only())?;
         let (result, before, after) = if txn.is_read_only() {
             if !is_linearizable {
                 self.service.first_read.cancelled().await;
             }
             let found = self.look_up(Lookup::Txn(txn), is_linearizable).await?;
-            let LookupContent::Txn(result) = found.content else { return Err(unexpected()) };
+            let LookupContent::Txn(result) = found.content else { return Err(unexpected_result()) };
             (result, found.revision, found.revision)
         } else {
             match self.change(Change::Txn(txn)).await? {

@@ -16,33 +16,33 @@ use paxosd_http::Body;
 use paxosd_node::client::Changed;
 
 use super::format::Format;
-use super::{Etcd, unexpected};
-use crate::response::{answer_with, is_short};
+use super::{EtcdCall, unexpected_result};
+use crate::response::{build_response, is_short};
 
 /// The minimum TTL of a lease, in seconds. Shorter TTLs are raised to it, so that the holder has
 /// time to renew the lease.
 const TTL_MIN: i64 = 2;
 
-impl Etcd {
+impl EtcdCall {
     /// Handles `LeaseGrant`. If the request has no id, this node chooses one.
     pub(super) async fn grant(
         &self,
         request: &LeaseGrantRequest,
     ) -> Result<LeaseGrantResponse, Error> {
         let received_at = self.service.shared.clock.uptime();
-        let lease = LeaseId::new(request.ID).unwrap_or_else(|| self.new_lease());
+        let lease = LeaseId::new(request.ID).unwrap_or_else(|| self.random_lease_id());
         let ttl = u64::try_from(request.TTL.max(TTL_MIN)).unwrap_or_default();
         let changed = self.change(Change::Grant(Grant { lease, ttl })).await?;
         let header = self.header(changed.after);
         // The lease exists now, so any error must be a timeout. Other errors would tell the caller
         // that nothing was written.
-        let ttl = self.ttl_after(lease, &changed, received_at).await.ok();
+        let ttl = self.ttl_to_report(lease, &changed, received_at).await.ok();
         let ttl = ttl.filter(|ttl| *ttl > 0).ok_or_else(Error::timed_out)?;
         Ok(LeaseGrantResponse { header, ID: lease.get(), TTL: ttl, error: String::new() })
     }
 
     /// Returns a random lease id, which is positive like those that etcd generates.
-    fn new_lease(&self) -> LeaseId {
+    fn random_lease_id(&self) -> LeaseId {
         loop {
             let number = i64::try_from(self.service.kv.random_u64() >> 1).unwrap_or_default();
             if let Some(lease) = LeaseId::new(number) {
@@ -56,7 +56,7 @@ impl Etcd {
     /// arrived.
     ///
     /// If an outage has delayed the result for the whole TTL, the lease is renewed once more.
-    pub(super) async fn ttl_after(
+    pub(super) async fn ttl_to_report(
         &self,
         lease: LeaseId,
         changed: &Changed,
@@ -97,21 +97,24 @@ impl Etcd {
             None => (self.revision().await?, None),
             Some(lease) => {
                 let found = self.look_up(Lookup::Lease(lease), true).await?;
-                let LookupContent::Lease(status) = found.content else { return Err(unexpected()) };
+                let LookupContent::Lease(status) = found.content else {
+                    return Err(unexpected_result());
+                };
                 (found.revision, status)
             }
         };
-        let (header, id) = (self.header(revision), request.ID);
+        let header = self.header(revision);
+        let id = request.ID;
         let Some(status) = status else {
             // This is how etcd reports an expired lease.
             let expired = LeaseTimeToLiveResponse { header, ID: id, TTL: -1, ..Default::default() };
-            return Ok(format.answer(&expired));
+            return Ok(format.respond(&expired));
         };
         let wants_keys = request.keys;
-        answer_with(is_short(status.keys.iter().map(|key| key.as_bytes().len())), move || {
+        build_response(is_short(status.keys.iter().map(|key| key.as_bytes().len())), move || {
             let seconds = |seconds| i64::try_from(seconds).unwrap_or(i64::MAX);
             let keys = status.keys.iter().map(|key| Bytes::copy_from_slice(key.as_bytes()));
-            format.answer(&LeaseTimeToLiveResponse {
+            format.respond(&LeaseTimeToLiveResponse {
                 header,
                 ID: id,
                 TTL: seconds(status.left),
@@ -120,23 +123,23 @@ impl Etcd {
             })
         })
         .await
-        .ok_or_else(stopped)
+        .ok_or_else(server_stopped)
     }
 
     pub(super) async fn leases(&self, format: Format) -> Result<Response<Body>, Error> {
         let found = self.look_up(Lookup::Leases, true).await?;
-        let LookupContent::Leases(leases) = found.content else { return Err(unexpected()) };
+        let LookupContent::Leases(leases) = found.content else { return Err(unexpected_result()) };
         let header = self.header(found.revision);
-        answer_with(is_short(leases.iter().map(size_of_val)), move || {
+        build_response(is_short(leases.iter().map(size_of_val)), move || {
             let leases = leases.into_iter().map(|lease| LeaseStatus { ID: lease.get() }).collect();
-            format.answer(&LeaseLeasesResponse { header, leases })
+            format.respond(&LeaseLeasesResponse { header, leases })
         })
         .await
-        .ok_or_else(stopped)
+        .ok_or_else(server_stopped)
     }
 }
 
 /// Returns the error for a call or stream that ends because the node is stopping.
-pub(super) fn stopped() -> Error {
+pub(super) fn server_stopped() -> Error {
     Error::unavailable("etcdserver: server stopped")
 }

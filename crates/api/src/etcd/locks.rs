@@ -38,12 +38,12 @@ use paxosd_node::audit::Origin;
 use paxosd_node::client::CallError;
 use tokio::time::sleep;
 
-use super::format::Answers;
-use super::lease::stopped;
-use super::{Etcd, unexpected};
+use super::format::ResponseStream;
+use super::lease::server_stopped;
+use super::{EtcdCall, unexpected_result};
 
 /// The TTL, in seconds, of the lease that is created for a caller that brings none.
-const TTL: i64 = 60;
+const DEFAULT_TTL_S: i64 = 60;
 
 /// How many times a node tries to delete the key of a caller that has disconnected.
 const LEAVE_ATTEMPTS_MAX: usize = 300;
@@ -63,60 +63,62 @@ static GRANTED: Mutex<BTreeMap<u128, Revision>> = Mutex::new(BTreeMap::new());
 /// One call's place in the queue of a lock. Dropping a waiter before `grant` means that its caller
 /// has disconnected, and removes the key from the queue.
 struct Waiter {
-    etcd: Etcd,
+    etcd: EtcdCall,
     key: Bytes,
     lease: LeaseId,
     /// Whether the lease was created only for this waiter. Leaving then revokes the lease.
     owns_lease: bool,
     /// The revision that created the key, which determines its position in the queue.
-    since: Revision,
+    created: Revision,
     /// The key's modification revision after this call had written or found it.
-    written: Revision,
+    last_written: Revision,
     /// Whether the key was first in the queue when this call wrote or found it.
     was_first: bool,
     /// Whether dropping the waiter removes its key from the queue.
-    leaves: bool,
+    leaves_on_drop: bool,
 }
 
 impl Waiter {
     /// Records that the caller has acquired the lock, so that its key stays when the waiter is
     /// dropped.
     fn grant(&mut self) {
-        self.leaves = false;
+        self.leaves_on_drop = false;
         let mut granted = granted();
         if granted.len() >= GRANTED_MAX {
             granted.pop_first();
         }
-        granted.insert(xxh3_128(&self.key), self.since);
+        granted.insert(xxh3_128(&self.key), self.created);
     }
 }
 
 impl Drop for Waiter {
     fn drop(&mut self) {
-        if !self.leaves {
+        if !self.leaves_on_drop {
             return;
         }
         let change = if self.owns_lease {
             Change::Revoke(self.lease)
         } else {
             // Rule 1: keep the key if another call has written it since.
-            let is_unchanged = compare_equal(&self.key, Target::Modified(long(self.written)));
+            let is_unchanged =
+                compare_equal(&self.key, Target::Modified(revision_to_i64(self.last_written)));
             let then = vec![delete(self.key.clone())];
             Change::Txn(Txn { compares: vec![is_unchanged], then, or_else: Vec::new() })
         };
-        let leaving = Origin::within(Origin::current(), self.etcd.clone().insist_on(change));
+        let leaving =
+            Origin::within(Origin::current(), self.etcd.clone().retry_until_applied(change));
         self.etcd.service.shared.tracker.spawn(leaving);
     }
 }
 
-impl Etcd {
+impl EtcdCall {
     /// Handles `Lock`: waits until the caller holds the lock, and returns the caller's key.
     pub(super) async fn lock(&self, request: LockRequest) -> Result<LockResponse, Error> {
         let name = Bytes::copy_from_slice(&request.name);
         let lease = request.lease;
         // The request holds memory of the budget for requests, and the caller may wait a long time.
         drop(request);
-        let (waiter, now) = self.take_turn(&name, lease, None).await?;
+        let (waiter, now) = self.acquire(&name, lease, None).await?;
         Ok(LockResponse { header: self.header(now), key: waiter.key.clone() })
     }
 
@@ -135,8 +137,8 @@ impl Etcd {
         // The original name holds memory of the budget for requests, and the caller may wait a long
         // time.
         drop(borrowed_name);
-        let (waiter, now) = self.take_turn(&name, lease, Some(value)).await?;
-        let rev = long(waiter.since);
+        let (waiter, now) = self.acquire(&name, lease, Some(value)).await?;
+        let rev = revision_to_i64(waiter.created);
         let lease = waiter.lease.get();
         let leader = Some(LeaderKey { name, key: waiter.key.clone(), rev, lease });
         Ok(CampaignResponse { header: self.header(now), leader })
@@ -147,11 +149,11 @@ impl Etcd {
         &self,
         request: ProclaimRequest,
     ) -> Result<ProclaimResponse, Error> {
-        let leader = request.leader.ok_or_else(no_leader_field)?;
+        let leader = request.leader.ok_or_else(missing_leader_error)?;
         let lease = LeaseId::new(leader.lease).map_or(Attach::None, Attach::To);
         let put = Put { lease, ..Put::new(leader.key.clone(), request.value) };
-        let since = Revision::new(u64::try_from(leader.rev).unwrap_or(0));
-        let (was_leader, now) = self.change_waiter(leader.key, since, Op::Put(put)).await?;
+        let created = Revision::new(u64::try_from(leader.rev).unwrap_or(0));
+        let (was_leader, now) = self.apply_if_created_at(leader.key, created, Op::Put(put)).await?;
         if !was_leader {
             return Err(Error::new(Code::Unknown, "election: not leader"));
         }
@@ -159,33 +161,39 @@ impl Etcd {
     }
 
     pub(super) async fn resign(&self, request: ResignRequest) -> Result<ResignResponse, Error> {
-        let leader = request.leader.ok_or_else(no_leader_field)?;
-        let since = Revision::new(u64::try_from(leader.rev).unwrap_or(0));
-        let (_, now) = self.change_waiter(leader.key.clone(), since, delete(leader.key)).await?;
+        let leader = request.leader.ok_or_else(missing_leader_error)?;
+        let created = Revision::new(u64::try_from(leader.rev).unwrap_or(0));
+        let (_, now) =
+            self.apply_if_created_at(leader.key.clone(), created, delete(leader.key)).await?;
         Ok(ResignResponse { header: self.header(now) })
     }
 
     pub(super) async fn leader(&self, request: &LeaderRequest) -> Result<LeaderResponse, Error> {
-        let (leader, now) = self.first_of(first_in(&request.name)).await?;
+        let (leader, now) = self.read_first(oldest_key_range(&request.name)).await?;
         let leader = leader.ok_or_else(|| Error::new(Code::Unknown, "election: no leader"))?;
         Ok(LeaderResponse { header: self.header(now), kv: Some(KeyValue::from(&leader)) })
     }
 
     /// Handles `Observe`: sends the current leader, and then every change of the leader or its
     /// value.
-    pub(super) async fn observe(self, request: LeaderRequest, mut answers: Answers) {
+    pub(super) async fn observe(self, request: LeaderRequest, mut responses: ResponseStream) {
         let closing = self.service.shared.closing.clone();
-        let observed = closing.run_until_cancelled(self.tell_leaders(&request.name, &mut answers));
-        let observed = observed.await.unwrap_or_else(|| Err(stopped()));
-        answers.end(self.audited(observed)).await;
+        let observed =
+            closing.run_until_cancelled(self.send_leaders(&request.name, &mut responses));
+        let observed = observed.await.unwrap_or_else(|| Err(server_stopped()));
+        responses.end(self.audit_if_denied(observed)).await;
     }
 
-    async fn tell_leaders(&self, name: &Bytes, answers: &mut Answers) -> Result<(), Error> {
+    async fn send_leaders(
+        &self,
+        name: &Bytes,
+        responses: &mut ResponseStream,
+    ) -> Result<(), Error> {
         let mut leader = None;
         loop {
-            let (first, now) = self.first_of(first_in(name)).await?;
-            self.tell_leader(&mut leader, first, now, answers).await;
-            match self.follow_leaders(name, &mut leader, now, answers).await {
+            let (first, now) = self.read_first(oldest_key_range(name)).await?;
+            self.send_leader_if_changed(&mut leader, first, now, responses).await;
+            match self.follow_leaders(name, &mut leader, now, responses).await {
                 // The watch has fallen behind a compaction, so those changes are lost. Start again
                 // with the current leader.
                 Err(error) if error == Refusal::Compacted.into() => {}
@@ -201,7 +209,7 @@ impl Etcd {
         name: &Bytes,
         leader: &mut Option<Entry>,
         after: Revision,
-        answers: &mut Answers,
+        responses: &mut ResponseStream,
     ) -> Result<(), Error> {
         let queue = Watch::of(KeyRange::prefix(queue_prefix(name)));
         let mut revisions = self.service.kv.revisions(queue, after.next());
@@ -217,31 +225,31 @@ impl Etcd {
             let first = if leader.is_some() && !change.is_deletion() {
                 Some(change.clone())
             } else {
-                self.first_of(Range { at: Some(at), ..first_in(name) }).await?.0
+                self.read_first(Range { at: Some(at), ..oldest_key_range(name) }).await?.0
             };
-            self.tell_leader(leader, first, at, answers).await;
+            self.send_leader_if_changed(leader, first, at, responses).await;
         }
     }
 
     /// Sends `first`, the leader at the revision `at`, unless it equals `last_seen` or there is no
     /// leader. Stores `first` in `last_seen`.
-    async fn tell_leader(
+    async fn send_leader_if_changed(
         &self,
         last_seen: &mut Option<Entry>,
         first: Option<Entry>,
         at: Revision,
-        answers: &mut Answers,
+        responses: &mut ResponseStream,
     ) {
         if first.is_some() && first != *last_seen {
             let kv = first.as_ref().map(KeyValue::from);
-            answers.send(&LeaderResponse { header: self.header(at), kv }).await;
+            responses.send(&LeaderResponse { header: self.header(at), kv }).await;
         }
         *last_seen = first;
     }
 
     /// Joins the queue `name`, and waits until the caller is first. Returns the waiter, and a
     /// revision at which it was first. If `value` is `None`, an existing key keeps its value.
-    async fn take_turn(
+    async fn acquire(
         &self,
         name: &Bytes,
         lease: i64,
@@ -256,7 +264,7 @@ impl Etcd {
         let entering =
             Origin::within(Origin::current(), self.clone().enqueue(name.clone(), lease, value));
         let entered = self.service.shared.tracker.spawn(entering).await;
-        let (mut waiter, mut now) = entered.map_err(|_| stopped())??;
+        let (mut waiter, mut now) = entered.map_err(|_| server_stopped())??;
         if !waiter.was_first {
             now = self.wait_for_turn(&waiter, name).await?;
         }
@@ -274,31 +282,42 @@ impl Etcd {
     ) -> Result<(Waiter, Revision), Error> {
         let owns_lease = lease == 0;
         let lease = if owns_lease {
-            self.grant(&LeaseGrantRequest { TTL, ID: 0 }).await?.ID
+            self.grant(&LeaseGrantRequest { TTL: DEFAULT_TTL_S, ID: 0 }).await?.ID
         } else {
             lease
         };
         let lease = LeaseId::new(lease).ok_or(Refusal::LeaseNotFound)?;
-        let key = key_of(&name, lease);
+        let key = waiter_key(&name, lease);
         let read = |range| Op::Range(Range { content: Content::Keys, ..range });
         let own = read(Range::of(KeyRange::One(key.clone())));
-        let txn =
-            Txn::of(vec![Op::Txn(enqueue_txn(&key, lease, value)), own, read(first_in(&name))]);
+        let txn = Txn::of(vec![
+            Op::Txn(enqueue_txn(&key, lease, value)),
+            own,
+            read(oldest_key_range(&name)),
+        ]);
         let changed = self.change(Change::Txn(txn)).await?;
         let Some(Answer::Txn(TxnAnswer { answers, .. })) = changed.answer else {
             return Err(Error::timed_out());
         };
         let [_, OpAnswer::Range(own), OpAnswer::Range(first)] = &answers[..] else {
-            return Err(unexpected());
+            return Err(unexpected_result());
         };
-        let own = own.entries.first().ok_or_else(unexpected)?;
+        let own = own.entries.first().ok_or_else(unexpected_result)?;
         let was_first = first.entries.first().is_some_and(|first| first.key() == own.key());
-        let since = own.head().created;
-        let written = own.modified();
+        let created = own.head().created;
+        let last_written = own.modified();
         // Rule 2: an existing key that is first may hold the lock for another call.
-        let leaves = since > changed.before || !was_first;
-        let waiter =
-            Waiter { etcd: self, key, lease, owns_lease, since, written, was_first, leaves };
+        let leaves_on_drop = created > changed.before || !was_first;
+        let waiter = Waiter {
+            etcd: self,
+            key,
+            lease,
+            owns_lease,
+            created,
+            last_written,
+            was_first,
+            leaves_on_drop,
+        };
         Ok((waiter, changed.after))
     }
 
@@ -311,29 +330,32 @@ impl Etcd {
                 let predecessor = Range {
                     limit: Some(1),
                     sort: Some(Sort { by: SortBy::Created, is_descending: true }),
-                    created: Window { first: None, last: Some(waiter.since.previous()) },
+                    created: Window { first: None, last: Some(waiter.created.previous()) },
                     content: Content::Keys,
                     ..Range::of(KeyRange::prefix(queue_prefix(name)))
                 };
-                let (predecessor, now) = self.first_of(predecessor).await?;
+                let (predecessor, now) = self.read_first(predecessor).await?;
                 let Some(predecessor) = predecessor else { return Ok(now) };
                 let key = Bytes::copy_from_slice(predecessor.key().as_bytes());
                 let deletion = Watch { puts: false, ..Watch::of(KeyRange::One(key)) };
                 self.wait_for_change(deletion, now).await?;
             }
         };
-        let now = closing.run_until_cancelled(turn).await.unwrap_or_else(|| Err(stopped()))?;
+        let now =
+            closing.run_until_cancelled(turn).await.unwrap_or_else(|| Err(server_stopped()))?;
         let own = Range { content: Content::Keys, ..Range::of(KeyRange::One(waiter.key.clone())) };
-        let (own, _) = self.first_of(own).await?;
-        let exists = match own.filter(|own| own.head().created == waiter.since) {
+        let (own, _) = self.read_first(own).await?;
+        let exists = match own.filter(|own| own.head().created == waiter.created) {
             None => false,
-            Some(own) if own.modified() == waiter.written => true,
+            Some(own) if own.modified() == waiter.last_written => true,
             // Rule 3: a later call has written the key, and would delete it if that call were
             // cancelled. Write the key again to prevent this.
             Some(_) => {
                 let rewrite =
                     Put { value: None, lease: Attach::Keep, ..Put::new(waiter.key.clone(), "") };
-                self.change_waiter(waiter.key.clone(), waiter.since, Op::Put(rewrite)).await?.0
+                self.apply_if_created_at(waiter.key.clone(), waiter.created, Op::Put(rewrite))
+                    .await?
+                    .0
             }
         };
         if exists { Ok(now) } else { Err(Error::new(Code::Unknown, "mutex: session is expired")) }
@@ -342,7 +364,7 @@ impl Etcd {
     /// Retries an idempotent `change` until the cluster applies or refuses it, up to
     /// [`LEAVE_ATTEMPTS_MAX`] times. A key that stays in the queue would block all other waiters
     /// for as long as its lease is renewed.
-    async fn insist_on(self, change: Change) {
+    async fn retry_until_applied(self, change: Change) {
         let closing = &self.service.shared.closing;
         // Write with this node's own permissions, because the caller may have been revoked since it
         // joined the queue. The lease is still checked against the caller's scope.
@@ -358,9 +380,11 @@ impl Etcd {
 
     /// Reads `range` linearizably. Returns the one entry that it selects, if any, and the store's
     /// revision.
-    async fn first_of(&self, range: Range) -> Result<(Option<Entry>, Revision), Error> {
+    async fn read_first(&self, range: Range) -> Result<(Option<Entry>, Revision), Error> {
         let found = self.look_up(Lookup::Range(range), true).await?;
-        let LookupContent::Range(mut result) = found.content else { return Err(unexpected()) };
+        let LookupContent::Range(mut result) = found.content else {
+            return Err(unexpected_result());
+        };
         Ok((result.entries.pop(), found.revision))
     }
 
@@ -373,15 +397,15 @@ impl Etcd {
         }
     }
 
-    /// Applies `op` if `key` still exists and was created in the revision `since`. Returns whether
-    /// `op` was applied, and the revision afterwards.
-    async fn change_waiter(
+    /// Applies `op` if `key` still exists and was created in the revision `created`. Returns
+    /// whether `op` was applied, and the revision afterwards.
+    async fn apply_if_created_at(
         &self,
         key: Bytes,
-        since: Revision,
+        created: Revision,
         op: Op,
     ) -> Result<(bool, Revision), Error> {
-        let is_same_key = compare_equal(&key, Target::Created(long(since)));
+        let is_same_key = compare_equal(&key, Target::Created(revision_to_i64(created)));
         let txn = Txn { compares: vec![is_same_key], then: vec![op], or_else: Vec::new() };
         let changed = self.change(Change::Txn(txn)).await?;
         // `op` always changes the key, so the revision rises exactly if the condition held.
@@ -403,8 +427,9 @@ fn enqueue_txn(key: &Bytes, lease: LeaseId, value: Option<Bytes>) -> Txn {
         let compares = vec![compare_equal(key, Target::Created(0))];
         Txn { compares, then: put(Some(Bytes::new())), or_else: put(None) }
     };
-    let Some(since) = granted().get(&xxh3_128(key)).copied() else { return write };
-    let unchanged = [Target::Created(long(since)), Target::Lease(lease.get())].into_iter();
+    let Some(created) = granted().get(&xxh3_128(key)).copied() else { return write };
+    let unchanged =
+        [Target::Created(revision_to_i64(created)), Target::Lease(lease.get())].into_iter();
     let compares = unchanged
         .chain(value.map(Target::Value))
         .map(|target| compare_equal(key, target))
@@ -417,7 +442,7 @@ fn granted() -> MutexGuard<'static, BTreeMap<u128, Revision>> {
 }
 
 /// Returns the range that reads the first key of the queue `name`, which is the oldest key.
-fn first_in(name: &Bytes) -> Range {
+fn oldest_key_range(name: &Bytes) -> Range {
     Range {
         limit: Some(1),
         sort: Some(Sort { by: SortBy::Created, is_descending: false }),
@@ -434,7 +459,7 @@ fn delete(key: Bytes) -> Op {
     Op::Delete(Delete { keys: KeyRange::One(key), returns_previous: false })
 }
 
-fn no_leader_field() -> Error {
+fn missing_leader_error() -> Error {
     Error::new(Code::Unknown, "\"leader\" field must be provided")
 }
 
@@ -444,13 +469,13 @@ fn queue_prefix(name: &Bytes) -> Bytes {
 }
 
 /// Returns the key of the waiter with `lease`, in the same format that etcd's Go client uses.
-fn key_of(name: &Bytes, lease: LeaseId) -> Bytes {
+fn waiter_key(name: &Bytes, lease: LeaseId) -> Bytes {
     let sign = if lease.get() < 0 { "-" } else { "" };
     let suffix = format!("{sign}{:x}", lease.get().unsigned_abs());
     [&queue_prefix(name), suffix.as_bytes()].concat().into()
 }
 
-fn long(revision: Revision) -> i64 {
+fn revision_to_i64(revision: Revision) -> i64 {
     i64::try_from(revision.get()).unwrap_or(i64::MAX)
 }
 
@@ -460,7 +485,7 @@ mod tests {
 
     #[test]
     fn a_waiter_has_the_key_that_clients_in_go_give_it() {
-        let key = |lease| key_of(&Bytes::from_static(b"lock"), LeaseId::new(lease).unwrap());
+        let key = |lease| waiter_key(&Bytes::from_static(b"lock"), LeaseId::new(lease).unwrap());
         assert_eq!(key(0x2040_a2a1_53d7_7119), "lock/2040a2a153d77119");
         assert_eq!(key(-255), "lock/-ff");
     }

@@ -13,11 +13,11 @@ use paxosd_node::audit::Origin;
 use paxosd_node::client::confirm_users;
 use uuid::Uuid;
 
-use super::Etcd;
-use super::object::named;
-use crate::admission::PATIENCE;
+use super::EtcdCall;
+use super::object::named_object;
+use crate::admission::USERS_REFRESH_TIMEOUT;
 
-impl Etcd {
+impl EtcdCall {
     /// Handles `Authenticate`: checks a name and password, and returns a token for later calls.
     ///
     /// The password may itself be a valid token. The name is then ignored, and no login is written
@@ -29,7 +29,7 @@ impl Etcd {
         let access = &self.service.shared.access;
         let mut guard = access.guard();
         if access.obeys_users && guard.log_in(&request.password).is_none() {
-            guard = self.service.users.confirmed().await?;
+            guard = self.service.users.confirmed_guard().await?;
         }
         let token = match (guard.log_in(&request.password), guard.users_in_force()) {
             (None, Some(users)) => self.log_in(users, &request).await?,
@@ -47,7 +47,7 @@ impl Etcd {
                 guard.table().is_some_and(|table| table.users.contains_key(&request.name));
             let whose =
                 if is_user { format!(" of {}", request.name) } else { " or name".to_owned() };
-            let object = is_user.then(|| named("user", &request.name));
+            let object = is_user.then(|| named_object("user", &request.name));
             let origin = Origin::current().map(|origin| origin.or_about(object));
             access.audit_refusal(origin, "login", &format!("wrong password{whose}"));
             let address = Origin::current().and_then(|origin| origin.address);
@@ -62,7 +62,7 @@ impl Etcd {
     pub(super) async fn auth_status(&self) -> Result<AuthStatusResponse, Error> {
         let shared = &self.service.shared;
         let confirmed = if shared.access.obeys_users {
-            confirm_users(shared, None, PATIENCE).await
+            confirm_users(shared, None, USERS_REFRESH_TIMEOUT).await
         } else {
             Ok(())
         };

@@ -16,12 +16,12 @@ use paxosd_node::audit::Origin;
 use paxosd_node::machines::calls::{address_fault, ask_leader};
 
 use super::admin::NO_LEADER;
-use super::{CallOptions, Etcd, Format};
+use super::{CallOptions, EtcdCall, Format};
 
 /// The longest time that a member call may take. The caller's deadline can shorten it.
 const TIMEOUT_MAX: Duration = Duration::from_secs(20);
 
-impl Etcd {
+impl EtcdCall {
     /// Sends a member call to the leader, and returns the resulting list of members.
     pub(super) async fn change_members(
         &self,
@@ -39,7 +39,7 @@ impl Etcd {
         }
         self.check_admin_calls()?;
         let id = MemberId::from_random(shared.random_u64());
-        let call = read_call(rpc, format, body, id, shared.config().scheme())?;
+        let call = parse_member_call(rpc, format, body, id, shared.config().scheme())?;
         Origin::name_object(Some(call.to_string()));
         address_fault(shared, &call).map_or(Ok(()), |why| Err(Error::invalid(why)))?;
         // Time out a little before the caller does, so that it receives the reason.
@@ -57,15 +57,15 @@ impl Etcd {
             None => self.members().await?,
         };
         if rpc != Rpc::MemberAdd {
-            return Ok(format.answer(&listed));
+            return Ok(format.respond(&listed));
         }
-        Ok(format.answer(&MemberAddResponse::new(listed, id.0)))
+        Ok(format.respond(&MemberAddResponse::new(listed, id.0)))
     }
 }
 
 /// Parses the request of a member call. `id` becomes the id of a member that is added. `scheme` is
 /// the URL scheme that all peers use.
-fn read_call(
+fn parse_member_call(
     rpc: Rpc,
     format: Format,
     body: &Bytes,

@@ -18,9 +18,9 @@ use paxosd_storage::roster::TableEpoch;
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 
-use super::Etcd;
+use super::EtcdCall;
 use super::admin::NO_LEADER;
-use super::lease::stopped;
+use super::lease::server_stopped;
 
 /// How long a call waits for the cluster id. After this time, its response has the id 0.
 const ID_TIMEOUT: Duration = Duration::from_secs(1);
@@ -31,15 +31,15 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often a waiting call polls for the cluster id, or for a new leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-impl Etcd {
+impl EtcdCall {
     /// Handles `MemberList`. The members come from the member table, or else from the client nodes
     /// that gossip knows.
     pub(super) async fn members(&self) -> Result<MemberListResponse, Error> {
-        if let Some(listed) = Box::pin(self.newest_table()).await {
+        if let Some(listed) = Box::pin(self.list_from_table()).await {
             return listed;
         }
         let header = self.header(self.revision().await?);
-        let view = self.service.gossip.ask(Call::View).await.ok_or_else(stopped)?;
+        let view = self.service.gossip.ask(Call::View).await.ok_or_else(server_stopped)?;
         let shared = &self.service.shared;
         let config = shared.config();
         let me = config.node(shared.me.id).unwrap_or(&shared.me);
@@ -68,7 +68,7 @@ impl Etcd {
 
     /// Lists the members from the newest member table. Returns `None` if the cluster has no such
     /// table.
-    async fn newest_table(&self) -> Option<Result<MemberListResponse, Error>> {
+    async fn list_from_table(&self) -> Option<Result<MemberListResponse, Error>> {
         let shared = &self.service.shared;
         let kv = &self.service.kv;
         shared.roster()?;
@@ -91,7 +91,7 @@ impl Etcd {
         epoch: &TableEpoch,
         leaving: &[Entry],
     ) -> Result<MemberListResponse, Error> {
-        let view = self.service.gossip.ask(Call::View).await.ok_or_else(stopped)?;
+        let view = self.service.gossip.ask(Call::View).await.ok_or_else(server_stopped)?;
         let shared = &self.service.shared;
         let config = shared.config();
         let last_urls = self.service.last_urls.borrow().clone();
@@ -138,7 +138,11 @@ impl Etcd {
     /// this is the proposer's own id, which is not in the member list.
     pub(super) fn leading_member(&self) -> Option<u64> {
         let leader = self.service.shared.leader_node()?;
-        Some(self.service.shared.member_id(self.beside(leader, Role::Client).unwrap_or(leader)))
+        Some(
+            self.service
+                .shared
+                .member_id(self.node_on_machine_of(leader, Role::Client).unwrap_or(leader)),
+        )
     }
 
     /// Handles `MoveLeader`: asks the leader to hand over, and waits until this node sees the new
@@ -158,15 +162,16 @@ impl Etcd {
         let refused = |text| Error::new(Code::FailedPrecondition, text);
         let leader = shared.leader_node().and_then(|leader| config.node(leader));
         let leader = leader.ok_or_else(|| Error::unavailable(NO_LEADER))?;
-        if self.beside(leader.id, Role::Client) != Some(shared.me.id) {
+        if self.node_on_machine_of(leader.id, Role::Client) != Some(shared.me.id) {
             return Err(refused("etcdserver: not leader"));
         }
         let target = shared.roster().map_or(NodeId::new(request.targetID).ok(), |roster| {
             let machine = &roster.table().member(MemberId(request.targetID))?.machine;
             machine.votes_in(roster.epoch()).then(|| machine.client())
         });
-        let target = target.filter(|node| self.beside(*node, Role::Client) == Some(*node));
-        let successor = target.and_then(|node| self.beside(node, Role::Proposer));
+        let target =
+            target.filter(|node| self.node_on_machine_of(*node, Role::Client) == Some(*node));
+        let successor = target.and_then(|node| self.node_on_machine_of(node, Role::Proposer));
         let successor = successor.ok_or_else(|| refused("etcdserver: bad leader transferee"))?;
         Origin::name_object(Some(shared.name_of(successor)));
         let body = json!({ "leader": shared.name_of(successor) }).to_string().into();
@@ -202,7 +207,7 @@ impl Etcd {
     }
 
     /// Returns the node with `role` on the same machine as `node`.
-    fn beside(&self, node: NodeId, role: Role) -> Option<NodeId> {
+    fn node_on_machine_of(&self, node: NodeId, role: Role) -> Option<NodeId> {
         let config = self.service.shared.config();
         let machine = config.machine_of(&config.node(node)?.name)?;
         Some(config.named(&machine.node_name(role))?.id)

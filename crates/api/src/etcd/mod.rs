@@ -2,7 +2,7 @@
 //!
 //! JSON and gRPC calls share all handlers. `format` decodes and encodes the messages, and the other
 //! modules handle them through a [`KvClient`]. [`EtcdService`] lives as long as the node, and
-//! creates an `Etcd` for each call. The handlers are methods of `Etcd`.
+//! creates an `EtcdCall` for each call. The handlers are methods of `EtcdCall`.
 
 mod admin;
 mod auth;
@@ -61,13 +61,13 @@ use self::call_options::{CallOptions, is_write};
 use self::chunks::Chunks;
 pub(super) use self::error::{refused, revoked};
 pub(super) use self::format::Format;
-use self::format::{Answers, Requests};
+use self::format::{Requests, ResponseStream};
 pub(super) use self::object::object_in;
 use super::users::UsersService;
 
 /// How long the gateway keeps trying a write after the caller's deadline. The gateway counts whole
 /// milliseconds, and must not give up before the caller does.
-const GRACE: Duration = Duration::from_millis(5);
+const DEADLINE_GRACE: Duration = Duration::from_millis(5);
 
 /// The header in which etcd's clients send their token.
 const TOKEN: HeaderName = HeaderName::from_static("token");
@@ -87,7 +87,7 @@ fn storage_version(config: &Config) -> String {
 
 /// Rewrites the token of an etcd client as `Authorization: Bearer`, which the guard understands.
 /// etcd's clients send it in the header `token`, or in `Authorization` without a scheme.
-pub(super) fn take_token(headers: &mut HeaderMap) {
+pub(super) fn normalize_token(headers: &mut HeaderMap) {
     let header = headers.get(TOKEN).or_else(|| headers.get(AUTHORIZATION));
     let text = header.and_then(|value| value.to_str().ok()).map(str::trim);
     let Some(text) = text.filter(|text| !text.is_empty() && !text.contains(' ')) else { return };
@@ -142,29 +142,29 @@ impl EtcdService {
         let format = Format::of(request.headers());
         let options = match CallOptions::of(rpc, format, request.headers()) {
             Ok(options) => options,
-            Err(error) => return format.refuse(&error),
+            Err(error) => return format.error_response(&error),
         };
         // Only a single write is limited by the caller's deadline. A lock call must still write
         // after its caller has given up, to leave the queue.
         let write_options = is_write(rpc).then_some(options);
-        let etcd = Etcd { service: self.clone(), caller: admission.clone(), write_options };
+        let etcd = EtcdCall { service: self.clone(), caller: admission.clone(), write_options };
         let is_counted = format == Format::Grpc && self.shared.config().etcd.metrics;
         let mut counted =
             if is_counted { self.shared.metrics.grpc().begin(rpc) } else { CountedCall::default() };
         let result = tokio::select! {
             biased;
             result = etcd.call(rpc, format, options, &mut counted, request) => result,
-            error = options.broken(&self.shared) => Err(error),
+            error = options.aborted(&self.shared) => Err(error),
         };
-        let result = result.map_err(|error| options.explain(error));
+        let result = result.map_err(|error| options.map_error(error));
         counted.end(result.as_ref().err());
-        result.unwrap_or_else(|error| format.refuse(&error))
+        result.unwrap_or_else(|error| format.error_response(&error))
     }
 }
 
 /// The context of one call: the service, and the caller's permissions and options.
 #[derive(Debug, Clone)]
-struct Etcd {
+struct EtcdCall {
     service: Arc<EtcdService>,
     /// The caller's permissions. Every change, lookup, range and watch is checked against them.
     caller: Admission,
@@ -172,7 +172,7 @@ struct Etcd {
     write_options: Option<CallOptions>,
 }
 
-impl Etcd {
+impl EtcdCall {
     /// Runs a streaming call, or reads the message of a unary call and runs that.
     async fn call(
         &self,
@@ -216,33 +216,33 @@ impl Etcd {
         let body = &message.0;
         Ok(match rpc {
             Rpc::Range => self.range(format.read(body)?, format, options).await?,
-            Rpc::Put => format.answer(&self.put(format.read(body)?).await?),
-            Rpc::DeleteRange => format.answer(&self.delete(format.read(body)?).await?),
-            Rpc::Txn => format.answer(&self.txn(format.read_txn(body)?).await?),
-            Rpc::Compact => format.answer(&self.compact(&format.read(body)?).await?),
-            Rpc::LeaseGrant => format.answer(&self.grant(&format.read(body)?).await?),
-            Rpc::LeaseRevoke => format.answer(&self.revoke(&format.read(body)?).await?),
+            Rpc::Put => format.respond(&self.put(format.read(body)?).await?),
+            Rpc::DeleteRange => format.respond(&self.delete(format.read(body)?).await?),
+            Rpc::Txn => format.respond(&self.txn(format.read_txn(body)?).await?),
+            Rpc::Compact => format.respond(&self.compact(&format.read(body)?).await?),
+            Rpc::LeaseGrant => format.respond(&self.grant(&format.read(body)?).await?),
+            Rpc::LeaseRevoke => format.respond(&self.revoke(&format.read(body)?).await?),
             Rpc::LeaseKeepAlive => self.keep_alive_once(body).await?,
             Rpc::LeaseTimeToLive => self.time_to_live(&format.read(body)?, format).await?,
             Rpc::LeaseLeases => self.leases(format).await?,
-            Rpc::MemberList => format.answer(&Box::pin(self.members()).await?),
+            Rpc::MemberList => format.respond(&Box::pin(self.members()).await?),
             Rpc::MemberAdd | Rpc::MemberRemove | Rpc::MemberUpdate | Rpc::MemberPromote => {
                 Box::pin(self.change_members(rpc, format, options, body)).await?
             }
-            Rpc::Status => format.answer(&Box::pin(self.status()).await?),
+            Rpc::Status => format.respond(&Box::pin(self.status()).await?),
             Rpc::MoveLeader => {
-                format.answer(&Box::pin(self.move_leader(&format.read(body)?)).await?)
+                format.respond(&Box::pin(self.move_leader(&format.read(body)?)).await?)
             }
-            Rpc::Alarm => format.answer(&self.alarms(&format.read(body)?).await?),
+            Rpc::Alarm => format.respond(&self.alarms(&format.read(body)?).await?),
             // The keys are in memory, so there is nothing to defragment. etcd sends no header here
             // either.
-            Rpc::Defragment => format.answer(&DefragmentResponse::default()),
-            Rpc::HashKv => format.answer(&Box::pin(self.hash(&format.read(body)?)).await?),
-            Rpc::Hash => format.answer(&Box::pin(self.hash_all()).await?),
+            Rpc::Defragment => format.respond(&DefragmentResponse::default()),
+            Rpc::HashKv => format.respond(&Box::pin(self.hash(&format.read(body)?)).await?),
+            Rpc::Hash => format.respond(&Box::pin(self.hash_all()).await?),
             Rpc::Authenticate => {
-                format.answer(&Box::pin(self.authenticate(format.read(body)?)).await?)
+                format.respond(&Box::pin(self.authenticate(format.read(body)?)).await?)
             }
-            Rpc::AuthStatus => format.answer(&Box::pin(self.auth_status()).await?),
+            Rpc::AuthStatus => format.respond(&Box::pin(self.auth_status()).await?),
             Rpc::AuthEnable
             | Rpc::AuthDisable
             | Rpc::UserAdd
@@ -263,18 +263,18 @@ impl Etcd {
             Rpc::Lock => {
                 let request = format.read(body)?;
                 drop(message);
-                format.answer(&Box::pin(self.lock(request)).await?)
+                format.respond(&Box::pin(self.lock(request)).await?)
             }
             Rpc::Campaign => {
                 let request = format.read(body)?;
                 drop(message);
-                format.answer(&Box::pin(self.campaign(request)).await?)
+                format.respond(&Box::pin(self.campaign(request)).await?)
             }
-            Rpc::Unlock => format.answer(&Box::pin(self.unlock(format.read(body)?)).await?),
-            Rpc::Proclaim => format.answer(&Box::pin(self.proclaim(format.read(body)?)).await?),
-            Rpc::Leader => format.answer(&Box::pin(self.leader(&format.read(body)?)).await?),
-            Rpc::Resign => format.answer(&Box::pin(self.resign(format.read(body)?)).await?),
-            Rpc::HealthCheck => format.answer(&self.check_health(&format.read(body)?)?),
+            Rpc::Unlock => format.respond(&Box::pin(self.unlock(format.read(body)?)).await?),
+            Rpc::Proclaim => format.respond(&Box::pin(self.proclaim(format.read(body)?)).await?),
+            Rpc::Leader => format.respond(&Box::pin(self.leader(&format.read(body)?)).await?),
+            Rpc::Resign => format.respond(&Box::pin(self.resign(format.read(body)?)).await?),
+            Rpc::HealthCheck => format.respond(&self.check_health(&format.read(body)?)?),
             Rpc::Watch
             | Rpc::Observe
             | Rpc::Snapshot
@@ -287,7 +287,7 @@ impl Etcd {
     }
 
     /// Rejects a call that reads or writes without the caller having that permission at all.
-    fn check_rights(&self, reads: bool, writes: bool) -> Result<(), Error> {
+    fn check_permissions(&self, reads: bool, writes: bool) -> Result<(), Error> {
         let Admission { may_read, may_write, user_pass, .. } = self.caller;
         // A user from the log is not rejected here. The check of its scope covers the same, and
         // updates this node's copy of the users before it refuses.
@@ -321,9 +321,10 @@ impl Etcd {
         if rpc == Rpc::Watch {
             self.service.first_read.cancelled().await;
         }
-        let (answers, gone, mut response) = Answers::begin(format, mem::take(counted));
+        let (responses, disconnected, mut response) =
+            ResponseStream::begin(format, mem::take(counted));
         let service = self.service.clone();
-        let ending = answers.clone();
+        let ending = responses.clone();
         let (bytes_max, _) = self.bytes_max();
         let stream: Pin<Box<dyn Future<Output = ()> + Send>> = if rpc == Rpc::Watch {
             let has_chunks = format == Format::Json && request.version() == Version::HTTP_11;
@@ -335,20 +336,20 @@ impl Etcd {
                 }
                 Format::Grpc => Requests::of_grpc(request.into_body(), bytes_max),
             };
-            Box::pin(self.watch(requests, answers, chunks, options.needs_leader))
+            Box::pin(self.watch(requests, responses, chunks, options.needs_leader))
         } else if rpc == Rpc::LeaseKeepAlive {
-            Box::pin(self.keep_alive(Requests::of_grpc(request.into_body(), bytes_max), answers))
+            Box::pin(self.keep_alive(Requests::of_grpc(request.into_body(), bytes_max), responses))
         } else if rpc == Rpc::Snapshot {
-            Box::pin(self.save(answers))
+            Box::pin(self.save(responses))
         } else {
             // Copy the body, because the stream must not hold memory of the budget for requests.
             let body = Bytes::copy_from_slice(&self.message(format, false, &mut request).await?.0);
             if rpc == Rpc::Observe {
-                Box::pin(self.observe(format.read(&body)?, answers))
+                Box::pin(self.observe(format.read(&body)?, responses))
             } else if rpc == Rpc::RangeStream {
-                Box::pin(self.range_stream(format.read(&body)?, format, answers))
+                Box::pin(self.range_stream(format.read(&body)?, format, responses))
             } else {
-                Box::pin(self.watch_health(format.read(&body)?, answers))
+                Box::pin(self.watch_health(format.read(&body)?, responses))
             }
         };
         // Other callers may stop reading for any time. But a snapshot or a range holds a copy of
@@ -361,7 +362,7 @@ impl Etcd {
         let stream = async move {
             let error = tokio::select! {
                 biased;
-                error = PollOnWake::new(options.broken(&service.shared)) => error,
+                error = PollOnWake::new(options.aborted(&service.shared)) => error,
                 () = stream => return,
             };
             ending.end(Err(error)).await;
@@ -370,7 +371,7 @@ impl Etcd {
             tokio::select! {
                 biased;
                 () = stream => {}
-                () = PollOnWake::new(gone.cancelled()) => {}
+                () = PollOnWake::new(disconnected.cancelled()) => {}
             }
         });
         Ok(response)
@@ -378,7 +379,7 @@ impl Etcd {
 
     /// Returns `result`, after recording a permission error in the audit trail. The port cannot
     /// record an error inside a stream, because it has only seen the status 200.
-    fn audited(&self, result: Result<(), Error>) -> Result<(), Error> {
+    fn audit_if_denied(&self, result: Result<(), Error>) -> Result<(), Error> {
         if let Err(Error { code: Code::PermissionDenied, text }) = &result {
             self.service.shared.access.audit_refusal(Origin::current(), "call", text);
         }
@@ -413,7 +414,8 @@ impl Etcd {
     /// Sends `change` through the log with the caller's permissions, and waits for its outcome.
     async fn change(&self, change: Change) -> Result<Changed, Error> {
         let left = self.write_options.as_ref().and_then(CallOptions::time_left);
-        let timeout = left.unwrap_or(Duration::MAX).saturating_add(GRACE).min(self.timeout());
+        let timeout =
+            left.unwrap_or(Duration::MAX).saturating_add(DEADLINE_GRACE).min(self.timeout());
         Ok(self.service.kv.change_for(&self.caller, change, timeout).await?)
     }
 
@@ -431,7 +433,7 @@ impl Etcd {
 
 /// Returns the error for a result whose kind does not match the request. A correct learner never
 /// sends such a result.
-fn unexpected() -> Error {
+fn unexpected_result() -> Error {
     Error::new(Code::Unknown, "a learner gave an unexpected answer")
 }
 
@@ -440,11 +442,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_taken_as_clients_of_etcd_show_it() {
+    fn the_token_headers_of_etcd_clients_are_accepted() {
         let shown = |name: &'static str, value: &'static str| {
             let mut headers = HeaderMap::new();
             headers.insert(name, HeaderValue::from_static(value));
-            take_token(&mut headers);
+            normalize_token(&mut headers);
             headers.remove(AUTHORIZATION).map(|it| it.to_str().unwrap().to_owned())
         };
         assert_eq!(shown("token", "secret").as_deref(), Some("Bearer secret"));

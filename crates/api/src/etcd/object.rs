@@ -37,16 +37,18 @@ pub(crate) async fn object_in(rpc: Rpc, request: &mut Request<Incoming>) -> Opti
             format.read(body).map(|range: DeleteRangeRequest| keys(range.key, range.range_end))
         },
         Rpc::UserAdd | Rpc::UserDelete | Rpc::UserChangePassword | Rpc::UserRevokeRole => {
-            |format, body| format.read(body).map(|user: NameRequest| named("user", &user.name))
+            |format, body| {
+                format.read(body).map(|user: NameRequest| named_object("user", &user.name))
+            }
         }
         Rpc::UserGrantRole => |format, body| {
-            format.read(body).map(|grant: GrantRoleRequest| named("user", &grant.user))
+            format.read(body).map(|grant: GrantRoleRequest| named_object("user", &grant.user))
         },
-        Rpc::RoleAdd | Rpc::RoleGrantPermission => {
-            |format, body| format.read(body).map(|role: NameRequest| named("role", &role.name))
-        }
+        Rpc::RoleAdd | Rpc::RoleGrantPermission => |format, body| {
+            format.read(body).map(|role: NameRequest| named_object("role", &role.name))
+        },
         Rpc::RoleDelete | Rpc::RoleRevokePermission => |format, body| {
-            format.read(body).map(|request: RoleRequest| named("role", &request.role))
+            format.read(body).map(|request: RoleRequest| named_object("role", &request.role))
         },
         _ => return None,
     };
@@ -62,7 +64,7 @@ pub(crate) async fn object_in(rpc: Rpc, request: &mut Request<Incoming>) -> Opti
 }
 
 /// Formats a user or role for the audit trail. `kind` is `user` or `role`.
-pub(super) fn named(kind: &str, name: &str) -> String {
+pub(super) fn named_object(kind: &str, name: &str) -> String {
     format!("{kind} {}", quoted(name.as_bytes()))
 }
 

@@ -22,12 +22,12 @@ use paxosd_node::readiness::lasting_voter_fault;
 use prost::Message as _;
 
 use super::call_options::CallOptions;
-use super::format::{Answers, Format};
-use super::{Etcd, EtcdService, refused};
+use super::format::{Format, ResponseStream};
+use super::{EtcdCall, EtcdService, refused};
 
 /// A JSON response is sent in one piece, which `?pretty` needs, if its keys have at most this size
 /// in protobuf.
-const WHOLE_JSON_BYTES_MAX: u64 = 256 << 10;
+const BUFFERED_JSON_BYTES_MAX: u64 = 256 << 10;
 
 /// The approximate size of one `RangeStream` message, when a result that arrived in one piece is
 /// split.
@@ -52,7 +52,7 @@ impl EtcdService {
             Denial::NoTls => false,
         };
         if is_permission_error && let Err(error) = self.check_quorum().await {
-            return Format::of(headers).refuse(&error);
+            return Format::of(headers).error_response(&error);
         }
         refused(headers, denial)
     }
@@ -62,12 +62,12 @@ impl EtcdService {
     /// that error as a sign of health.
     async fn check_quorum(&self) -> Result<(), Error> {
         self.kv.revision(true, self.shared.client_timeout()).await?;
-        self.check_vote().await
+        self.check_own_vote().await
     }
 
     /// With `etcd.quorum_health`, checks that this machine takes part in the quorum itself. A
     /// rolling restart stops the next machine as soon as `etcdctl endpoint health` passes.
-    async fn check_vote(&self) -> Result<(), Error> {
+    async fn check_own_vote(&self) -> Result<(), Error> {
         if !self.shared.config().etcd.quorum_health {
             return Ok(());
         }
@@ -75,7 +75,7 @@ impl EtcdService {
     }
 }
 
-impl Etcd {
+impl EtcdCall {
     /// Handles `Range`, whose response is a single message.
     pub(super) async fn range(
         &self,
@@ -85,7 +85,7 @@ impl Etcd {
     ) -> Result<Response<Body>, Error> {
         let may_lag = request.serializable;
         match self.read_range(request).await? {
-            RangeRead::Whole(revision, result) => Ok(format.answer(&RangeResponse {
+            RangeRead::Whole(revision, result) => Ok(format.respond(&RangeResponse {
                 header: self.header_of_read(may_lag, revision),
                 ..result.into()
             })),
@@ -102,33 +102,33 @@ impl Etcd {
         self,
         request: RangeRequest,
         format: Format,
-        mut answers: Answers,
+        mut responses: ResponseStream,
     ) {
         let may_lag = request.serializable;
         let sent = async {
             let (revision, last) = match self.read_range(request).await? {
                 RangeRead::Whole(revision, result) => {
-                    (revision, stream_whole(result, &mut answers).await)
+                    (revision, split_and_send(result, &mut responses).await)
                 }
                 RangeRead::Parts(mut parts) => {
                     let header = self.header_of_read(may_lag, parts.extent.revision);
                     let end = RangeResponse { header, ..totals(&parts.extent) };
-                    return stream_parts(&mut parts, end, format, &mut answers).await;
+                    return stream_parts(&mut parts, end, format, &mut responses).await;
                 }
             };
             let header = self.header_of_read(may_lag, revision);
-            answers.send(&streamed(RangeResponse { header, ..last })).await;
+            responses.send(&stream_message(RangeResponse { header, ..last })).await;
             Ok(())
         };
         let sent = sent.await;
-        answers.end(self.audited(sent)).await;
+        responses.end(self.audit_if_denied(sent)).await;
     }
 
     /// Checks the caller's permissions, and starts to read the range from a learner.
     async fn read_range(&self, request: RangeRequest) -> Result<RangeRead, Error> {
         let is_linearizable = !request.serializable;
         if is_linearizable && request.key == HEALTH_KEY && request.range_end.is_empty() {
-            Box::pin(self.service.check_vote()).await?;
+            Box::pin(self.service.check_own_vote()).await?;
         } else if !is_linearizable {
             self.service.first_read.cancelled().await;
         }
@@ -151,7 +151,7 @@ impl Etcd {
         options: CallOptions,
     ) -> Result<Response<Body>, Error> {
         let header = self.header_of_read(may_lag, parts.extent.revision);
-        if format == Format::Json && parts.extent.bytes <= WHOLE_JSON_BYTES_MAX {
+        if format == Format::Json && parts.extent.bytes <= BUFFERED_JSON_BYTES_MAX {
             let mut all = Vec::new();
             while parts.begin().await?.is_some() {
                 while let Some(chunk) = parts.chunk().await? {
@@ -159,23 +159,26 @@ impl Etcd {
                 }
             }
             let kvs = decode_part(all.into())?.kvs;
-            return Ok(format.answer(&RangeResponse { header, kvs, ..totals(&parts.extent) }));
+            return Ok(format.respond(&RangeResponse { header, kvs, ..totals(&parts.extent) }));
         }
         let ((prefix, suffix), content_type) = match format {
             Format::Grpc => (around_grpc(header, &parts.extent)?, grpc::GRPC),
             Format::Json => (around_json(header, &parts.extent), JSON),
         };
-        let (mut to, gone, body) = Body::channel(CHUNKS_WAITING_MAX);
+        let (mut sender, disconnected, body) = Body::channel(CHUNKS_WAITING_MAX);
         let service = self.service.clone();
         let send = async move {
             let sent = tokio::select! {
                 biased;
-                error = PollOnWake::new(options.broken(&service.shared)) => Err(error),
-                                sent = send_parts(parts, prefix, suffix, format, &mut to) => sent,
+                error = PollOnWake::new(options.aborted(&service.shared)) => Err(error),
+                sent = send_parts(parts, prefix, suffix, format, &mut sender) => sent,
             };
-            end(to, format, sent).await;
+            end(sender, format, sent).await;
         };
-        self.service.shared.tracker.spawn(async move { gone.run_until_cancelled(send).await });
+        self.service
+            .shared
+            .tracker
+            .spawn(async move { disconnected.run_until_cancelled(send).await });
         let mut response = Response::new(body);
         response.headers_mut().insert(CONTENT_TYPE, content_type);
         Ok(response)
@@ -189,15 +192,15 @@ async fn send_parts(
     prefix: Bytes,
     suffix: Bytes,
     format: Format,
-    to: &mut BodySender,
+    sender: &mut BodySender,
 ) -> Result<(), Error> {
-    drop(to.send_data(prefix).await);
+    drop(sender.send_data(prefix).await);
     match format {
         Format::Grpc => {
             while parts.begin().await?.is_some() {
                 while let Some(chunk) = parts.chunk().await? {
                     GRPC_SENT.add(chunk.len());
-                    drop(to.send_data(chunk).await);
+                    drop(sender.send_data(chunk).await);
                 }
             }
         }
@@ -205,25 +208,25 @@ async fn send_parts(
             let mut is_first = true;
             while let Some(part) = parts.next_whole().await? {
                 let text = part_in_json(part.clone(), take(&mut is_first))?;
-                drop(to.send_data(hold(text, part)).await);
+                drop(sender.send_data(hold(text, part)).await);
             }
         }
     }
     if !suffix.is_empty() {
-        drop(to.send_data(suffix).await);
+        drop(sender.send_data(suffix).await);
     }
     Ok(())
 }
 
 /// Ends the body. An incomplete JSON text has no place for an error, so its body is aborted.
-async fn end(mut to: BodySender, format: Format, sent: Result<(), Error>) {
+async fn end(mut sender: BodySender, format: Format, sent: Result<(), Error>) {
     match (format, sent) {
-        (Format::Grpc, Ok(())) => drop(to.send_trailers(grpc::success()).await),
+        (Format::Grpc, Ok(())) => drop(sender.send_trailers(grpc::success()).await),
         (Format::Grpc, Err(Error { code, text })) => {
-            drop(to.send_trailers(grpc::failure(code.number(), &text)).await);
+            drop(sender.send_trailers(grpc::failure(code.number(), &text)).await);
         }
         (Format::Json, Ok(())) => {}
-        (Format::Json, Err(error)) => to.abort(BodyError::Abandoned(error.text.to_string())),
+        (Format::Json, Err(error)) => sender.abort(BodyError::Abandoned(error.text.to_string())),
     }
 }
 
@@ -233,10 +236,10 @@ async fn stream_parts(
     parts: &mut Parts,
     mut last_fields: RangeResponse,
     format: Format,
-    answers: &mut Answers,
+    responses: &mut ResponseStream,
 ) -> Result<(), Error> {
     if parts.has_begun_all() {
-        answers.send(&streamed(last_fields)).await;
+        responses.send(&stream_message(last_fields)).await;
         return Ok(());
     }
     let mut other_fields = |parts: &Parts| {
@@ -245,15 +248,15 @@ async fn stream_parts(
     if format == Format::Json {
         while let Some(part) = parts.next_whole().await? {
             let kvs = decode_part(part.clone())?.kvs;
-            answers
-                .send_holding(&streamed(RangeResponse { kvs, ..other_fields(parts) }), part)
+            responses
+                .send_holding(&stream_message(RangeResponse { kvs, ..other_fields(parts) }), part)
                 .await;
         }
         return Ok(());
     }
     while let Some(length) = parts.begin().await? {
         let other_fields = other_fields(parts).encode_to_vec();
-        answers
+        responses
             .send_encoded(
                 [&before_streamed_part(other_fields.len() + length)[..], &other_fields]
                     .concat()
@@ -261,7 +264,7 @@ async fn stream_parts(
             )
             .await;
         while let Some(chunk) = parts.chunk().await? {
-            answers.send_encoded(chunk).await;
+            responses.send_encoded(chunk).await;
         }
     }
     Ok(())
@@ -269,7 +272,7 @@ async fn stream_parts(
 
 /// Splits a long result that an older learner returned in one piece into several messages. Sends
 /// all but the last message, and returns that.
-async fn stream_whole(mut result: RangeAnswer, answers: &mut Answers) -> RangeResponse {
+async fn split_and_send(mut result: RangeAnswer, responses: &mut ResponseStream) -> RangeResponse {
     let bytes = result.entries.iter().map(Entry::bytes).sum();
     if bytes > MESSAGE_BYTES {
         let _permit = permit_for(&Budgets::of_process().range_texts, bytes).await;
@@ -283,7 +286,9 @@ async fn stream_whole(mut result: RangeAnswer, answers: &mut Answers) -> RangeRe
             kvs.push((&entry).into());
             if bytes >= MESSAGE_BYTES || entries.peek().is_none() {
                 let kvs = take(&mut kvs);
-                answers.send(&streamed(RangeResponse { kvs, ..RangeResponse::default() })).await;
+                responses
+                    .send(&stream_message(RangeResponse { kvs, ..RangeResponse::default() }))
+                    .await;
                 bytes = 0;
             }
         }
@@ -291,6 +296,6 @@ async fn stream_whole(mut result: RangeAnswer, answers: &mut Answers) -> RangeRe
     result.into()
 }
 
-fn streamed(part: RangeResponse) -> RangeStreamResponse {
+fn stream_message(part: RangeResponse) -> RangeStreamResponse {
     RangeStreamResponse { range_response: Some(part) }
 }

@@ -19,17 +19,17 @@ use paxosd_etcd::{Code, Error};
 use paxosd_http::Body;
 use tokio::time::timeout;
 
-use super::Etcd;
-use super::error::repeatable;
-use super::format::{Answers, Requests, json_stream};
-use super::lease::stopped;
+use super::EtcdCall;
+use super::error::retryable_error;
+use super::format::{Requests, ResponseStream, json_stream};
+use super::lease::server_stopped;
 
 /// The maximum number of renewals that one stream has in flight.
 const RENEWALS_MAX: usize = 64;
 
 /// After a renewal was denied, how long the stream waits to see whether the client has a second
 /// lease. Clients send all renewals that are due together.
-const OTHERS_TIMEOUT: Duration = Duration::from_millis(100);
+const SECOND_LEASE_TIMEOUT: Duration = Duration::from_millis(100);
 
 type Renewed = Result<LeaseKeepAliveResponse, Error>;
 
@@ -37,13 +37,13 @@ type Renewed = Result<LeaseKeepAliveResponse, Error>;
 #[derive(Default)]
 struct Renewals {
     /// Each renewal with its lease id, in the order of the requests.
-    open: VecDeque<(i64, BoxFuture<'static, Renewed>)>,
+    in_flight: VecDeque<(i64, BoxFuture<'static, Renewed>)>,
     first_lease: Option<i64>,
     /// Whether the stream has renewed a lease other than `first_lease`.
     has_other_leases: bool,
 }
 
-impl Etcd {
+impl EtcdCall {
     /// Handles `LeaseKeepAlive` over JSON, where `requests` has all requests. If one renewal fails,
     /// the whole call fails: clients that look for their lease in the response would take an error
     /// in its place for the lease's expiry.
@@ -72,23 +72,23 @@ impl Etcd {
     pub(super) async fn keep_alive(
         self,
         requests: Requests<LeaseKeepAliveRequest>,
-        mut answers: Answers,
+        mut responses: ResponseStream,
     ) {
         let closing = &self.service.shared.closing;
-        let ended = closing.run_until_cancelled(self.renew_all(requests, &mut answers)).await;
-        let ended = ended.unwrap_or_else(|| Err(stopped()));
-        answers.end(self.audited(ended.map_err(repeatable))).await;
+        let ended = closing.run_until_cancelled(self.renew_all(requests, &mut responses)).await;
+        let ended = ended.unwrap_or_else(|| Err(server_stopped()));
+        responses.end(self.audit_if_denied(ended.map_err(retryable_error))).await;
     }
 
     async fn renew_all(
         &self,
         mut requests: Requests<LeaseKeepAliveRequest>,
-        answers: &mut Answers,
+        responses: &mut ResponseStream,
     ) -> Result<(), Error> {
         let mut renewals = Renewals::default();
         let mut may_send_more = true;
-        while may_send_more || !renewals.open.is_empty() {
-            let is_below_max = renewals.open.len() < RENEWALS_MAX;
+        while may_send_more || !renewals.in_flight.is_empty() {
+            let is_below_max = renewals.in_flight.len() < RENEWALS_MAX;
             let (id, renewed) = tokio::select! {
                 // Poll the renewals first, so that the first one starts before a bad request can
                 // end the stream.
@@ -105,7 +105,7 @@ impl Etcd {
             if renewed.as_ref().is_err_and(is_permission_denied)
                 && may_send_more
                 && !renewals.has_other_leases
-                && let Ok(Ok(Some(request))) = timeout(OTHERS_TIMEOUT, requests.next()).await
+                && let Ok(Ok(Some(request))) = timeout(SECOND_LEASE_TIMEOUT, requests.next()).await
             {
                 renewals.begin(self, request.ID);
             }
@@ -115,7 +115,7 @@ impl Etcd {
                 }
                 other => other?,
             };
-            answers.send(&response).await;
+            responses.send(&response).await;
         }
         Ok(())
     }
@@ -126,14 +126,14 @@ impl Etcd {
         self.service.shared.access.use_login_of(&self.caller);
         let Some(lease) = LeaseId::new(id) else { return self.expired_response(id).await };
         let changed = self.change(Change::Renew(lease)).await?;
-        let ttl = self.ttl_after(lease, &changed, received_at).await?;
+        let ttl = self.ttl_to_report(lease, &changed, received_at).await?;
         let header = self.header(changed.after);
         Ok(LeaseKeepAliveResponse { header, ID: id, TTL: ttl })
     }
 
     /// Audits a renewal that the caller may not make, and reports the lease as expired.
     async fn deny_as_expired(&self, id: i64, refusal: Error) -> Renewed {
-        self.audited(Err(refusal)).ok();
+        self.audit_if_denied(Err(refusal)).ok();
         self.expired_response(id).await
     }
 
@@ -146,25 +146,25 @@ impl Etcd {
 
 impl Renewals {
     /// Adds a renewal of the lease `id`. Only the oldest renewal is polled by `next`.
-    fn begin(&mut self, etcd: &Etcd, id: i64) {
+    fn begin(&mut self, etcd: &EtcdCall, id: i64) {
         self.has_other_leases |= *self.first_lease.get_or_insert(id) != id;
         let etcd = etcd.clone();
         let mut renewal = async move { etcd.renew(id).await }.boxed();
-        if !self.open.is_empty() {
+        if !self.in_flight.is_empty() {
             // Spawn the renewal, so that it proceeds while an earlier renewal or the caller is
             // slow.
             let task = tokio::spawn(renewal);
             renewal = task.map(|ended| ended.unwrap_or_else(|_| Err(Error::timed_out()))).boxed();
         }
-        self.open.push_back((id, renewal));
+        self.in_flight.push_back((id, renewal));
     }
 
     /// Waits for the oldest renewal, and returns its lease id and result. Never completes if there
     /// is no renewal. This is cancel-safe.
     async fn next(&mut self) -> (i64, Renewed) {
-        let Some((id, renewal)) = self.open.front_mut() else { return pending().await };
+        let Some((id, renewal)) = self.in_flight.front_mut() else { return pending().await };
         let renewed = (*id, renewal.await);
-        self.open.pop_front();
+        self.in_flight.pop_front();
         renewed
     }
 }

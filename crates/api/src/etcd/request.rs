@@ -14,8 +14,8 @@ use paxosd_node::client::etcd_error::error_of;
 use paxosd_node::metrics::GRPC_RECEIVED;
 use tokio::task::spawn_blocking;
 
-use super::lease::stopped;
-use super::{Etcd, Format, pace};
+use super::lease::server_stopped;
+use super::{EtcdCall, Format, pace};
 
 /// By how much a message may exceed `etcd.write_bytes`, as in etcd.
 const OVERHEAD_BYTES: usize = 512 << 10;
@@ -23,7 +23,7 @@ const OVERHEAD_BYTES: usize = 512 << 10;
 /// How long a request may take to arrive.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
-impl Etcd {
+impl EtcdCall {
     /// Reads the request's message, and decompresses it. For a large write, also waits for the
     /// permit from `pace`, and returns it.
     ///
@@ -52,14 +52,16 @@ impl Etcd {
         if format == Format::Grpc {
             GRPC_RECEIVED.add(body.len());
             let packed = Packed::first_in(body, message_bytes_max.min(bytes_max))?;
-            if is_write && let Some(permit) = pace::turn(packed.unpacked_bytes.unwrap_or(0)).await?
+            if is_write
+                && let Some(permit) =
+                    pace::acquire_permit(packed.unpacked_bytes.unwrap_or(0)).await?
             {
                 let unpacked = spawn_blocking(move || Ok((packed.unpack()?, Some(permit))));
-                return unpacked.await.map_err(|_| stopped())?;
+                return unpacked.await.map_err(|_| server_stopped())?;
             }
             body = packed.unpack_short()?;
         }
-        let permit = if is_write { pace::turn(body.len()).await? } else { None };
+        let permit = if is_write { pace::acquire_permit(body.len()).await? } else { None };
         Ok((body, permit))
     }
 

@@ -10,24 +10,24 @@ use paxosd_etcd::messages::SnapshotResponse;
 use tokio::time::timeout;
 use tracing::warn;
 
-use super::format::Answers;
-use super::lease::stopped;
-use super::{Etcd, storage_version};
+use super::format::ResponseStream;
+use super::lease::server_stopped;
+use super::{EtcdCall, storage_version};
 
 /// The snapshot fails if the learner sends no data for this long.
-const SILENCE: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-impl Etcd {
+impl EtcdCall {
     /// Handles `Snapshot`: streams the keys as a file that etcd can restore.
-    pub(super) async fn save(self, mut answers: Answers) {
+    pub(super) async fn save(self, mut responses: ResponseStream) {
         let closing = self.service.shared.closing.clone();
-        let sent = closing.run_until_cancelled(self.pass_on(&mut answers)).await;
-        answers.end(self.audited(sent.unwrap_or_else(|| Err(stopped())))).await;
+        let sent = closing.run_until_cancelled(self.forward_snapshot(&mut responses)).await;
+        responses.end(self.audit_if_denied(sent.unwrap_or_else(|| Err(server_stopped())))).await;
     }
 
     /// Fetches the snapshot file from a learner, and sends it on in messages. A node that is cut
     /// off takes a stale snapshot, because recovery from a lost quorum needs one.
-    async fn pass_on(&self, answers: &mut Answers) -> Result<(), Error> {
+    async fn forward_snapshot(&self, responses: &mut ResponseStream) -> Result<(), Error> {
         let interrupted = || Error::unavailable("the learner that made the snapshot broke off");
         let shared = &self.service.shared;
         let kv = &self.service.kv;
@@ -41,13 +41,13 @@ impl Etcd {
         let mut remaining_bytes: u64 =
             length.and_then(|text| text.parse().ok()).ok_or_else(interrupted)?;
         while remaining_bytes > 0 {
-            let frame = timeout(SILENCE, response.body_mut().frame()).await;
+            let frame = timeout(IDLE_TIMEOUT, response.body_mut().frame()).await;
             let frame = frame.ok().flatten().and_then(Result::ok).ok_or_else(interrupted)?;
             let Ok(blob) = frame.into_data() else { continue };
             remaining_bytes -= u64::try_from(blob.len()).unwrap_or(u64::MAX).min(remaining_bytes);
             let part =
                 SnapshotResponse { remaining_bytes, blob, version: version.clone(), header: None };
-            answers.send(&part).await;
+            responses.send(&part).await;
         }
         Ok(())
     }

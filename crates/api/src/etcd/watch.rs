@@ -21,28 +21,28 @@ use paxosd_http::budget::hold;
 use paxosd_node::client::{Batch, WatchStream};
 use tokio::time::{Instant, sleep_until};
 
-use super::Etcd;
+use super::EtcdCall;
 use super::admin::NO_LEADER;
 use super::chunks::Chunks;
-use super::error::repeatable;
-use super::format::{Answers, Format, Requests};
-use super::lease::stopped;
+use super::error::retryable_error;
+use super::format::{Format, Requests, ResponseStream};
+use super::lease::server_stopped;
 
 /// A watch with `progress_notify` reports its revision after this long without an event.
-const PROGRESS: Duration = Duration::from_secs(5);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The watch id in a response that concerns all watches of the stream, or a watch that was refused.
 const NO_WATCH: i64 = -1;
 
 /// The stream stops reading requests while this many create requests have no response.
-const UNANSWERED_MAX: usize = 1024;
+const PENDING_CREATES_MAX: usize = 1024;
 
 /// etcd's cancel reason for a watch of keys that the caller may not read.
 const DENIED: &str = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
 
 /// The caller's id and options of one watch.
 #[derive(Clone, Copy)]
-struct Open {
+struct OpenWatch {
     id: i64,
     /// Whether the caller accepts a large revision in several messages (`fragment`).
     may_split: bool,
@@ -50,7 +50,7 @@ struct Open {
 
 /// A create request whose response is not written yet. Callers match responses to these requests by
 /// their order, so a refusal must wait for the earlier requests.
-enum Unanswered {
+enum PendingCreate {
     /// The watch was requested, and its `Notice::Created` is outstanding.
     Creating,
     /// The request was refused with this response.
@@ -59,32 +59,32 @@ enum Unanswered {
 
 /// The state of one `Watch` call.
 struct Stream {
-    etcd: Etcd,
+    etcd: EtcdCall,
     watches: WatchStream,
     writer: WatchWriter,
     /// Present for JSON over HTTP/1.1, where callers may rely on one message for each chunk.
     chunks: Option<Chunks>,
     /// The watches by their numbers. A watch stays here until its last response is written.
-    open: BTreeMap<u64, Open>,
+    open: BTreeMap<u64, OpenWatch>,
     /// The number of each watch in `open`, by its id. The number is `None` once the caller has
     /// cancelled the watch.
     numbers: BTreeMap<i64, Option<u64>>,
     /// The next id to try for a watch whose caller did not choose one.
     next_id: i64,
-    unanswered: VecDeque<Unanswered>,
+    pending_creates: VecDeque<PendingCreate>,
     /// When to check whether a watch is still not created because this node is cut off.
     overdue_at: Instant,
     /// A request that must wait for an earlier response. No other request is read meanwhile.
-    held: Option<WatchRequest>,
+    deferred: Option<WatchRequest>,
 }
 
-impl Etcd {
+impl EtcdCall {
     /// Handles `Watch`: serves the caller's requests until the caller disconnects, the stream
     /// fails, or the node stops.
     pub(super) async fn watch(
         self,
         requests: Requests<WatchRequest>,
-        mut answers: Answers,
+        mut responses: ResponseStream,
         chunks: Option<Chunks>,
         needs_leader: bool,
     ) {
@@ -93,23 +93,23 @@ impl Etcd {
             let stream = Stream {
                 watches: self.service.kv.open_watches(needs_leader)?,
                 etcd: self,
-                writer: WatchWriter::new(answers.format() == Format::Json),
+                writer: WatchWriter::new(responses.format() == Format::Json),
                 chunks,
                 open: BTreeMap::new(),
                 numbers: BTreeMap::new(),
                 next_id: 0,
-                unanswered: VecDeque::new(),
+                pending_creates: VecDeque::new(),
                 overdue_at: Instant::now(),
-                held: None,
+                deferred: None,
             };
-            stream.run(requests, &mut answers).await
+            stream.run(requests, &mut responses).await
         };
         let ended = tokio::select! {
             biased;
-            () = PollOnWake::new(closing.cancelled()) => Err(stopped()),
+            () = PollOnWake::new(closing.cancelled()) => Err(server_stopped()),
             ended = served => ended,
         };
-        answers.end(ended.map_err(repeatable)).await;
+        responses.end(ended.map_err(retryable_error)).await;
     }
 }
 
@@ -119,7 +119,7 @@ impl Stream {
     async fn run(
         mut self,
         requests: Requests<WatchRequest>,
-        answers: &mut Answers,
+        responses: &mut ResponseStream,
     ) -> Result<(), Error> {
         // Poll the requests only after a wake-up: they are rare, and each poll locks the
         // connection.
@@ -129,7 +129,8 @@ impl Stream {
         let mut next = next_of(requests);
         let mut may_send_more = true;
         loop {
-            let can_read = self.held.is_none() && self.unanswered.len() < UNANSWERED_MAX;
+            let can_read =
+                self.deferred.is_none() && self.pending_creates.len() < PENDING_CREATES_MAX;
             let mut receipt = None;
             tokio::select! {
                 Batch { notices, receipt: read } = self.watches.next() => {
@@ -144,7 +145,7 @@ impl Stream {
                         None => may_send_more = false,
                     }
                 }
-                () = sleep_until(self.overdue_at), if !self.unanswered.is_empty() => {
+                () = sleep_until(self.overdue_at), if !self.pending_creates.is_empty() => {
                     // If this node is cut off, end the stream, so that the caller can try another
                     // node.
                     if self.etcd.service.shared.is_cut_off() {
@@ -153,8 +154,8 @@ impl Stream {
                     self.overdue_at = Instant::now() + self.etcd.timeout();
                 }
             }
-            if let Some(held) = self.held.take() {
-                self.on_request(held).await?;
+            if let Some(deferred) = self.deferred.take() {
+                self.on_request(deferred).await?;
             }
             self.write_refusals();
             // The bytes hold the receipt, so the learner gets credit for more events only after the
@@ -162,15 +163,15 @@ impl Stream {
             let bytes = self.writer.take();
             match &mut self.chunks {
                 _ if bytes.is_empty() => {}
-                Some(chunks) => chunks.send(hold(bytes, receipt), answers).await,
-                None => answers.send_encoded(hold(bytes, receipt)).await,
+                Some(chunks) => chunks.send(hold(bytes, receipt), responses).await,
+                None => responses.send_encoded(hold(bytes, receipt)).await,
             }
         }
     }
 
     async fn on_request(&mut self, request: WatchRequest) -> Result<(), Error> {
         if self.must_wait(&request) {
-            self.held = Some(request);
+            self.deferred = Some(request);
             return Ok(());
         }
         if let Some(create) = request.create_request {
@@ -195,14 +196,14 @@ impl Stream {
             Some(create) => {
                 create.watch_id != 0 && self.numbers.get(&create.watch_id) == Some(&None)
             }
-            None => request.cancel_request.is_some() && !self.unanswered.is_empty(),
+            None => request.cancel_request.is_some() && !self.pending_creates.is_empty(),
         }
     }
 
     /// Handles a create request. A refused watch gets a response with `canceled`, and the stream
     /// continues. An error ends the whole stream.
     async fn create(&mut self, request: &WatchCreateRequest) -> Result<(), Error> {
-        if self.unanswered.is_empty() {
+        if self.pending_creates.is_empty() {
             self.overdue_at = Instant::now() + self.etcd.timeout();
         }
         self.etcd.service.shared.access.use_login_of(&self.etcd.caller);
@@ -211,26 +212,28 @@ impl Stream {
                 Err(error) if error.code != paxosd_etcd::Code::PermissionDenied => {
                     return Err(error);
                 }
-                checked => {
-                    self.etcd.audited(checked).map(|()| watch).map_err(|_| DENIED.to_owned())
-                }
+                checked => self
+                    .etcd
+                    .audit_if_denied(checked)
+                    .map(|()| watch)
+                    .map_err(|_| DENIED.to_owned()),
             },
             Err(why) => Err(why.to_owned()),
         };
-        let unanswered = match allowed.and_then(|watch| self.begin(&watch, request)) {
-            Ok(()) => Unanswered::Creating,
+        let pending_creates = match allowed.and_then(|watch| self.begin(&watch, request)) {
+            Ok(()) => PendingCreate::Creating,
             Err(cancel_reason) => {
                 let now = self.etcd.revision().await?;
-                let head = self.head(NO_WATCH, now);
-                Unanswered::Refused(WatchResponse {
+                let empty_response = self.empty_response(NO_WATCH, now);
+                PendingCreate::Refused(WatchResponse {
                     created: true,
                     canceled: true,
                     cancel_reason,
-                    ..head
+                    ..empty_response
                 })
             }
         };
-        self.unanswered.push_back(unanswered);
+        self.pending_creates.push_back(pending_creates);
         Ok(())
     }
 
@@ -240,17 +243,17 @@ impl Stream {
             return Err("mvcc: duplicate watch ID provided on the WatchStream".to_owned());
         }
         let from = u64::try_from(request.start_revision).ok().filter(|from| *from > 0);
-        let progress_interval = request.progress_notify.then_some(PROGRESS);
+        let progress_interval = request.progress_notify.then_some(PROGRESS_INTERVAL);
         let number = self.watches.create(watch, from.map(Revision::new), progress_interval);
         let number = number.map_err(|error| error.to_string())?;
-        let id = if request.watch_id == 0 { self.free_id() } else { request.watch_id };
+        let id = if request.watch_id == 0 { self.allocate_id() } else { request.watch_id };
         self.numbers.insert(id, Some(number));
-        self.open.insert(number, Open { id, may_split: request.fragment });
+        self.open.insert(number, OpenWatch { id, may_split: request.fragment });
         Ok(())
     }
 
     /// Allocates the next watch id that is not in use.
-    fn free_id(&mut self) -> i64 {
+    fn allocate_id(&mut self) -> i64 {
         while self.numbers.contains_key(&self.next_id) {
             self.next_id += 1;
         }
@@ -278,30 +281,34 @@ impl Stream {
     fn on_notice(&mut self, notice: Notice) -> Result<(), Error> {
         let response = match notice {
             Notice::Created(id, now) => {
-                self.unanswered.pop_front();
-                WatchResponse { created: true, ..self.head(self.open(id).id, now) }
+                self.pending_creates.pop_front();
+                WatchResponse { created: true, ..self.empty_response(self.open(id).id, now) }
             }
             Notice::Events(id, events) => {
-                let Open { id, may_split } = self.open(id);
+                let OpenWatch { id, may_split } = self.open(id);
                 // Clients resume after the header's revision, so it must not be ahead of the
                 // events.
                 let through = events.last().map(|it| it.entry.modified()).unwrap_or_default();
-                self.writer.events(self.head(id, through), &events, may_split);
+                self.writer.events(self.empty_response(id, through), &events, may_split);
                 return Ok(());
             }
             Notice::Piece(id, Piece::Begin { revision, encoded_len }) => {
-                let Open { id, may_split } = self.open(id);
+                let OpenWatch { id, may_split } = self.open(id);
                 if let Some(chunks) = &mut self.chunks {
-                    chunks.expect(encoded_len);
+                    chunks.announce_revision(encoded_len);
                 }
-                return self.writer.begin(self.head(id, revision), encoded_len, may_split);
+                return self.writer.begin(
+                    self.empty_response(id, revision),
+                    encoded_len,
+                    may_split,
+                );
             }
             Notice::Piece(_, piece) => {
                 self.writer.piece(piece);
                 return Ok(());
             }
-            Notice::Quiet(id, through) => self.head(self.open(id).id, through),
-            Notice::Progress(through) => self.head(NO_WATCH, through),
+            Notice::Quiet(id, through) => self.empty_response(self.open(id).id, through),
+            Notice::Progress(through) => self.empty_response(NO_WATCH, through),
             Notice::Canceled(id, now) => self.close(id, now),
             Notice::Compacted { id, revision, oldest } => {
                 let compact_revision = i64::try_from(oldest.get()).unwrap_or(i64::MAX);
@@ -313,17 +320,18 @@ impl Stream {
         Ok(())
     }
 
-    /// Writes the refusals at the front of `unanswered`, unless a revision is only partly written.
+    /// Writes the refusals at the front of `pending_creates`, unless a revision is only partly
+    /// written.
     fn write_refusals(&mut self) {
         while !self.writer.is_inside_revision()
-            && let Some(Unanswered::Refused(response)) = self.unanswered.front()
+            && let Some(PendingCreate::Refused(response)) = self.pending_creates.front()
         {
             self.writer.message(response);
-            self.unanswered.pop_front();
+            self.pending_creates.pop_front();
         }
     }
 
-    fn open(&self, watch: WatchId) -> Open {
+    fn open(&self, watch: WatchId) -> OpenWatch {
         *self.open.get(&watch.number).expect("no notice comes after the last one of a watch")
     }
 
@@ -332,11 +340,11 @@ impl Stream {
         let id = self.open(watch).id;
         self.open.remove(&watch.number);
         self.numbers.remove(&id);
-        WatchResponse { canceled: true, ..self.head(id, now) }
+        WatchResponse { canceled: true, ..self.empty_response(id, now) }
     }
 
     /// Returns a response that has only a header and a watch id.
-    fn head(&self, watch_id: i64, revision: Revision) -> WatchResponse {
+    fn empty_response(&self, watch_id: i64, revision: Revision) -> WatchResponse {
         WatchResponse { header: self.etcd.header(revision), watch_id, ..WatchResponse::default() }
     }
 }

@@ -15,7 +15,7 @@ use paxosd_node::client::{CallError, Changed, Rejection, WantedExtras};
 use serde_json::{Value, json};
 
 use super::KvService;
-use crate::list::{KEY_HEADER, key_of};
+use crate::list::{KEY_HEADER, idempotency_key_text};
 use crate::request::timeout_of;
 
 /// The path prefix under which a write requires an idempotency key, and is refused if the cluster
@@ -35,7 +35,7 @@ pub(super) struct Applied {
     /// Present if the transaction had extras: an idempotency key, or a use of the list.
     pub(super) receipt: Option<Receipt>,
     /// Whether the request had an idempotency key.
-    has_key: bool,
+    has_idempotency_key: bool,
 }
 
 impl KvService {
@@ -59,10 +59,10 @@ impl KvService {
         let changed = self.kv.change_with(caller, kv::Request::Txn(txn), wanted, timeout).await;
         let Changed { answer, before, after } = match changed {
             Err(CallError::KeyReused(id)) => {
-                return Err(reused(id, Box::pin(self.kv.first_outcome(id)).await));
+                return Err(key_reused_error(id, Box::pin(self.kv.first_outcome(id)).await));
             }
             Err(CallError::NotApplied { why: Rejection::NoExtras, .. }) if has_names => {
-                return Err(too_early_for_names());
+                return Err(names_unsupported_error());
             }
             changed => changed?,
         };
@@ -73,7 +73,14 @@ impl KvService {
         };
         let succeeded = answer.as_ref().map(|it| it.succeeded).or(receipt.map(|it| it.succeeded));
         let answers = answer.map(|it| it.answers);
-        Ok(Applied { succeeded, answers, before, after, receipt, has_key: key.is_some() })
+        Ok(Applied {
+            succeeded,
+            answers,
+            before,
+            after,
+            receipt,
+            has_idempotency_key: key.is_some(),
+        })
     }
 }
 
@@ -81,11 +88,11 @@ impl Applied {
     /// Returns whether the request repeated an earlier one. Returns `None` if the request had no
     /// idempotency key, or the cluster has not stored the key.
     pub(super) fn repeated(&self) -> Option<bool> {
-        self.receipt.filter(|_| self.has_key).map(|it| it.is_repeat)
+        self.receipt.filter(|_| self.has_idempotency_key).map(|it| it.is_repeat)
     }
 
     /// Adds the field `repeated` to a response body, if the cluster has stored the idempotency key.
-    pub(super) fn mark(&self, mut body: Value) -> Value {
+    pub(super) fn add_repeated(&self, mut body: Value) -> Value {
         if let (Value::Object(fields), Some(repeated)) = (&mut body, self.repeated()) {
             fields.insert("repeated".to_owned(), repeated.into());
         }
@@ -94,21 +101,21 @@ impl Applied {
 
     /// Adds `repeated` to the error for a failed condition or a missing key. The field tells a
     /// client that no other attempt with its idempotency key can be applied any more.
-    pub(super) fn mark_problem(&self, problem: Problem) -> Problem {
+    pub(super) fn add_repeated_to_error(&self, problem: Problem) -> Problem {
         self.repeated()
             .into_iter()
             .fold(problem, |problem, repeated| problem.member("repeated", repeated))
     }
 
     /// Returns the error for a caller that needs results which are no longer known.
-    pub(super) fn lost(&self) -> Problem {
-        lost(self.after)
+    pub(super) fn result_lost_error(&self) -> Problem {
+        result_lost_error(self.after)
     }
 }
 
 /// Returns the 410 error for a transaction that was applied, at the latest in `revision`, but whose
 /// results cannot be rebuilt.
-pub(super) fn lost(revision: Revision) -> Problem {
+pub(super) fn result_lost_error(revision: Revision) -> Problem {
     let outcome = Outcome::Keys { before: revision, after: revision };
     Problem::gone("The answer is lost")
         .outcome(outcome)
@@ -137,7 +144,7 @@ fn idempotency_key<B>(
     };
     // Earlier releases accepted any header value here. So use a value that `/send` would reject as
     // it is, instead of failing.
-    let key = key_of(request.headers()).ok().flatten();
+    let key = idempotency_key_text(request.headers()).ok().flatten();
     let (kind, name) = match caller {
         Caller::Anybody => (0, ""),
         Caller::Node => (1, ""),
@@ -149,7 +156,7 @@ fn idempotency_key<B>(
 }
 
 /// Returns the error for an append with a name, while the cluster's format version lacks names.
-fn too_early_for_names() -> Problem {
+fn names_unsupported_error() -> Problem {
     Problem::unavailable("Not all nodes know this transaction yet", RETRY)
         .detail("an append with a `key` needs format version 10")
         .outcome(Outcome::NotApplied)
@@ -160,7 +167,7 @@ fn too_early_for_names() -> Problem {
 /// Returns the error for an idempotency key that belongs to a different write. `first` is that
 /// write's receipt, if known: a caller that has restarted must learn whether its first attempt has
 /// done the work.
-fn reused(id: CommandId, first: Option<Receipt>) -> Problem {
+fn key_reused_error(id: CommandId, first: Option<Receipt>) -> Problem {
     let hint = match first.map(|it| it.succeeded) {
         Some(true) => {
             "the first write with this key has succeeded; if this one repeats it, the work is done"
@@ -187,7 +194,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_caller_has_its_own_keys_and_only_once_demands_one() {
+    fn idempotency_keys_are_per_caller_and_required_only_below_once() {
         let key = |caller: &str, path: &str, header: &str| {
             let request = Request::put(path).header(KEY_HEADER, header).body(()).unwrap();
             idempotency_key(&Caller::Named(caller.into()), &request).map_err(|it| it.status())

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use hyper::{Response, StatusCode};
 use paxosd_core::kv::Scope;
 use paxosd_http::access::Admission;
-use paxosd_http::body::json as json_answer;
+use paxosd_http::body::json as json_response;
 use paxosd_http::{Body, Caller};
 use serde_json::json;
 
@@ -22,7 +22,7 @@ pub(crate) fn caller(admission: &Admission) -> Response<Body> {
         "prefixes": prefixes,
         "read_prefixes": read_prefixes,
     });
-    json_answer(StatusCode::OK, &body)
+    json_response(StatusCode::OK, &body)
 }
 
 /// Returns the prefixes that `scope` may write, and those that it may only read. Both are empty if

@@ -6,7 +6,7 @@ use paxosd_core::kv::Request as Change;
 use paxosd_core::types::Revision;
 use paxosd_http::Query;
 use paxosd_http::access::Admission;
-use paxosd_http::body::{json as json_answer, parse_json};
+use paxosd_http::body::{json as json_response, parse_json};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -35,6 +35,6 @@ impl KvService {
         let changed =
             self.kv.change_for(caller, Change::Compact(Revision::new(revision)), timeout).await?;
         let body = json!({ "revision": changed.after.get(), "compacted_revision": revision });
-        Ok(json_answer(StatusCode::OK, &body))
+        Ok(json_response(StatusCode::OK, &body))
     }
 }

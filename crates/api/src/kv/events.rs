@@ -15,16 +15,16 @@ use paxosd_node::client::{Batch, WatchStream};
 use tokio::time::{Instant, sleep};
 
 use super::event_text::EventText;
-use super::{KvService, allowed};
-use crate::request::{first_event, key_or_prefix, millis, timeout_of};
-use crate::response::{HttpResult, abort_unless};
+use super::{KvService, check_scope};
+use crate::request::{first_event_id, key_or_prefix, millis_option, timeout_of};
+use crate::response::{HttpResult, finish_body};
 
 /// The maximum number of text chunks that are queued for the connection.
 const CHUNKS_MAX: usize = 1;
 
 /// A watch that a learner serves receives a notice at least about this often, unless it starts at a
 /// future revision. Longer silence makes the stream check whether this node is cut off.
-const NOTICE_EVERY: Duration = Duration::from_secs(1);
+const NOTICE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The lowest and highest value of `?progress_ms=`, the minimum time between two progress events.
 const PROGRESS_MS: (u64, u64) = (250, 15_000);
@@ -38,35 +38,35 @@ impl KvService {
     ) -> HttpResult {
         let query = Query::of(request.uri());
         let keys = key_or_prefix(query)?;
-        allowed(scope, |scope| scope.check_read(&keys))?;
-        let from = first_event(request)?.map(Revision::new);
+        check_scope(scope, |scope| scope.check_read(&keys))?;
+        let from = first_event_id(request)?.map(Revision::new);
         let timeout = timeout_of(&self.settings.config(), query)?;
-        let progress_ms = millis(query, "progress_ms")?;
+        let progress_ms = millis_option(query, "progress_ms")?;
         let progress_ms = progress_ms.map(|ms| ms.clamp(PROGRESS_MS.0, PROGRESS_MS.1));
         let progress_interval = progress_ms.map_or(sse::HEARTBEAT, Duration::from_millis);
         let mut stream = self.kv.open_watches(false)?;
-        stream.create(&Watch::of(keys), from, Some(progress_interval.min(NOTICE_EVERY)))?;
-        let started = self.kv.unless_cut_off(begin(&mut stream, from));
+        stream.create(&Watch::of(keys), from, Some(progress_interval.min(NOTICE_INTERVAL)))?;
+        let started = self.kv.unless_cut_off(wait_for_start(&mut stream, from));
         let started = tokio::time::timeout(timeout, started).await.ok().flatten();
         let first = started.ok_or_else(|| {
             Problem::unavailable("No learners available", RETRY)
                 .detail("no learner answered that reaches a quorum of acceptors")
         })??;
-        let (to, gone, body) = Body::channel(CHUNKS_MAX);
+        let (sender, disconnected, body) = Body::channel(CHUNKS_MAX);
         let kv = self.kv.clone();
         let closing = self.streams.closing.clone();
-        let mut reader = Reader {
-            to,
+        let mut forwarder = EventSender {
+            sender,
             text: EventText::default(),
             progress_interval,
             sent_at: None,
             is_between_events: true,
         };
         self.streams.tracker.spawn(async move {
-            let events = reader.follow(first, stream, || kv.is_cut_off());
-            gone.run_until_cancelled(closing.run_until_cancelled(events)).await;
+            let events = forwarder.follow(first, stream, || kv.is_cut_off());
+            disconnected.run_until_cancelled(closing.run_until_cancelled(events)).await;
             // A reader must not take half an event for the end of the stream.
-            abort_unless(reader.is_between_events, reader.to);
+            finish_body(forwarder.is_between_events, forwarder.sender);
         });
         let mut response = sse::stream(body);
         response.headers_mut().extend(progress_ms.map(|ms| (sse::PROGRESS_MS, ms.into())));
@@ -77,7 +77,10 @@ impl KvService {
 
 /// Waits until the watch is known to be valid, so that a compacted revision can still get an error
 /// status. Returns the first notices, or `None` if the watch starts at a future revision.
-async fn begin(stream: &mut WatchStream, from: Option<Revision>) -> Result<Option<Batch>, Problem> {
+async fn wait_for_start(
+    stream: &mut WatchStream,
+    from: Option<Revision>,
+) -> Result<Option<Batch>, Problem> {
     stream.ask_progress();
     loop {
         let batch = stream.next().await;
@@ -96,8 +99,8 @@ async fn begin(stream: &mut WatchStream, from: Option<Revision>) -> Result<Optio
 }
 
 /// Forwards the notices of one watch to its caller as server-sent events.
-struct Reader {
-    to: BodySender,
+struct EventSender {
+    sender: BodySender,
     text: EventText,
     /// After this time without an event, the caller gets a progress event.
     progress_interval: Duration,
@@ -107,7 +110,7 @@ struct Reader {
     is_between_events: bool,
 }
 
-impl Reader {
+impl EventSender {
     /// Forwards notices, starting with `next`, until the caller disconnects, the watch ends, or
     /// this node is cut off and receives no changes. The caller gets the error when it reconnects.
     ///
@@ -123,16 +126,16 @@ impl Reader {
         loop {
             if let Some(batch) = next {
                 has_begun = true;
-                self.pass_on(batch).await?;
-            } else if !has_begun && self.is_due() {
+                self.send_batch(batch).await?;
+            } else if !has_begun && self.is_progress_due() {
                 // A watch of a future revision gets no notices yet. Keep its connection alive.
                 self.sent_at = Some(Instant::now());
-                self.to.send_data(sse::HEARTBEAT_TEXT).await.ok()?;
+                self.sender.send_data(sse::HEARTBEAT_TEXT).await.ok()?;
             }
             next = tokio::select! {
                 biased;
                 batch = stream.next() => Some(batch),
-                () = sleep(2 * NOTICE_EVERY) => None,
+                () = sleep(2 * NOTICE_INTERVAL) => None,
             };
             if next.is_none() && is_cut_off() {
                 return None;
@@ -141,13 +144,13 @@ impl Reader {
     }
 
     /// Sends the events of one batch to the caller. Returns `None` if the stream must end.
-    async fn pass_on(&mut self, Batch { notices, receipt }: Batch) -> Option<()> {
+    async fn send_batch(&mut self, Batch { notices, receipt }: Batch) -> Option<()> {
         let mut has_ended = false;
         for notice in notices {
             match notice {
                 Notice::Events(_, events) => self.text.revision(events),
                 Notice::Piece(_, piece) => self.text.piece(piece),
-                Notice::Quiet(_, through) | Notice::Progress(through) if self.is_due() => {
+                Notice::Quiet(_, through) | Notice::Progress(through) if self.is_progress_due() => {
                     self.text.progress(through);
                 }
                 Notice::Created(..) | Notice::Quiet(..) | Notice::Progress(_) => continue,
@@ -160,14 +163,14 @@ impl Reader {
         let text = self.text.take();
         if !text.is_empty() {
             let ends_event = text.ends_with(b"\n\n");
-            self.to.send_data(hold(text, receipt)).await.ok()?;
+            self.sender.send_data(hold(text, receipt)).await.ok()?;
             self.is_between_events = ends_event;
         }
         (!has_ended).then_some(())
     }
 
     /// Returns whether the stream has been quiet long enough for a progress event or a heartbeat.
-    fn is_due(&self) -> bool {
+    fn is_progress_due(&self) -> bool {
         self.sent_at.is_none_or(|at| at.elapsed() >= self.progress_interval)
     }
 }

@@ -11,12 +11,12 @@ use hyper::{Response, StatusCode, Uri};
 use paxosd_client::internal::KeyFields;
 use paxosd_core::kv::{Entry, Head, KeyRange, LeaseId, OutOfScope, Range, RangeAnswer, Scope};
 use paxosd_core::types::Revision;
-use paxosd_http::body::json as json_answer;
+use paxosd_http::body::json as json_response;
 use paxosd_http::{Body, Problem, Query};
 use percent_encoding::percent_decode_str;
 use serde_json::{Map, Value, json};
 
-use super::{ONCE, allowed};
+use super::{ONCE, check_scope};
 use crate::response::HttpResult;
 
 /// Returns the percent-decoded key after `/keys/` in the path, or an empty key if there is none. A
@@ -28,7 +28,7 @@ pub(crate) fn key_in(uri: &Uri) -> Bytes {
 
 /// Checks that the caller may read what a `GET` of `uri` asks for: one key, or a prefix.
 pub(super) fn check_read(scope: &Scope, uri: &Uri) -> Result<(), Problem> {
-    allowed(scope, |scope| check_uri(scope, uri))
+    check_scope(scope, |scope| check_uri(scope, uri))
 }
 
 /// Checks that `scope` may read the key or prefix in `uri`. Unlike `check_read`, it returns the
@@ -51,15 +51,15 @@ pub(crate) fn range_of(key: Bytes, query: Query<'_>) -> Result<Range, Problem> {
 
 /// Returns the JSON response for the read of one key, or 404 if `found` is empty.
 pub(crate) fn single_key_response(key: &[u8], found: &RangeAnswer) -> HttpResult {
-    let entry = found.entries.first().ok_or_else(|| no_key(key))?;
-    Ok(with_etag(json_answer(StatusCode::OK, &describe(entry, true)), entry.modified()))
+    let entry = found.entries.first().ok_or_else(|| key_not_found(key))?;
+    Ok(with_etag(json_response(StatusCode::OK, &describe(entry, true)), entry.modified()))
 }
 
 /// Returns the bare value of one key as the response, or 404 if `found` is empty. Any writer may
 /// have stored the value, so the headers keep a browser from running it as a page or script of this
 /// site.
 pub(super) fn raw_value(key: &[u8], found: &RangeAnswer) -> HttpResult {
-    let entry = found.entries.first().ok_or_else(|| no_key(key))?;
+    let entry = found.entries.first().ok_or_else(|| key_not_found(key))?;
     let mut response = Response::new(Body::full(Bytes::copy_from_slice(entry.value())));
     for (name, value) in [
         (CONTENT_TYPE, "application/octet-stream"),
@@ -129,7 +129,7 @@ pub(crate) fn with_etag(mut response: Response<Body>, revision: Revision) -> Res
 }
 
 /// Returns the 404 error for a key that does not exist.
-pub(crate) fn no_key(key: &[u8]) -> Problem {
+pub(crate) fn key_not_found(key: &[u8]) -> Problem {
     Problem::not_found(&format!("key {}", key.escape_ascii()))
 }
 
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_is_no_text_is_told_in_base64() {
+    fn a_binary_value_is_sent_in_base64() {
         let head = Head {
             created: Revision::new(2),
             modified: Revision::new(3),

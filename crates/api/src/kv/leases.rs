@@ -12,7 +12,7 @@ use paxosd_core::kv::{
 };
 use paxosd_core::paxos::state_machine::Outcome;
 use paxosd_http::access::Admission;
-use paxosd_http::body::{json as json_answer, parse_json};
+use paxosd_http::body::{json as json_response, parse_json};
 use paxosd_http::{Problem, Query};
 use paxosd_node::client::CallError;
 use paxosd_node::client::problem::{RETRY, stopping};
@@ -24,10 +24,10 @@ use super::KvService;
 use super::json::name;
 use crate::conditions;
 use crate::request::{is_linearizable, json_body, timeout_of};
-use crate::response::{HttpResult, answer_with, is_short};
+use crate::response::{HttpResult, build_response, is_short};
 
 /// The exclusive upper bound of new lease ids. Lua prints only 14 digits of a number.
-const ID_END: u64 = 100_000_000_000_000;
+const LEASE_ID_END: u64 = 100_000_000_000_000;
 
 /// The body of a request for a lease.
 #[derive(Deserialize)]
@@ -60,17 +60,17 @@ impl KvService {
     ) -> HttpResult {
         let received = self.clock.uptime();
         let body = json_body(&self.settings.config(), &mut request).await?;
-        conditions::refuse_in(&body)?;
+        conditions::reject_in_body(&body)?;
         let GrantBody { ttl } = parse_json(&body)?;
         drop(body);
         if ttl == 0 {
             return Err(Problem::bad_request("Bad ttl")
                 .hint("write how many seconds the lease lasts, at least 1"));
         }
-        let id = i64::try_from(self.kv.random_u64() % (ID_END - 1) + 1).ok();
+        let id = i64::try_from(self.kv.random_u64() % (LEASE_ID_END - 1) + 1).ok();
         let lease = id.and_then(LeaseId::new).expect("the number is positive");
         let grant = Change::Grant(Grant { lease, ttl });
-        self.hold(caller, lease, grant, received, &request).await
+        self.grant_or_renew(caller, lease, grant, received, &request).await
     }
 
     /// Handles `POST /leases/{id}`: renews a lease.
@@ -81,9 +81,9 @@ impl KvService {
         request: &Request<Incoming>,
     ) -> HttpResult {
         let received = self.clock.uptime();
-        let lease = lease_in(id)?;
+        let lease = parse_lease_id(id)?;
         let renewal = Change::Renew(lease);
-        self.hold(caller, lease, renewal, received, request).await
+        self.grant_or_renew(caller, lease, renewal, received, request).await
     }
 
     /// Handles `GET /leases/{id}`: shows a lease with its keys.
@@ -93,11 +93,11 @@ impl KvService {
         id: &str,
         request: &Request<Incoming>,
     ) -> HttpResult {
-        let lease = lease_in(id)?;
-        let found = self.look_at(caller, &Lookup::Lease(lease), request).await?;
-        let LookupContent::Lease(Some(status)) = found else { return Err(no_lease(lease)) };
-        answer_with(is_short(status.keys.iter().map(|key| key.as_bytes().len())), move || {
-            json_answer(StatusCode::OK, &described(lease, &status))
+        let lease = parse_lease_id(id)?;
+        let found = self.look_up_lease(caller, &Lookup::Lease(lease), request).await?;
+        let LookupContent::Lease(Some(status)) = found else { return Err(lease_not_found(lease)) };
+        build_response(is_short(status.keys.iter().map(|key| key.as_bytes().len())), move || {
+            json_response(StatusCode::OK, &lease_json(lease, &status))
         })
         .await
         .ok_or_else(stopping)
@@ -109,11 +109,11 @@ impl KvService {
         caller: &Admission,
         request: &Request<Incoming>,
     ) -> HttpResult {
-        let found = self.look_at(caller, &Lookup::Leases, request).await?;
+        let found = self.look_up_lease(caller, &Lookup::Leases, request).await?;
         let ids = if let LookupContent::Leases(ids) = found { ids } else { Vec::new() };
-        answer_with(is_short(ids.iter().map(size_of_val)), move || {
+        build_response(is_short(ids.iter().map(size_of_val)), move || {
             let ids: Vec<i64> = ids.into_iter().map(LeaseId::get).collect();
-            json_answer(StatusCode::OK, &json!({ "leases": ids }))
+            json_response(StatusCode::OK, &json!({ "leases": ids }))
         })
         .await
         .ok_or_else(stopping)
@@ -126,15 +126,15 @@ impl KvService {
         id: &str,
         request: &Request<Incoming>,
     ) -> HttpResult {
-        let lease = lease_in(id)?;
+        let lease = parse_lease_id(id)?;
         let timeout = timeout_of(&self.settings.config(), Query::of(request.uri()))?;
         let revocation = Change::Revoke(lease);
         match self.kv.change_for(caller, revocation, timeout).await {
             Ok(changed) => {
                 let revision = changed.after.get();
-                Ok(json_answer(StatusCode::OK, &Written::new(revision)))
+                Ok(json_response(StatusCode::OK, &Written::new(revision)))
             }
-            Err(CallError::Refused(Refusal::LeaseNotFound)) => Err(no_lease(lease)),
+            Err(CallError::Refused(Refusal::LeaseNotFound)) => Err(lease_not_found(lease)),
             Err(error) => Err(error.into()),
         }
     }
@@ -142,7 +142,7 @@ impl KvService {
     /// Applies a grant or renewal, and responds with the time for which the lease is guaranteed to
     /// last. `received` is the machine's uptime when the request arrived. The time since then is
     /// deducted from the TTL.
-    async fn hold(
+    async fn grant_or_renew(
         &self,
         caller: &Admission,
         lease: LeaseId,
@@ -153,7 +153,7 @@ impl KvService {
         let timeout = timeout_of(&self.settings.config(), Query::of(request.uri()))?;
         let changed = self.kv.change_for(caller, change, timeout).await?;
         let ttl = match changed.answer {
-            Some(kv::Answer::Lease(0)) => return Err(no_lease(lease)),
+            Some(kv::Answer::Lease(0)) => return Err(lease_not_found(lease)),
             Some(kv::Answer::Lease(ttl)) => ttl,
             Some(_) | None => 0,
         };
@@ -164,11 +164,11 @@ impl KvService {
                 .outcome(Outcome::Unknown)
                 .hint("send the request again, and use a longer ttl")
         })?;
-        Ok(json_answer(StatusCode::OK, &Granted::new(lease.get(), ttl)))
+        Ok(json_response(StatusCode::OK, &Granted::new(lease.get(), ttl)))
     }
 
     /// Runs `lookup` with the consistency and timeout in the request's query.
-    async fn look_at(
+    async fn look_up_lease(
         &self,
         caller: &Admission,
         lookup: &Lookup,
@@ -181,17 +181,17 @@ impl KvService {
 }
 
 /// Parses the lease id from a path.
-fn lease_in(id: &str) -> Result<LeaseId, Problem> {
+fn parse_lease_id(id: &str) -> Result<LeaseId, Problem> {
     let id = id.parse().ok().and_then(LeaseId::new);
     id.ok_or_else(|| Problem::bad_request("Bad lease").hint("its id is a number, and not 0"))
 }
 
-fn no_lease(lease: LeaseId) -> Problem {
+fn lease_not_found(lease: LeaseId) -> Problem {
     Problem::not_found(&format!("lease {lease}"))
         .hint("it never existed, or has ended with its keys: create another one with POST /leases")
 }
 
-fn described(lease: LeaseId, LeaseStatus { ttl, left, keys }: &LeaseStatus) -> Value {
+fn lease_json(lease: LeaseId, LeaseStatus { ttl, left, keys }: &LeaseStatus) -> Value {
     let keys: Vec<Value> = keys.iter().map(|key| name(key.as_bytes())).collect();
     json!({ "id": lease.get(), "ttl": ttl, "left": left, "keys": keys })
 }
@@ -205,16 +205,17 @@ mod tests {
     #[test]
     fn a_lease_is_shown_with_its_keys() {
         let keys = vec![Key::new(b"a/b"), Key::new(b"\xff")];
-        let shown = described(lease_in("7").unwrap(), &LeaseStatus { ttl: 30, left: 12, keys });
+        let shown =
+            lease_json(parse_lease_id("7").unwrap(), &LeaseStatus { ttl: 30, left: 12, keys });
         let keys = json!([{ "key": "a/b" }, { "key_base64": "/w==" }]);
         assert_eq!(shown, json!({ "id": 7, "ttl": 30, "left": 12, "keys": keys }));
     }
 
     #[test]
     fn a_lease_has_a_number() {
-        assert_eq!(lease_in("-5").unwrap().get(), -5);
+        assert_eq!(parse_lease_id("-5").unwrap().get(), -5);
         for wrong in ["0", "x", "", "9223372036854775808"] {
-            assert_eq!(lease_in(wrong).unwrap_err().status(), 400, "{wrong}");
+            assert_eq!(parse_lease_id(wrong).unwrap_err().status(), 400, "{wrong}");
         }
     }
 }

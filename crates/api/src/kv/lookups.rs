@@ -30,7 +30,7 @@ impl StoreService {
     /// result.
     pub(crate) async fn look_up_keys(&self, mut request: Request<Incoming>) -> HttpResult {
         let lookup = Lookup::decode(node_body(&self.settings.config(), &mut request).await?)
-            .map_err(unreadable)?;
+            .map_err(undecodable)?;
         let query = Query::of(request.uri());
         let store = self.store(query).await?;
         if lookup.is_quick() {
@@ -60,12 +60,12 @@ impl StoreService {
 
     /// Handles `POST /answers`: rebuilds the result of a change from the history, for a gateway
     /// that has missed it. `?before=` is the store's revision just before the change was applied.
-    pub(crate) async fn recall_answer(&self, mut request: Request<Incoming>) -> HttpResult {
+    pub(crate) async fn rebuild_result(&self, mut request: Request<Incoming>) -> HttpResult {
         let change = Change::decode(node_body(&self.settings.config(), &mut request).await?)
-            .map_err(unreadable)?;
+            .map_err(undecodable)?;
         change.check().map_err(refused)?;
         let query = Query::of(request.uri());
-        let before = query.parse("before")?.ok_or_else(|| unreadable("`before` is missing"))?;
+        let before = query.parse("before")?.ok_or_else(|| undecodable("`before` is missing"))?;
         let store = self.store(query).await?;
         let before = Some(Revision::new(before)).filter(|before| *before <= store.revision());
         let recall = move || Some(store.recall(&change, before?)?.to_bytes());
@@ -94,7 +94,7 @@ impl StoreService {
                     // A client node that does not check users loses its channel as soon as
                     // authentication is enabled.
                     _ = demands_users.wait_for(|is_enabled| *is_enabled), if is_unchecked => {}
-                    ended = async { carry(opened.await?, &learner, channel).await } => {
+                    ended = async { forward_messages(opened.await?, &learner, channel).await } => {
                         if let Err(error) = ended {
                             debug!("a channel for watches has ended: {error:#}");
                         }
@@ -107,7 +107,7 @@ impl StoreService {
 }
 
 /// Forwards messages between the connection and the hub until either side closes.
-async fn carry(
+async fn forward_messages(
     Duplex { mut reader, writer }: Duplex,
     learner: &LearnerHandle,
     HubChannel { id, mut messages }: HubChannel,
@@ -132,7 +132,7 @@ fn encoded_response(result: &LookupResult) -> Response<Body> {
 }
 
 /// Returns the 400 error for an internal request that cannot be decoded.
-pub(super) fn unreadable(error: impl std::fmt::Display) -> Problem {
+pub(super) fn undecodable(error: impl std::fmt::Display) -> Problem {
     Problem::bad_request("Bad question about keys")
         .detail(error.to_string())
         .hint("only nodes make this call; callers use the ports of the clients")

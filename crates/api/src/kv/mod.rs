@@ -4,6 +4,7 @@
 mod applied;
 mod caller;
 mod compaction;
+mod etcd_snapshot;
 mod event_text;
 mod events;
 mod json;
@@ -13,9 +14,8 @@ mod overview;
 mod pruning;
 mod reads;
 mod revision;
-mod saved;
 mod single_watch;
-mod stored;
+mod store_reads;
 mod txn;
 mod writes;
 
@@ -51,7 +51,7 @@ pub(super) struct StoreService {
 }
 
 /// Runs `check` on the caller's `scope`, and converts a refusal into a 403 error.
-fn allowed<T>(
+fn check_scope<T>(
     scope: &Scope,
     check: impl FnOnce(&Scope) -> Result<T, OutOfScope>,
 ) -> Result<T, Problem> {

@@ -8,14 +8,14 @@ use paxosd_core::kv::{
     Entry, KeyRange, LEASE_BYTES, LeaseId, LeaseSummary, LockSummary, OutOfScope, Scope, Share,
 };
 use paxosd_core::types::Revision;
-use paxosd_http::body::json as json_answer;
+use paxosd_http::body::json as json_response;
 use paxosd_http::{Problem, Query};
 use paxosd_node::client::UseHttp;
 use serde_json::{Value, json};
 
 use super::json::{change, check_read, describe, name, with_bytes};
-use super::stored::{bytes_of, limit_of, page};
-use super::{KvService, StoreService, allowed};
+use super::store_reads::{bytes_of, limit_of, page};
+use super::{KvService, StoreService, check_scope};
 use crate::response::HttpResult;
 
 /// The list of locks shows the value of a holder or waiter only if it has at most this many bytes.
@@ -41,13 +41,13 @@ impl Overview {
             Self::Size
                 if matches!(scope.reaches_all(), [false, _]) && wants_counts(Query::of(uri))? =>
             {
-                allowed(scope, |_| Err(OutOfScope::Everybody))
+                check_scope(scope, |_| Err(OutOfScope::Everybody))
             }
             Self::Size => Ok(()),
             Self::Leases | Self::Locks | Self::Usage => check_read(scope, uri),
             Self::History => {
                 let key = KeyRange::One(key_of(Query::of(uri))?);
-                allowed(scope, |scope| scope.check_read(&key))
+                check_scope(scope, |scope| scope.check_read(&key))
             }
         }
     }
@@ -83,7 +83,7 @@ impl StoreService {
             Overview::Usage => self.usage(query).await?,
             Overview::History => self.history(query).await?,
         };
-        Ok(json_answer(StatusCode::OK, &body))
+        Ok(json_response(StatusCode::OK, &body))
     }
 
     async fn size(&self, query: Query<'_>) -> Result<Value, Problem> {

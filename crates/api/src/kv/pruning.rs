@@ -6,7 +6,7 @@ use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
 use paxosd_core::kv::{LeaseId, Refusal, Request as Change, Scope};
 use paxosd_http::access::Admission;
-use paxosd_http::body::{json as json_answer, parse_json};
+use paxosd_http::body::{json as json_response, parse_json};
 use paxosd_http::{Problem, Query};
 use paxosd_node::client::CallError;
 use serde::Deserialize;
@@ -53,6 +53,6 @@ impl KvService {
                 Err(error) => return Err(error.into()),
             }
         }
-        Ok(json_answer(StatusCode::OK, &json!({ "revoked": revoked })))
+        Ok(json_response(StatusCode::OK, &json!({ "revoked": revoked })))
     }
 }

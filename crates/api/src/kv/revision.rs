@@ -6,7 +6,7 @@ use hyper::{Request, StatusCode};
 use paxosd_core::kv::{RAISE_MAX, Refusal, Request as Change};
 use paxosd_core::types::{FormatVersion, Revision};
 use paxosd_http::access::Admission;
-use paxosd_http::body::{json as json_answer, parse_json};
+use paxosd_http::body::{json as json_response, parse_json};
 use paxosd_http::{Problem, Query};
 use paxosd_node::client::CallError;
 use serde::Deserialize;
@@ -32,7 +32,7 @@ impl KvService {
         mut request: Request<Incoming>,
     ) -> HttpResult {
         let body = json_body(&self.settings.config(), &mut request).await?;
-        conditions::refuse_in(&body)?;
+        conditions::reject_in_body(&body)?;
         let RaiseBody { above } = parse_json(&body)?;
         drop(body);
         if above > RAISE_MAX {
@@ -45,7 +45,7 @@ impl KvService {
             Ok(changed) => {
                 let is_raised = changed.after > changed.before;
                 let body = json!({ "revision": changed.after.get(), "raised": is_raised });
-                Ok(json_answer(StatusCode::OK, &body))
+                Ok(json_response(StatusCode::OK, &body))
             }
             Err(CallError::Refused(Refusal::Malformed)) => {
                 Err(Problem::conflict("The cluster cannot raise its revision yet")

@@ -18,36 +18,36 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::StoreService;
-use super::lookups::unreadable;
+use super::lookups::undecodable;
 use crate::request::node_body;
-use crate::response::{HttpResult, abort_unless};
+use crate::response::{HttpResult, finish_body};
 
 /// How often a watch reports its revision while the store does not change.
-const PROGRESS: Duration = Duration::from_secs(1);
+const IDLE_PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often a watch reports its revision while only keys outside the watch change.
-const NEWS: Duration = Duration::from_millis(250);
+const BUSY_PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The minimum time between two searches for events. It keeps thousands of watches cheap while
 /// there are many writes.
-const PAUSE: Duration = Duration::from_millis(5);
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(5);
 
 /// About how many bytes of events one message has. One revision is never split.
 const EVENTS_BYTES: usize = 256 << 10;
 
 /// How long a quorum may take to confirm that nothing has changed. After this time the stream ends,
 /// and the client node continues at another learner.
-const CONFIRMED_WITHIN: Duration = Duration::from_secs(2);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The maximum number of messages that are queued for the connection.
 const MESSAGES_WAITING_MAX: usize = 1;
 
 impl StoreService {
     /// Streams the events of a [`Watch`] to a client node, as messages with a length prefix. The
-    /// first message is sent at once, and then at least one every [`PROGRESS`].
+    /// first message is sent at once, and then at least one every [`IDLE_PROGRESS_INTERVAL`].
     pub(crate) async fn watch_keys(&self, mut request: Request<Incoming>) -> HttpResult {
         let watch = Watch::decode(node_body(&self.settings.config(), &mut request).await?)
-            .map_err(unreadable)?;
+            .map_err(undecodable)?;
         let from = Query::of(request.uri()).parse("from")?.map(Revision::new);
         let permit = self.learner.serving()?.watches.clone().try_acquire_owned();
         let permit = permit.map_err(|_| {
@@ -61,16 +61,16 @@ impl StoreService {
         // lags, does not accept the watch.
         let store = self.store(Query::of(request.uri())).await?;
         let from = from.unwrap_or(store.revision().next());
-        let (mut to, gone, body) = Body::channel(MESSAGES_WAITING_MAX);
+        let (mut sender, disconnected, body) = Body::channel(MESSAGES_WAITING_MAX);
         let service = self.clone();
         self.streams.tracker.spawn(async move {
             let _permit = permit;
             let closing = service.streams.closing.clone();
-            let events = service.send_changes(store, watch, from, changes, &mut to);
-            gone.run_until_cancelled(closing.run_until_cancelled(events)).await;
+            let events = service.send_changes(store, watch, from, changes, &mut sender);
+            disconnected.run_until_cancelled(closing.run_until_cancelled(events)).await;
             // Always end the body normally. The client node continues at another learner, and need
             // not know why.
-            abort_unless(true, to);
+            finish_body(true, sender);
         });
         Ok(Response::new(body))
     }
@@ -83,13 +83,13 @@ impl StoreService {
         watch: Watch,
         mut from: Revision,
         mut changes: watch::Receiver<Option<Store>>,
-        to: &mut BodySender,
+        sender: &mut BodySender,
     ) {
         let mut store = Some(store);
         let mut sent_at = None;
         let mut sent_through = Revision::ZERO;
         while let Some(current) = store.take() {
-            let looked_at = Instant::now();
+            let polled_at = Instant::now();
             let found = current.events_from(&watch, from, EVENTS_BYTES);
             let newest = current.revision();
             // Sending may take long, and a copy of the store keeps old values in memory.
@@ -109,10 +109,11 @@ impl StoreService {
                 | LookupContent::Refused(_) => (0, false),
             };
             let is_refused = matches!(found.content, LookupContent::Refused(_));
-            let pause = if newest > sent_through { NEWS } else { PROGRESS };
+            let pause =
+                if newest > sent_through { BUSY_PROGRESS_INTERVAL } else { IDLE_PROGRESS_INTERVAL };
             let is_due = sent_at.is_none_or(|at: Instant| at.elapsed() >= pause);
             if bytes > 0 || is_due || is_refused {
-                if send(found, bytes, to).await.is_none() || is_refused {
+                if send(found, bytes, sender).await.is_none() || is_refused {
                     return;
                 }
                 sent_at = Some(Instant::now());
@@ -122,8 +123,8 @@ impl StoreService {
                 return;
             }
             if !has_more {
-                sleep_until(looked_at + PAUSE).await;
-                match timeout(PROGRESS, changes.changed()).await {
+                sleep_until(polled_at + POLL_INTERVAL_MIN).await;
+                match timeout(IDLE_PROGRESS_INTERVAL, changes.changed()).await {
                     Ok(Ok(())) => store.clone_from(&changes.borrow_and_update()),
                     Ok(Err(_)) => return,
                     Err(_) => {}
@@ -132,25 +133,25 @@ impl StoreService {
             if store.is_none() {
                 // Fetch the next copy. If no change has arrived, a quorum must confirm that there
                 // was none, because this learner may be cut off.
-                store = self.store_soon(!has_more).await;
+                store = self.fetch_store(!has_more).await;
             }
         }
     }
 
     /// Returns a copy of the store, or `None` if the learner does not provide it within
-    /// [`CONFIRMED_WITHIN`].
-    async fn store_soon(&self, is_linearizable: bool) -> Option<Store> {
+    /// [`CONFIRM_TIMEOUT`].
+    async fn fetch_store(&self, is_linearizable: bool) -> Option<Store> {
         let reply_future =
             self.learner.serving().ok()?.ask(|reply| Call::Keys(is_linearizable, reply));
-        timeout(CONFIRMED_WITHIN, reply_future).await.ok()??.ok()
+        timeout(CONFIRM_TIMEOUT, reply_future).await.ok()??.ok()
     }
 }
 
 /// Sends one message, whose events have about `bytes` bytes. Returns `None` if the client node has
 /// disconnected.
-async fn send(found: LookupResult, bytes: usize, to: &mut BodySender) -> Option<()> {
+async fn send(found: LookupResult, bytes: usize, sender: &mut BodySender) -> Option<()> {
     let permit = permit_for(&Budgets::of_process().learner_events, bytes).await;
     let message = found.to_bytes();
     drop(found);
-    send_message(to, message, permit).await
+    send_message(sender, message, permit).await
 }

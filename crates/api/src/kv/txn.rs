@@ -19,12 +19,12 @@ use paxosd_core::kv::{
 };
 use paxosd_core::types::{Index, Revision};
 use paxosd_http::access::Admission;
-use paxosd_http::body::{json as json_answer, parse_json};
+use paxosd_http::body::{json as json_response, parse_json};
 use paxosd_http::{Problem, Query};
 use serde_json::{Value, json};
 
 use super::KvService;
-use super::applied::lost;
+use super::applied::result_lost_error;
 use super::json::list;
 use crate::list::check_values;
 use crate::request::{json_body, timeout_of};
@@ -45,20 +45,20 @@ impl KvService {
             let timeout = timeout_of(&self.settings.config(), Query::of(request.uri()))?;
             let found = self.kv.look_up_for(caller, &Lookup::Txn(txn), true, timeout).await?;
             let LookupContent::Txn(TxnAnswer { succeeded, answers }) = found.content else {
-                return Err(lost(found.revision));
+                return Err(result_lost_error(found.revision));
             };
             let body = kinds.describe(succeeded, Some(&answers), found.revision, Index::ZERO);
-            return Ok(json_answer(StatusCode::OK, &body));
+            return Ok(json_response(StatusCode::OK, &body));
         }
         let applied = self.apply(caller, &request, txn, extras).await?;
-        let succeeded = applied.succeeded.ok_or_else(|| applied.lost())?;
+        let succeeded = applied.succeeded.ok_or_else(|| applied.result_lost_error())?;
         let last_index = applied.receipt.map_or(Index::ZERO, |it| it.last_index);
         let mut body =
             kinds.describe(succeeded, applied.answers.as_deref(), applied.after, last_index);
         if let (Value::Object(fields), true) = (&mut body, uses_list) {
             fields.insert("last_index".to_owned(), last_index.get().into());
         }
-        Ok(json_answer(StatusCode::OK, &applied.mark(body)))
+        Ok(json_response(StatusCode::OK, &applied.add_repeated(body)))
     }
 }
 
@@ -91,7 +91,7 @@ fn parse(limits: &Limits, body: &[u8]) -> Result<Parsed, Problem> {
     let mut indices = conditions.iter().filter_map(|it| it.last_index);
     let last_index = indices.next();
     if indices.any(|other| Some(other) != last_index) {
-        return Err(bad("two conditions name different values of `last_index`"));
+        return Err(bad_transaction("two conditions name different values of `last_index`"));
     }
     let extras = Extras {
         then: values_of(limits, &then)?,
@@ -117,23 +117,23 @@ fn values_of(limits: &Limits, actions: &[Action]) -> Result<Vec<Bytes>, Problem>
     let appends = actions
         .iter()
         .filter_map(|action| if let Action::Append(append) = action { Some(append) } else { None });
-    appends.map(stored).collect()
+    appends.map(stored_value).collect()
 }
 
 /// Returns the bytes that the list stores for an append: its JSON value, joined with its name if
 /// the append has a `key`.
-fn stored(AppendBody { key, key_base64, value }: &AppendBody) -> Result<Bytes, Problem> {
+fn stored_value(AppendBody { key, key_base64, value }: &AppendBody) -> Result<Bytes, Problem> {
     let json = value.get().as_bytes();
     let Some(name) = optional_bytes("key", key.clone(), key_base64.clone())? else {
         return Ok(Bytes::copy_from_slice(json));
     };
     let why = || format!("the `key` of an append must have 1 to {} bytes", Named::NAME_BYTES_MAX);
-    Named::join(&name, json).ok_or_else(|| bad(&why()))
+    Named::join(&name, json).ok_or_else(|| bad_transaction(&why()))
 }
 
 /// Converts one condition into a comparison for each property that it names.
 fn compares_of(condition: ConditionBody) -> Result<Vec<Compare>, Problem> {
-    let key = needed("key", condition.key, condition.key_base64)?;
+    let key = required_bytes("key", condition.key, condition.key_base64)?;
     let number = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
     let exists = condition.exists.map(|exists| {
         let relation = if exists { Relation::Greater } else { Relation::Equal };
@@ -153,7 +153,7 @@ fn compares_of(condition: ConditionBody) -> Result<Vec<Compare>, Problem> {
         .map(|(relation, target)| Compare { keys: KeyRange::One(key.clone()), relation, target })
         .collect();
     if compares.is_empty() {
-        return Err(bad("a condition says nothing about its key")
+        return Err(bad_transaction("a condition says nothing about its key")
             .hint("add exists, revision, created_revision, version, value or value_base64 to it"));
     }
     Ok(compares)
@@ -168,8 +168,8 @@ fn op_of(action: Action) -> Result<Option<Op>, Problem> {
             Op::Delete(Delete { keys: keys_of(which)?, returns_previous: false })
         }
         Action::Put(PutBody { key, key_base64, value, value_base64, lease }) => {
-            let key = needed("key", key, key_base64)?;
-            let value = needed("value", value, value_base64)?;
+            let key = required_bytes("key", key, key_base64)?;
+            let value = required_bytes("value", value, value_base64)?;
             let lease = lease.and_then(LeaseId::new).map_or(Attach::None, Attach::To);
             Op::Put(Put { lease, ..Put::new(key, value) })
         }
@@ -181,7 +181,7 @@ fn keys_of(which: Selection) -> Result<KeyRange, Problem> {
         (Some(key), None) => Ok(KeyRange::One(key)),
         (None, Some(prefix)) => Ok(KeyRange::prefix(prefix.into())),
         (Some(_), Some(_)) | (None, None) => {
-            Err(bad("an operation needs either `key` or `prefix`"))
+            Err(bad_transaction("an operation needs either `key` or `prefix`"))
         }
     }
 }
@@ -198,17 +198,24 @@ fn optional_bytes(
         (Some(text), None) => Ok(Some(text.into())),
         (None, Some(coded)) => match STANDARD.decode(coded) {
             Ok(bytes) => Ok(Some(bytes.into())),
-            Err(error) => Err(bad(&format!("{name}_base64: {error}"))),
+            Err(error) => Err(bad_transaction(&format!("{name}_base64: {error}"))),
         },
-        (Some(_), Some(_)) => Err(bad(&format!("`{name}` and `{name}_base64` exclude each other"))),
+        (Some(_), Some(_)) => {
+            Err(bad_transaction(&format!("`{name}` and `{name}_base64` exclude each other")))
+        }
     }
 }
 
-fn needed(name: &str, text: Option<String>, base64: Option<String>) -> Result<Bytes, Problem> {
-    optional_bytes(name, text, base64)?.ok_or_else(|| bad(&format!("`{name}` is missing")))
+fn required_bytes(
+    name: &str,
+    text: Option<String>,
+    base64: Option<String>,
+) -> Result<Bytes, Problem> {
+    optional_bytes(name, text, base64)?
+        .ok_or_else(|| bad_transaction(&format!("`{name}` is missing")))
 }
 
-fn bad(why: &str) -> Problem {
+fn bad_transaction(why: &str) -> Problem {
     Problem::bad_request("Bad transaction").detail(why)
 }
 
@@ -265,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_is_read_from_its_names() {
+    fn a_transaction_is_parsed_from_json() {
         let txn = read(&json!({
             "if": [{ "key": "a", "revision": 5, "value": "x" }, { "key": "b", "exists": false }],
             "then": [

@@ -11,15 +11,15 @@ use paxosd_core::kv::{
 };
 use paxosd_core::paxos::state_machine::Outcome;
 use paxosd_http::access::Admission;
-use paxosd_http::body::json as json_answer;
+use paxosd_http::body::json as json_response;
 use paxosd_http::{Body, Problem, Query};
 use serde_json::json;
 
 use super::KvService;
 use super::applied::Applied;
-use super::json::{key_in, no_key, with_etag};
+use super::json::{key_in, key_not_found, with_etag};
 use crate::conditions;
-use crate::request::any_body;
+use crate::request::raw_body;
 use crate::response::HttpResult;
 
 impl KvService {
@@ -32,7 +32,7 @@ impl KvService {
     ) -> HttpResult {
         let key = key_in(request.uri());
         let lease = Query::of(request.uri()).parse("lease")?.and_then(LeaseId::new);
-        let value = any_body(&self.settings.config(), &mut request).await?;
+        let value = raw_body(&self.settings.config(), &mut request).await?;
         let lease = lease.map_or(Attach::None, Attach::To);
         let put = Op::Put(Put { lease, ..Put::new(key.clone(), value) });
         let applied = self.change_key(caller, &request, &key, put).await?;
@@ -45,13 +45,13 @@ impl KvService {
         caller: &Admission,
         mut request: Request<Incoming>,
     ) -> HttpResult {
-        conditions::refuse_in_unused(&self.settings.config(), &mut request).await?;
+        conditions::reject_in_optional_body(&self.settings.config(), &mut request).await?;
         let key = key_in(request.uri());
         let keys = KeyRange::One(key.clone());
         let delete = Op::Delete(Delete { keys, returns_previous: false });
         let applied = self.change_key(caller, &request, &key, delete).await?;
         if applied.after == applied.before {
-            return Err(applied.mark_problem(no_key(&key)));
+            return Err(applied.add_repeated_to_error(key_not_found(&key)));
         }
         Ok(written(&applied))
     }
@@ -62,7 +62,7 @@ impl KvService {
         caller: &Admission,
         mut request: Request<Incoming>,
     ) -> HttpResult {
-        conditions::refuse_in_unused(&self.settings.config(), &mut request).await?;
+        conditions::reject_in_optional_body(&self.settings.config(), &mut request).await?;
         let query = Query::of(request.uri());
         // An unset variable in a script must not delete everything.
         let prefix =
@@ -83,9 +83,9 @@ impl KvService {
                 json!({ "revision": revision, "deleted": count })
             }
             None if applied.receipt.is_some() => json!({ "revision": revision, "omitted": true }),
-            Some(_) | None => return Err(applied.lost()),
+            Some(_) | None => return Err(applied.result_lost_error()),
         };
-        Ok(json_answer(StatusCode::OK, &applied.mark(body)))
+        Ok(json_response(StatusCode::OK, &applied.add_repeated(body)))
     }
 
     /// Applies `op` if the condition in the request's headers holds. Otherwise fails with 412,
@@ -115,7 +115,7 @@ impl KvService {
             "Precondition failed",
             "The key has another revision",
         );
-        let problem = applied.mark_problem(problem);
+        let problem = applied.add_repeated_to_error(problem);
         Err(match applied.answers.as_deref() {
             Some([OpAnswer::Range(found)]) => {
                 let revision = found.entries.first().map_or(0, |entry| entry.modified().get());
@@ -130,8 +130,8 @@ impl KvService {
 fn written(applied: &Applied) -> Response<Body> {
     let written = Written::new(applied.after.get());
     match applied.repeated() {
-        None => json_answer(StatusCode::OK, &written),
-        Some(_) => json_answer(StatusCode::OK, &applied.mark(json!(written))),
+        None => json_response(StatusCode::OK, &written),
+        Some(_) => json_response(StatusCode::OK, &applied.add_repeated(json!(written))),
     }
 }
 

@@ -24,16 +24,16 @@ use paxosd_node::learner::{Selection, Text};
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::stream::{CONFIRM_AFTER, GATHER};
+use super::stream::{BATCH_DELAY, CONFIRM_INTERVAL};
 use super::{ListService, ValuesService, read_query};
-use crate::request::{first_event, key_or_prefix, millis};
+use crate::request::{first_event_id, key_or_prefix, millis_option};
 use crate::response::{HttpResult, served_by};
 
 /// The longest time that a page waits for an event. Many proxies time out after a minute.
 const WAIT_MAX: Duration = Duration::from_secs(50);
 
 /// A parsed request for events, whose caller may read the selected names.
-struct Asked {
+struct EventsRequest {
     wanted: Selection,
     is_stream: bool,
     /// The first index to read. It takes precedence over the position of `cursor`.
@@ -45,7 +45,7 @@ struct Asked {
     timeout: Duration,
 }
 
-impl Asked {
+impl EventsRequest {
     fn of(config: &Config, scope: &Scope, request: &Request<Incoming>) -> Result<Self, Problem> {
         let query = Query::of(request.uri());
         let names = key_or_prefix(query)?;
@@ -60,7 +60,7 @@ impl Asked {
             return Err(Problem::bad_request("Bad query").detail(why));
         }
         let limit = reading.limit.try_into().ok().filter(|_| !is_stream).unwrap_or(usize::MAX);
-        let from = first_event(request)?.map(|index| Index::new(index).max(Index::FIRST));
+        let from = first_event_id(request)?.map(|index| Index::new(index).max(Index::FIRST));
         Ok(Self {
             wanted: Selection { names, limit, has_values: query.flag("values", true)? },
             is_stream,
@@ -68,7 +68,8 @@ impl Asked {
             cursor,
             is_linearizable: reading.linearizable,
             deadline: Instant::now()
-                + Duration::from_millis(millis(query, "wait_ms")?.unwrap_or(0)).min(WAIT_MAX),
+                + Duration::from_millis(millis_option(query, "wait_ms")?.unwrap_or(0))
+                    .min(WAIT_MAX),
             timeout,
         })
     }
@@ -98,18 +99,18 @@ impl ListService {
     /// Handles `GET /events` on a client node. The learner in this process serves the request if it
     /// is ready. Otherwise the request is forwarded to another learner.
     pub(crate) async fn events(&self, scope: &Scope, request: &Request<Incoming>) -> HttpResult {
-        let asked = Asked::of(&self.settings.config(), scope, request)?;
+        let params = EventsRequest::of(&self.settings.config(), scope, request)?;
         if let Some((name, local)) = self.local_values()
-            && let Ok(response) = local.serve_events(&asked, asked.timeout.min(HEDGE)).await
+            && let Ok(response) = local.serve_events(&params, params.timeout.min(HEDGE)).await
         {
             return Ok(served_by(name, response));
         }
-        let path = asked.path(Query::of(request.uri()));
-        if asked.is_stream {
-            return self.relay(&path, asked.timeout).await;
+        let path = params.path(Query::of(request.uri()));
+        if params.is_stream {
+            return self.forward_stream(&path, params.timeout).await;
         }
-        let is_linearizable = asked.is_linearizable;
-        let timeout = asked.timeout + asked.wait();
+        let is_linearizable = params.is_linearizable;
+        let timeout = params.timeout + params.wait();
         let (learner, response) =
             self.learners.forward(UseHttp::default(), &path, is_linearizable, timeout).await?;
         Ok(served_by(self.settings.name_of(learner.node()), response))
@@ -119,55 +120,70 @@ impl ListService {
 impl ValuesService {
     /// Handles `GET /events` on a learner.
     pub(crate) async fn events(&self, scope: &Scope, request: &Request<Incoming>) -> HttpResult {
-        let asked = Asked::of(&self.settings.config(), scope, request)?;
-        self.serve_events(&asked, asked.timeout).await
+        let params = EventsRequest::of(&self.settings.config(), scope, request)?;
+        self.serve_events(&params, params.timeout).await
     }
 
     /// Responds with a page or a stream. Fails if this learner cannot catch up with all confirmed
     /// values within `catch_up_timeout`.
-    async fn serve_events(&self, asked: &Asked, catch_up_timeout: Duration) -> HttpResult {
-        if !asked.is_stream {
-            return self.page(asked, self.start(asked, catch_up_timeout).await?).await;
+    async fn serve_events(&self, params: &EventsRequest, catch_up_timeout: Duration) -> HttpResult {
+        if !params.is_stream {
+            return self.page(params, self.start_position(params, catch_up_timeout).await?).await;
         }
-        let has_start = asked.from.is_some() || asked.cursor.is_some();
-        let from =
-            if has_start { Some(self.start(asked, catch_up_timeout).await?.next) } else { None };
-        self.stream(from, Some(asked.wanted.clone())).await
+        let has_start = params.from.is_some() || params.cursor.is_some();
+        let from = if has_start {
+            Some(self.start_position(params, catch_up_timeout).await?.next)
+        } else {
+            None
+        };
+        self.stream(from, Some(params.wanted.clone())).await
     }
 
     /// Returns the position in the current history at which the reader starts. The position steps
     /// over indices that a restore has skipped. Fails if the reader has seen values that the
     /// restore lost.
-    async fn start(&self, asked: &Asked, catch_up_timeout: Duration) -> Result<Bookmark, Problem> {
-        let newest = Reading { linearizable: asked.is_linearizable, ..stale_reading(None) };
+    async fn start_position(
+        &self,
+        params: &EventsRequest,
+        catch_up_timeout: Duration,
+    ) -> Result<Bookmark, Problem> {
+        let newest = Reading { linearizable: params.is_linearizable, ..stale_reading(None) };
         let end = self.learner.plan(newest, catch_up_timeout).await?.delivered.next();
         let history = self.learner.history().ok_or(CallError::NotCaughtUp)?;
         let oldest = *self.learner.serving()?.oldest.borrow();
-        let next = asked.from.or(asked.cursor.map(|it| it.next)).unwrap_or(oldest);
+        let next = params.from.or(params.cursor.map(|it| it.next)).unwrap_or(oldest);
         let mut start = Bookmark { next, history, last: 0 };
-        match asked.cursor.filter(|cursor| cursor.history != history) {
+        match params.cursor.filter(|cursor| cursor.history != history) {
             // The values are deleted. The read that follows reports this.
             Some(_) if next < oldest => return Ok(start),
             // A stream that has resumed with `Last-Event-ID` may be far beyond its original cursor,
             // whose values are deleted and cannot be verified.
-            Some(cursor) if asked.from.is_some() && cursor.next <= oldest => {}
-            Some(cursor) => self.check(cursor, Bookmark { next: end, ..start }, asked).await?,
+            Some(cursor) if params.from.is_some() && cursor.next <= oldest => {}
+            Some(cursor) => {
+                self.verify_cursor(cursor, Bookmark { next: end, ..start }, params).await?;
+            }
             None => {}
         }
-        start.last = match asked.cursor.filter(|_| asked.from.is_none()) {
+        start.last = match params.cursor.filter(|_| params.from.is_none()) {
             Some(cursor) => cursor.last,
             // Ignore errors: the reader may start here because the previous value is damaged.
-            None => self.digest_before(start, asked.timeout).await.unwrap_or(0),
+            None => self.digest_before(start, params.timeout).await.unwrap_or(0),
         };
         let gap =
-            self.learner.gap_around(next).filter(|gap| asked.from.is_none() || gap.from == next);
+            self.learner.gap_around(next).filter(|gap| params.from.is_none() || gap.from == next);
         Ok(Bookmark { next: gap.map_or(next, |gap| gap.until), ..start })
     }
 
     /// Verifies a `cursor` from another history: fails with 410 unless the list still has the last
     /// value that the cursor has passed. `end` is the position after the list's newest value.
-    async fn check(&self, cursor: Bookmark, end: Bookmark, asked: &Asked) -> Result<(), Problem> {
-        let last = self.digest_before(Bookmark { next: cursor.next, ..end }, asked.timeout).await?;
+    async fn verify_cursor(
+        &self,
+        cursor: Bookmark,
+        end: Bookmark,
+        params: &EventsRequest,
+    ) -> Result<(), Problem> {
+        let last =
+            self.digest_before(Bookmark { next: cursor.next, ..end }, params.timeout).await?;
         let detail = match last {
             _ if last == cursor.last && cursor.next <= end.next => return Ok(()),
             0 if cursor.next <= end.next => {
@@ -202,8 +218,8 @@ impl ValuesService {
 
     /// Responds with the next page of events. At the end of the list, waits for an event until the
     /// request's deadline.
-    async fn page(&self, asked: &Asked, mut start: Bookmark) -> HttpResult {
-        let deadline = asked.deadline;
+    async fn page(&self, params: &EventsRequest, mut start: Bookmark) -> HttpResult {
+        let deadline = params.deadline;
         let closing = &self.streams.closing;
         let mut delivered = self.learner.serving()?.delivered.clone();
         let mut needs_quorum = false;
@@ -211,28 +227,28 @@ impl ValuesService {
             let next = Reading { linearizable: needs_quorum, ..stale_reading(Some(start.next)) };
             let plan = self
                 .learner
-                .plan(next, asked.timeout)
+                .plan(next, params.timeout)
                 .await
-                .map_err(|error| self.explain(error))?;
-            let mut text = Text::event_page(asked.wanted.clone(), &plan, start);
+                .map_err(|error| self.read_error(error))?;
+            let mut text = Text::event_page(params.wanted.clone(), &plan, start);
             let last = plan.delivered;
             drop(plan);
-            let (caller, first) = self.first_piece(&mut text, asked.timeout).await?;
+            let (caller, first) = self.first_piece(&mut text, params.timeout).await?;
             start = text.bookmark().unwrap_or(start);
             let must_respond = Instant::now() >= deadline || closing.is_cancelled();
             if must_respond || text.found() != Some(0) || start.next <= last {
                 return Ok(self.respond_from(caller, first, text));
             }
             drop((caller, first));
-            sleep(GATHER).await;
+            sleep(BATCH_DELAY).await;
             let grown = async { delivered.wait_for(|index| *index >= start.next).await.is_ok() };
             // An idle list looks the same as a learner that is cut off. So after a quiet period,
             // the next read confirms the end of the list with a quorum.
-            let quiet = sleep_until(deadline.min(Instant::now() + CONFIRM_AFTER));
+            let quiet = sleep_until(deadline.min(Instant::now() + CONFIRM_INTERVAL));
             needs_quorum = tokio::select! {
                 has_grown = grown => !has_grown,
                 () = closing.cancelled() => false,
-                () = quiet => asked.is_linearizable,
+                () = quiet => params.is_linearizable,
             };
         }
     }

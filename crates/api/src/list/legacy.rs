@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
-use paxosd_http::body::json as json_answer;
+use paxosd_http::body::json as json_response;
 use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
@@ -39,7 +39,7 @@ impl ListService {
         fields.proposal_number.ok_or_else(|| missing_information("proposal_number"))?;
         fields.value.ok_or_else(|| missing_information("value"))?;
         fields.learned_at.ok_or_else(|| missing_information("learned_at"))?;
-        Ok(json_answer(StatusCode::OK, &json!({ "status": "acknowledged" })))
+        Ok(json_response(StatusCode::OK, &json!({ "status": "acknowledged" })))
     }
 
     /// Handles `POST /heartbeat`: validates the fields, and does nothing else. A leader sends its
@@ -47,6 +47,6 @@ impl ListService {
     pub(crate) async fn heartbeat(&self, request: &mut Request<Incoming>) -> HttpResult {
         let body: Bytes = json_body(&self.settings.config(), request).await?;
         let _checked: HeartbeatBody = parse_object(&body)?;
-        Ok(json_answer(StatusCode::OK, &json!({ "status": "acknowledged" })))
+        Ok(json_response(StatusCode::OK, &json!({ "status": "acknowledged" })))
     }
 }

@@ -39,26 +39,26 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::send::WriteResponse;
-use super::write::key_of;
+use super::write::idempotency_key_text;
 use super::{ListService, Write};
-use crate::request::{check_coding, millis};
+use crate::request::{check_content_encoding, millis_option};
 use crate::response::HttpResult;
 
 /// The maximum number of lines of one request whose responses are not sent yet.
 const LINES_IN_FLIGHT_MAX: usize = 256;
 
 /// The memory that is charged for each line in addition to its value.
-const LINE_BYTES: usize = 1 << 10;
+const LINE_OVERHEAD_BYTES: usize = 1 << 10;
 
 /// How many lines of one request are polled concurrently. A line that must query a learner, or
 /// finds a queue full, then does not delay the next line.
-const LINES_AWAITED_MAX: usize = 16;
+const LINES_POLLED_MAX: usize = 16;
 
 /// How long the reader waits for more of the body. An empty line keeps a stream alive.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The pause before a line that found a queue full is submitted again.
-const FULL_PAUSE: Duration = Duration::from_millis(20);
+const QUEUE_FULL_PAUSE: Duration = Duration::from_millis(20);
 
 /// How long the reader discards the rest of the body after the stream has failed.
 const DISCARD_TIMEOUT: Duration = Duration::from_millis(500);
@@ -70,10 +70,10 @@ const CHUNK_BYTES: usize = 16 << 10;
 const CHUNKS_WAITING_MAX: usize = 4;
 
 /// A future that waits for the outcome of one line, and returns the response line.
-type Reply = Pin<Box<dyn Future<Output = Answered> + Send>>;
+type Reply = Pin<Box<dyn Future<Output = LineResponse> + Send>>;
 
 /// The response to one line.
-struct Answered {
+struct LineResponse {
     /// The JSON text, including the newline.
     text: Vec<u8>,
     /// One of the [`LINES_IN_FLIGHT_MAX`] permits, held until the response is sent.
@@ -89,9 +89,9 @@ struct LineBody<'a> {
 }
 
 /// Why the reader stops before the end of the body.
-enum End {
+enum StopReason {
     /// The caller has disconnected.
-    Gone,
+    Disconnected,
     /// The stream has failed. The last response line reports this error.
     Failed(Problem),
 }
@@ -123,26 +123,26 @@ struct Reader {
 /// Writes the responses in the order of their lines.
 struct Writer {
     replies: Replies,
-    to: BodySender,
+    output: BodySender,
 }
 
 /// Polls the replies of several lines concurrently, and yields their results in line order.
 struct Replies {
     queue: mpsc::Receiver<Reply>,
     /// The replies that were taken from `queue`, oldest first.
-    awaited: VecDeque<Awaited>,
-    /// How many of the replies in `awaited` are still pending.
+    in_progress: VecDeque<ReplyState>,
+    /// How many of the replies in `in_progress` are still pending.
     pending: usize,
     /// Whether `queue` is closed and empty.
-    has_ended: bool,
+    is_queue_closed: bool,
 }
 
 /// A reply that was taken from the queue.
-enum Awaited {
+enum ReplyState {
     /// The line's outcome is not known yet.
     Pending(Reply),
     /// The response is ready, and waits for earlier lines, or for the caller to read.
-    Ready(Answered),
+    Ready(LineResponse),
 }
 
 impl ListService {
@@ -153,13 +153,13 @@ impl ListService {
         caller: &Admission,
         request: Request<Incoming>,
     ) -> HttpResult {
-        check_coding(request.headers())?;
+        check_content_encoding(request.headers())?;
         self.list.await_users().await;
         let query = Query::of(request.uri());
         let limits = self.settings.config().limits.clone();
         let wait = query.flag("wait", true)?;
-        let timeout_ms = millis(query, "timeout_ms")?;
-        let key = key_of(request.headers())?.map(Cow::into_owned);
+        let timeout_ms = millis_option(query, "timeout_ms")?;
+        let key = idempotency_key_text(request.headers())?.map(Cow::into_owned);
         let expects_continue = request.headers().contains_key(EXPECT);
         let (sender, replies) = mpsc::channel(LINES_IN_FLIGHT_MAX);
         let mut reader = Reader {
@@ -181,9 +181,9 @@ impl ListService {
         // The server sends `100 Continue` only before the response begins. So if the caller expects
         // it, read from the body first.
         let first = if expects_continue { reader.chunk().await? } else { Some(Bytes::new()) };
-        let (to, gone, body) = Body::channel(CHUNKS_WAITING_MAX);
-        let writer = Writer { replies: Replies::new(replies), to };
-        let writer = async move { gone.run_until_cancelled_owned(writer.run()).await };
+        let (output, disconnected, body) = Body::channel(CHUNKS_WAITING_MAX);
+        let writer = Writer { replies: Replies::new(replies), output };
+        let writer = async move { disconnected.run_until_cancelled_owned(writer.run()).await };
         self.streams.tracker.spawn(async move { tokio::join!(reader.run(first), writer) });
         let mut response = Response::new(body);
         response.headers_mut().insert(CONTENT_TYPE, NDJSON);
@@ -192,7 +192,7 @@ impl ListService {
 
     /// Waits for the outcome of a line. While a queue is full, submits the line again until the
     /// write's timeout, because a long stream should be slowed down and not rejected in parts.
-    async fn line_settled(
+    async fn settle_line(
         &self,
         mut submitted: Result<Submitted, CallError>,
         pass: Option<Pass>,
@@ -205,7 +205,7 @@ impl ListService {
             if !settled.as_ref().is_err_and(CallError::is_queue_full) || ending.is_cancelled() {
                 return settled;
             }
-            sleep(FULL_PAUSE).await;
+            sleep(QUEUE_FULL_PAUSE).await;
             let left = until.saturating_duration_since(Instant::now());
             if left.is_zero() {
                 return settled;
@@ -225,10 +225,10 @@ impl Reader {
         let closing = self.service.streams.closing.clone();
         // Nothing is awaited between submitting a line, queueing its reply and counting it. So
         // cancellation never loses a line or counts it twice.
-        let ended = closing.run_until_cancelled(self.take_all(first)).await;
+        let ended = closing.run_until_cancelled(self.submit_all(first)).await;
         let problem = match ended {
-            Some(Ok(()) | Err(End::Gone)) => return,
-            Some(Err(End::Failed(problem))) => {
+            Some(Ok(()) | Err(StopReason::Disconnected)) => return,
+            Some(Err(StopReason::Failed(problem))) => {
                 self.ending.cancel();
                 problem
             }
@@ -244,8 +244,8 @@ impl Reader {
         } else {
             format!("nothing from line {number} on was taken: send it again")
         };
-        let last = refused(number, not_applied(problem).hint(hint));
-        let last = Answered { text: last, _permit: None };
+        let last = error_line(number, not_applied(problem).hint(hint));
+        let last = LineResponse { text: last, _permit: None };
         let Self { mut body, replies, .. } = self;
         // This fails only if the writer has ended, which means that the caller has disconnected.
         drop(replies.send(Box::pin(std::future::ready(last))).await);
@@ -255,17 +255,17 @@ impl Reader {
         drop(timeout(DISCARD_TIMEOUT, discard(&mut body, DISCARD_BYTES_MAX)).await);
     }
 
-    async fn take_all(&mut self, first: Option<Bytes>) -> Result<(), End> {
+    async fn submit_all(&mut self, first: Option<Bytes>) -> Result<(), StopReason> {
         let mut next = first;
         while let Some(mut chunk) = next {
             while let Some(line) = self.splitter.next(&mut chunk) {
-                self.take(&line).await?;
+                self.submit_line(&line).await?;
                 self.next_line = line.number + 1;
             }
-            next = self.chunk().await.map_err(End::Failed)?;
+            next = self.chunk().await.map_err(StopReason::Failed)?;
         }
         if let Some(line) = self.splitter.finish() {
-            self.take(&line).await?;
+            self.submit_line(&line).await?;
             self.next_line = line.number + 1;
         }
         Ok(())
@@ -275,7 +275,7 @@ impl Reader {
     async fn chunk(&mut self) -> Result<Option<Bytes>, Problem> {
         loop {
             let frame = timeout(IDLE_TIMEOUT, self.body.frame());
-            match frame.await.map_err(|_| idle())? {
+            match frame.await.map_err(|_| idle_timeout_error())? {
                 None => return Ok(None),
                 Some(Ok(frame)) => {
                     if let Ok(data) = frame.into_data() {
@@ -289,24 +289,26 @@ impl Reader {
 
     /// Submits one line as soon as it has its permits, and queues its reply. An invalid line gets
     /// an error response, and an empty line gets no response.
-    async fn take(&mut self, line: &Line) -> Result<(), End> {
+    async fn submit_line(&mut self, line: &Line) -> Result<(), StopReason> {
         let value = value_of(line, self.value_bytes_max).transpose();
         let Some(value) = value else { return Ok(()) };
         // Take this permit before any memory. A caller that does not read its responses then waits
         // here, and holds no memory that others need.
-        let permit = self.permits.clone().acquire_owned().await.map_err(|_| End::Gone)?;
+        let permit =
+            self.permits.clone().acquire_owned().await.map_err(|_| StopReason::Disconnected)?;
         let value = match value {
             Ok(value) => value,
             Err(problem) => {
-                let text = refused(line.number, not_applied(problem));
-                let answered = Answered { text, _permit: Some(permit) };
-                let reply = Box::pin(std::future::ready(answered));
-                return self.replies.send(reply).await.map_err(|_| End::Gone);
+                let text = error_line(line.number, not_applied(problem));
+                let response = LineResponse { text, _permit: Some(permit) };
+                let reply = Box::pin(std::future::ready(response));
+                return self.replies.send(reply).await.map_err(|_| StopReason::Disconnected);
             }
         };
         let request_memory = self.budget.take_owned(value.len()).await;
-        let shared_memory = shared_permit(value.len() + LINE_BYTES).await.map_err(End::Failed)?;
-        let queue_slot = self.replies.reserve().await.map_err(|_| End::Gone)?;
+        let shared_memory =
+            shared_permit(value.len() + LINE_OVERHEAD_BYTES).await.map_err(StopReason::Failed)?;
+        let queue_slot = self.replies.reserve().await.map_err(|_| StopReason::Disconnected)?;
         let write = Write {
             values: vec![value],
             key: self.key.as_ref().map(|key| key_of_line(key, line.number)),
@@ -335,13 +337,15 @@ impl Reader {
         let service = self.service.clone();
         let ending = self.ending.clone();
         Box::pin(async move {
-            let settled = service.line_settled(submitted, pass, write, &ending).await;
+            let settled = service.settle_line(submitted, pass, write, &ending).await;
             drop(memory);
             let text = match settled {
-                Ok(settled) => accepted(number, &WriteResponse::of(settled, "value sent", false)),
-                Err(error) => refused(number, error.into()),
+                Ok(settled) => {
+                    success_line(number, &WriteResponse::of(settled, "value sent", false))
+                }
+                Err(error) => error_line(number, error.into()),
             };
-            Answered { text, _permit: Some(permit) }
+            LineResponse { text, _permit: Some(permit) }
         })
     }
 }
@@ -360,9 +364,9 @@ impl Writer {
         // The permits of the responses that are buffered in `text`.
         let mut permits = Vec::new();
         loop {
-            let answered = tokio::select! {
+            let response = tokio::select! {
                 biased;
-                answered = self.replies.next(), if text.len() < CHUNK_BYTES => answered,
+                response = self.replies.next(), if text.len() < CHUNK_BYTES => response,
                 // Send the responses that are ready before waiting for the next one.
                 () = std::future::ready(()), if !text.is_empty() => {
                     if !self.send(std::mem::take(&mut text)).await {
@@ -372,7 +376,7 @@ impl Writer {
                     continue;
                 }
             };
-            let Some(Answered { text: more, _permit: permit }) = answered else { break };
+            let Some(LineResponse { text: more, _permit: permit }) = response else { break };
             text.extend_from_slice(&more);
             permits.push(permit);
         }
@@ -387,24 +391,24 @@ impl Writer {
     async fn send(&mut self, text: Vec<u8>) -> bool {
         tokio::select! {
             biased;
-            sent = self.to.send_data(Bytes::from(text)) => sent.is_ok(),
-            never = self.replies.go_on() => match never {},
+            sent = self.output.send_data(Bytes::from(text)) => sent.is_ok(),
+            never = self.replies.poll_forever() => match never {},
         }
     }
 }
 
 impl Replies {
     fn new(queue: mpsc::Receiver<Reply>) -> Self {
-        Self { queue, awaited: VecDeque::new(), pending: 0, has_ended: false }
+        Self { queue, in_progress: VecDeque::new(), pending: 0, is_queue_closed: false }
     }
 
     /// Returns the response to the next line, or `None` after the last. This is cancel-safe.
-    async fn next(&mut self) -> Option<Answered> {
+    async fn next(&mut self) -> Option<LineResponse> {
         std::future::poll_fn(|cx| self.poll_next(cx)).await
     }
 
     /// Keeps polling the pending lines, without removing their responses. Never returns.
-    async fn go_on(&mut self) -> Infallible {
+    async fn poll_forever(&mut self) -> Infallible {
         std::future::poll_fn(|cx| {
             self.poll_all(cx);
             Poll::Pending
@@ -412,38 +416,38 @@ impl Replies {
         .await
     }
 
-    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Answered>> {
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<LineResponse>> {
         self.poll_all(cx);
-        match self.awaited.pop_front() {
-            Some(Awaited::Ready(answered)) => Poll::Ready(Some(answered)),
+        match self.in_progress.pop_front() {
+            Some(ReplyState::Ready(response)) => Poll::Ready(Some(response)),
             Some(pending) => {
-                self.awaited.push_front(pending);
+                self.in_progress.push_front(pending);
                 Poll::Pending
             }
-            None if self.has_ended => Poll::Ready(None),
+            None if self.is_queue_closed => Poll::Ready(None),
             None => Poll::Pending,
         }
     }
 
-    /// Takes replies from the queue until [`LINES_AWAITED_MAX`] are pending, and polls them.
+    /// Takes replies from the queue until [`LINES_POLLED_MAX`] are pending, and polls them.
     fn poll_all(&mut self, cx: &mut Context<'_>) {
         loop {
-            while self.pending < LINES_AWAITED_MAX && !self.has_ended {
+            while self.pending < LINES_POLLED_MAX && !self.is_queue_closed {
                 match self.queue.poll_recv(cx) {
                     Poll::Ready(Some(reply)) => {
-                        self.awaited.push_back(Awaited::Pending(reply));
+                        self.in_progress.push_back(ReplyState::Pending(reply));
                         self.pending += 1;
                     }
-                    Poll::Ready(None) => self.has_ended = true,
+                    Poll::Ready(None) => self.is_queue_closed = true,
                     Poll::Pending => break,
                 }
             }
             let before = self.pending;
-            for awaited in &mut self.awaited {
-                if let Awaited::Pending(reply) = awaited
-                    && let Poll::Ready(answered) = reply.as_mut().poll(cx)
+            for in_progress in &mut self.in_progress {
+                if let ReplyState::Pending(reply) = in_progress
+                    && let Poll::Ready(response) = reply.as_mut().poll(cx)
                 {
-                    *awaited = Awaited::Ready(answered);
+                    *in_progress = ReplyState::Ready(response);
                     self.pending -= 1;
                 }
             }
@@ -455,21 +459,21 @@ impl Replies {
 }
 
 /// Returns the response line for a value that was accepted.
-fn accepted(line: u64, written: &WriteResponse) -> Vec<u8> {
+fn success_line(line: u64, written: &WriteResponse) -> Vec<u8> {
     let mut text = with_ok(true, &LineBody { line, written });
     text.push(b'\n');
     text
 }
 
 /// Returns the response line for a line that failed.
-fn refused(line: u64, problem: Problem) -> Vec<u8> {
+fn error_line(line: u64, problem: Problem) -> Vec<u8> {
     let mut text = problem.member("line", line).to_json().to_vec();
     text.push(b'\n');
     text
 }
 
 /// Returns the error for a body that has sent nothing for [`IDLE_TIMEOUT`].
-fn idle() -> Problem {
+fn idle_timeout_error() -> Problem {
     Problem::request_timeout(IDLE_TIMEOUT)
         .detail(format!("nothing arrived for {} ms", IDLE_TIMEOUT.as_millis()))
 }
@@ -527,7 +531,7 @@ mod tests {
 
     fn refusal(text: &[u8]) -> String {
         let problem = value_of(&line(text), 16).unwrap_err();
-        String::from_utf8(refused(7, problem)).unwrap()
+        String::from_utf8(error_line(7, problem)).unwrap()
     }
 
     #[test]
@@ -575,57 +579,57 @@ mod tests {
         assert_eq!(key_of_line(b"order", 12), IdempotencyKey::of(b"order/12"));
     }
 
-    fn answered(text: &str) -> Answered {
-        Answered { text: text.into(), _permit: None }
+    fn response(text: &str) -> LineResponse {
+        LineResponse { text: text.into(), _permit: None }
     }
 
     #[tokio::test]
-    async fn answers_leave_in_the_order_of_their_lines_and_those_that_are_ready_together() {
+    async fn responses_keep_line_order_and_ready_ones_share_a_chunk() {
         let (sender, replies) = mpsc::channel::<Reply>(8);
-        let (to, _, mut body) = Body::channel(CHUNKS_WAITING_MAX);
-        let (late, waits) = tokio::sync::oneshot::channel::<Answered>();
-        let ready = |text: &str| -> Reply { Box::pin(std::future::ready(answered(text))) };
+        let (output, _, mut body) = Body::channel(CHUNKS_WAITING_MAX);
+        let (late, waits) = tokio::sync::oneshot::channel::<LineResponse>();
+        let ready = |text: &str| -> Reply { Box::pin(std::future::ready(response(text))) };
         sender.send(ready("1\n")).await.unwrap();
         sender.send(ready("2\n")).await.unwrap();
         sender.send(Box::pin(async { waits.await.unwrap() })).await.unwrap();
         sender.send(ready("4\n")).await.unwrap();
         drop(sender);
-        let writer = tokio::spawn(Writer { replies: Replies::new(replies), to }.run());
+        let writer = tokio::spawn(Writer { replies: Replies::new(replies), output }.run());
         let mut chunk = async || body.frame().await.map(|it| it.unwrap().into_data().unwrap());
         assert_eq!(chunk().await.unwrap(), "1\n2\n");
-        assert!(late.send(answered("3\n")).is_ok());
+        assert!(late.send(response("3\n")).is_ok());
         assert_eq!(chunk().await.unwrap(), "3\n4\n");
         assert_eq!(chunk().await, None);
         writer.await.unwrap();
     }
 
     #[tokio::test]
-    async fn a_late_answer_does_not_keep_the_next_ones_from_going_on() {
-        let (sender, replies) = mpsc::channel::<Reply>(LINES_AWAITED_MAX + 1);
-        let (to, _, mut body) = Body::channel(CHUNKS_WAITING_MAX);
-        let begun = Arc::new(tokio::sync::Barrier::new(LINES_AWAITED_MAX));
-        for _ in 0..LINES_AWAITED_MAX {
+    async fn a_slow_line_does_not_block_later_lines() {
+        let (sender, replies) = mpsc::channel::<Reply>(LINES_POLLED_MAX + 1);
+        let (output, _, mut body) = Body::channel(CHUNKS_WAITING_MAX);
+        let begun = Arc::new(tokio::sync::Barrier::new(LINES_POLLED_MAX));
+        for _ in 0..LINES_POLLED_MAX {
             let begun = begun.clone();
             let reply = async move {
                 // No reply completes before all replies have been polled.
                 begun.wait().await;
-                answered("x")
+                response("x")
             };
             sender.send(Box::pin(reply)).await.unwrap();
         }
         drop(sender);
-        let writer = tokio::spawn(Writer { replies: Replies::new(replies), to }.run());
+        let writer = tokio::spawn(Writer { replies: Replies::new(replies), output }.run());
         let mut text = Vec::new();
         while let Some(frame) = body.frame().await {
             text.extend_from_slice(&frame.unwrap().into_data().unwrap());
         }
-        assert_eq!(text, [b'x'; LINES_AWAITED_MAX]);
+        assert_eq!(text, [b'x'; LINES_POLLED_MAX]);
         writer.await.unwrap();
     }
     #[tokio::test]
-    async fn the_lines_of_a_caller_who_takes_no_answers_are_finished() {
+    async fn lines_complete_even_if_the_caller_reads_no_responses() {
         let (sender, replies) = mpsc::channel::<Reply>(LINES_IN_FLIGHT_MAX);
-        let (to, _, mut body) = Body::channel(1);
+        let (output, _, mut body) = Body::channel(1);
         let permits = Arc::new(Semaphore::new(LINES_IN_FLIGHT_MAX));
         let (memory, is_free) = mpsc::channel::<()>(1);
         // Each response fills a chunk, so that the writer blocks on the caller after the first few.
@@ -636,12 +640,12 @@ mod tests {
             let reply = async move {
                 tokio::task::yield_now().await;
                 drop(memory);
-                Answered { _permit: Some(permit), ..answered(&text) }
+                LineResponse { _permit: Some(permit), ..response(&text) }
             };
             sender.send(Box::pin(reply)).await.unwrap();
         }
         drop((sender, memory));
-        let writer = tokio::spawn(Writer { replies: Replies::new(replies), to }.run());
+        let writer = tokio::spawn(Writer { replies: Replies::new(replies), output }.run());
         let mut is_free = is_free;
         timeout(Duration::from_secs(10), is_free.recv()).await.expect("all lines are finished");
         assert!(permits.available_permits() < 8, "answers that are not sent keep their permits");

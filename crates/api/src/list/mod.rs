@@ -5,9 +5,9 @@ mod events;
 mod legacy;
 mod lines;
 mod outcome;
+mod permissions;
 mod reads;
 mod responses;
-mod rights;
 mod send;
 mod stream;
 mod values;
@@ -18,11 +18,13 @@ use paxosd_node::client::{LearnerClient, ListClient, LocalLearner};
 use paxosd_node::proposer::ProposerHandle;
 use paxosd_node::{Settings, Streams};
 
+pub(super) use self::permissions::guard_events;
 pub(super) use self::responses::ResponseBody;
-pub(super) use self::rights::while_allowed;
-pub(super) use self::values::{ValueBody, raw, read_query};
+pub(super) use self::values::{ValueBody, raw_json, read_query};
 pub use self::write::Write;
-pub(super) use self::write::{KEY_HEADER, check_value, check_values, key_of, render_values};
+pub(super) use self::write::{
+    KEY_HEADER, check_value, check_values, idempotency_key_text, render_values,
+};
 
 /// Serves the list on a node with a gateway: writes, their outcomes, and forwarded reads.
 #[derive(Debug, Clone)]

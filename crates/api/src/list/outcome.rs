@@ -5,7 +5,7 @@ use hyper::StatusCode;
 use paxosd_core::paxos::state_machine::Outcome;
 use paxosd_core::types::{Ballot, Slot};
 use paxosd_http::Problem;
-use paxosd_http::body::json as json_answer;
+use paxosd_http::body::json as json_response;
 use serde_json::json;
 
 use super::{ListService, ValuesService};
@@ -19,7 +19,7 @@ impl ListService {
         let id = parse_request_id(id)?;
         let (outcome, chosen) = self.list.outcome(id).await?;
         let fields = describe(outcome, chosen).with("request_id", &id.to_string());
-        Ok(json_answer(StatusCode::OK, &fields))
+        Ok(json_response(StatusCode::OK, &fields))
     }
 }
 
@@ -34,7 +34,7 @@ impl ValuesService {
         if let Some(target) = verdict.cancel {
             body = body.with("cancel", &target.to_string());
         }
-        Ok(json_answer(StatusCode::OK, &body))
+        Ok(json_response(StatusCode::OK, &body))
     }
 }
 
@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_gateway_passes_on_what_a_learner_says() {
+    fn a_gateway_parses_the_outcome_that_a_learner_reports() {
         let (first, last) = (Index::new(3), Index::new(5));
         let revision = Revision::new(7);
         let chosen = Some((Slot::new(9), Ballot::from_proposal_number(701).unwrap()));

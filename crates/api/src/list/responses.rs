@@ -1,7 +1,7 @@
 //! `GET /get-responses`: lists the newest values that were written through this node.
 
 use hyper::StatusCode;
-use paxosd_http::body::json as json_answer;
+use paxosd_http::body::json as json_response;
 use paxosd_node::clock::date_time;
 use paxosd_node::gateway;
 use serde::Serialize;
@@ -45,6 +45,6 @@ impl ListService {
     pub(crate) async fn get_responses(&self) -> HttpResult {
         let responses = self.list.responses().await?;
         let responses = responses.iter().map(ResponseBody::of).collect();
-        Ok(json_answer(StatusCode::OK, &ResponsesBody { responses }))
+        Ok(json_response(StatusCode::OK, &ResponsesBody { responses }))
     }
 }

@@ -9,7 +9,7 @@ use hyper::{Request, StatusCode};
 use paxosd_core::paxos::state_machine::Outcome;
 use paxosd_core::types::{IdempotencyKey, Pass};
 use paxosd_http::access::Admission;
-use paxosd_http::body::{is_ndjson, json as json_answer};
+use paxosd_http::body::{is_ndjson, json as json_response};
 use paxosd_http::{Problem, Query};
 use paxosd_node::client::problem::{not_applied, stopping};
 use paxosd_node::client::{CallError, Delivery, Settled, Submitted};
@@ -17,7 +17,7 @@ use paxosd_node::proposer_status;
 use serde::{Deserialize, Serialize};
 
 use super::{ListService, Write};
-use crate::request::{json_body, parse_object, timeout_or};
+use crate::request::{json_body, parse_object, timeout_or_default};
 use crate::response::HttpResult;
 
 /// The response to a write that did not fail.
@@ -160,7 +160,7 @@ impl ListService {
 
     /// Returns how long a write waits for its outcome: `timeout_ms`, or else `client.timeout_ms`.
     pub(super) fn timeout(&self, timeout_ms: Option<u64>) -> Duration {
-        timeout_or(timeout_ms, self.settings.config().client.timeout_ms)
+        timeout_or_default(timeout_ms, self.settings.config().client.timeout_ms)
     }
 
     /// Writes the values, and responds with `status` when they are delivered.
@@ -181,8 +181,8 @@ impl ListService {
             }
         };
         Ok(match WriteResponse::of(settled, status, is_list) {
-            WriteResponse::Accepted(body) => json_answer(StatusCode::ACCEPTED, &body),
-            WriteResponse::Delivered(body) => json_answer(StatusCode::OK, &body),
+            WriteResponse::Accepted(body) => json_response(StatusCode::ACCEPTED, &body),
+            WriteResponse::Delivered(body) => json_response(StatusCode::OK, &body),
         })
     }
 }

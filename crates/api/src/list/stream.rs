@@ -18,8 +18,8 @@ use paxosd_node::learner::{Caller, Plan, Selection, Text};
 use tokio::time::{Instant, sleep};
 
 use super::ValuesService;
-use crate::request::first_event;
-use crate::response::{HttpResult, abort_unless};
+use crate::request::first_event_id;
+use crate::response::{HttpResult, finish_body};
 
 /// The response header that names the history of the list in which a watch runs. Each restore from
 /// a backup starts a new history.
@@ -31,21 +31,21 @@ const CHUNKS_MAX: usize = 1;
 
 /// How long a quorum may take to confirm the end of the list for a new watch. A client node then
 /// has time left for another learner.
-const OPENED_WITHIN: Duration = Duration::from_secs(2);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// After this time without a value, a watch asks a quorum whether the list has really not grown.
-pub(super) const CONFIRM_AFTER: Duration = Duration::from_secs(3);
+pub(super) const CONFIRM_INTERVAL: Duration = Duration::from_secs(3);
 /// How long a quorum may take to confirm the end of the list for a running watch. It is long
 /// enough to outlast an election.
-const CONFIRMED_WITHIN: Duration = Duration::from_secs(5);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A stream of events that only skips values with other names sends its position at most this
 /// often.
-const POSITION_PAUSE: Duration = Duration::from_secs(1);
+const POSITION_INTERVAL: Duration = Duration::from_secs(1);
 
 /// After values that it did not select, a waiting reader pauses for this time. It then scans
 /// several new values at once.
-pub(super) const GATHER: Duration = Duration::from_millis(10);
+pub(super) const BATCH_DELAY: Duration = Duration::from_millis(10);
 
 impl ValuesService {
     /// Responds with `text`, which covers the values in `plan`. A long response is refused if it
@@ -74,7 +74,7 @@ impl ValuesService {
     ) -> Result<(Caller, Bytes), Problem> {
         let caller = self.learner.serving()?.room.caller();
         let first = tokio::time::timeout(timeout, self.learner.piece(&caller, text)).await;
-        Ok((caller, first.map_err(|_| no_memory())??))
+        Ok((caller, first.map_err(|_| out_of_memory_error())??))
     }
 
     /// Responds with the piece `first`. If `text` has more, a background task streams the rest.
@@ -87,23 +87,23 @@ impl ValuesService {
         if text.is_whole() {
             return in_one_piece(first);
         }
-        let (mut to, gone, body) = Body::channel(CHUNKS_MAX);
+        let (mut sender, disconnected, body) = Body::channel(CHUNKS_MAX);
         let service = self.clone();
         self.streams.tracker.spawn(async move {
             let rest = async {
-                if to.send_data(first).await.is_ok() {
-                    service.send_rest(&caller, &mut text, &mut to).await;
+                if sender.send_data(first).await.is_ok() {
+                    service.send_rest(&caller, &mut text, &mut sender).await;
                 }
             };
-            gone.run_until_cancelled(rest).await;
-            abort_unless(text.is_whole(), to);
+            disconnected.run_until_cancelled(rest).await;
+            finish_body(text.is_whole(), sender);
         });
         response(body)
     }
 
     /// Handles `GET /watch` on a learner: streams values as they are delivered.
     pub(crate) async fn watch(&self, request: &Request<Incoming>) -> HttpResult {
-        self.stream(first_event(request)?.map(Index::new), None).await
+        self.stream(first_event_id(request)?.map(Index::new), None).await
     }
 
     /// Streams the values from the index `start` on, or only new values if `start` is `None`. With
@@ -119,25 +119,25 @@ impl ValuesService {
             // This learner has nothing to send yet. Confirm that with a quorum: if the learner is
             // cut off, another learner should serve the watch.
             _ => {
-                let end = self.confirmed_end(OPENED_WITHIN).await?;
+                let end = self.confirmed_end(OPEN_TIMEOUT).await?;
                 start.unwrap_or(end)
             }
         };
-        self.learner.check_kept(from).await.map_err(|error| self.explain(error))?;
+        self.learner.check_kept(from).await.map_err(|error| self.read_error(error))?;
         // Tell the caller where the stream starts. An id without data is not an event, but a
         // browser resumes after it.
         let position = start.is_none().then(|| format!("id: {}\n\n", from.get() - 1));
         let mut text = Text::events(from).selecting(events);
-        let (mut to, gone, body) = Body::channel(CHUNKS_MAX);
+        let (mut sender, disconnected, body) = Body::channel(CHUNKS_MAX);
         let service = self.clone();
         self.streams.tracker.spawn(async move {
             let closing = service.streams.closing.clone();
             if let Some(position) = position {
-                to.send_data(position.into()).await.ok();
+                sender.send_data(position.into()).await.ok();
             }
-            let events = closing.run_until_cancelled(service.send_events(&mut text, &mut to));
-            gone.run_until_cancelled(events).await;
-            abort_unless(!text.is_inside_value(), to);
+            let events = closing.run_until_cancelled(service.send_events(&mut text, &mut sender));
+            disconnected.run_until_cancelled(events).await;
+            finish_body(!text.is_inside_value(), sender);
         });
         let mut response = sse::stream(body);
         let history =
@@ -153,7 +153,7 @@ impl ValuesService {
     }
 
     /// Sends new values until the learner stops serving or is cut off, or the caller disconnects.
-    async fn send_events(&self, text: &mut Text, to: &mut BodySender) {
+    async fn send_events(&self, text: &mut Text, sender: &mut BodySender) {
         let Ok(learner) = self.learner.serving() else { return };
         let caller = learner.room.caller();
         let mut delivered = learner.delivered.clone();
@@ -172,22 +172,22 @@ impl ValuesService {
                         // Keep a copy, because the next piece is produced only after this piece is
                         // dropped.
                         unsent_position = Some(Bytes::copy_from_slice(&piece));
-                        sleep(GATHER).await;
+                        sleep(BATCH_DELAY).await;
                         continue;
                     }
-                    next_position_at = Instant::now() + POSITION_PAUSE;
+                    next_position_at = Instant::now() + POSITION_INTERVAL;
                 }
-                if to.send_data(piece).await.is_err() {
+                if sender.send_data(piece).await.is_err() {
                     return;
                 }
             }
             let sent = tokio::select! {
                 changed = delivered.changed() => if changed.is_ok() { Ok(()) } else { return },
                 () = self.until_unconfirmed() => return,
-                () = sleep(POSITION_PAUSE), if unsent_position.is_some() => {
-                    to.send_data(unsent_position.take().unwrap_or_default()).await
+                () = sleep(POSITION_INTERVAL), if unsent_position.is_some() => {
+                    sender.send_data(unsent_position.take().unwrap_or_default()).await
                 }
-                () = sleep(sse::HEARTBEAT) => to.send_data(sse::HEARTBEAT_TEXT).await,
+                () = sleep(sse::HEARTBEAT) => sender.send_data(sse::HEARTBEAT_TEXT).await,
             };
             if sent.is_err() {
                 return;
@@ -199,18 +199,18 @@ impl ValuesService {
     /// that is cut off would look like an idle list.
     async fn until_unconfirmed(&self) {
         loop {
-            sleep(CONFIRM_AFTER).await;
-            if self.confirmed_end(CONFIRMED_WITHIN).await.is_err() {
+            sleep(CONFIRM_INTERVAL).await;
+            if self.confirmed_end(CONFIRM_TIMEOUT).await.is_err() {
                 return;
             }
         }
     }
 
     /// Sends the rest of `text`. Returns whether all of it was sent.
-    async fn send_rest(&self, caller: &Caller, text: &mut Text, to: &mut BodySender) -> bool {
+    async fn send_rest(&self, caller: &Caller, text: &mut Text, sender: &mut BodySender) -> bool {
         while !text.is_whole() {
             let Ok(piece) = self.learner.piece(caller, text).await else { return false };
-            if to.send_data(piece).await.is_err() {
+            if sender.send_data(piece).await.is_err() {
                 return false;
             }
         }
@@ -231,7 +231,7 @@ fn response(body: Body) -> Response<Body> {
 }
 
 /// Returns the 429 error for when slow callers have used up the memory budget for responses.
-fn no_memory() -> Problem {
+fn out_of_memory_error() -> Problem {
     Problem::too_many_requests("Too many answers wait for their callers", RETRY)
         .detail("the memory for answers is in use by callers who read slowly")
         .hint("try again, or read from another learner")
@@ -244,7 +244,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_of_one_piece_is_not_counted_twice() {
+    fn a_response_of_one_piece_is_not_counted_twice() {
         let text = |bytes| Bytes::from(vec![b'\n'; bytes]);
         let others = within_budget(json_bytes(StatusCode::OK, text(64 << 20)));
         assert_eq!(others.status(), StatusCode::OK);

@@ -8,7 +8,7 @@ use paxosd_config::Config;
 use paxosd_core::paxos::log_file::ValueAt;
 use paxosd_core::paxos::message::Reading;
 use paxosd_core::types::{Index, NodeId};
-use paxosd_http::body::json as json_answer;
+use paxosd_http::body::json as json_response;
 use paxosd_http::{Problem, Query};
 use paxosd_node::client::CallError;
 use paxosd_node::learner::{Origin, Text, Wanted};
@@ -34,7 +34,7 @@ impl ValuesService {
     pub(crate) async fn get_values(&self, request: &Request<Incoming>) -> HttpResult {
         let (reading, timeout) = read_query(&self.settings.config(), Query::of(request.uri()))?;
         let plan =
-            self.learner.plan(reading, timeout).await.map_err(|error| self.explain(error))?;
+            self.learner.plan(reading, timeout).await.map_err(|error| self.read_error(error))?;
         // Check for lost values now. Once the response has started, the caller cannot fail over to
         // another learner.
         let is_wanted =
@@ -50,7 +50,7 @@ impl ValuesService {
     /// Converts the error of a read into an HTTP error, which distinguishes deleted values from
     /// indices that a restore has skipped. The error names the skipped range, because only a reader
     /// that stands at its start has missed nothing.
-    pub(super) fn explain(&self, error: CallError) -> Problem {
+    pub(super) fn read_error(&self, error: CallError) -> Problem {
         let CallError::Deleted { from, .. } = error else { return error.into() };
         let history = self.learner.history().map(|history| history.to_string());
         let problem = Problem::from(error).member("history", history);
@@ -71,7 +71,7 @@ impl ValuesService {
         let reading = Reading { linearizable: true, after: Index::ZERO, from, limit: 1 };
         let timeout = self.settings.client_timeout();
         let plan =
-            self.learner.plan(reading, timeout).await.map_err(|error| self.explain(error))?;
+            self.learner.plan(reading, timeout).await.map_err(|error| self.read_error(error))?;
         if plan.from == plan.until {
             return Err(Problem::not_found(&format!("index {index}"))
                 .detail(format!("the highest index is {}", plan.delivered)));
@@ -99,7 +99,7 @@ impl ValuesService {
             |value| DeliveryBody { value: ValueBody::of(value), learned_at_ms: value.at_ms };
         let deliveries = values.iter().map(delivery).collect();
         let body = DeliveriesBody { learner_id: self.settings.me().get(), deliveries };
-        Ok(json_answer(StatusCode::OK, &body))
+        Ok(json_response(StatusCode::OK, &body))
     }
 }
 
@@ -125,7 +125,7 @@ pub(crate) fn read_query(
 }
 
 /// Returns the JSON text of a value, or `None` if it is not valid JSON.
-pub(crate) fn raw(value: &ValueAt) -> Option<&RawValue> {
+pub(crate) fn raw_json(value: &ValueAt) -> Option<&RawValue> {
     serde_json::from_slice(&value.value).ok()
 }
 
@@ -140,7 +140,7 @@ pub(crate) struct ValueBody<'a> {
 
 impl<'a> ValueBody<'a> {
     pub(crate) fn of(value: &'a ValueAt) -> Self {
-        Self { index: value.index.get(), value: raw(value), origin: Origin::of(value) }
+        Self { index: value.index.get(), value: raw_json(value), origin: Origin::of(value) }
     }
 }
 

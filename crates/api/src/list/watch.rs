@@ -10,18 +10,18 @@ use paxosd_http::{Body, Query, sse};
 use tokio::time::timeout;
 
 use super::{ListService, ValuesService};
-use crate::request::{first_event, timeout_of};
-use crate::response::{HttpResult, abort_unless, served_by};
+use crate::request::{first_event_id, timeout_of};
+use crate::response::{HttpResult, finish_body, served_by};
 
 /// A learner that does not even send its heartbeat for this long is considered gone.
-const SILENCE: Duration = sse::HEARTBEAT.saturating_add(Duration::from_secs(5));
+const IDLE_TIMEOUT: Duration = sse::HEARTBEAT.saturating_add(Duration::from_secs(5));
 
 impl ListService {
     /// Handles `GET /watch`. The learner in this process serves the stream if it can, and otherwise
     /// another learner. The stream ends when that learner fails, and the caller resumes with
     /// `Last-Event-ID`.
     pub(crate) async fn watch(&self, request: &Request<Incoming>) -> HttpResult {
-        let from = first_event(request)?;
+        let from = first_event_id(request)?;
         let timeout = timeout_of(&self.settings.config(), Query::of(request.uri()))?;
         if let Some((name, local)) = self.local_values()
             && let Ok(response) = local.watch(request).await
@@ -29,7 +29,7 @@ impl ListService {
             return Ok(served_by(name, response));
         }
         let path = from.map_or_else(|| "/watch".to_owned(), |from| format!("/watch?from={from}"));
-        self.relay(&path, timeout).await
+        self.forward_stream(&path, timeout).await
     }
 
     /// Returns the name of the learner in this process and a service that reads from it, if there
@@ -41,17 +41,19 @@ impl ListService {
     }
 
     /// Opens the event stream at `path` on a learner, and forwards it to the caller.
-    pub(super) async fn relay(&self, path: &str, timeout: Duration) -> HttpResult {
+    pub(super) async fn forward_stream(&self, path: &str, timeout: Duration) -> HttpResult {
         let (learner, mut response) = self.learners.open_stream(path, timeout).await?;
         if response.status().is_success() {
-            let (to, gone, body) = Body::channel(1);
+            let (sender, disconnected, body) = Body::channel(1);
             let events = std::mem::replace(response.body_mut(), body);
             let closing = self.streams.closing.clone();
             self.streams.tracker.spawn(async move {
-                let mut relay = Relay { to, tail: *b"\n\n" };
-                gone.run_until_cancelled(closing.run_until_cancelled(relay.run(events))).await;
+                let mut forwarder = EventForwarder { sender, tail: *b"\n\n" };
+                disconnected
+                    .run_until_cancelled(closing.run_until_cancelled(forwarder.run(events)))
+                    .await;
                 // A reader must not take half an event for the end of the stream.
-                abort_unless(relay.tail == *b"\n\n", relay.to);
+                finish_body(forwarder.tail == *b"\n\n", forwarder.sender);
             });
         }
         Ok(served_by(self.settings.name_of(learner.node()), response))
@@ -59,21 +61,21 @@ impl ListService {
 }
 
 /// Copies a learner's server-sent events to a caller.
-struct Relay {
-    to: BodySender,
+struct EventForwarder {
+    sender: BodySender,
     /// The last two bytes that were sent. An event ends with an empty line.
     tail: [u8; 2],
 }
 
-impl Relay {
+impl EventForwarder {
     /// Copies `events` until the learner's stream ends or falls silent, or the caller disconnects.
     async fn run(&mut self, mut events: Body) -> Option<()> {
         loop {
-            let frame = timeout(SILENCE, events.frame()).await.ok()??.ok()?;
+            let frame = timeout(IDLE_TIMEOUT, events.frame()).await.ok()??.ok()?;
             let chunk = frame.into_data().ok()?;
             let last_two = chunk.iter().skip(chunk.len().saturating_sub(2));
             let tail = last_two.fold(self.tail, |[_, last], byte| [last, *byte]);
-            self.to.send_data(chunk).await.ok()?;
+            self.sender.send_data(chunk).await.ok()?;
             self.tail = tail;
         }
     }

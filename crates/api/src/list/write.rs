@@ -12,7 +12,7 @@ use serde::Deserialize;
 use serde_json::value::{RawValue, to_raw_value};
 
 use crate::conditions;
-use crate::request::{millis, parse_object};
+use crate::request::{millis_option, parse_object};
 
 /// The header with the idempotency key.
 pub(crate) const KEY_HEADER: HeaderName = HeaderName::from_static("idempotency-key");
@@ -74,16 +74,16 @@ impl Write {
         let punctuation_bytes = if is_list { r#"{"values":[}"# } else { r#"{"value":"# }.len();
         let explained_bytes =
             punctuation_bytes + given.iter().map(|value| value.get().len() + 1).sum::<usize>();
-        if body.len() >= explained_bytes + conditions::BYTES_MIN {
-            conditions::refuse_in(body)?;
+        if body.len() >= explained_bytes + conditions::CONDITION_BYTES_MIN {
+            conditions::reject_in_body(body)?;
         }
-        let key = key_of(headers)?.map(|key| IdempotencyKey::of(&key));
+        let key = idempotency_key_text(headers)?.map(|key| IdempotencyKey::of(&key));
         let values = given.iter().map(|value| Bytes::copy_from_slice(value.get().as_bytes()));
         Ok(Self {
             values: values.collect(),
             key,
             wait: query.flag("wait", true)?,
-            timeout_ms: millis(query, "timeout_ms")?,
+            timeout_ms: millis_option(query, "timeout_ms")?,
             is_list,
         })
     }
@@ -91,7 +91,7 @@ impl Write {
 
 /// Returns the text of the caller's `Idempotency-Key`, if it has sent one. The header may be a
 /// quoted string as in RFC 8941: `"order-1"` is the same key as `order-1`.
-pub(crate) fn key_of(headers: &HeaderMap) -> Result<Option<Cow<'_, [u8]>>, Problem> {
+pub(crate) fn idempotency_key_text(headers: &HeaderMap) -> Result<Option<Cow<'_, [u8]>>, Problem> {
     let Some(header) = headers.get(KEY_HEADER) else { return Ok(None) };
     let wrong = |why: String| Problem::bad_request("Bad Idempotency-Key").detail(why);
     let key = match header.as_bytes() {
@@ -186,7 +186,8 @@ mod tests {
         let read = |key: &str| {
             let mut headers = HeaderMap::new();
             headers.insert("idempotency-key", key.parse().unwrap());
-            let key = key_of(&headers).map(|key| String::from_utf8(key.unwrap().into()).unwrap());
+            let key = idempotency_key_text(&headers)
+                .map(|key| String::from_utf8(key.unwrap().into()).unwrap());
             key.map_err(|problem| problem.status().as_u16())
         };
         for (written, key) in [

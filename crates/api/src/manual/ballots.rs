@@ -11,7 +11,7 @@ use paxosd_core::types::{
     Ballot, Batch, Command, CommandId, NodeId, Operation, Sequence, SessionId, Slot,
 };
 use paxosd_http::Problem;
-use paxosd_http::body::json as json_answer;
+use paxosd_http::body::json as json_response;
 use paxosd_node::Settings;
 use paxosd_node::acceptor::{AcceptorHandle, AcceptorState};
 use paxosd_node::client::problem::stopping;
@@ -112,7 +112,7 @@ impl BallotService {
             next_slot: next.map(Slot::get),
             trimmed_slot: trimmed_slot.get(),
         };
-        Ok(json_answer(StatusCode::OK, &body))
+        Ok(json_response(StatusCode::OK, &body))
     }
 
     /// Handles `POST /accept`: sends a phase 2 message to the acceptor. Without `slot`, the value
@@ -139,7 +139,7 @@ impl BallotService {
         let reply = self.ask_acceptor(accept).await?;
         let Reply::Vote { vote, .. } = reply else { return refused(&reply) };
         let slot = vote.slot.get();
-        Ok(json_answer(StatusCode::OK, &json!({ "status": "accepted", "slot": slot })))
+        Ok(json_response(StatusCode::OK, &json!({ "status": "accepted", "slot": slot })))
     }
 
     /// Returns the ballot that a request names. Fails if the proposal number belongs to another
@@ -207,7 +207,7 @@ fn refused(reply: &Reply) -> HttpResult {
         }
         Refusal::NotPromised => "This number was not promised: prepare it first".to_owned(),
     };
-    Ok(json_answer(StatusCode::OK, &json!({ "status": "rejected", "message": message })))
+    Ok(json_response(StatusCode::OK, &json!({ "status": "rejected", "message": message })))
 }
 
 /// Builds the batch for a hand-written value. Its session id is a hash of the request, so the same

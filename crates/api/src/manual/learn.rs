@@ -5,7 +5,7 @@ use hyper::{Request, StatusCode};
 use paxosd_config::Config;
 use paxosd_core::types::{AcceptorId, NodeId};
 use paxosd_http::Problem;
-use paxosd_http::body::json as json_answer;
+use paxosd_http::body::json as json_response;
 use paxosd_node::client::LocalLearner;
 use paxosd_node::client::problem::stopping;
 use paxosd_node::inbox::Input;
@@ -48,5 +48,5 @@ pub(crate) async fn learn(
     if learner.inbox.send(Input::Call(hint)).await.is_err() {
         return Err(stopping());
     }
-    Ok(json_answer(StatusCode::OK, &json!({ "status": "acknowledged" })))
+    Ok(json_response(StatusCode::OK, &json!({ "status": "acknowledged" })))
 }

@@ -79,7 +79,7 @@ pub(super) enum Endpoint {
     LookUpKeys,
     ScanRange,
     /// Rebuilds the result of an applied change from a learner's history.
-    RecallAnswer,
+    RebuildResult,
     /// Streams the keys as an etcd snapshot file.
     SaveKeys,
     StoreSummary,
@@ -114,7 +114,7 @@ pub(super) enum Endpoint {
     RevokeUser,
     RotateToken,
     /// Tells another node whether this node runs with `api.users`.
-    ObeysUsers,
+    UsersSupport,
     EtcdVersion,
     Etcd(Rpc),
 }
@@ -149,7 +149,7 @@ const READ_OR_WRITE: Needs = Needs::OnKeys(&Needs::OneOf(&[Right::Read, Right::W
 /// For the outcome of a write, which a caller that can only write must be able to query too.
 const OUTCOME: Needs = READ_OR_WRITE;
 /// For reading users and roles. The handler limits a user to its own entry and its own roles.
-const OWN_RIGHTS: Needs =
+const OWN_PERMISSIONS: Needs =
     Needs::OnKeys(&Needs::OneOf(&[Right::Read, Right::Write, Right::Administer]));
 
 /// The routes of every monitor port, which API ports serve too. None of them writes.
@@ -172,7 +172,7 @@ pub(super) const EVERY_ROLE: &[Route] = &[
     (Method::POST, "/gossip", Needs::Node, Endpoint::Gossip),
     (Method::GET, "/gossip/nodes", READ, Endpoint::GossipNodes),
     (Method::GET, link::PATH, Needs::Node, Endpoint::Peer),
-    (Method::GET, "/peer/users", Needs::Node, Endpoint::ObeysUsers),
+    (Method::GET, "/peer/users", Needs::Node, Endpoint::UsersSupport),
 ];
 
 /// Returns the routes that are specific to `role`. For a client node, they include etcd's API.
@@ -224,7 +224,7 @@ const fn own_routes(role: Role) -> &'static [Route] {
             (Method::GET, "/store/history", READ_KEYS, Endpoint::Overview(Overview::History)),
             (Method::POST, "/keys", Needs::Node, Endpoint::LookUpKeys),
             (Method::POST, "/ranges", Needs::Node, Endpoint::ScanRange),
-            (Method::POST, "/answers", Needs::Node, Endpoint::RecallAnswer),
+            (Method::POST, "/answers", Needs::Node, Endpoint::RebuildResult),
             (Method::POST, "/watch", Needs::Node, Endpoint::WatchKeys),
             (Method::GET, duplex::PATH, Needs::Node, Endpoint::OpenChannel),
             (Method::POST, "/saved-keys", Needs::Node, Endpoint::SaveKeys),
@@ -336,7 +336,7 @@ impl Endpoint {
             | Self::Key
             | Self::LookUpKeys
             | Self::ScanRange
-            | Self::RecallAnswer
+            | Self::RebuildResult
             | Self::SaveKeys
             | Self::ReadKeys
             | Self::PutKey
@@ -358,7 +358,7 @@ impl Endpoint {
             | Self::AddUser
             | Self::RevokeUser
             | Self::RotateToken
-            | Self::ObeysUsers => "/users",
+            | Self::UsersSupport => "/users",
             Self::EtcdVersion => "/version",
             Self::Etcd(rpc) => rpc.path(),
         }
@@ -406,14 +406,14 @@ const ETCD: &[Route] = &[
     route(Rpc::AuthEnable, ADMINISTER),
     route(Rpc::AuthDisable, ADMINISTER),
     route(Rpc::UserAdd, ADMINISTER),
-    route(Rpc::UserGet, OWN_RIGHTS),
+    route(Rpc::UserGet, OWN_PERMISSIONS),
     route(Rpc::UserList, ADMINISTER),
     route(Rpc::UserDelete, ADMINISTER),
     route(Rpc::UserChangePassword, ADMINISTER),
     route(Rpc::UserGrantRole, ADMINISTER),
     route(Rpc::UserRevokeRole, ADMINISTER),
     route(Rpc::RoleAdd, ADMINISTER),
-    route(Rpc::RoleGet, OWN_RIGHTS),
+    route(Rpc::RoleGet, OWN_PERMISSIONS),
     route(Rpc::RoleList, ADMINISTER),
     route(Rpc::RoleDelete, ADMINISTER),
     route(Rpc::RoleGrantPermission, ADMINISTER),

@@ -15,7 +15,7 @@ use super::*;
 
 const ROLES: [Role; 4] = [Role::Proposer, Role::Acceptor, Role::Learner, Role::Client];
 
-const RIGHTS: [Right; 5] =
+const PERMISSIONS: [Right; 5] =
     [Right::Read, Right::Write, Right::Administer, Right::Backup, Right::Monitor];
 
 fn all_routes() -> impl Iterator<Item = &'static Route> {
@@ -174,7 +174,7 @@ const DECISIONS: &[(&str, &str)] = &[
 
 #[test]
 fn every_route_of_every_role_refuses_callers_without_the_right_token_or_certificate() {
-    let tokens = RIGHTS.map(|right| Tokens::line(right.as_str(), right.as_str(), &[right]));
+    let tokens = PERMISSIONS.map(|right| Tokens::line(right.as_str(), right.as_str(), &[right]));
     let hash = Entry::hash_of("team");
     let tokens = format!(
         "{}- {{name: team, sha256: '{hash}', may: [read, write], prefixes: [a/]}}\n\
@@ -208,7 +208,7 @@ fn every_route_of_every_role_refuses_callers_without_the_right_token_or_certific
         ];
         assert_eq!(unknown, [expected(false, 401); 4], "{call}");
         assert_eq!(with_token(key), 200, "{call}");
-        for right in RIGHTS.map(Right::as_str) {
+        for right in PERMISSIONS.map(Right::as_str) {
             assert_eq!(with_token(right), expected(has(right), 403), "{call} {right}");
         }
         assert_eq!(with_token("team"), expected(has("prefix"), 403), "{call}");
@@ -220,13 +220,13 @@ fn every_route_of_every_role_refuses_callers_without_the_right_token_or_certific
             "{call}"
         );
         let plain = status(&encrypted, route, None, None);
-        assert_eq!(plain, if who.is_empty() { 200 } else { 403 }, "{call}");
+        assert_eq!(plain, if allowed.is_empty() { 200 } else { 403 }, "{call}");
     }
     assert!(missing.is_empty(), "there are no such routes: {missing:?}");
 }
 
 #[test]
-fn every_route_gives_the_users_of_the_table_exactly_their_rights() {
+fn every_route_gives_the_users_of_the_table_exactly_their_permissions() {
     let add = |name: &str, rest: &str| {
         let entry = format!("{{name: {name}, sha256: '{}', {rest}}}", Entry::hash_of(name));
         serde_yaml::from_str::<Entry>(&entry).unwrap().into_edit().unwrap()
@@ -237,7 +237,7 @@ fn every_route_gives_the_users_of_the_table_exactly_their_rights() {
         Edit::GrantRole("root".into(), "root".into()),
         add("team", "may: [read, write], prefixes: [a/]"),
     ];
-    edits.extend(RIGHTS.map(Right::as_str).map(|it| add(it, &format!("may: [{it}]"))));
+    edits.extend(PERMISSIONS.map(Right::as_str).map(|it| add(it, &format!("may: [{it}]"))));
     let (certificates, [root, team]) = node_and_callers(["root", "team"]);
     let key = "0123456789abcdef0123456789abcdef";
     let (keys, issuers) = (NodeKeys::parse(key).ok(), certificates.issuers().cloned());
@@ -261,7 +261,7 @@ fn every_route_gives_the_users_of_the_table_exactly_their_rights() {
             for token in [None, Some("unknown"), Some("paxosd-login.expired")] {
                 check(guard, token, None, false, 401);
             }
-            for right in RIGHTS.map(Right::as_str) {
+            for right in PERMISSIONS.map(Right::as_str) {
                 check(guard, Some(right), None, has(right), 403);
             }
             check(guard, Some("team"), None, has("prefix"), 403);
@@ -302,7 +302,7 @@ fn status(guard: &Guard, route: &Route, secret: Option<&str>, tls: Option<&Secur
 }
 
 #[test]
-fn the_manual_lists_every_route_with_the_rights_that_it_needs() {
+fn the_manual_lists_every_route_with_the_permissions_that_it_needs() {
     const PAGE: &str = "docs/reference/http-api.md";
     let page = read(PAGE);
     let rows = rows(&page, &["call", "permission"]);

@@ -22,7 +22,7 @@ pub(super) fn problem(
     let problem = missed.into_problem(method, path);
     // Mark the error, so that a client does not mistake this 404 for a missing key.
     let problem = if is_unknown_path { problem.member("no_route", true) } else { problem };
-    match server_of(config, me, method, path).filter(|_| is_unknown_path) {
+    match node_serving(config, me, method, path).filter(|_| is_unknown_path) {
         Some(node) => {
             let node = Target::listed(config, node);
             problem.hint(format!("{} serves it: {}{path}", node.name, node.url(&node.api)))
@@ -33,7 +33,7 @@ pub(super) fn problem(
 
 /// Returns a node that serves `path` on its API port. This is `me` if the caller used the monitor
 /// port by mistake, and otherwise the first node of another role with that route.
-fn server_of<'c>(
+fn node_serving<'c>(
     config: &'c Config,
     me: &'c NodeConfig,
     method: &Method,

@@ -8,7 +8,7 @@ use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
 use paxosd_core::kv::{Child, Entry, KeyRange, Refusal, Scope, Store};
 use paxosd_core::types::Revision;
-use paxosd_http::body::json as json_answer;
+use paxosd_http::body::json as json_response;
 use paxosd_http::{Problem, Query};
 use paxosd_node::client::problem::refused;
 use serde_json::{Value, json};
@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use super::json::{
     check_read, describe, key_in, list, range_of, raw_value, single_key_response, with_bytes,
 };
-use super::{StoreService, allowed};
+use super::{StoreService, check_scope};
 use crate::request::{is_linearizable, timeout_of};
 use crate::response::HttpResult;
 
@@ -49,7 +49,7 @@ impl StoreService {
         let option = |name| query.bytes(name).unwrap_or_default();
         let prefix = option("prefix");
         let after = option("after");
-        allowed(scope, |scope| scope.check_read(&KeyRange::prefix(prefix.clone())))?;
+        check_scope(scope, |scope| scope.check_read(&KeyRange::prefix(prefix.clone())))?;
         let at = query.parse("revision")?.map(Revision::new);
         let store = self.store(query).await?;
         let read = move || {
@@ -57,12 +57,12 @@ impl StoreService {
             let body = if with_folders {
                 folder(store.children(prefix, &after, at)?, limit, with_values, revision)
             } else {
-                let keys = following(&after, prefix);
+                let keys = range_after(&after, prefix);
                 let bytes = |entry: &&Entry| bytes_of(entry, with_values);
                 let (entries, has_more) = page(store.entries(&keys, at)?, limit, bytes);
                 list(&entries, with_values, has_more, revision)
             };
-            Ok::<_, Refusal>(json_answer(StatusCode::OK, &body))
+            Ok::<_, Refusal>(json_response(StatusCode::OK, &body))
         };
         self.read_blocking(query, read).await?.map_err(refused)
     }
@@ -97,7 +97,7 @@ pub(super) fn limit_of(query: Query<'_>) -> Result<usize, Problem> {
 
 /// Returns the range of the keys with `prefix` that sort after the key `after`. If `after` is
 /// empty, the range has all keys with the prefix.
-fn following(after: &[u8], prefix: Bytes) -> KeyRange {
+fn range_after(after: &[u8], prefix: Bytes) -> KeyRange {
     KeyRange::prefix(prefix).not_before([after, &[0]].concat().into())
 }
 
@@ -127,7 +127,8 @@ pub(super) fn page<T>(
     limit: usize,
     bytes_of: impl Fn(&T) -> usize,
 ) -> (Vec<T>, bool) {
-    let (mut page, mut bytes) = (Vec::new(), 0);
+    let mut page = Vec::new();
+    let mut bytes = 0;
     for item in items {
         bytes += bytes_of(&item);
         if page.len() == limit || bytes > PAGE_BYTES && !page.is_empty() {
@@ -171,7 +172,7 @@ mod tests {
 
     #[test]
     fn a_page_ends_at_its_limit_in_keys_and_in_bytes() {
-        let all = following(b"", Bytes::new());
+        let all = range_after(b"", Bytes::new());
         let small = store(&["a", "b", "c", "d", "e"], 1);
         assert_eq!(read(&small, &all, 2, true), ("ab".to_owned(), true, 3));
         assert_eq!(read(&small, &all, 5, true), ("abcde".to_owned(), false, 5));
@@ -186,7 +187,7 @@ mod tests {
     fn the_next_page_begins_after_the_last_key() {
         let store = store(&["a", "b/1", "b/2", "b/3", "c"], 1);
         let names = |after: &[u8], prefix: &'static str| {
-            read(&store, &following(after, prefix.into()), 9, true).0
+            read(&store, &range_after(after, prefix.into()), 9, true).0
         };
         assert_eq!((names(b"", "b/"), names(b"b/1", "b/")), ("b/1b/2b/3".into(), "b/2b/3".into()));
         assert_eq!((names(b"b/3", "b/"), names(b"c", "b/")), (String::new(), String::new()));

@@ -12,7 +12,7 @@ use paxosd_node::client::problem::{RETRY, stopping};
 use tokio::task::spawn_blocking;
 
 use super::StoreService;
-use crate::response::{HttpResult, abort_unless};
+use crate::response::{HttpResult, finish_body};
 
 /// About how many bytes of the file are generated and sent at a time.
 const PART_BYTES: usize = 256 << 10;
@@ -34,13 +34,14 @@ impl StoreService {
         let snapshot = spawn_blocking(move || Snapshot::of(&store)).await;
         let snapshot = snapshot.map_err(|_| stopping())?;
         let bytes = snapshot.bytes();
-        let (mut to, gone, body) = Body::channel(1);
+        let (mut sender, disconnected, body) = Body::channel(1);
         let closing = self.streams.closing.clone();
         self.streams.tracker.spawn(async move {
             let _permit = permit;
-            let sent = closing.run_until_cancelled(send(snapshot, &mut to));
-            let is_complete = gone.run_until_cancelled(sent).await.flatten().unwrap_or(false);
-            abort_unless(is_complete, to);
+            let sent = closing.run_until_cancelled(send(snapshot, &mut sender));
+            let is_complete =
+                disconnected.run_until_cancelled(sent).await.flatten().unwrap_or(false);
+            finish_body(is_complete, sender);
         });
         let mut response = Response::new(body);
         response.headers_mut().insert(CONTENT_LENGTH, bytes.into());
@@ -50,7 +51,7 @@ impl StoreService {
 
 /// Generates the file in a blocking thread, and sends it part by part. Returns whether all of it
 /// was sent.
-async fn send(mut snapshot: Snapshot, to: &mut BodySender) -> bool {
+async fn send(mut snapshot: Snapshot, sender: &mut BodySender) -> bool {
     loop {
         let generating = spawn_blocking(move || {
             let mut part = Vec::with_capacity(PART_BYTES);
@@ -65,7 +66,7 @@ async fn send(mut snapshot: Snapshot, to: &mut BodySender) -> bool {
         if part.is_empty() {
             return true;
         }
-        if to.send_data(Bytes::from(part)).await.is_err() {
+        if sender.send_data(Bytes::from(part)).await.is_err() {
             return false;
         }
         snapshot = rest;

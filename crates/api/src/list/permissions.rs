@@ -15,12 +15,12 @@ use paxosd_node::Shared;
 use paxosd_node::client::confirm_users;
 
 use crate::request::is_linearizable;
-use crate::response::{HttpResult, abort_unless};
+use crate::response::{HttpResult, finish_body};
 use crate::revocation;
 
 /// Returns `response`, but lets its data through only while `caller` still has its permissions. A
 /// page is checked once, and a stream before each chunk. Only users from the log are checked.
-pub(crate) async fn while_allowed<B>(
+pub(crate) async fn guard_events<B>(
     shared: &Arc<Shared>,
     caller: &Admission,
     request: &Request<B>,
@@ -36,19 +36,19 @@ pub(crate) async fn while_allowed<B>(
         }
         return Ok(response);
     }
-    let (mut to, gone, body) = Body::channel(1);
+    let (mut sender, disconnected, body) = Body::channel(1);
     let mut events = std::mem::replace(response.body_mut(), body);
     let node = shared.clone();
     let caller = caller.clone();
-    shared.tracker.spawn(gone.run_until_cancelled_owned(async move {
+    shared.tracker.spawn(disconnected.run_until_cancelled_owned(async move {
         let pass_on = async {
             while let Some(frame) = events.frame().await {
                 confirm(&node, &caller).await.ok()?;
-                to.send(frame.ok()?).await.ok()?;
+                sender.send(frame.ok()?).await.ok()?;
             }
             Some(())
         };
-        abort_unless(pass_on.await.is_some(), to);
+        finish_body(pass_on.await.is_some(), sender);
     }));
     Ok(response)
 }
