@@ -69,7 +69,7 @@ struct Rules {
 /// The rules that apply to every write, in addition to its own.
 const ANY_WRITE: Rules = Rules {
     supported: &[],
-    rejected: &[("dryrun dry validateonly", "no call only pretends to write; read first")],
+    rejected: &[("dryrun dry validateonly", "writes have no dry run; read the data first")],
 };
 
 const PUT_KEY: Rules = Rules {
@@ -432,8 +432,8 @@ mod tests {
             ("PUT /keys/a?overwrite=False", "If-None-Match"),
             ("PUT /keys/a?ignore_value=true", "always writes"),
             ("PUT /keys/a?keep_lease", "?lease=ID"),
-            ("PUT /keys/a?dry_run=1", "pretends"),
-            ("DELETE /keys?prefix=a&dry-run", "pretends"),
+            ("PUT /keys/a?dry_run=1", "no dry run"),
+            ("DELETE /keys?prefix=a&dry-run", "no dry run"),
             ("DELETE /keys?prefix=a&recursive=0", "one key"),
             ("GET /keys?order=desc&limit=1", "can sort"),
             ("GET /keys?min_mod_revision=7", "by their revisions"),

@@ -130,7 +130,7 @@ pub(super) fn key_or_prefix(query: Query<'_>) -> Result<KeyRange, Problem> {
         (Some(key), None) if !key.is_empty() => Ok(KeyRange::One(key)),
         (None, prefix) => Ok(KeyRange::prefix(prefix.unwrap_or_default())),
         (Some(_), _) => Err(Problem::bad_request("Bad query")
-            .detail("`key` is empty, or there is `prefix` beside it")
+            .detail("`key` is empty, or is combined with `prefix`")
             .hint("write key=KEY or prefix=TEXT, or neither to watch all keys")),
     }
 }

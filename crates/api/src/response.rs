@@ -44,7 +44,7 @@ impl Fields {
 
     /// Adds a field.
     pub(super) fn with(mut self, name: &str, value: &impl Serialize) -> Self {
-        let value = to_raw_value(value).expect("an answer holds nothing without a JSON form");
+        let value = to_raw_value(value).expect("every field of a response can be serialized");
         self.0.insert(name.to_owned(), value);
         self
     }

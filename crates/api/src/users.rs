@@ -278,7 +278,9 @@ impl UsersService {
                 return Err(explain());
             } else if refusal == Refusal::RoleExists {
                 let hint = "choose another name, or delete the role `paxosd:NAME` with etcdctl";
-                return Err(Problem::conflict("Not possible").detail("its role exists").hint(hint));
+                return Err(Problem::conflict("Not possible")
+                    .detail("the role of this user exists already")
+                    .hint(hint));
             } else if refusal == Refusal::InvalidUsers {
                 let why = "the user `root` must stay while `auth enable` is in force";
                 return Err(Problem::conflict("Not possible").detail(why));

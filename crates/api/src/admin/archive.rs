@@ -96,15 +96,17 @@ impl ArchiveService {
         let age_ms: Option<u64> = query.parse("age_ms")?;
         let learner = self.caught_up_learner().await?;
         let permit = self.increments.clone().try_acquire_owned();
-        let permit = permit.map_err(|_| backup_unavailable("too many archivers ask at once"))?;
+        let permit =
+            permit.map_err(|_| backup_unavailable("it is serving too many archivers at once"))?;
         let (head, contents, _) = backup::head(learner, false).await?;
         let continuation = read_stored_log(learner, contents.slot, move |log| {
             let head = head.anchored(log)?;
             Ok(head.follows(tip, log)?.then(|| (head, log.start.marks.before(tip.slot.next()))))
         });
         let (head, mark) = continuation.await?.ok_or_else(|| {
-            Problem::gone("The chain cannot go on")
-                .detail("this learner has deleted its next slots, or has another history")
+            Problem::gone("The chain cannot go on").detail(
+                "this learner has deleted the slots after the chain, or has another history",
+            )
         })?;
         // The request also reports how far the archive reaches and how old it is, so that the node
         // can warn about an archive that falls behind.

@@ -434,7 +434,7 @@ impl EtcdCall {
 /// Returns the error for a result whose kind does not match the request. A correct learner never
 /// sends such a result.
 fn unexpected_result() -> Error {
-    Error::new(Code::Unknown, "a learner gave an unexpected answer")
+    Error::new(Code::Unknown, "a learner sent an unexpected reply")
 }
 
 #[cfg(test)]

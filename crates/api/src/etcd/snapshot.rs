@@ -28,7 +28,7 @@ impl EtcdCall {
     /// Fetches the snapshot file from a learner, and sends it on in messages. A node that is cut
     /// off takes a stale snapshot, because recovery from a lost quorum needs one.
     async fn forward_snapshot(&self, responses: &mut ResponseStream) -> Result<(), Error> {
-        let interrupted = || Error::unavailable("the learner that made the snapshot broke off");
+        let interrupted = || Error::unavailable("the learner stopped sending the snapshot");
         let shared = &self.service.shared;
         let kv = &self.service.kv;
         let lacks_quorum = kv.revision(true, self.timeout()).await.is_err() && shared.is_cut_off();

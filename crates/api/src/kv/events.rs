@@ -50,7 +50,7 @@ impl KvService {
         let started = tokio::time::timeout(timeout, started).await.ok().flatten();
         let first = started.ok_or_else(|| {
             Problem::unavailable("No learners available", RETRY)
-                .detail("no learner answered that reaches a quorum of acceptors")
+                .detail("no learner that reaches a quorum of acceptors has responded")
         })??;
         let (sender, disconnected, body) = Body::channel(CHUNKS_MAX);
         let kv = self.kv.clone();

@@ -160,7 +160,7 @@ impl KvService {
         let remaining = told_ttl(ttl, self.clock.uptime().saturating_sub(received));
         let ttl = remaining.ok_or_else(|| {
             Problem::unavailable("The answer is too late", RETRY)
-                .detail("the lease may have ended before its holder gets this answer")
+                .detail("the lease may expire before its holder receives this response")
                 .outcome(Outcome::Unknown)
                 .hint("send the request again, and use a longer ttl")
         })?;

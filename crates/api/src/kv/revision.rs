@@ -37,7 +37,7 @@ impl KvService {
         drop(body);
         if above > RAISE_MAX {
             return Err(Problem::bad_request("The revision is too high")
-                .detail("programs that read JSON could not tell the later ones apart")
+                .detail("JSON parsers could not represent the later revisions exactly")
                 .hint(format!("name a revision of at most {RAISE_MAX}")));
         }
         let timeout = timeout_of(&self.settings.config(), Query::of(request.uri()))?;

@@ -151,14 +151,12 @@ fn condition(headers: &HeaderMap, key: &Bytes) -> Result<Option<Compare>, Proble
         (Some(tag), None) => {
             let tag = tag.to_str().unwrap_or_default().trim().trim_matches('"');
             let revision = tag.parse().ok().filter(|revision| *revision > 0);
-            let hint = "write the revision of the key, as the ETag of an answer has it";
+            let hint = "write the revision of the key, as in the ETag header of a response";
             let revision = revision.ok_or_else(|| wrong("If-Match", hint))?;
             Ok(compare(Relation::Equal, revision))
         }
         (None, Some(tag)) if tag == "*" => Ok(compare(Relation::Equal, 0)),
-        (_, Some(_)) => {
-            Err(wrong("If-None-Match", "write If-None-Match: *, and no If-Match beside it"))
-        }
+        (_, Some(_)) => Err(wrong("If-None-Match", "write If-None-Match: *, and omit If-Match")),
     }
 }
 

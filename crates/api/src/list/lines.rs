@@ -354,7 +354,7 @@ impl Reader {
 async fn shared_permit(bytes: usize) -> Result<Permit, Problem> {
     timeout(IDLE_TIMEOUT, Budgets::of_process().lines.take(bytes)).await.map_err(|_| {
         Problem::too_many_requests("Too many lines in flight", RETRY)
-            .detail("the lines of other requests take all the memory there is for them")
+            .detail("other requests are using all the memory that is reserved for lines")
     })
 }
 

@@ -233,7 +233,7 @@ fn response(body: Body) -> Response<Body> {
 /// Returns the 429 error for when slow callers have used up the memory budget for responses.
 fn out_of_memory_error() -> Problem {
     Problem::too_many_requests("Too many answers wait for their callers", RETRY)
-        .detail("the memory for answers is in use by callers who read slowly")
+        .detail("the memory for responses is in use by callers who read slowly")
         .hint("try again, or read from another learner")
 }
 
