@@ -1,4 +1,5 @@
-//! `paxosd users`: adds, lists and revokes the users in the log, and rotates their tokens.
+//! `paxosd users`: adds, lists and revokes the users that the replicated log stores, and rotates
+//! their tokens.
 
 use hyper::Method;
 use paxosd_client::internal::{Call, Effect};
@@ -15,27 +16,32 @@ use crate::output::exit::Failure;
 use crate::output::{self, NOTHING, Table, shown};
 use crate::services::token::secret;
 
+/// The response to the calls below `/users`.
 #[derive(Deserialize)]
 struct Answer {
+    /// Whether the cluster requires callers to authenticate.
     in_force: bool,
     #[serde(default)]
     users: Vec<User>,
+    /// The names of the callers in the token file.
     #[serde(default)]
     in_file: Vec<String>,
 }
 
+/// A user, as `GET /users` lists it.
 #[derive(Deserialize)]
 struct User {
     name: String,
     credential: String,
     roles: Vec<String>,
     may: Vec<String>,
+    /// Whether the user may access only some of the keys.
     is_limited: bool,
     prefixes: Vec<String>,
     read_prefixes: Vec<String>,
 }
 
-/// Does what `args` say.
+/// Runs a subcommand of `paxosd users`.
 pub(crate) async fn users(args: UsersArgs, env: &Env) -> Result<(), Failure> {
     match args.order {
         UsersCommand::Add(user) => add(&user, env).await,
@@ -46,9 +52,9 @@ pub(crate) async fn users(args: UsersArgs, env: &Env) -> Result<(), Failure> {
         UsersCommand::Revoke { name, gateways } => {
             let path = format!("/users/{}", utf8_percent_encode(&name, NON_ALPHANUMERIC));
             let doubt = doubting("the user is revoked", "it is safe to try again");
-            let text = |answer: Answer| {
-                answer.warn();
-                if answer.in_file.contains(&name) {
+            let text = |response: Answer| {
+                response.warn();
+                if response.in_file.contains(&name) {
                     output::complain("warning: the token file still has a caller of that name");
                 }
                 format!("ok: {} is revoked", shown(name.as_bytes()))
@@ -60,6 +66,7 @@ pub(crate) async fn users(args: UsersArgs, env: &Env) -> Result<(), Failure> {
     }
 }
 
+/// Adds `user` and prints its new token. The cluster receives only the hash of the token.
 async fn add(user: &NewUser, env: &Env) -> Result<(), Failure> {
     let token = user.common_name.is_none().then(secret);
     let fields = [
@@ -75,37 +82,46 @@ async fn add(user: &NewUser, env: &Env) -> Result<(), Failure> {
     let call = Call::post(Effect::Write, "/users", &entry)?;
     let added = connect(&user.gateways, env).await?.call::<Answer>(call).await;
     let hint = "revoke the user if `paxosd users list` shows it, and add it again";
-    let answer = match added.map_err(doubting("the user was added", hint)) {
+    let response = match added.map_err(doubting("the user was added", hint)) {
         Err(failure) if user.gateways.output == Format::Json => return output::raw(Err(failure)),
         reply => reply?,
     };
-    answer.warn();
+    response.warn();
     output::line(&match user.gateways.output {
         Format::Json => {
-            json!({ "ok": true, "token": token, "in_force": answer.in_force }).to_string()
+            json!({ "ok": true, "token": token, "in_force": response.in_force }).to_string()
         }
         Format::Text => token.unwrap_or_else(|| format!("ok: {} is added", user.name)),
     })
     .map_err(|failure| failure.hint("the user is added; revoke it, and add it again"))
 }
 
-async fn rotate(name: &str, finish: bool, to: &GatewayArgs, env: &Env) -> Result<(), Failure> {
+/// Gives the user `name` a new token beside the old token. With `finish`, invalidates the old token
+/// instead.
+async fn rotate(
+    name: &str,
+    finish: bool,
+    gateways: &GatewayArgs,
+    env: &Env,
+) -> Result<(), Failure> {
     let token = (!finish).then(secret);
     let body = json!({ "sha256": token.as_deref().map(Entry::hash_of), "finish": finish });
     let path = format!("/users/{}/token", utf8_percent_encode(name, NON_ALPHANUMERIC));
-    let done =
-        connect(to, env).await?.call::<Answer>(Call::post(Effect::Write, &path, &body)?).await;
+    let done = connect(gateways, env)
+        .await?
+        .call::<Answer>(Call::post(Effect::Write, &path, &body)?)
+        .await;
     match done.map_err(doubting("the token has changed", "run the same command again")) {
-        Err(failure) if to.output == Format::Json => return output::raw(Err(failure)),
+        Err(failure) if gateways.output == Format::Json => return output::raw(Err(failure)),
         reply => reply?.warn(),
     }
     if !finish {
         output::complain(
             "the old token works until you run this command with --finish;\nwithout --finish, \
-             another run ends this new token",
+             another run invalidates this new token",
         );
     }
-    output::line(&match to.output {
+    output::line(&match gateways.output {
         Format::Json => json!({ "ok": true, "token": token }).to_string(),
         Format::Text => token.unwrap_or_else(|| "ok: only the newest token works".to_owned()),
     })
@@ -116,26 +132,27 @@ async fn list(gateways: &GatewayArgs, env: &Env) -> Result<(), Failure> {
     if gateways.output == Format::Json {
         return output::json(reply);
     }
-    let answer = reply?;
+    let response = reply?;
     let mut table = Table::new([("NAME", 0), ("SHOWS", 1), ("MAY", 0), ("KEYS", 0)]);
-    for user in &answer.users {
+    for user in &response.users {
         let may = if user.may.is_empty() { NOTHING.to_owned() } else { user.may.join(",") };
         let cells = [&user.name, &user.credential, &may, &user.keys()];
         table.row(cells.map(|text| shown(text.as_bytes()).into()));
     }
     output::line(&table.render(output::takes_colour(env), output::width()))?;
-    if !answer.in_file.is_empty() {
-        output::complain(&format!("the token file also has {}", answer.in_file.join(", ")));
+    if !response.in_file.is_empty() {
+        output::complain(&format!("the token file also has {}", response.in_file.join(", ")));
     }
-    answer.warn();
+    response.warn();
     Ok(())
 }
 
 impl Answer {
+    /// Warns if the cluster does not require authentication, so that users have no effect yet.
     fn warn(&self) {
         if !self.in_force {
             output::complain(
-                "warning: callers need not be users yet\n  hint: name a file in api.tokens_file, \
+                "warning: authentication is not enabled yet\n  hint: name a file in api.tokens_file, \
                  which may be empty, or run `etcdctl auth enable`",
             );
         }
@@ -143,6 +160,7 @@ impl Answer {
 }
 
 impl User {
+    /// Returns the cell of the `KEYS` column: the keys that this user may access.
     fn keys(&self) -> String {
         if !self.may.iter().any(|right| right == "read" || right == "write") {
             NOTHING.to_owned()
@@ -152,7 +170,8 @@ impl User {
             let read_only = self.read_prefixes.iter().map(|prefix| format!("{prefix} (read)"));
             self.prefixes.iter().cloned().chain(read_only).collect::<Vec<_>>().join(", ")
         } else {
-            // Roles of etcd can have any ranges.
+            // A role that was created through etcd's API can have arbitrary key ranges, so show
+            // only the names of the roles.
             format!("roles: {}", self.roles.join(", "))
         }
     }

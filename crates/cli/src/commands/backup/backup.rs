@@ -17,10 +17,11 @@ use crate::output::exit::{Exit, Failure};
 use crate::output::{self, counted};
 use crate::services::backup_file::{STANDARD, begin, input, keys_in, unusable, unwritten};
 
-/// How long a learner may take to begin.
+/// How long a learner may take to begin its response.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a learner may be silent. While clients write, it pauses between the parts.
+/// How long a learner may send nothing. While clients write, the learner pauses between the parts
+/// of the backup.
 const SILENCE_MAX: Duration = Duration::from_secs(120);
 
 /// Writes a backup, or checks one.
@@ -28,8 +29,8 @@ pub(crate) async fn backup(args: BackupArgs, env: &Env) -> Result<(), Failure> {
     if args.check {
         return output::line(&check(input(&args.file)?, &args.file)?);
     }
-    let is_standard = args.file == Path::new(STANDARD);
-    if !is_standard {
+    let is_stdout = args.file == Path::new(STANDARD);
+    if !is_stdout {
         Replacement::check(&args.file).map_err(|error| {
             unwritten(&args.file, &error).hint("name a file, or `-` for standard output")
         })?;
@@ -40,7 +41,7 @@ pub(crate) async fn backup(args: BackupArgs, env: &Env) -> Result<(), Failure> {
         None => nodes.with_role(Role::Learner).collect(),
     };
     let mut stream = Stream::open(&nodes, &mut learners, args.stale).await?;
-    if is_standard {
+    if is_stdout {
         while let Some(bytes) = stream.next().await? {
             if !output::data_if_read(&bytes)? {
                 let message = "the backup is not complete: its reader has closed the pipe";
@@ -49,9 +50,11 @@ pub(crate) async fn backup(args: BackupArgs, env: &Env) -> Result<(), Failure> {
         }
         return Ok(());
     }
+    // If a learner fails midway, start again with another one. That is not possible on standard
+    // output, where bytes cannot be taken back.
     loop {
         let failure = match save(stream, &args.file).await? {
-            Ok(found) => return output::line(&found),
+            Ok(summary) => return output::line(&summary),
             Err(failure) => failure,
         };
         let Ok(next) = Stream::open(&nodes, &mut learners, args.stale).await else {
@@ -62,12 +65,13 @@ pub(crate) async fn backup(args: BackupArgs, env: &Env) -> Result<(), Failure> {
     }
 }
 
-/// Writes `stream` into `file`, and says what it contains. The inner failure is the learner's.
+/// Writes `stream` into `file`, and returns a summary of the backup. The inner error means that the
+/// learner has failed, so another learner may succeed. The outer error is a local I/O error.
 async fn save(mut stream: Stream, file: &Path) -> Result<Result<String, Failure>, Failure> {
     // An older backup stays until the new one is complete and checked.
     let failed = |error| unwritten(file, &error);
     let mut new = begin(file).map_err(failed)?;
-    let found = loop {
+    let summary = loop {
         match stream.next().await {
             Ok(Some(bytes)) => new.file.write_all(&bytes).map_err(failed)?,
             Ok(None) => {
@@ -77,22 +81,24 @@ async fn save(mut stream: Stream, file: &Path) -> Result<Result<String, Failure>
             Err(failure) => break Err(failure),
         }
     };
-    if found.is_ok() {
+    if summary.is_ok() {
         new.finish().map_err(failed)?;
     }
-    Ok(found)
+    Ok(summary)
 }
 
-/// Reads the whole backup `file` from `bytes`, and says what it contains.
+/// Reads the backup `file` from `bytes` to its end, and returns a summary of its contents.
 fn check(bytes: Box<dyn Read + '_>, file: &Path) -> Result<String, Failure> {
     let broken = |error| unusable(file, &error);
     let mut backup = Backup::open(bytes).map_err(broken)?;
-    let (deleted, before) = (backup.log().index(), backup.log().count());
+    let deleted = backup.log().index();
+    let count_before = backup.log().count();
     while backup.slots().map_err(broken)?.is_some() {}
-    let (first, old) = backup.old_values().unwrap_or((deleted.next(), 0));
-    let count = old + backup.log().count() - before;
+    let (first, old_count) = backup.old_values().unwrap_or((deleted.next(), 0));
+    let count = old_count + backup.log().count() - count_before;
     let Contents { epoch, index, .. } = backup.contents();
-    let (values, keys) = (counted(count, "value"), keys_in(backup.log().store()));
+    let values = counted(count, "value");
+    let keys = keys_in(backup.log().store());
     let range = if count == 0 {
         format!("the next one gets an index above {index}")
     } else {
@@ -101,14 +107,15 @@ fn check(bytes: Box<dyn Read + '_>, file: &Path) -> Result<String, Failure> {
     Ok(format!("The backup of cluster `{}` is complete: {values}, {range}; {keys}.", epoch.cluster))
 }
 
-/// A backup on its way from a learner.
+/// A backup that is being downloaded from a learner.
 struct Stream {
     learner: String,
     body: Answer,
 }
 
 impl Stream {
-    /// Asks the `learners` in turn until one sends a backup, and removes that one from them.
+    /// Requests a backup from each of `learners` in turn until one responds. Removes that learner
+    /// from the list, so that a retry uses another.
     async fn open(
         nodes: &Nodes,
         learners: &mut Vec<&Node>,
@@ -119,8 +126,8 @@ impl Stream {
             return Err(Failure::new(Exit::Error, "the cluster has no learner"));
         }
         let client = client_of(&nodes.client, learners.iter().map(|node| &node.api), TIMEOUT)?;
-        let asked = client.ask(&Call::get(path).untimed()).await;
-        let body = asked.map_err(|error| Failure::from(error).offering(&[hints::STALE]))?;
+        let response = client.ask(&Call::get(path).untimed()).await;
+        let body = response.map_err(|error| Failure::from(error).offering(&[hints::STALE]))?;
         let learner = learners.remove(body.node).name.clone();
         if !body.is_stream() {
             return Err(Failure::new(Exit::Error, format!("{learner} did not send a backup")));
@@ -128,7 +135,7 @@ impl Stream {
         Ok(Self { learner, body })
     }
 
-    /// The next bytes. Returns `None` at the end.
+    /// Returns the next chunk, or `None` at the end of the backup.
     async fn next(&mut self) -> Result<Option<Bytes>, Failure> {
         let broken = |why| {
             let message = format!("the backup from {} broke off: {why}", self.learner);

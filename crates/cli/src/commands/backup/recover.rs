@@ -1,5 +1,5 @@
-//! `paxosd recover`: begins a new cluster with what is left of one that has lost most of its
-//! acceptors.
+//! `paxosd recover`: founds a new cluster from the surviving data of a cluster that has lost a
+//! majority of its acceptors.
 
 use std::error::Error;
 use std::{io, iter};
@@ -15,20 +15,22 @@ use crate::output::exit::{Exit, Failure};
 use crate::services::backup_file::keys_in;
 use crate::services::restore::Founder;
 
+/// The hint for a new cluster that has the same name as the old cluster.
 const RENAME: &str = "change `cluster.name` in the configuration of all machines, so that no old \
                       node can join the new cluster";
 
-/// With etcd's flags, the name of the cluster follows from those of its first members.
+/// Replaces `RENAME` for a cluster that uses etcd's flags. The name of such a cluster is derived
+/// from the names of its first members.
 const RENAME_MEMBERS: &str = "move the old directories away, and give the members new names:
     paxosd init --restore NEW-NAME=PEER-URL,...
   That prints their flags. In place of its restore, run:
     paxosd recover OLD-DIR --skip-to auto --config member.yaml --name NAME";
 
-/// Says what is left, asks, and begins the new cluster.
+/// Reports the surviving data, asks for confirmation, and founds the new cluster.
 pub(crate) fn recover(args: &RecoverArgs, env: &Env) -> Result<(), Failure> {
     let mut founder = Founder::of(&args.founder, env)?;
-    // The values that only acceptors have come after the skipped indices, so the skip is a part of
-    // what is found.
+    // Values that only acceptors have are numbered after the skipped indices. So `Survivors`
+    // applies the skip, and the founder must not apply it again.
     let skip_to = founder.continuation.skip_to.take();
     let (_, now_ms) = founder.settings;
     let found = Survivors::find(&args.places, skip_to, now_ms).map_err(refused)?;
@@ -55,23 +57,24 @@ pub(crate) fn recover(args: &RecoverArgs, env: &Env) -> Result<(), Failure> {
     founder.begin_with(found.into_backup().map_err(broken)?, broken)
 }
 
-/// What is left, and what may be missing.
+/// Returns the report for the operator: which data has survived, and which may be lost.
 fn report(found: &Survivors, founder: &Founder, skip_to: Option<Index>) -> String {
-    let Survivors { learners, acceptors: (here, all), delivered, left_out, .. } = found;
-    let (oldest, newest) = (found.oldest(), found.contents().index);
+    let Survivors { learners, acceptors: (surviving, total), delivered, left_out, .. } = found;
+    let oldest = found.oldest();
+    let newest = found.contents().index;
     let mut lines = vec!["Found:".to_owned()];
     let learners = learners.iter();
     lines.extend(
         learners.map(|(name, index)| format!("  {name} with the values up to index {index}")),
     );
-    lines.push(format!("  {here} of {all} acceptors"));
+    lines.push(format!("  {surviving} of {total} acceptors"));
     lines.extend(found.torn.iter().map(|(name, Torn { position, reason, .. })| {
         format!("The last batch of {name} is left out. It has {reason}, at {position}.")
     }));
     if !found.damaged.is_empty() {
         lines.push(format!(
-            "Damaged: {}. Such an acceptor counts as missing, but its sound votes are used. Such a \
-             learner gives only the values after the last one that it has lost.",
+            "Damaged: {}. Such an acceptor counts as missing, but its intact votes are used. Such \
+             a learner gives only the values after the last one that it has lost.",
             found.damaged.join(", ")
         ));
     }
@@ -79,20 +82,20 @@ fn report(found: &Survivors, founder: &Founder, skip_to: Option<Index>) -> Strin
         lines.push("Missing acceptors:".to_owned());
         lines.extend(found.missing.iter().map(|id| format!("  {}", name_of(*id, founder))));
     }
-    let dead = "If a majority of the old acceptors still runs or can come back, answer no.";
-    lines.extend([dead.to_owned(), String::new()]);
+    let caution = "If a majority of the old acceptors still runs or can come back, answer no.";
+    lines.extend([caution.to_owned(), String::new()]);
     let cluster = &founder.identity.cluster;
     lines.push(if oldest <= *delivered {
         format!("The new cluster `{cluster}` gets all values from index {oldest} to {delivered}.")
     } else {
         format!("The new cluster `{cluster}` gets no values from learners.")
     });
-    // From here on, callers may have seen something else.
-    let unsure = skip_to.unwrap_or_else(|| delivered.next());
-    if newest >= unsure {
+    // From this index on, callers of the old cluster may have seen different values.
+    let first_uncertain = skip_to.unwrap_or_else(|| delivered.next());
+    if newest >= first_uncertain {
         lines.push(format!(
-            "It also gets values that only acceptors have, as index {unsure} to {newest}. They may \
-             not have been confirmed."
+            "It also gets values that only acceptors have, as index {first_uncertain} to {newest}. \
+             They may not have been confirmed."
         ));
         if skip_to.is_none() {
             lines.push("Callers may have seen other values at these indices.".to_owned());
@@ -115,14 +118,15 @@ fn report(found: &Survivors, founder: &Founder, skip_to: Option<Index>) -> Strin
     }
     let how = if skip_to.is_some() { "use a higher --skip-to" } else { "add --skip-to auto" };
     lines.push(format!(
-        "The next value gets index {}. If your programs may have seen index {unsure} or a higher \
-         one, answer no, and {how}.",
+        "The next value gets index {}. If your programs may have seen index {first_uncertain} or a \
+         higher one, answer no, and {how}.",
         founder.next(newest)
     ));
     lines.join("\n")
 }
 
-/// The name of an old acceptor, if the new configuration still has it.
+/// Returns a name for the old acceptor `id`: its name in the new configuration, else the default
+/// name for that id, else the id itself.
 fn name_of(id: AcceptorId, founder: &Founder) -> String {
     let mut nodes = founder.config.nodes.iter();
     match nodes.find(|node| node.role == Role::Acceptor && AcceptorId(node.id) == id) {
@@ -133,18 +137,19 @@ fn name_of(id: AcceptorId, founder: &Founder) -> String {
     }
 }
 
-/// Asks whether to begin.
+/// Prompts for confirmation on standard input. Returns `true` if the user agrees.
 fn is_agreed() -> Result<bool, Failure> {
     output::bytes(b"\nBegin the new cluster? [y/N] ")?;
     let mut answer = String::new();
     let read = io::stdin().read_line(&mut answer);
     if read.map_err(|error| Failure::io("read the answer", &error))? == 0 {
-        return Err(Failure::new(Exit::Error, "nobody has answered, so nothing was changed")
+        return Err(Failure::new(Exit::Error, "there was no input, so nothing was changed")
             .hint("in a script, add --yes"));
     }
     Ok(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()))
 }
 
+/// Converts `error` into a failure with the matching exit code and hint.
 fn refused(error: SurvivorsError) -> Failure {
     let hint = match &error {
         SurvivorsError::Majority { .. } => {
@@ -162,7 +167,7 @@ fn refused(error: SurvivorsError) -> Failure {
             "the data may be good: check the path, the user who runs this, and the mount"
         }
         SurvivorsError::Unreadable { .. } | SurvivorsError::Disk(_) => {
-            "if it has the last copy, run its node once: that saves what is sound; otherwise \
+            "if it has the last copy, run its node once: that saves the intact data; otherwise \
              leave this directory out"
         }
         SurvivorsError::Behind { .. } | SurvivorsError::Newer(_) => "",
@@ -182,7 +187,8 @@ fn refused(error: SurvivorsError) -> Failure {
     if hint.is_empty() { failure } else { failure.hint(hint) }
 }
 
-/// Whether the system did not let us read. If the disk cannot read the data, that is damage.
+/// Returns whether the operating system refused the read, for example because of permissions. The
+/// data may then be intact. A bad sector is damage, so it returns `false`.
 fn is_of_system(error: &SurvivorsError) -> bool {
     let error: &(dyn Error + 'static) = error;
     iter::successors(Some(error), |&error| error.source())

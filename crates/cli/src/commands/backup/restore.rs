@@ -1,5 +1,5 @@
-//! `paxosd restore`: creates the directory of a learner from a backup, an archive or a snapshot
-//! of etcd, and so a new cluster.
+//! `paxosd restore`: founds a new cluster by creating a learner's directory from a backup, an
+//! archive or a snapshot of etcd.
 
 use paxosd_config::Env;
 use paxosd_core::backup::archive::is_drill;
@@ -13,14 +13,14 @@ use crate::services::archive::{extract, is_archive, later_changes};
 use crate::services::backup_file::{input, unusable};
 use crate::services::restore::{Founder, etcd, machines};
 
-/// Restores the backup.
+/// Restores `args.file`, after detecting whether it is an archive, a snapshot of etcd or a backup.
 pub(crate) fn restore(args: &RestoreArgs, env: &Env) -> Result<(), Failure> {
     let founder = Founder::of(&args.founder, env)?;
     if is_archive(&args.file) {
         return restore_archive(args, &founder, env);
     }
     if args.moment != MomentArgs::default() {
-        // The archive may be mistyped, or not mounted.
+        // The path of the archive may be mistyped or not mounted.
         if !args.file.exists() {
             founder.begin()?;
         }
@@ -49,12 +49,15 @@ pub(crate) fn restore(args: &RestoreArgs, env: &Env) -> Result<(), Failure> {
     founder.advise(&epoch)
 }
 
+/// Restores the archive up to the requested moment, and warns if that undoes later changes of
+/// users.
 fn restore_archive(args: &RestoreArgs, founder: &Founder, env: &Env) -> Result<(), Failure> {
     founder.begin()?;
     let url = args.file.to_string_lossy();
     let extract = extract(&url, &args.moment, &founder.path, env)?;
     let broken = |error: BackupError| unusable(&args.file, &error);
-    let (epoch, slot) = (extract.epoch.clone(), extract.log.slot());
+    let epoch = extract.epoch.clone();
+    let slot = extract.log.slot();
     founder.begin_with(extract.into_backup().map_err(broken)?, broken)?;
     if !is_drill(&founder.identity.cluster) {
         ArchiveMetrics::expect_archiver(&founder.path, founder.settings.1);

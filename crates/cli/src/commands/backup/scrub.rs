@@ -16,20 +16,22 @@ use crate::connect::nodes::{Node, Nodes};
 use crate::output::exit::{Exit, Failure};
 use crate::output::{self, counted, printable};
 
-/// How long a node may take to answer.
+/// How long a node may take to respond.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How often to ask for the progress, and how often to print it.
+/// How often the progress is polled, and how often it is printed.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const PRINT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How long to wait for a repair that makes no progress.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Prints one line for each node. One node reads at a time, so a majority stays fast.
+/// Scrubs the nodes and prints one line for each. Only one node reads its files at a time, so a
+/// majority stays fast.
 pub(crate) async fn scrub(args: ScrubArgs, env: &Env) -> Result<(), Failure> {
     let nodes = Nodes::find(&args.at.urls, args.config.as_deref(), env).await?;
-    let (mut damaged, mut unchecked) = (Vec::new(), Vec::new());
+    let mut damaged = Vec::new();
+    let mut unchecked = Vec::new();
     for node in chosen(&nodes, &args.names)? {
         let text = match check(&nodes, node).await {
             Ok((first, files)) => {
@@ -61,58 +63,64 @@ pub(crate) async fn scrub(args: ScrubArgs, env: &Env) -> Result<(), Failure> {
         .hint("`paxosd why` says what to do"))
 }
 
-/// The nodes with files that `names` mean.
+/// Returns the acceptors and learners that `names` select, by node or by machine. Empty `names`
+/// select all of them. The other roles have no files.
 fn chosen<'n>(nodes: &'n Nodes, names: &[String]) -> Result<Vec<&'n Node>, Failure> {
     let has_files = |node: &&Node| matches!(node.role, Role::Acceptor | Role::Learner);
-    let (machines, mut meant) = (nodes.machines(), Vec::new());
+    let machines = nodes.machines();
+    let mut selected = Vec::new();
     for name in names {
         if let Some(machine) = machines.iter().find(|machine| machine.name == *name) {
-            meant.extend(&machine.nodes);
+            selected.extend(&machine.nodes);
             continue;
         }
         let node = Some(nodes.named(name)?).filter(has_files).ok_or_else(|| {
             Failure::new(Exit::Usage, format!("{name} has no files"))
                 .hint("name an acceptor or a learner")
         })?;
-        meant.push(&node.name);
+        selected.push(&node.name);
     }
     Ok(nodes
         .all
         .iter()
         .filter(has_files)
-        .filter(|it| names.is_empty() || meant.contains(&&it.name))
+        .filter(|node| names.is_empty() || selected.contains(&&node.name))
         .collect())
 }
 
-/// Waits for a pass of `node`, and then for its repairs. Returns its first and its last report.
+/// Starts a scrub pass on `node`, and waits for the pass and then for the repairs. Returns the
+/// node's first and last report.
 async fn check(nodes: &Nodes, node: &Node) -> Result<(FileReport, FileReport), Failure> {
     let first = call(nodes, node, Method::POST).await?;
     let mut files = first.clone();
-    let (wanted, mut printed, mut changed) = (files.scrub.wanted, Instant::now(), Instant::now());
-    while files.scrub.ended < wanted || !files.is_sound() && changed.elapsed() < REPAIR_TIMEOUT {
+    let wanted = files.scrub.wanted;
+    let mut printed_at = Instant::now();
+    let mut changed_at = Instant::now();
+    while files.scrub.ended < wanted || !files.is_sound() && changed_at.elapsed() < REPAIR_TIMEOUT {
         sleep(POLL_INTERVAL).await;
         let before = std::mem::replace(&mut files, call(nodes, node, Method::GET).await?);
         if files.scrub.wanted < wanted {
             return Err(Failure::new(Exit::Unavailable, "it has restarted meanwhile"));
         }
         if files != before {
-            changed = Instant::now();
-            if printed.elapsed() >= PRINT_INTERVAL {
+            changed_at = Instant::now();
+            if printed_at.elapsed() >= PRINT_INTERVAL {
                 let ScrubReport { checked, files, .. } = files.scrub;
                 output::complain(&format!("{}: {checked} of {files} files checked", node.name));
-                printed = changed;
+                printed_at = changed_at;
             }
         }
     }
     Ok((first, files))
 }
 
+/// Calls `/scrub` on `node`. `POST` requests a pass, and `GET` only reads the progress.
 async fn call(nodes: &Nodes, node: &Node, method: Method) -> Result<FileReport, Failure> {
     let call = Call::new(Effect::None, method, "/scrub").untimed();
     Ok(client_of(&nodes.client, [&node.api], TIMEOUT)?.call::<FileReport>(call).await?.into_inner())
 }
 
-/// What to say about a node that reported `first` before its pass, and `files` at the end.
+/// Describes the result for a node that reported `first` before its pass, and `files` at the end.
 fn outcome(first: &FileReport, files: &FileReport) -> String {
     let ScrubReport { files: count, found, error, .. } = &files.scrub;
     let count = counted(u64::try_from(*count).unwrap_or(u64::MAX), "file");
@@ -131,10 +139,10 @@ mod tests {
 
     #[test]
     fn a_repair_that_ends_during_the_command_is_reported() {
-        let sound = FileReport::default();
+        let intact = FileReport::default();
         let damaged = FileReport { has_aside: true, ..FileReport::default() };
-        assert!(outcome(&sound, &sound).ends_with("no damage"));
-        assert!(outcome(&damaged, &sound).ends_with("earlier damage is repaired"));
+        assert!(outcome(&intact, &intact).ends_with("no damage"));
+        assert!(outcome(&damaged, &intact).ends_with("earlier damage is repaired"));
         assert!(outcome(&damaged, &damaged).ends_with("earlier damage is not repaired yet"));
     }
 }

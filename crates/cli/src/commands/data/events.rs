@@ -1,4 +1,4 @@
-//! `paxosd events`: prints the values of the list by their names.
+//! `paxosd events`: prints the events in the list of values, selected by their key.
 
 use paxosd_client::{ErrorKind, Event};
 use paxosd_config::Env;
@@ -10,6 +10,7 @@ use crate::output::exit::Failure;
 use crate::output::pages::{on_one_line, tell};
 use crate::output::{self, shown};
 
+/// Prints the events page by page. Without `--from`, begins at the oldest value that still exists.
 pub(crate) async fn events(args: EventsArgs, env: &Env) -> Result<(), Failure> {
     let client = connect(&args.gateways, env).await?.with_stale_reads(args.stale).on_notice(tell);
     let name = args.prefix.unwrap_or_default().into_encoded_bytes();
@@ -19,7 +20,7 @@ pub(crate) async fn events(args: EventsArgs, env: &Env) -> Result<(), Failure> {
     };
     let mut events = from_oldest().from(args.from.unwrap_or(1));
     let mut next = events.next_page().await;
-    if args.from.is_none() && next.as_ref().is_err_and(|it| it.kind() == ErrorKind::Gone) {
+    if args.from.is_none() && next.as_ref().is_err_and(|error| error.kind() == ErrorKind::Gone) {
         output::complain("the oldest values of the list are deleted, so events may be missing");
         events = from_oldest();
         next = events.next_page().await;
@@ -27,13 +28,13 @@ pub(crate) async fn events(args: EventsArgs, env: &Env) -> Result<(), Failure> {
     let mut has_any = false;
     while let Some(page) = next.map_err(of_read)? {
         has_any |= !page.events.is_empty();
-        let is_read = match args.gateways.output {
+        let has_reader = match args.gateways.output {
             Format::Text => {
                 output::bytes_if_read(page.events.iter().map(line).collect::<String>().as_bytes())?
             }
             Format::Json => output::data_if_read(&on_one_line(page.json()))?,
         };
-        if !is_read {
+        if !has_reader {
             break;
         }
         next = events.next_page().await;

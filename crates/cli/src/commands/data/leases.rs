@@ -37,17 +37,18 @@ pub(crate) async fn leases(options: LeasesOptions, env: &Env) -> Result<(), Fail
     }
 }
 
-/// Renews a lease once, or with `keeps` until it has ended.
-async fn renew(args: &LeaseArgs, keeps: bool, env: &Env) -> Result<(), Failure> {
+/// Renews a lease once. With `keeps`, continues to renew it until it expires or is revoked.
+async fn renew(args: &LeaseArgs, keep_renewing: bool, env: &Env) -> Result<(), Failure> {
     let client = connect(&args.gateways, env).await?.on_notice(|notice| {
         if let Notice::Disconnected(error) = notice {
             output::complain(&error.to_string());
         }
     });
-    let (format, text) = (args.gateways.output, |ttl| format!("ok: it lasts {ttl} s"));
+    let format = args.gateways.output;
+    let text = |ttl| format!("ok: it lasts {ttl} s");
     let renewed = client.renew(args.id).await;
     output::answer(format, renewed.clone(), |lease| text(lease.ttl().as_secs()))?;
-    let (true, Ok(lease)) = (keeps, renewed) else { return Ok(()) };
+    let (true, Ok(lease)) = (keep_renewing, renewed) else { return Ok(()) };
     loop {
         output::answer(format, lease.next_renewal().await, |granted| text(granted.ttl))?;
     }
@@ -74,7 +75,7 @@ async fn list(args: &OverviewArgs, env: &Env) -> Result<(), Failure> {
             format!("{left}s").into(),
             format!("{ttl}s").into(),
             Cell::number(Some(key_count)),
-            keys.first().map_or_else(|| NOTHING.to_owned(), |it| shown(&it.key)).into(),
+            keys.first().map_or_else(|| NOTHING.to_owned(), |entry| shown(&entry.key)).into(),
         ]);
     };
     let has_more = overview.for_each(add_row).await.map_err(of_read)?;
@@ -85,20 +86,23 @@ async fn list(args: &OverviewArgs, env: &Env) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Ends the leases without keys that have been idle for at `least` so many seconds.
-async fn prune(least: Option<u64>, args: &GatewayArgs, env: &Env) -> Result<(), Failure> {
-    let (mut unused, mut recent) = (Vec::new(), 0_u64);
-    let sort = |LeaseStatus { id, ttl, idle, key_count, .. }| {
-        // Holders renew after a third of the time.
-        if key_count == 0 && idle >= least.unwrap_or(ttl.div_ceil(2)) {
+/// Revokes the leases without keys that have not been renewed for `least` seconds. The default is
+/// half of each lease's TTL.
+async fn prune(idle_min_s: Option<u64>, args: &GatewayArgs, env: &Env) -> Result<(), Failure> {
+    let mut unused = Vec::new();
+    let mut recent = 0_u64;
+    let classify = |LeaseStatus { id, ttl, idle, key_count, .. }| {
+        // A holder renews after a third of the TTL, so a lease that has been idle for half of it is
+        // probably abandoned.
+        if key_count == 0 && idle >= idle_min_s.unwrap_or(ttl.div_ceil(2)) {
             unused.push(id);
         } else if key_count == 0 {
             recent += 1;
         }
     };
     let client = connect(args, env).await?;
-    let sorted = client.overview("", u64::MAX).for_each(sort).await;
-    sorted.map_err(|error| Failure::from(error).offering(&[TIMEOUT]))?;
+    let classified = client.overview("", u64::MAX).for_each(classify).await;
+    classified.map_err(|error| Failure::from(error).offering(&[TIMEOUT]))?;
     let revoked = client.prune(&unused).await?;
     output::line(&match args.output {
         Format::Json => json!({ "revoked": revoked, "recent": recent }).to_string(),

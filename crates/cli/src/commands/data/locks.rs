@@ -35,8 +35,9 @@ pub(crate) async fn locks(args: &OverviewArgs, env: &Env) -> Result<(), Failure>
     Ok(())
 }
 
-/// Who has written a key of the queue. `paxosd lock` and elections say so in its value; locks of
-/// etcd's clients have none.
+/// Returns the name of the holder or waiter that wrote `key` into a lock's queue. `paxosd lock` and
+/// elections store the name as the value. The locks of etcd's clients have no value, so their lease
+/// is shown.
 fn owner(key: &Entry) -> String {
     match key.text() {
         None | Some("") => format!("lease {}", key.lease.unwrap_or_default()),

@@ -14,9 +14,11 @@ use crate::input::{self, standard_input};
 use crate::output::exit::{Exit, Failure};
 use crate::output::{self, shown};
 
+/// Applies the transaction and prints its results. Fails if its `else` branch ran.
 pub(crate) async fn txn(args: TxnArgs, env: &Env) -> Result<(), Failure> {
     let body = read(args.transaction)?;
-    let (client, txn) = (connect(&args.gateways, env).await?, Txn::from(body.clone()));
+    let client = connect(&args.gateways, env).await?;
+    let txn = Txn::from(body.clone());
     let done = match &args.key {
         Some(key) => client.txn_once(key, &txn).await,
         None => client.txn(&txn).await,
@@ -30,6 +32,7 @@ pub(crate) async fn txn(args: TxnArgs, env: &Env) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Parses the transaction in the argument `given`, or in standard input if that is `-`.
 fn read(given: String) -> Result<TxnBody, Failure> {
     let text = if given == "-" {
         input::as_text("standard input", standard_input()?.into())?
@@ -38,10 +41,10 @@ fn read(given: String) -> Result<TxnBody, Failure> {
     };
     let text = text.trim_start_matches('\u{feff}').trim();
     let wrong = |why: String| {
-        Failure::new(Exit::Usage, format!("this is no transaction: {why}"))
+        Failure::new(Exit::Usage, format!("invalid transaction: {why}"))
             .hint("`paxosd help txn` has an example; for a file, write `paxosd txn - < FILE`")
     };
-    // serde would also take an array, field by field.
+    // Serde would also accept an array as the fields of the struct.
     if !text.starts_with('{') {
         return Err(wrong("it must be a JSON object".to_owned()));
     }
@@ -50,17 +53,21 @@ fn read(given: String) -> Result<TxnBody, Failure> {
     Ok(body)
 }
 
-/// A script that has failed to find a revision writes `null`, and loses that condition.
+/// Warns about each `null` in a condition. A script that has failed to look up a revision writes
+/// `null`, which silently disables that condition.
 fn warn_of_nulls(text: &str) {
     let txn: Value = serde_json::from_str(text).unwrap_or_default();
     let conditions = txn.get("if").and_then(Value::as_array).into_iter().flatten();
-    for (name, _) in conditions.filter_map(Value::as_object).flatten().filter(|it| it.1.is_null()) {
+    for (name, _) in
+        conditions.filter_map(Value::as_object).flatten().filter(|field| field.1.is_null())
+    {
         output::complain(&format!(
             "warning: `{name}` of a condition is null, so it is not checked"
         ));
     }
 }
 
+/// Converts `error` into a failure. If the outcome is unknown, adds a hint on how to retry safely.
 fn explain(error: Error) -> Failure {
     let hint = error.idempotency_key().map_or_else(
         || "read the keys before you try again".to_owned(),
@@ -73,7 +80,7 @@ fn explain(error: Error) -> Failure {
     failure.about("it is not known whether the transaction was applied").first_hint(hint)
 }
 
-/// A line for the whole, and then the result of each operation, with tabs between its parts.
+/// Returns a summary line, followed by the result of each operation as tab-separated fields.
 fn describe(body: &TxnBody, result: &TxnResult) -> String {
     let (word, branch) =
         if result.succeeded { ("ok", &body.then) } else { ("else", &body.or_else) };
@@ -90,18 +97,22 @@ fn describe(body: &TxnBody, result: &TxnResult) -> String {
     text
 }
 
+/// Returns the output lines for one operation. A put has none.
 fn lines(action: &Action, result: &OpResult) -> Vec<String> {
     const OMITTED: &str = "(the history no longer has this result)";
     match action {
         Action::Put(_) => Vec::new(),
-        Action::Append(_) => Vec::from_iter(result.index.map(|it| format!("append\tindex {it}"))),
+        Action::Append(_) => {
+            Vec::from_iter(result.index.map(|index| format!("append\tindex {index}")))
+        }
         Action::Delete(_) if result.omitted => vec![format!("delete\t{OMITTED}")],
         Action::Delete(_) => vec![format!("delete\t{} deleted", result.deleted)],
         Action::Get(_) if result.omitted => vec![format!("get\t{OMITTED}")],
         Action::Get(_) if result.keys.is_empty() => vec!["get\t(no key)".to_owned()],
         Action::Get(_) => {
             let keys = result.keys.iter();
-            keys.map(|it| format!("get\t{}\t{}", shown(&it.key), shown(&it.value))).collect()
+            keys.map(|entry| format!("get\t{}\t{}", shown(&entry.key), shown(&entry.value)))
+                .collect()
         }
     }
 }

@@ -1,5 +1,5 @@
-//! `paxosd get`: sends an HTTP GET to one node, and prints the answer or a part of it.
-//! A stream of events is printed as it arrives.
+//! `paxosd get`: sends an HTTP GET to one node, and prints the response or a part of it. A stream
+//! of events is printed as it arrives.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::connect::nodes::Nodes;
 use crate::output;
 use crate::output::exit::{Exit, Failure};
 
-/// Sends the request and prints the answer.
+/// Sends the request and prints the response.
 pub(crate) async fn get(args: GetArgs, env: &Env) -> Result<(), Failure> {
     if !args.path.starts_with('/') || args.path.parse::<PathAndQuery>().is_err() {
         return Err(Failure::new(Exit::Usage, format!("`{}` is not a path", args.path))
@@ -29,16 +29,16 @@ pub(crate) async fn get(args: GetArgs, env: &Env) -> Result<(), Failure> {
     let client = client_of(&nodes.client, [endpoint], timeout)?;
     match (client.ask(&Call::get(&args.path).untimed()).await, &args.pick) {
         (Ok(stream), _) if stream.is_stream() => follow(stream, &args).await,
-        (Ok(answer), None) => output::raw(Ok(&answer.body)),
+        (Ok(response), None) => output::raw(Ok(&response.body)),
         (Err(error), None) => output::raw(Err(error.into())),
-        (answer, Some(pointer)) => {
-            output::bytes(part(&answer?.body, pointer, &args.fields)?.as_bytes())
+        (response, Some(pointer)) => {
+            output::bytes(part(&response?.body, pointer, &args.fields)?.as_bytes())
         }
     }
 }
 
-/// Prints what arrives on `stream`, or the wanted part of each event, until the node ends it or
-/// nobody reads the output any more.
+/// Prints the data of `stream`, or the selected part of each event, until the node closes the
+/// stream or standard output is closed.
 async fn follow(mut stream: Answer, args: &GetArgs) -> Result<(), Failure> {
     let broken = |why| {
         Failure::new(Exit::Unavailable, format!("the stream from {} broke off: {why}", args.name))
@@ -60,11 +60,12 @@ async fn follow(mut stream: Answer, args: &GetArgs) -> Result<(), Failure> {
     }
 }
 
-/// The part of `body` at `pointer`, as lines. With `fields`, each object is one line.
+/// Formats the part of `body` at the JSON `pointer` as lines. With `fields`, each object is one
+/// line.
 fn part(body: &[u8], pointer: &str, fields: &[String]) -> Result<String, Failure> {
-    let whole: &RawValue = serde_json::from_slice(body)
+    let document: &RawValue = serde_json::from_slice(body)
         .map_err(|error| Failure::new(Exit::Error, format!("the answer is not JSON: {error}")))?;
-    let part = pointed(whole, pointer).ok_or_else(|| {
+    let part = pointed(document, pointer).ok_or_else(|| {
         Failure::new(Exit::Error, format!("the answer has nothing at `{pointer}`"))
     })?;
     let text = part.get();
@@ -89,7 +90,7 @@ fn part(body: &[u8], pointer: &str, fields: &[String]) -> Result<String, Failure
     Ok(lines.join("\n"))
 }
 
-/// The members `fields` of `object`, with tabs between them. A missing member is `null`.
+/// Returns the members `fields` of `object`, separated by tabs. A missing member is `null`.
 fn record(object: &RawValue, fields: &[String]) -> Result<String, Failure> {
     let members: BTreeMap<String, &RawValue> = serde_json::from_str(object.get())
         .map_err(|_| Failure::new(Exit::Error, "--fields needs an object, or an array of them"))?;
@@ -97,13 +98,14 @@ fn record(object: &RawValue, fields: &[String]) -> Result<String, Failure> {
     Ok(fields.iter().map(member).collect::<Vec<_>>().join("\t"))
 }
 
-/// The value that a JSON pointer (RFC 6901) names. It keeps its text, to the last digit.
-fn pointed<'b>(whole: &'b RawValue, pointer: &str) -> Option<&'b RawValue> {
+/// Returns the value at a JSON pointer (RFC 6901). The value stays raw text, so that numbers keep
+/// all their digits.
+fn pointed<'b>(document: &'b RawValue, pointer: &str) -> Option<&'b RawValue> {
     let mut steps = pointer.split('/');
     if !steps.next()?.is_empty() {
         return None;
     }
-    steps.try_fold(whole, |value, step| {
+    steps.try_fold(document, |value, step| {
         if let Ok(elements) = serde_json::from_str::<Vec<&RawValue>>(value.get()) {
             return elements.get(step.parse::<usize>().ok()?).copied();
         }

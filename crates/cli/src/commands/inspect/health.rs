@@ -1,5 +1,5 @@
-//! `paxosd health`: tells people and the health checks of containers whether a node is healthy, or
-//! all nodes of a host.
+//! `paxosd health`: reports whether a node, or all nodes of a host, are healthy. It serves both
+//! people and the health checks of containers.
 
 use std::path::Path;
 use std::time::Duration;
@@ -20,11 +20,11 @@ use crate::endpoint::Endpoint;
 use crate::output;
 use crate::output::exit::{Exit, Failure};
 
-/// How long the node may take to answer. Docker and Kubernetes wait longer for a health check.
+/// How long the node may take to respond. Docker and Kubernetes wait longer for a health check.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Prints `healthy`, or fails. Every failure is an [`Exit::Error`], because Docker knows no other
-/// code.
+/// Prints `healthy`, or fails. Every failure is an [`Exit::Error`], because Docker defines no other
+/// exit code for a failed check.
 pub(crate) async fn health(args: HealthArgs, env: &Env) -> Result<(), Failure> {
     let as_error = |failure| Failure { exit: Exit::Error, ..failure };
     let endpoints = endpoints(&args, env).await.map_err(as_error)?;
@@ -42,15 +42,16 @@ pub(crate) async fn health(args: HealthArgs, env: &Env) -> Result<(), Failure> {
     output::line("healthy")
 }
 
-/// The nodes to check.
+/// Returns the endpoints of the nodes to check.
 async fn endpoints(args: &HealthArgs, env: &Env) -> Result<Vec<Endpoint>, Failure> {
     if let Some(url) = &args.url {
         return Ok(vec![url.clone()]);
     }
     let is_named = args.name.is_some() || args.host.is_some();
-    // The health check of a container is about its own node, whatever else its environment has.
+    // If the environment identifies a node, this is the health check of that node's container.
+    // Ignore any endpoints that the environment also has.
     let is_own =
-        !is_named && ["PAXOSD_NAME", "NODE_ID"].iter().any(|it| variable(env, it).is_some());
+        !is_named && ["PAXOSD_NAME", "NODE_ID"].iter().any(|name| variable(env, name).is_some());
     let urls = if is_own { None } else { told_urls(&[], args.config.as_deref(), env)? };
     let Some(urls) = urls else { return own_monitors(args, env) };
     if !is_named {
@@ -64,8 +65,9 @@ async fn endpoints(args: &HealthArgs, env: &Env) -> Result<Vec<Endpoint>, Failur
         return Ok(nodes.called(name)?.iter().map(|node| node.monitor.clone()).collect());
     }
     let host = args.host.as_deref().unwrap_or_default();
-    let is_there = |node: &&Node| node.api.address.host == host;
-    let found: Vec<_> = nodes.all.iter().filter(is_there).map(|it| it.monitor.clone()).collect();
+    let is_on_host = |node: &&Node| node.api.address.host == host;
+    let found: Vec<_> =
+        nodes.all.iter().filter(is_on_host).map(|node| node.monitor.clone()).collect();
     if found.is_empty() {
         return Err(Failure::new(Exit::Error, format!("the cluster has no node at `{host}`"))
             .hint("`paxosd status` shows all nodes"));
@@ -73,12 +75,12 @@ async fn endpoints(args: &HealthArgs, env: &Env) -> Result<Vec<Endpoint>, Failur
     Ok(found)
 }
 
-/// What is wrong with the node at `endpoint`, if anything is.
+/// Requests `/health` from `endpoint`. Returns the node's problem, or `None` if it is healthy.
 async fn health_problem_of(endpoint: &Endpoint, env: &Env) -> Result<Option<String>, Failure> {
     // Probes need no TLS, and a certificate is rarely valid for the address that they use.
     let tls = if endpoint.is_https { trusted(None, env)? } else { Tls::default() };
     let client = anonymous_client(tls);
-    let client = endpoint.cluster.clone().map_or(client.clone(), |it| client.within(it));
+    let client = endpoint.cluster.clone().map_or(client.clone(), |cluster| client.within(cluster));
     let reply = client
         .get(&endpoint.address, &endpoint.path("/health"), TIMEOUT)
         .await
@@ -86,16 +88,17 @@ async fn health_problem_of(endpoint: &Endpoint, env: &Env) -> Result<Option<Stri
     Ok(health_problem(&reply))
 }
 
-/// The monitor ports of the nodes to check. `args` or the environment name them. If no
-/// configuration file is named, they belong to the local cluster that runs here, or else to the
-/// usual file.
+/// Returns the monitor endpoints of the nodes that `args` or the environment name, according to a
+/// configuration file. If no file is named, uses that of the running `paxosd dev`, or else the
+/// default file.
 fn own_monitors(args: &HealthArgs, env: &Env) -> Result<Vec<Endpoint>, Failure> {
     let flag = args.config.as_deref();
     let running = if has_file(flag, env) { None } else { dev::running_config() };
-    let has_none = running.is_none() && !has_file(flag, env) && !Path::new(USUAL_FILE).exists();
+    let has_no_config =
+        running.is_none() && !has_file(flag, env) && !Path::new(USUAL_FILE).exists();
     let config = match &args.name {
-        // Without a file, a name can only mean the local cluster.
-        Some(_) if has_none => Ok(shipped_dev()?),
+        // Without any file, a name can only refer to a node of the default `paxosd dev` cluster.
+        Some(_) if has_no_config => Ok(shipped_dev()?),
         _ => load_running(&running.unwrap_or_else(|| config_file(flag, env)), env),
     };
     let found = config.and_then(|config| {
@@ -113,9 +116,10 @@ fn own_monitors(args: &HealthArgs, env: &Env) -> Result<Vec<Endpoint>, Failure> 
         Ok(nodes.into_iter().map(endpoint).collect())
     });
     found.map_err(|errors| {
-        let is_told = |name: &&str| env.get(*name).is_some_and(|value| !value.is_empty());
-        let is_beside_a_node = ["PAXOSD_CONFIG", "PAXOSD_NAME", "NODE_ID"].iter().any(is_told);
-        if is_beside_a_node || args.config.is_some() || args.name.is_some() || args.host.is_some() {
+        let is_set = |name: &&str| env.get(*name).is_some_and(|value| !value.is_empty());
+        let has_node_variables = ["PAXOSD_CONFIG", "PAXOSD_NAME", "NODE_ID"].iter().any(is_set);
+        if has_node_variables || args.config.is_some() || args.name.is_some() || args.host.is_some()
+        {
             return Failure::from(errors);
         }
         Failure::new(Exit::Error, "which node? No option and no variable names one")

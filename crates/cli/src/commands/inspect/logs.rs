@@ -20,22 +20,22 @@ use crate::endpoint::Endpoint;
 use crate::output;
 use crate::output::exit::{Exit, Failure, IS_IT_RUNNING};
 
-/// How long a node may take until its answer begins.
+/// How long a node may take to begin its response.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long to wait before a node that does not answer is asked again.
+/// How long to wait before reconnecting to a node that does not respond.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// How long one stream is read before the next one continues it.
+/// The maximum lifetime of one stream. After it, a new stream continues from the last event.
 const STREAM_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// How many events may wait to be printed.
 const WAITING_MAX: usize = 256;
 
-/// How many events of each node are asked for without `--limit`.
+/// How many events are requested from each node without `--limit`.
 const NEWEST: u32 = 10;
 
-/// Lines of the screen that are not for events: the heading, and the prompt that follows.
+/// The rows of the screen that are reserved for the heading and for the shell's next prompt.
 const OTHER_LINES: usize = 2;
 
 /// A terminal with this many columns is wide enough for the date and the kind of an event.
@@ -47,7 +47,7 @@ const NODE: &str = "NODE";
 /// How wide the lines are.
 #[derive(Debug, Clone, Copy)]
 struct Layout {
-    /// The length of the longest name.
+    /// The width of the column with the node names.
     names: usize,
     /// The columns of the terminal; `None` for a file or a pipe.
     columns: Option<usize>,
@@ -71,7 +71,7 @@ struct LogsPage {
     events: Vec<Event>,
 }
 
-/// The events of one node, or why it did not send them.
+/// The events of one node, or the reason why it did not send them.
 type Paged = Result<Vec<Event>, Failure>;
 
 /// A node whose events are shown.
@@ -82,18 +82,21 @@ struct LoggingNode {
     monitor: Endpoint,
 }
 
-/// The last event that was printed.
+/// The position of the last event printed for a node, from which a new stream continues.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Mark {
     seq: u64,
-    /// When it happened; unknown if the user gave only its number.
+    /// The time of the event, which reveals a restart of the node. `None` if the position comes
+    /// from `--since`.
     at: Option<String>,
 }
 
-/// News from a node that is followed.
+/// A message from the task that follows one node to the task that prints.
 enum Said {
     Event(Event),
+    /// The stream has failed, for this reason.
     Away(String),
+    /// The stream is open again after a failure.
     Back,
 }
 
@@ -112,8 +115,10 @@ pub(crate) async fn logs(args: LogsArgs, env: &Env) -> Result<(), Failure> {
     let layout = Layout { names, columns };
 
     let pages = pages(&sources, &args).await;
-    let is_refused = |page: &Paged| page.as_ref().is_err_and(|it| it.exit == Exit::Refused);
-    // `--follow` waits for nodes that are down, but waiting brings no token.
+    let is_refused =
+        |page: &Paged| page.as_ref().is_err_and(|failure| failure.exit == Exit::Refused);
+    // `--follow` waits for nodes that are down, but not if a node has refused the credentials:
+    // waiting would not help.
     if pages.iter().all(Result::is_err) && (!args.follow || pages.iter().any(is_refused)) {
         return Err(nobody(pages));
     }
@@ -127,7 +132,7 @@ pub(crate) async fn logs(args: LogsArgs, env: &Env) -> Result<(), Failure> {
             Err(failure) => output::complain(&failure.message),
         }
     }
-    // The clocks of the nodes may differ a little, and then so does the order.
+    // Merge by time. The clocks of the nodes may differ, so the order is only approximate.
     events.sort_by(|(_, one), (_, other)| one.at.cmp(&other.at));
     let mut lines: Vec<String> =
         events.into_iter().map(|(source, event)| line(&source.name, layout, event)).collect();
@@ -146,7 +151,8 @@ pub(crate) async fn logs(args: LogsArgs, env: &Env) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The failure when no node answered. A refusal stands for all, or else the first reason.
+/// Returns the error for the case that no node sent events. It is a node's refusal of the
+/// credentials if there is one, and otherwise has the first node's reason.
 fn nobody(pages: Vec<Paged>) -> Failure {
     let count = pages.len();
     let failures = pages.into_iter().filter_map(Result::err);
@@ -176,7 +182,7 @@ fn keep_newest(lines: &mut Vec<String>, height: Option<usize>) {
     lines.drain(..lines.len() - kept);
 }
 
-/// The nodes that `names` mean; all nodes if there are none.
+/// Returns the nodes that `names` select, or all nodes if `names` is empty.
 fn chosen<'n>(nodes: &'n Nodes, names: &[String]) -> Result<Vec<&'n Node>, Failure> {
     if names.is_empty() {
         return Ok(nodes.all.iter().collect());
@@ -191,7 +197,7 @@ impl Layout {
     }
 }
 
-/// The names of the columns, on a terminal. A file or a pipe gets only events.
+/// Returns the row with the column names, or `None` if the output is not a terminal.
 fn heading(layout: Layout) -> Option<String> {
     layout.columns?;
     let names = layout.names;
@@ -203,11 +209,12 @@ fn heading(layout: Layout) -> Option<String> {
     })
 }
 
-/// An event as a line. On a narrow terminal the date and the kind are left out, and also the 15
-/// digits of a ballot if the line would wrap.
+/// Formats `event` as a line. A narrow terminal gets no date and no kind. If the line would wrap,
+/// the 15-digit ballot is dropped from the text.
 fn line(name: &str, layout: Layout, event: &Event) -> String {
     let Layout { names, columns } = layout;
-    let [at, kind, text] = [&event.at, &event.kind, &event.text].map(|it| output::printable(it));
+    let [at, kind, text] =
+        [&event.at, &event.kind, &event.text].map(|field| output::printable(field));
     let mut head = format!("{name:names$}  {:>5}  ", event.seq);
     if layout.is_narrow() {
         let time = at.split_once('T').map_or(&*at, |(_, time)| time.trim_end_matches('Z'));
@@ -226,46 +233,49 @@ fn line(name: &str, layout: Layout, event: &Event) -> String {
     format!("{}\n", output::hanging(&format!("{head}{text}"), indent, columns))
 }
 
-/// The events of each source, or why it did not answer. All are asked at the same time.
+/// Requests a page of events from all `sources` concurrently. The results have the order of
+/// `sources`.
 async fn pages(sources: &[LoggingNode], args: &LogsArgs) -> Vec<Paged> {
     let limit = match (args.limit, args.since) {
-        // At least one, to know after which event to continue.
+        // Even `--limit 0` needs one event, as the position from which `--follow` continues.
         (Some(limit), _) => limit.max(1),
         (None, None) => NEWEST,
         (None, Some(_)) => u32::MAX,
     };
     let since = args.since.map(|since| format!("&since={since}")).unwrap_or_default();
     let query = format!("limit={limit}{since}");
-    let mut asking = JoinSet::new();
+    let mut requests = JoinSet::new();
     for (position, source) in sources.iter().cloned().enumerate() {
         let query = query.clone();
-        asking.spawn(async move { (position, source.page(&query).await) });
+        requests.spawn(async move { (position, source.page(&query).await) });
     }
-    let mut pages = asking.join_all().await;
+    let mut pages = requests.join_all().await;
     pages.sort_by_key(|(position, _)| *position);
     pages.into_iter().map(|(_, page)| page).collect()
 }
 
-/// Prints new events of `sources` until nobody reads the output any more.
+/// Prints new events of `sources` until standard output is closed.
 async fn follow(
     sources: Vec<LoggingNode>,
     pages: &[Paged],
     since: Option<u64>,
     layout: Layout,
 ) -> Result<(), Failure> {
-    let (said, mut heard) = mpsc::channel(WAITING_MAX);
+    let (updates, mut receiver) = mpsc::channel(WAITING_MAX);
     let mut following = JoinSet::new();
     for (source, page) in sources.into_iter().zip(pages) {
         let newest = page.as_ref().ok().and_then(|page| page.last()).map(Mark::of);
         let named = since.map(|seq| Mark { seq, at: None });
-        // A node that does not answer has shown no event yet.
-        let (mark, is_away) = (newest.or(named), page.is_err());
-        let said = said.clone();
-        following.spawn(async move { source.follow(mark, is_away, &said).await });
+        // A node that did not respond has no newest event, so it starts at `--since` or at its
+        // first event.
+        let mark = newest.or(named);
+        let is_away = page.is_err();
+        let updates = updates.clone();
+        following.spawn(async move { source.follow(mark, is_away, &updates).await });
     }
-    drop(said);
-    while let Some((name, said)) = heard.recv().await {
-        match said {
+    drop(updates);
+    while let Some((name, update)) = receiver.recv().await {
+        match update {
             Said::Event(event) => {
                 if !output::bytes_if_read(line(&name, layout, &event).as_bytes())? {
                     break;
@@ -286,6 +296,7 @@ impl Mark {
 }
 
 impl LoggingNode {
+    /// Requests one page of `/view-logs` with the parameters `query`.
     async fn page(&self, query: &str) -> Paged {
         let failed = |why: String| Failure::new(Exit::Unavailable, why);
         let path = self.monitor.path(&format!("/view-logs?{query}"));
@@ -296,35 +307,34 @@ impl LoggingNode {
             let problem = Problem::read(reply.status, reply.body.clone());
             return Err(refusal(&self.name, &problem).unwrap_or_else(other));
         }
-        let page: LogsPage = serde_json::from_slice(&reply.body).map_err(|error| {
-            failed(format!("{} gave an answer that is not understood: {error}", self.name))
-        })?;
+        let page: LogsPage = serde_json::from_slice(&reply.body)
+            .map_err(|error| failed(format!("{} sent an invalid response: {error}", self.name)))?;
         Ok(page.events)
     }
 
-    /// Sends the events after `mark` to `said`. If the node goes away, waits for it. Ends when
-    /// nobody receives the events any more.
+    /// Sends the events after `mark` to `said`, and reconnects whenever the stream fails. Returns
+    /// when the receiver is dropped.
     async fn follow(
         &self,
         mut mark: Option<Mark>,
         mut is_away: bool,
-        said: &mpsc::Sender<(String, Said)>,
+        updates: &mpsc::Sender<(String, Said)>,
     ) {
         loop {
             let why = match self.open(&mut mark).await {
                 Ok(stream) => {
-                    if is_away && !self.say(said, Said::Back).await {
+                    if is_away && !self.say(updates, Said::Back).await {
                         return;
                     }
                     is_away = false;
-                    match self.read(stream, &mut mark, said).await {
+                    match self.read(stream, &mut mark, updates).await {
                         Some(why) => why,
                         None => return,
                     }
                 }
                 Err(why) => why,
             };
-            if !is_away && !self.say(said, Said::Away(why)).await {
+            if !is_away && !self.say(updates, Said::Away(why)).await {
                 return;
             }
             is_away = true;
@@ -332,16 +342,17 @@ impl LoggingNode {
         }
     }
 
-    async fn say(&self, said: &mpsc::Sender<(String, Said)>, what: Said) -> bool {
-        said.send((self.name.clone(), what)).await.is_ok()
+    /// Sends `update` to the printing task. Returns `false` if that task has stopped.
+    async fn say(&self, updates: &mpsc::Sender<(String, Said)>, update: Said) -> bool {
+        updates.send((self.name.clone(), update)).await.is_ok()
     }
 
-    /// Opens a stream of the events after `mark`. A node that has restarted counts from 1 again;
-    /// then all its events are new.
+    /// Opens a stream of the events after `mark`. A restarted node numbers its events from 1 again,
+    /// so in that case `mark` is cleared and all events are streamed.
     async fn open(&self, mark: &mut Option<Mark>) -> Result<Body, String> {
         let stream = self.stream(mark.as_ref()).await?;
-        // This is checked after the stream was opened: the node could have restarted between the
-        // two.
+        // Check for a restart only after opening the stream. In the reverse order, a restart
+        // between the two requests would go unnoticed.
         if let Some(Mark { seq, at: Some(at) }) = mark {
             let page = self.page(&format!("since={}&limit=1", seq.saturating_sub(1))).await;
             let page = page.map_err(|failure| failure.message)?;
@@ -357,23 +368,23 @@ impl LoggingNode {
         let path = format!("/view-logs?follow=true&since={}", mark.map_or(0, |mark| mark.seq));
         let request = Request::new(Full::default());
         let path = self.monitor.path(&path);
-        let answer = self.http.proxy(&self.monitor.address, &path, request, STREAM_MAX);
-        let answer = timeout(TIMEOUT, answer).await;
-        let answer = answer.map_err(|_| format!("{} does not answer", self.name))?;
-        let answer = answer.map_err(|error| why(Some(&self.name), &error))?;
-        if answer.status() != StatusCode::OK {
-            return Err(format!("{} answers {}", self.name, answer.status().as_u16()));
+        let response = self.http.proxy(&self.monitor.address, &path, request, STREAM_MAX);
+        let response = timeout(TIMEOUT, response).await;
+        let response = response.map_err(|_| format!("{} does not answer", self.name))?;
+        let response = response.map_err(|error| why(Some(&self.name), &error))?;
+        if response.status() != StatusCode::OK {
+            return Err(format!("{} answers {}", self.name, response.status().as_u16()));
         }
-        Ok(answer.into_body())
+        Ok(response.into_body())
     }
 
-    /// Sends the events of `stream` to `said`. Returns why the stream ended; `None` when nobody
-    /// receives the events any more.
+    /// Sends the events of `stream` to `updates`. Returns why the stream ended, or `None` if the
+    /// receiver was dropped.
     async fn read(
         &self,
         mut stream: Body,
         mark: &mut Option<Mark>,
-        said: &mpsc::Sender<(String, Said)>,
+        updates: &mpsc::Sender<(String, Said)>,
     ) -> Option<String> {
         let name = &self.name;
         let mut reader = sse::Reader::default();
@@ -384,11 +395,11 @@ impl LoggingNode {
                 Ok(None) => return Some(format!("{name} stopped")),
                 Err(_) => return Some(format!("{name} does not answer any more")),
             };
-            let whole = match reader.read(&bytes) {
-                Ok(whole) => whole,
+            let payloads = match reader.read(&bytes) {
+                Ok(payloads) => payloads,
                 Err(error) => return Some(format!("{name}: {error}")),
             };
-            for data in whole {
+            for data in payloads {
                 let event: Event = match serde_json::from_str(&data) {
                     Ok(event) => event,
                     Err(error) => {
@@ -398,7 +409,7 @@ impl LoggingNode {
                     }
                 };
                 *mark = Some(Mark::of(&event));
-                if !self.say(said, Said::Event(event)).await {
+                if !self.say(updates, Said::Event(event)).await {
                     return None;
                 }
             }
@@ -406,13 +417,15 @@ impl LoggingNode {
     }
 }
 
-/// Whether a node has restarted since its event `seq` at the time `at`. `found` is the event that
-/// it now has under this number, or else the next one.
+/// Returns whether a node has restarted since it reported event number `seq` with the time `at`.
+/// `found` is the node's first event whose number is now `seq` or higher.
 fn is_another_life(seq: u64, at: &str, found: Option<&Event>) -> bool {
     match found {
-        // It has shown event `seq` before, and a node only forgets its oldest events.
+        // A node discards only its oldest events, so only a restart can remove `seq` and all later
+        // ones.
         None => true,
-        // If the node has forgotten `seq`, its events continue from there in any case.
+        // If `seq` has been discarded, continuing after it yields all remaining events, with or
+        // without a restart.
         Some(event) => event.seq == seq && event.at != at,
     }
 }

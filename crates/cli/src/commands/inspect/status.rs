@@ -15,7 +15,7 @@ use crate::services::survey::{
     check_writes, headline, machines, records, remarks, state_of, strangers, table,
 };
 
-/// How long the leader may take to tell its round trips.
+/// How long the leader may take to report its round-trip times.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Prints the state of all nodes. The exit code says whether the cluster takes writes.
@@ -35,7 +35,7 @@ pub(crate) async fn status(args: StatusArgs, env: &Env) -> Result<(), Failure> {
             }
         }
         StatusFormat::Json => {
-            // Scripts of earlier releases expect a leader with an id and a name, and nothing else.
+            // Scripts written for earlier releases expect `leader` to have only an id and a name.
             if let Some(leader) = &mut cluster.leader {
                 leader.proposal_number = None;
             }
@@ -49,19 +49,20 @@ pub(crate) async fn status(args: StatusArgs, env: &Env) -> Result<(), Failure> {
     check_writes(&cluster)
 }
 
-/// A line with the round trips of the leader, if one takes a millisecond or more.
+/// Returns a line with the leader's round-trip times, unless all are below a millisecond or they
+/// are unavailable.
 async fn round_trips(nodes: &Nodes, cluster: &Cluster) -> Option<String> {
     #[derive(Deserialize)]
     struct State {
         round_trips_us: BTreeMap<String, u32>,
     }
 
-    let at = &nodes.named(&cluster.leader.as_ref()?.name).ok()?.monitor;
-    let path = at.path("/view-logs?limit=0&brief=true&typed=true");
-    let reply = nodes.client.get(&at.address, &path, TIMEOUT).await.ok()?;
+    let monitor = &nodes.named(&cluster.leader.as_ref()?.name).ok()?.monitor;
+    let path = monitor.path("/view-logs?limit=0&brief=true&typed=true");
+    let reply = nodes.client.get(&monitor.address, &path, TIMEOUT).await.ok()?;
     let times = serde_json::from_slice::<State>(&reply.body).ok()?.round_trips_us;
     let shown = times.iter().map(|(name, us)| {
-        let machine = cluster.machines.iter().find(|it| it.nodes.contains(name));
+        let machine = cluster.machines.iter().find(|machine| machine.nodes.contains(name));
         format!("{} {:.1} ms", machine.map_or(name, |it| &it.name), f64::from(*us) / 1000.0)
     });
     let line = format!("Round trips from the leader: {}.", shown.collect::<Vec<_>>().join(", "));

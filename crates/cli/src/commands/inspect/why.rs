@@ -19,12 +19,12 @@ struct Document<'c> {
     findings: &'c [Finding],
 }
 
-/// Prints what is wrong. The exit code says how bad it is.
+/// Prints the findings. The exit code reflects their severity.
 pub(crate) async fn why(args: WhyArgs, env: &Env) -> Result<(), Failure> {
     let nodes = Nodes::find(&args.at.urls, args.config.as_deref(), env).await?;
     let mut cluster = state_of(&nodes, env).await?;
-    if let Some(finding) =
-        removal(&nodes).filter(|new| cluster.findings.iter().all(|it| it.advice != new.advice))
+    if let Some(finding) = removal(&nodes)
+        .filter(|new| cluster.findings.iter().all(|finding| finding.advice != new.advice))
     {
         cluster.findings.push(finding);
         cluster.findings.sort_by_key(|it| it.severity);
@@ -42,16 +42,17 @@ pub(crate) async fn why(args: WhyArgs, env: &Env) -> Result<(), Failure> {
         output::line(&output::wrapped(&sentences(&cluster, colour), width))?;
     }
     let exit = exit_of(&cluster);
-    // The findings are the message.
+    // The findings are already printed, so the failure needs no message.
     if exit == Exit::Done { Ok(()) } else { Err(Failure::new(exit, "")) }
 }
 
-/// Says so if the file is that of a removed member. The others answer, and have forgotten it.
+/// Returns a finding if the configuration belongs to a member that was removed. The survey cannot
+/// detect that, because the remaining members respond normally and have forgotten it.
 fn removal(nodes: &Nodes) -> Option<Finding> {
     let FoundIn::File(config) = &nodes.source else { return None };
-    let roster = roster::load(&config.data_dir.join(Config::ROSTER_OF_FLAGS))?;
-    let name = &roster.own().name;
-    roster.table().has_removed(roster.own().number).then(|| Finding {
+    let local_table = roster::load(&config.data_dir.join(Config::ROSTER_OF_FLAGS))?;
+    let name = &local_table.own().name;
+    local_table.table().has_removed(local_table.own().number).then(|| Finding {
         severity: Severity::Warning,
         kind: Kind::MemberWaits.word().to_owned(),
         nodes: Vec::new(),
@@ -61,7 +62,7 @@ fn removal(nodes: &Nodes) -> Option<Finding> {
     })
 }
 
-/// The exit code for the findings. Notes alone are not a failure.
+/// Returns the exit code for the findings. Informational findings alone are not a failure.
 fn exit_of(cluster: &Cluster) -> Exit {
     let is_trouble = |finding: &Finding| finding.severity != Severity::Info;
     if !cluster.can_write {
@@ -73,7 +74,7 @@ fn exit_of(cluster: &Cluster) -> Exit {
     }
 }
 
-/// The findings as text, each with its advice in the next line.
+/// Formats the findings, each with its advice on the next line.
 fn sentences(cluster: &Cluster, colour: bool) -> String {
     if cluster.findings.is_empty() {
         let well = Tone::Good.paint("All is well.", colour);

@@ -11,8 +11,9 @@ use crate::output::exit::{Exit, Failure};
 /// A warning names at most this many files.
 const FILES_MAX: usize = 6;
 
-/// Prints what the file describes, or fails with all its mistakes. A file that cannot be read is
-/// only worth a warning: each machine has only the private keys of its nodes, for their user.
+/// Prints a summary of the configuration, or fails with all its errors. A secret file that cannot
+/// be read is only a warning: each machine has only the private keys of its own nodes, and only
+/// their user may read them.
 pub(crate) fn check(args: &CheckArgs, env: &Env) -> Result<(), Failure> {
     let file = config_file(args.file.as_deref(), env);
     let summary = paxosd_config::check(&file, env)?;
@@ -43,6 +44,7 @@ pub(crate) fn check(args: &CheckArgs, env: &Env) -> Result<(), Failure> {
     Err(Failure::new(Exit::Error, message))
 }
 
+/// Joins the first `FILES_MAX` of `files`, and counts the rest.
 fn listed(files: &[String]) -> String {
     match files.split_at_checked(FILES_MAX) {
         Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()),

@@ -5,7 +5,7 @@ use crate::args::manual::CompletionsArgs;
 use crate::output;
 use crate::output::exit::Failure;
 
-/// Prints the script with which a shell completes verbs, options and files.
+/// Prints the script with which a shell completes subcommands, options and files.
 pub(crate) fn completions(args: &CompletionsArgs) -> Result<(), Failure> {
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut Cli::definition(), "paxosd", &mut script);

@@ -12,7 +12,7 @@ use crate::args::Cli;
 use crate::args::manual::ManArgs;
 use crate::output::exit::Failure;
 
-/// Writes `paxosd.1` and a page for each verb, as `paxosd-send.1`.
+/// Writes `paxosd.1` and a page for each subcommand, such as `paxosd-send.1`.
 pub(crate) fn man(args: &ManArgs) -> Result<(), Failure> {
     let dir = args.dir.as_path();
     let failure = |error| Failure::io(format!("write the manual to {}", dir.display()), &error);
@@ -23,8 +23,8 @@ pub(crate) fn man(args: &ManArgs) -> Result<(), Failure> {
 }
 
 fn write_pages(command: &Command, dir: &Path) -> io::Result<()> {
-    for verb in command.get_subcommands().filter(|verb| !verb.is_hide_set()) {
-        write_pages(verb, dir)?;
+    for subcommand in command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set()) {
+        write_pages(subcommand, dir)?;
     }
     let page = Man::new(command.clone()).source(concat!("paxosd ", env!("CARGO_PKG_VERSION")));
     let mut text = Vec::new();
@@ -42,9 +42,9 @@ fn write_pages(command: &Command, dir: &Path) -> io::Result<()> {
     fs::write(dir.join(page.get_filename()), text)
 }
 
-/// The examples and exit codes at the end of a verb's help, as sections of a manual page. A line
-/// such as `Exit codes:` begins a section. The lines below it stay as they are; other sections
-/// would join them into one paragraph.
+/// Converts the examples and exit codes at the end of a subcommand's help into sections of a manual
+/// page. A line such as `Exit codes:` begins a section. Each section turns off filling (`.nf`),
+/// which would otherwise join its lines into one paragraph.
 fn sections(help: &str) -> Roff {
     let mut page = Roff::new();
     for line in help.lines() {
@@ -71,14 +71,16 @@ mod tests {
         let page = |name: &str| fs::read_to_string(dir.path().join("man1").join(name)).unwrap();
         let main = page("paxosd.1");
         let command = Cli::definition();
-        let shown = command.get_subcommands().filter(|verb| !verb.is_hide_set());
-        let verbs: Vec<&str> = shown.map(Command::get_name).collect();
-        assert!(verbs.contains(&"send"), "{verbs:?}");
-        for verb in verbs {
-            assert!(main.contains(&format!("paxosd\\-{verb}(1)")), "paxosd.1 lists no {verb}");
-            let page = page(&format!("paxosd-{verb}.1"));
+        let shown = command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set());
+        let subcommands: Vec<&str> = shown.map(Command::get_name).collect();
+        assert!(subcommands.contains(&"send"), "{subcommands:?}");
+        for subcommand in subcommands {
+            let link = format!("paxosd\\-{subcommand}(1)");
+            assert!(main.contains(&link), "paxosd.1 lists no {subcommand}");
+            let page = page(&format!("paxosd-{subcommand}.1"));
             for section in ["NAME", "SYNOPSIS", "EXAMPLE", "\"EXIT CODES\""] {
-                assert!(page.contains(&format!(".SH {section}\n")), "{verb}: {section}:\n{page}");
+                let heading = format!(".SH {section}\n");
+                assert!(page.contains(&heading), "{subcommand}: {section}:\n{page}");
             }
         }
     }

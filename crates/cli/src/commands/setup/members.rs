@@ -1,4 +1,4 @@
-//! `paxosd members`: shows which acceptors vote and which learners count, and changes that.
+//! `paxosd members`: shows and changes which acceptors and learners are members of the cluster.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,29 +24,31 @@ use crate::services::survey::{SILENT, state_of};
 
 const PATH: &str = "/members";
 
-/// How long the proposers may take to say who votes.
+/// How long the proposers may take to respond to `GET /members`.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
-/// The fields of an answer that are used.
+/// The fields of the response to `/members` that this command uses.
 #[derive(Debug, Default, Deserialize)]
 struct MembersAnswer {
     epoch: u64,
     acceptors: Vec<String>,
     learners: Vec<String>,
-    /// Only the leader knows it. Earlier versions do not.
+    /// The acceptors that do not vote and can be deleted. Only the leader reports them, and only in
+    /// newer versions.
     #[serde(default)]
     unused_acceptors: Option<Vec<String>>,
-    /// The acceptors that may be about to join, and the learners that do not count. Earlier
+    /// The acceptors that may be about to join, and the learners that are not members. Earlier
     /// versions do not send them.
     #[serde(default)]
     waiting_acceptors: Vec<String>,
     #[serde(default)]
     other_learners: Vec<String>,
-    /// The ids of the nodes that the proposer's file does not list.
+    /// The ids of the nodes that the proposer's configuration does not list, by name.
     #[serde(default)]
     unlisted: BTreeMap<String, u64>,
     #[serde(default)]
     leader: Option<String>,
+    /// The change of members in the proposer's configuration file that is not yet in effect.
     #[serde(default)]
     file: Option<PendingEdit>,
     /// The table of machines, if the cluster has one.
@@ -59,11 +61,13 @@ struct MembersAnswer {
 struct Change {
     acceptors: Vec<String>,
     learners: Vec<String>,
+    /// The acceptors that remain members, but start again with an empty directory.
     renewed: Vec<String>,
     epoch: u64,
 }
 
-/// The name, id and role of each node that this command knows itself.
+/// The name, id and role of each node that this command knows from its configuration or from a
+/// survey.
 type Known<'n> = [(&'n str, u64, Role)];
 
 /// What one run of `paxosd members` does.
@@ -206,17 +210,24 @@ async fn check_last_copies(
         return Ok(());
     }
     let cluster = state_of(nodes, env).await?;
-    let Some(lost) = cluster.findings.iter().find(|it| it.kind == Kind::ValuesLost.word()) else {
+    let Some(lost) =
+        cluster.findings.iter().find(|finding| finding.kind == Kind::ValuesLost.word())
+    else {
         return Ok(());
     };
     for name in names {
-        let member =
-            seen.machines.iter().flatten().find(|it| it.member_name.as_ref() == Some(name));
+        let member = seen
+            .machines
+            .iter()
+            .flatten()
+            .find(|machine| machine.member_name.as_ref() == Some(name));
         let on_machine = members_of(member.map_or(name, |it| &it.name), &cluster.machines);
         let learner = on_machine.map_or_else(|| name.clone(), |[_, learner]| learner);
-        let node =
-            cluster.nodes.iter().find(|it| it.name == learner || it.id.to_string() == learner);
-        if node.is_some_and(|it| it.role == Role::Learner && SILENT.contains(&&*it.state)) {
+        let node = cluster
+            .nodes
+            .iter()
+            .find(|node| node.name == learner || node.id.to_string() == learner);
+        if node.is_some_and(|node| node.role == Role::Learner && SILENT.contains(&&*node.state)) {
             let message = format!("{name} is down, and may have the last copy. {}", lost.text);
             return Err(Failure::new(Exit::Refused, message)
                 .hint("start it, so that the others can repair; if it is lost, add --force"));
@@ -225,14 +236,15 @@ async fn check_last_copies(
     Ok(())
 }
 
-/// Takes machines out of the table, one by one. Returns the proposers, those that stay first.
+/// Removes the machines `ids` from the table of machines, one at a time. Returns the endpoints of
+/// all proposers, with those that remain members first.
 async fn remove(
     nodes: &Nodes,
     ids: Vec<MemberId>,
     timeout: Duration,
 ) -> Result<Vec<Endpoint>, Failure> {
     let mut proposers: Vec<_> = nodes.with_role(Role::Proposer).collect();
-    let endpoints = |nodes: &[&Node]| nodes.iter().map(|it| it.api.clone()).collect::<Vec<_>>();
+    let endpoints = |nodes: &[&Node]| nodes.iter().map(|node| node.api.clone()).collect::<Vec<_>>();
     for id in ids {
         let epoch = member_calls::call(
             &nodes.client,
@@ -241,12 +253,13 @@ async fn remove(
             timeout,
         )
         .await?;
-        proposers.sort_by_key(|it| epoch.table().of_node(it.id).is_none());
+        proposers.sort_by_key(|node| epoch.table().of_node(node.id).is_none());
     }
     Ok(endpoints(&proposers))
 }
 
-/// `members apply` confirms the file of the leader, but the caller means that of `nodes`.
+/// Fails if the leader's file removes a node that the user's file (`nodes`) still lists.
+/// `members apply` confirms the leader's file, but the user expects their own to apply.
 fn check_same_file(seen: &MembersAnswer, nodes: &Nodes) -> Result<(), Failure> {
     let is_listed = |name: &String| nodes.all.iter().any(|node| node.name == *name);
     let Some(edit) = seen.file.as_ref().filter(|edit| edit.removes.iter().any(is_listed)) else {
@@ -257,8 +270,8 @@ fn check_same_file(seen: &MembersAnswer, nodes: &Nodes) -> Result<(), Failure> {
         .hint("give the leader your file; if its own is right, name that with --config"))
 }
 
-/// The members after `orders`. `paxosd why` may use a name that only other nodes remember, so a
-/// survey looks for a name that is unknown.
+/// Returns the members after `orders`. If the orders fail, retries with the names from a survey of
+/// the cluster, because `paxosd why` may have suggested a name that only other nodes remember.
 async fn change(
     orders: &[MembersCommand],
     seen: &MembersAnswer,
@@ -266,33 +279,34 @@ async fn change(
     env: &Env,
 ) -> Result<Change, Failure> {
     let mut known: Vec<_> =
-        nodes.all.iter().map(|it| (&*it.name, it.id.get().into(), it.role)).collect();
+        nodes.all.iter().map(|node| (&*node.name, node.id.get().into(), node.role)).collect();
     let failure = match Change::of(orders, seen, &known) {
         Ok(change) => return Ok(change),
         Err(failure) => failure,
     };
     let Ok(cluster) = state_of(nodes, env).await else { return Err(failure) };
-    known.extend(cluster.nodes.iter().map(|it| (&*it.name, it.id.into(), it.role)));
+    known.extend(cluster.nodes.iter().map(|node| (&*node.name, node.id.into(), node.role)));
     Change::of(orders, seen, &known)
 }
 
-/// The same as `order`, with the acceptor and the learner in place of each machine.
+/// Expands each machine name in `order` to the names of its acceptor and its learner.
 fn by_node(order: &MembersCommand, machines: &[Machine]) -> Result<Vec<MembersCommand>, Failure> {
     let members = |name: &String| members_of(name, machines);
-    let all = |names: &[String]| {
+    let expand = |names: &[String]| {
         names
             .iter()
-            .flat_map(|it| members(it).map_or_else(|| vec![it.clone()], Vec::from))
+            .flat_map(|name| members(name).map_or_else(|| vec![name.clone()], Vec::from))
             .collect()
     };
     let replace = |old, new| MembersCommand::Replace { old, new };
     Ok(match order {
         MembersCommand::Apply | MembersCommand::Lead { .. } => Vec::new(),
-        MembersCommand::Add { names } => vec![MembersCommand::Add { names: all(names) }],
-        MembersCommand::Remove { names } => vec![MembersCommand::Remove { names: all(names) }],
+        MembersCommand::Add { names } => vec![MembersCommand::Add { names: expand(names) }],
+        MembersCommand::Remove { names } => vec![MembersCommand::Remove { names: expand(names) }],
         MembersCommand::Replace { old, new } => match (members(old), new.as_ref().map(members)) {
             (None, None | Some(None)) => vec![replace(old.clone(), new.clone())],
-            // A learner with a new directory catches up by itself.
+            // Only the acceptor needs a change: a learner with an empty directory catches up by
+            // itself.
             (Some([acceptor, _]), None) => vec![replace(acceptor, None)],
             (Some(old), Some(Some(new))) => {
                 old.into_iter().zip(new).map(|(old, new)| replace(old, Some(new))).collect()
@@ -305,16 +319,19 @@ fn by_node(order: &MembersCommand, machines: &[Machine]) -> Result<Vec<MembersCo
     })
 }
 
-/// The acceptor and the learner of a machine. One that has left the file has the usual names.
+/// Returns the names of the acceptor and the learner of the machine `name`, or `None` if it is no
+/// machine. A `machineN` that is no longer listed is assumed to have the default names, unless a
+/// listed machine uses them.
 fn members_of(name: &str, machines: &[Machine]) -> Option<[String; 2]> {
-    if let Some(machine) = machines.iter().find(|it| it.name == name) {
+    if let Some(machine) = machines.iter().find(|machine| machine.name == name) {
         let [_, acceptor, learner, _] = &machine.nodes;
         return Some([acceptor.clone(), learner.clone()]);
     }
     let number: u32 = name.strip_prefix("machine")?.parse().ok()?;
-    let usual = [Role::Acceptor, Role::Learner].map(|role| format!("{role}{number}"));
-    let is_taken = machines.iter().flat_map(|it| &it.nodes).any(|node| usual.contains(node));
-    (!machines.is_empty() && !is_taken).then_some(usual)
+    let default_names = [Role::Acceptor, Role::Learner].map(|role| format!("{role}{number}"));
+    let is_taken =
+        machines.iter().flat_map(|it| &it.nodes).any(|node| default_names.contains(node));
+    (!machines.is_empty() && !is_taken).then_some(default_names)
 }
 
 fn read(reply: &Answer) -> Result<MembersAnswer, Failure> {
@@ -324,12 +341,14 @@ fn read(reply: &Answer) -> Result<MembersAnswer, Failure> {
 }
 
 impl MembersAnswer {
-    /// The ids of these machines, if the table has all of them.
+    /// Returns the ids of the machines `names`, or `None` unless the table of machines has all of
+    /// them.
     fn member_ids(&self, names: &[String]) -> Option<Vec<MemberId>> {
         let all = self.machines.as_ref()?;
         let id = |name: &String| {
-            let by_member = || all.iter().find(|it| it.member_name.as_ref() == Some(name));
-            let machine = all.iter().find(|it| it.name == *name).or_else(by_member)?;
+            let by_member =
+                || all.iter().find(|machine| machine.member_name.as_ref() == Some(name));
+            let machine = all.iter().find(|machine| machine.name == *name).or_else(by_member)?;
             u64::from_str_radix(&machine.id, 16).ok().map(MemberId)
         };
         names.iter().map(id).collect()
@@ -338,29 +357,33 @@ impl MembersAnswer {
     /// Returns a line that names the leader's machine, or the leader itself if no machine has it.
     fn leader_line(&self, machines: &[Machine]) -> String {
         let leader = self.leader.as_deref().unwrap_or_default();
-        let machine = machines.iter().find(|it| it.nodes.iter().any(|node| node == leader));
-        format!("leader: {}", machine.map_or(leader, |it| &it.name))
+        let machine =
+            machines.iter().find(|machine| machine.nodes.iter().any(|node| node == leader));
+        format!("leader: {}", machine.map_or(leader, |machine| &machine.name))
     }
 
-    /// A line with the machines whose acceptor votes and whose learner counts, if there are any.
+    /// Returns the lines about machines: which are members (with both their acceptor and their
+    /// learner), and which are still joining or leaving.
     fn machines(&self, machines: &[Machine]) -> String {
         if let Some(all) = &self.machines {
-            let voting = all
-                .iter()
-                .filter(|it| matches!(it.stage, MachineStage::Voting | MachineStage::Moving));
+            let voting = all.iter().filter(|machine| {
+                matches!(machine.stage, MachineStage::Voting | MachineStage::Moving)
+            });
             let first = line(
                 "machines that are members",
                 &voting.map(TableMachine::label).collect::<Vec<_>>(),
             );
-            let waiting = all.iter().filter(|it| it.stage != MachineStage::Voting);
-            return waiting.fold(first, |text, it| format!("{text}{}\n", it.sentence()));
+            let waiting = all.iter().filter(|machine| machine.stage != MachineStage::Voting);
+            return waiting.fold(first, |text, machine| format!("{text}{}\n", machine.sentence()));
         }
         let is_member = |Machine { nodes: [_, acceptor, learner, _], .. }: &&Machine| {
             self.acceptors.contains(acceptor) && self.learners.contains(learner)
         };
-        let names: Vec<_> = machines.iter().filter(is_member).map(|it| it.name.clone()).collect();
-        // With a file that lacks some, the line would deny that they are members.
-        let is_listed = |name: &String| machines.iter().any(|it| it.nodes.contains(name));
+        let names: Vec<_> =
+            machines.iter().filter(is_member).map(|machine| machine.name.clone()).collect();
+        // If the user's file omits some members, the plain title would imply that they are not
+        // members.
+        let is_listed = |name: &String| machines.iter().any(|machine| machine.nodes.contains(name));
         let title = if self.acceptors.iter().all(is_listed) {
             "machines that are members"
         } else {
@@ -369,9 +392,11 @@ impl MembersAnswer {
         line(title, &names)
     }
 
+    /// Returns the lines about acceptors and learners, the pending edit, and the epoch.
     fn text(&self) -> String {
         let adds = self.file.as_ref().map_or(&[][..], |edit| &edit.adds);
-        // Earlier versions also call an acceptor unused while the file adds it.
+        // Earlier versions report an acceptor as unused even while the file is adding it. It must
+        // not be offered for deletion.
         let not_added = |names: &[String]| -> Vec<String> {
             names.iter().filter(|name| !adds.contains(name)).cloned().collect()
         };
@@ -401,33 +426,36 @@ fn line(title: &str, names: &[String]) -> String {
     if names.is_empty() { String::new() } else { format!("{title}: {}\n", names.join(", ")) }
 }
 
-/// Whether two words mean the same node. A node whose name the proposer does not know is shown as
-/// `acceptor 11` or `node 11`. The user may call it 11, or by its name in the user's own file.
+/// Returns whether `one` and `other` refer to the same node. A proposer shows a node whose name it
+/// does not know as `acceptor 11` or `node 11`. The user may refer to it as 11, or by its name in
+/// the user's own file.
 fn is_same(one: &str, other: &str, known: &Known<'_>) -> bool {
     let id = |word: &str| {
         let listed = known.iter().find(|(name, ..)| *name == word);
         listed.map(|(_, id, _)| *id).or_else(|| id_in(word)).or_else(|| word.parse().ok())
     };
-    one == other || id(one).is_some_and(|it| id(other) == Some(it))
+    one == other || id(one).is_some_and(|one_id| id(other) == Some(one_id))
 }
 
 impl Change {
-    /// The members after all `orders`, which are carried out in one step.
+    /// Returns the members after all `orders`, which the cluster applies as one change.
     fn of(
         orders: &[MembersCommand],
         seen: &MembersAnswer,
         known: &Known<'_>,
     ) -> Result<Self, Failure> {
-        // For these, `seen` itself tells which are learners.
+        // The role is a placeholder: for unlisted nodes, the lists in `seen` show which are
+        // learners.
         let unlisted = seen.unlisted.iter().map(|(name, id)| (&**name, *id, Role::Acceptor));
         let known = &known.iter().copied().chain(unlisted).collect::<Vec<_>>();
-        let (acceptors, learners) = (seen.acceptors.clone(), seen.learners.clone());
+        let acceptors = seen.acceptors.clone();
+        let learners = seen.learners.clone();
         let mut next = Self { acceptors, learners, renewed: Vec::new(), epoch: seen.epoch };
         for order in orders {
             next.apply(order, seen, known)?;
         }
-        // Another proposer may get the request, and have other names for nodes that it does not
-        // list.
+        // Send ids for unlisted nodes. Another proposer may receive the request, and have different
+        // names for them.
         for name in next.acceptors.iter_mut().chain(&mut next.learners).chain(&mut next.renewed) {
             if let Some(id) = id_in(name).or_else(|| seen.unlisted.get(name).copied()) {
                 *name = id.to_string();
@@ -449,25 +477,26 @@ impl Change {
                     return Err(Failure::new(Exit::Usage, format!("{old} is a learner"))
                         .hint("start it with an empty directory; it catches up by itself"));
                 }
-                self.renewed
-                    .extend(self.acceptors.iter().find(|it| is_same(it, old, known)).cloned());
+                self.renewed.extend(
+                    self.acceptors.iter().find(|member| is_same(member, old, known)).cloned(),
+                );
             }
             MembersCommand::Replace { old, new: Some(new) } => {
                 let names = self.with_role(role_of_member(old, seen, known)?);
-                names.retain(|it| !is_same(it, old, known) && !is_same(it, new, known));
+                names.retain(|member| !is_same(member, old, known) && !is_same(member, new, known));
                 names.push(new.clone());
             }
             MembersCommand::Add { names } => {
                 for name in names {
                     let names = self.with_role(role_of_new(name, seen, known));
-                    names.retain(|it| !is_same(it, name, known));
+                    names.retain(|member| !is_same(member, name, known));
                     names.push(name.clone());
                 }
             }
             MembersCommand::Remove { names } => {
                 for name in names {
                     let names = self.with_role(role_of_member(name, seen, known)?);
-                    names.retain(|it| !is_same(it, name, known));
+                    names.retain(|member| !is_same(member, name, known));
                 }
             }
         }
@@ -480,7 +509,7 @@ impl Change {
 }
 
 fn role_of_member(name: &str, seen: &MembersAnswer, known: &Known<'_>) -> Result<Role, Failure> {
-    let is_among = |names: &[String]| names.iter().any(|it| is_same(it, name, known));
+    let is_among = |names: &[String]| names.iter().any(|member| is_same(member, name, known));
     if is_among(&seen.acceptors) {
         return Ok(Role::Acceptor);
     }
@@ -491,11 +520,12 @@ fn role_of_member(name: &str, seen: &MembersAnswer, known: &Known<'_>) -> Result
     Err(Failure::new(Exit::Usage, format!("{name} is not a member; the members are {members}")))
 }
 
-/// A node that is not known as a learner is taken for an acceptor. The proposer checks that.
+/// Returns the role of a node that is being added. A node that is not known to be a learner is
+/// assumed to be an acceptor; the proposer verifies that.
 fn role_of_new(name: &str, seen: &MembersAnswer, known: &Known<'_>) -> Role {
     let listed = known.iter().filter(|(.., role)| *role == Role::Learner).map(|(name, ..)| *name);
-    let told = seen.learners.iter().chain(&seen.other_learners).map(String::as_str);
-    let is_learner = listed.chain(told).any(|it| is_same(it, name, known));
+    let reported = seen.learners.iter().chain(&seen.other_learners).map(String::as_str);
+    let is_learner = listed.chain(reported).any(|member| is_same(member, name, known));
     if is_learner { Role::Learner } else { Role::Acceptor }
 }
 

@@ -1,5 +1,5 @@
-//! The directory that `paxosd certs` works in. That of `paxosd init` also has the configuration,
-//! and a directory for each machine.
+//! The directory that `paxosd certs` works in. If `paxosd init` created it, it also contains the
+//! configuration, and a subdirectory for each machine.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,8 @@ use crate::services::certs::CA_FILE;
 use crate::services::certs::authority::has_authority;
 use crate::services::files::{ETC, create_dir, write};
 
-/// Where the directory of `init` has the configuration, the token and the certificates.
+/// The paths of the configuration, the administrator's token and the certificates within a
+/// directory of `paxosd init`.
 const CONFIG: &str = "admin/cluster.yaml";
 const TOKEN: &str = "admin/token";
 const TLS: &str = "admin/tls";
@@ -23,34 +24,34 @@ const TLS: &str = "admin/tls";
 pub(super) enum Changed {
     /// Only the certificates of the CAs.
     Authorities,
-    /// Their own certificate and key too.
+    /// The certificates of the CAs, and each machine's own certificate and key.
     All,
 }
 
 /// Where the certificates are.
 #[derive(Debug)]
 pub(super) struct Directory {
-    /// It has the CA and the originals.
+    /// The directory with the CA and the originals of all certificates.
     pub(super) tls: PathBuf,
-    /// The directory of `init` around it, if there is one.
+    /// The enclosing directory of `paxosd init`, if there is one.
     init: Option<PathBuf>,
 }
 
 impl Directory {
-    /// The directory that the user means by `given`: that of `init` if `given` is that one, its
-    /// `admin`, or its `admin/tls`.
+    /// Resolves the path `given` by the user. A directory of `paxosd init`, its `admin` and its
+    /// `admin/tls` all resolve to that `admin/tls`. Any other path is used as it is.
     pub(super) fn of(given: &Path) -> Result<Self, Failure> {
-        let around = |path: &Path| {
-            let is_init = |(below, root): &(&str, &Path)| {
-                let has_own_ca = *below != TLS && has_authority(path);
-                path.ends_with(below) && root.join(CONFIG).is_file() && !has_own_ca
+        let init_root = |path: &Path| {
+            let is_init = |(suffix, root): &(&str, &Path)| {
+                let has_own_ca = *suffix != TLS && has_authority(path);
+                path.ends_with(suffix) && root.join(CONFIG).is_file() && !has_own_ca
             };
             let mut roots = ["", "admin", TLS].into_iter().zip(path.ancestors());
             roots.find(is_init).map(|(_, root)| root.to_owned())
         };
-        let init = around(given).or_else(|| around(&given.canonicalize().ok()?));
+        let init = init_root(given).or_else(|| init_root(&given.canonicalize().ok()?));
         let tls = init.as_ref().map_or_else(|| given.to_owned(), |init| init.join(TLS));
-        // Otherwise a new CA would be made, which the running machines do not trust.
+        // Without this check a new CA would be created, which the running machines do not trust.
         if init.is_some() && !has_authority(&tls) {
             let message = format!("{} is missing", tls.join(CA_FILE).display());
             return Err(Failure::new(Exit::Refused, message)
@@ -59,12 +60,13 @@ impl Directory {
         Ok(Self { tls, init })
     }
 
-    /// The configuration of the cluster, if `init` has made this directory.
+    /// Returns the path of the cluster's configuration, if `paxosd init` created this directory.
     pub(super) fn config_file(&self) -> Option<PathBuf> {
         self.init.as_ref().map(|init| init.join(CONFIG))
     }
 
-    /// `env` with the administrator's token and the CA of this directory, unless it names others.
+    /// Returns `env` with the administrator's token and the CA of this directory added. Variables
+    /// that `env` already sets take precedence.
     pub(super) fn with_credentials(&self, env: &Env) -> Env {
         let token = self.init.as_ref().map(|init| (PAXOSD_TOKEN_FILE, init.join(TOKEN)));
         let files = token.into_iter().chain([(PAXOSD_CA_FILE, self.tls.join(CA_FILE))]);
@@ -73,8 +75,8 @@ impl Directory {
         own.chain(env.clone()).collect()
     }
 
-    /// Copies what has `changed` into the directories of `machines`, if `init` has made this one.
-    /// Returns how to install the files.
+    /// Copies the `changed` files into the subdirectories of `machines`, if `paxosd init` created
+    /// this directory. Returns the instructions for installing the files.
     pub(super) fn hand_out(
         &self,
         machines: &[&MachineConfig],
@@ -90,7 +92,8 @@ impl Directory {
         };
         let mut lines = Vec::new();
         for MachineConfig { name, host, .. } in machines {
-            let (dir, mut files) = (init.join(name), vec![CA_FILE.to_owned()]);
+            let dir = init.join(name);
+            let mut files = vec![CA_FILE.to_owned()];
             if changed == Changed::All {
                 files.extend(["crt", "key"].map(|ending| format!("{name}.{ending}")));
             }
@@ -98,7 +101,8 @@ impl Directory {
             for file in &files {
                 copy(&self.tls.join(file), &dir, file)?;
             }
-            // Not the other files: the machine may have newer ones.
+            // The command lists only the changed files, because the machine may have newer versions
+            // of the others.
             let files: Vec<String> = files.iter().map(|file| format!("{name}/{file}")).collect();
             lines.push(format!("\nCopy {} to {host}, and run there:", for_shell(&dir)));
             lines.push(format!("  sudo install -o paxosd -m 400 -t {ETC} {}", files.join(" ")));
@@ -108,8 +112,9 @@ impl Directory {
     }
 }
 
-/// Copies the text `from` a file to the file `name` in `dir`.
+/// Copies the text file `from` to the file `name` in `dir`.
 pub(super) fn copy(from: &Path, dir: &Path, name: &str) -> Result<(), Failure> {
-    let text = fs::read_to_string(from);
-    write(dir, name, &text.map_err(|it| Failure::io(format_args!("read {}", from.display()), &it))?)
+    let text = fs::read_to_string(from)
+        .map_err(|error| Failure::io(format_args!("read {}", from.display()), &error))?;
+    write(dir, name, &text)
 }

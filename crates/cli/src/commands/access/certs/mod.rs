@@ -32,16 +32,21 @@ use crate::services::certs::{
 pub(crate) fn certs(args: &CertsArgs, env: &Env) -> Result<(), Failure> {
     let directory = Directory::of(&args.dir)?;
     let file = args.config.clone().or_else(|| directory.config_file());
-    let (config, dir) = (as_written(file.as_deref(), env)?, &directory.tls);
+    let config = as_written(file.as_deref(), env)?;
+    let dir = &directory.tls;
     if args.new_ca {
         if !has_file(file.as_deref(), env) {
-            return Err(Failure::new(Exit::Usage, "--new-ca must know the nodes of the cluster")
-                .hint("name its configuration with --config"));
+            return Err(Failure::new(
+                Exit::Usage,
+                "--new-ca needs the list of the cluster's nodes",
+            )
+            .hint("name its configuration with --config"));
         }
         return wait_for(CaChange { args, directory: &directory, config: &config, env }.advance());
     }
     let is_new = !has_authority(dir);
-    let said = if args.callers.is_empty() {
+    let instructions = if args.callers.is_empty() {
+        // In a directory of `init`, renewing all nodes also renews the certificates of the callers.
         let callers = directory.config_file().filter(|_| args.nodes.is_empty());
         let callers = callers.map(|_| callers_in(dir)).unwrap_or_default();
         for_nodes(args, &directory, &config, &callers)?
@@ -56,7 +61,7 @@ pub(crate) fn certs(args: &CertsArgs, env: &Env) -> Result<(), Failure> {
             if args.callers.is_empty() { "node" } else { "caller" }
         ))?;
     }
-    output::line(&said)?;
+    output::line(&instructions)?;
     if is_new && args.callers.is_empty() {
         warn_of_second_ca(dir, &config, env);
     }
@@ -68,14 +73,17 @@ pub(crate) fn certs(args: &CertsArgs, env: &Env) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Makes the certificates of the nodes that `args` choose, and of `callers`. Returns what to do.
+/// Issues certificates for the nodes that `args` select, and for `callers`. Returns the
+/// instructions for installing them.
 fn for_nodes(
     args: &CertsArgs,
     directory: &Directory,
     config: &Config,
     callers: &[String],
 ) -> Result<String, Failure> {
-    let (dir, days, mut nodes) = (&directory.tls, args.days, chosen(config, &args.nodes));
+    let dir = &directory.tls;
+    let days = args.days;
+    let mut nodes = chosen(config, &args.nodes);
     let mut kept = if args.forget_hosts { Vec::new() } else { inherit(dir, config, &mut nodes) };
     kept.retain(|host| !args.hosts.contains(host));
     make(dir, config, &nodes, days, &args.hosts)?;
@@ -99,7 +107,8 @@ fn for_nodes(
     Ok(lines.join("\n"))
 }
 
-/// Makes the certificates of the callers that `args` name. Returns what to do.
+/// Issues certificates for the callers that `args` name. Returns the instructions for installing
+/// them.
 fn for_callers(args: &CertsArgs, dir: &Path, config: &Config) -> Result<String, Failure> {
     let CertsArgs { callers, days, .. } = args;
     for name in callers {
@@ -124,33 +133,35 @@ fn for_callers(args: &CertsArgs, dir: &Path, config: &Config) -> Result<String, 
     ))
 }
 
-/// The callers that have a certificate in `dir`.
+/// Returns the callers that have a certificate in `dir`. Unlike the certificate of a node, that of
+/// a caller has no alternative names.
 fn callers_in(dir: &Path) -> Vec<String> {
     owners_in(dir).into_iter().filter(|name| names_in(dir, name).is_empty()).collect()
 }
 
-/// Warns if the cluster has another CA than the new one in `dir`.
+/// Warns if the cluster already uses a different CA from the one just created in `dir`.
 fn warn_of_second_ca(dir: &Path, config: &Config, env: &Env) {
     let file = Path::new(variable(env, PAXOSD_CA_FILE).unwrap_or(&config.tls.ca_file));
     if file.is_file() && file.canonicalize().ok() != dir.join(CA_FILE).canonicalize().ok() {
         let has_key = file.with_file_name(CA_KEY_FILE).exists();
-        let own = file.parent().filter(|dir| has_key && !dir.as_os_str().is_empty());
+        let ca_dir = file.parent().filter(|dir| has_key && !dir.as_os_str().is_empty());
         output::complain(&format!(
             "warning: the cluster has another CA, in {}. If you install the new files, its nodes \
              and callers refuse each other\n  hint: to renew certificates, run `paxosd certs {}` \
              with the directory of that CA",
             file.display(),
-            own.map_or_else(|| "DIR".to_owned(), for_shell)
+            ca_dir.map_or_else(|| "DIR".to_owned(), for_shell)
         ));
     }
 }
 
-/// A warning if the new certificate of the node `name` stops working early, because of its CA.
+/// Returns a warning if the CA expires before the new certificate of `name`, which would then stop
+/// working early.
 fn ca_warning(dir: &Path, name: &str) -> Option<String> {
     let text = |file: &str| text_of(dir, file, Content::Certificates).ok();
     let expiry = Expiry::of(&text(&format!("{name}.crt"))?, &text(CA_FILE)?)?;
     let Expiry { at_s, position: position @ Position::Ca(_) } = &expiry else { return None };
-    // A new CA lasts as long as the longest certificate.
+    // A new CA lasts as long as the longest certificate, so it needs no warning.
     let left = (UNIX_EPOCH + Duration::from_secs(*at_s)).duration_since(SystemTime::now());
     (left.unwrap_or_default() < DAY * (CA_DAYS - 1)).then(|| {
         format!(

@@ -1,7 +1,8 @@
-//! `paxosd certs --new-ca`: replaces the CA of a running cluster, one step with each call.
+//! `paxosd certs --new-ca`: replaces the CA of a running cluster, one step for each invocation.
 //!
-//! A step that comes too early cuts machines off. So each call first shakes hands with all nodes,
-//! to see whether they have the files of the last step. The directory `new-ca` has the state.
+//! A step that is taken too early disconnects machines. So each invocation first performs a TLS
+//! handshake with every node, to check that it has installed the files of the previous step. The
+//! directory `new-ca` stores the progress.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -33,29 +34,30 @@ use crate::services::certs::{
 use crate::services::files::write;
 use crate::services::survey::state_of;
 
-/// The directory with the new CA, and its file with the number of the last step.
+/// The directory with the new CA, and the file in it with the number of the last completed step.
 const STATE: &str = "new-ca";
 const STEP_FILE: &str = "step";
 
-/// The owners of a certificate of each CA in that directory. They serve only for handshakes.
+/// The base names of two certificates in `STATE`, one issued by each CA. They are used only for the
+/// test handshakes.
 const OF_NEW_CA: &str = "paxosd-ca-check";
 const OF_OLD_CA: &str = "old";
 
-/// How long a node may take to answer.
+/// How long a node may take to respond.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What the machines install.
+/// A step of the replacement. After each step, the machines must install new files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
-    /// Both CAs.
+    /// Step 1: the machines trust both CAs.
     TrustBoth,
-    /// Certificates of the new CA.
+    /// Step 2: the machines use certificates of the new CA.
     Certify,
-    /// Only the new CA.
+    /// Step 3: the machines trust only the new CA.
     DropOld,
 }
 
-/// A change of the CA.
+/// One invocation of `paxosd certs --new-ca`.
 pub(super) struct CaChange<'a> {
     pub(super) args: &'a CertsArgs,
     pub(super) directory: &'a Directory,
@@ -70,22 +72,23 @@ impl CaChange<'_> {
         if let Some(last) = last.filter(|_| !self.args.unchecked) {
             self.check(last).await?;
         }
-        let (step, said) = match last {
+        let (step, instructions) = match last {
             None => (1, self.trust_both()?),
             Some(Step::TrustBoth) => (2, self.certify()?),
             Some(Step::Certify) => (3, self.drop_old()?),
             Some(Step::DropOld) => {
                 let state = self.state();
-                fs::remove_dir_all(&state)
-                    .map_err(|it| Failure::io(format_args!("delete {}", state.display()), &it))?;
+                fs::remove_dir_all(&state).map_err(|error| {
+                    Failure::io(format_args!("delete {}", state.display()), &error)
+                })?;
                 return output::line("The CA is replaced.");
             }
         };
-        // Last, so that an interrupted step is taken again.
+        // Record the step last, so that an interrupted step is repeated.
         write(&self.state(), STEP_FILE, &format!("{step}\n"))?;
         output::line(&format!(
-            "Step {step} of 3: {said}\nThen run this command again. It checks the nodes, but it \
-             cannot check your callers."
+            "Step {step} of 3: {instructions}\nThen run this command again. It checks the nodes, \
+             but it cannot check your callers."
         ))
     }
 
@@ -93,6 +96,7 @@ impl CaChange<'_> {
         self.directory.tls.join(STATE)
     }
 
+    /// Returns the last completed step, or `None` if no replacement is in progress.
     fn last_step(&self) -> Result<Option<Step>, Failure> {
         let file = self.state().join(STEP_FILE);
         if !file.exists() {
@@ -108,7 +112,8 @@ impl CaChange<'_> {
         }
     }
 
-    /// It needs no key of the old CA, which may be lost.
+    /// Step 1: creates the new CA, and adds it to the trusted CAs. This does not need the key of
+    /// the old CA, which may be lost.
     fn trust_both(&self) -> Result<String, Failure> {
         let (tls, state) = (&self.directory.tls, self.state());
         let nodes = chosen(self.config, &[]);
@@ -121,6 +126,7 @@ impl CaChange<'_> {
         })?;
         let old = authorities(tls)?;
         authority(&state, &self.config.cluster.name)?;
+        // Keep a certificate of the old CA, to check at the end that the nodes reject it.
         for ending in ["crt", "key"] {
             copy(&tls.join(format!("{node}.{ending}")), &state, &format!("{OF_OLD_CA}.{ending}"))?;
         }
@@ -134,25 +140,28 @@ impl CaChange<'_> {
         ))
     }
 
+    /// Step 2: issues certificates of the new CA for all nodes and callers.
     fn certify(&self) -> Result<String, Failure> {
         let tls = &self.directory.tls;
         copy(&self.state().join(CA_KEY_FILE), tls, CA_KEY_FILE)?;
-        let said = for_nodes(self.args, self.directory, self.config, &callers_in(tls))?;
+        let instructions = for_nodes(self.args, self.directory, self.config, &callers_in(tls))?;
         let mut others = owners_in(tls);
         let listed = chosen(self.config, &[]);
-        others.retain(|it| {
-            !listed.iter().any(|node| node.name == it) && !names_in(tls, it).is_empty()
+        others.retain(|owner| {
+            !listed.iter().any(|node| node.name == owner) && !names_in(tls, owner).is_empty()
         });
-        // With machines, these have left the cluster.
+        // If the configuration lists machines, the unlisted owners have left the cluster and need
+        // no certificates.
         let others = if others.is_empty() || !self.config.machines.is_empty() {
             String::new()
         } else {
             let others = Vec::from_iter(others).join(",");
             format!("\nTo renew unlisted nodes, use --node {others} in place of --new-ca.")
         };
-        Ok(format!("the nodes get certificates of the new CA.\n{said}{others}"))
+        Ok(format!("the nodes get certificates of the new CA.\n{instructions}{others}"))
     }
 
+    /// Step 3: removes the old CA from the trusted CAs.
     fn drop_old(&self) -> Result<String, Failure> {
         let tls = &self.directory.tls;
         copy(&self.state().join(CA_FILE), tls, CA_FILE)?;
@@ -168,7 +177,8 @@ impl CaChange<'_> {
         self.directory.hand_out(&self.config.machines.iter().collect::<Vec<_>>(), changed)
     }
 
-    /// Fails unless all nodes use the files of `step`, and says again how to install them.
+    /// Fails unless all nodes use the files of `step`. On failure, prints again how to install
+    /// them.
     async fn check(&self, step: Step) -> Result<(), Failure> {
         self.check_members().await?;
         let state = self.state();
@@ -203,7 +213,8 @@ impl CaChange<'_> {
             ))
     }
 
-    /// Fails if the file lacks a member. It would get no files, and be cut off.
+    /// Fails if a member of the cluster is missing from the configuration. That member would get no
+    /// new files, and would be disconnected.
     async fn check_members(&self) -> Result<(), Failure> {
         if self.config.machines.is_empty() {
             return Ok(());
@@ -220,7 +231,7 @@ impl CaChange<'_> {
             Cluster::default()
         });
         let mut acceptors = cluster.with_role(Role::Acceptor);
-        let Some(node) = acceptors.find(|it| self.config.named(&it.name).is_none()) else {
+        let Some(node) = acceptors.find(|node| self.config.named(&node.name).is_none()) else {
             return Ok(());
         };
         let message = format!("the configuration lacks the machine of {}", node.name);
@@ -228,8 +239,8 @@ impl CaChange<'_> {
             .hint("list it, or wait until it has left the cluster; then run this command again"))
     }
 
-    /// Calls each port with the certificate of `owner`. Any response proves that both sides have
-    /// accepted the other's certificate.
+    /// Calls each node with the certificate of `owner`, trusting the CAs in `trusted`. Any response
+    /// proves that both sides have accepted the other's certificate.
     async fn shake_hands(
         &self,
         trusted: &str,
@@ -252,19 +263,21 @@ impl CaChange<'_> {
         Ok(join_all(calls).await)
     }
 
-    /// A port of each node, or of its machine if it shares that.
+    /// Returns one endpoint for each node, or a single one for all nodes that share the port of a
+    /// machine.
     fn ports(&self) -> Vec<Endpoint> {
-        let (config, mut seen) = (self.config, BTreeSet::new());
+        let config = self.config;
+        let mut seen = BTreeSet::new();
         let endpoints = config.nodes.iter().map(|node| {
             let name = config.sharing_machine(&node.name).map_or(&node.name, |it| &it.name);
             let endpoint = endpoint_of(node, config.api_entrance(node), self.env);
             Endpoint { name: Some(name.clone()), ..endpoint }
         });
-        endpoints.filter(|it| seen.insert(it.name.clone())).collect()
+        endpoints.filter(|endpoint| seen.insert(endpoint.name.clone())).collect()
     }
 }
 
-/// The certificates of the CAs in `dir`.
+/// Returns the PEM text of the CA certificates in `dir`.
 fn authorities(dir: &Path) -> Result<String, Failure> {
     text_of(dir, CA_FILE, Content::Certificates)
 }

@@ -18,36 +18,43 @@ use crate::output::{self, printable};
 use crate::services::archive::bucket::Archive;
 use crate::services::archive::replay;
 
-/// An archiver that is so far behind another one has stopped.
+/// An archiver is assumed to have stopped if its last report is this many seconds older than the
+/// newest report of any archiver.
 const STOPPED_S: u64 = 60;
 
 const NEW_CHAIN: &str = "restart the archiver, so that it begins a new chain";
 
+/// Replays the archive at `url` up to `moment`. If that is its end, also checks that the archive is
+/// as recent as the running cluster expects.
 pub(super) fn check(
     url: &str,
     moment: &MomentArgs,
-    (urls, config): (&[Endpoint], Option<&Path>),
+    urls: &[Endpoint],
+    config: Option<&Path>,
     env: &Env,
 ) -> Result<(), Failure> {
     let archive = Archive::open(url, &moment.access, false, env)?;
-    // The cluster comes first: the archive grows meanwhile.
+    // Query the cluster before the replay. The archive keeps growing, so the reverse order could
+    // make an intact archive look as if it had lost its end.
     let is_end = moment.target() == Target::Newest && moment.history.is_none();
     let cluster = is_end.then(|| archive.runtime.block_on(report(urls, config, env)));
-    let running = cluster.as_ref().and_then(|it| it.as_ref().ok());
+    let running = cluster.as_ref().and_then(|result| result.as_ref().ok());
     let extract = replay(&archive, (moment, running.and_then(id_of)), || Ok(io::sink()))?;
     if extract.avoided.is_some() {
         let message = "that moment can be restored, but the archive is damaged";
         return Err(Failure::new(Exit::Error, message).hint(NEW_CHAIN));
     }
-    let (id, end) = (extract.epoch.id().founded.0, extract.log.slot().get());
-    if let Some(cluster) = running.filter(|it| id_of(it) == Some(id)) {
+    let id = extract.epoch.id().founded.0;
+    let end = extract.log.slot().get();
+    if let Some(cluster) = running.filter(|cluster| id_of(cluster) == Some(id)) {
         check_age(cluster, end)?;
-    } else if let Some(other) = running.filter(|it| may_be_successor(it, &extract.epoch.cluster))
+    } else if let Some(other) =
+        running.filter(|cluster| may_be_successor(cluster, &extract.epoch.cluster))
         && moment.cluster.is_none()
     {
         check_age(other, 0)?;
     }
-    match cluster.map(|it| remembered(&it?, id, &archive.url)) {
+    match cluster.map(|result| remembered(&result?, id, &archive.url)) {
         Some(Ok((slot, place))) if slot > end => {
             let message = format!(
                 "the archive ends at slot {end}, but the cluster remembers slot {slot} in {place}"
@@ -65,16 +72,22 @@ pub(super) fn check(
     output::line("It can be restored.")
 }
 
-/// Whether `cluster` may be restored from the one that was `archived`, and needs the archive now.
-/// A recovery gives it another name, and so do other members with etcd's flags.
+/// Returns whether `cluster` may have been restored from the cluster named `archived`, and so
+/// should be writing to the archive now. The names need not match: a recovery changes the name, and
+/// so does a different set of members with etcd's flags.
 fn may_be_successor(cluster: &Cluster, archived: &str) -> bool {
     cluster.cluster == archived || cluster.archives.is_empty() && !is_drill(&cluster.cluster)
 }
 
-/// Fails or warns if the cluster has slots after the `end`, and misses its archiver.
+/// Fails or warns if the cluster has slots after the slot `end`, and reports that its archiver is
+/// late.
 fn check_age(cluster: &Cluster, end: u64) -> Result<(), Failure> {
-    let has_more = cluster.nodes.iter().any(|it| it.role == Role::Learner && it.slot > Some(end));
-    let late = cluster.findings.iter().find(|it| has_more && it.kind == Kind::ArchiveLate.word());
+    let has_more =
+        cluster.nodes.iter().any(|node| node.role == Role::Learner && node.slot > Some(end));
+    let late = cluster
+        .findings
+        .iter()
+        .find(|finding| has_more && finding.kind == Kind::ArchiveLate.word());
     let Some(Finding { severity, text, advice, .. }) = late else { return Ok(()) };
     let failure = Failure::new(Exit::Error, printable(text)).hint(printable(advice));
     if *severity != Severity::Info {
@@ -84,32 +97,35 @@ fn check_age(cluster: &Cluster, end: u64) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Returns the id that the cluster got when it was founded.
 fn id_of(cluster: &Cluster) -> Option<u64> {
     u64::from_str_radix(cluster.epoch.as_deref()?, 16).ok()
 }
 
+/// Fetches the cluster's report about itself. The error says why none is available.
 async fn report(urls: &[Endpoint], config: Option<&Path>, env: &Env) -> Result<Cluster, String> {
     let nodes = Nodes::find(urls, config, env).await.map_err(|failure| failure.message)?;
     if let FoundIn::Report(report) = nodes.source {
         return Ok(*report);
     }
     let endpoints = nodes.all.into_iter().map(|node| node.api).collect();
-    let mut answers = Answers::collect(&nodes.client, endpoints, |it| it.can_write).await;
-    let why = answers.refusal.map_or_else(|| "no node answers".to_owned(), |it| it.message);
-    answers.reports.pop().map(|(_, report)| report).ok_or(why)
+    let mut responses = Answers::collect(&nodes.client, endpoints, |it| it.can_write).await;
+    let why = responses.refusal.map_or_else(|| "no node answers".to_owned(), |it| it.message);
+    responses.reports.pop().map(|(_, report)| report).ok_or(why)
 }
 
-/// The last slot that was reported for the archive at `url`, or else for any, and where that is.
+/// Returns the last archived slot that the cluster `id` knows of, and the name of the archive that
+/// has it. Prefers the archive at `url`, unless its archiver has stopped.
 fn remembered(cluster: &Cluster, id: u64, url: &str) -> Result<(u64, String), String> {
     if id_of(cluster) != Some(id) {
         return Err("the nodes that answer belong to another cluster".to_owned());
     }
-    let (newest, own) =
-        (cluster.archives.first(), cluster.archives.iter().find(|it| it.url == url));
-    let age_max_s = newest.map_or(0, |it| it.archived.age_s + STOPPED_S);
-    let named = own.filter(|it| it.archived.age_s <= age_max_s).or(newest);
-    let named = named.map(|it| (it.archived.slot, printable(&it.url).to_string()));
-    let unnamed = cluster.archive.map(|it| (it.slot, "an archive".to_owned()));
+    let newest = cluster.archives.first();
+    let own = cluster.archives.iter().find(|archive| archive.url == url);
+    let age_max_s = newest.map_or(0, |archive| archive.archived.age_s + STOPPED_S);
+    let named = own.filter(|archive| archive.archived.age_s <= age_max_s).or(newest);
+    let named = named.map(|archive| (archive.archived.slot, printable(&archive.url).to_string()));
+    let unnamed = cluster.archive.map(|archive| (archive.slot, "an archive".to_owned()));
     named.or(unnamed).ok_or_else(|| "no archiver has reported to it".to_owned())
 }
 

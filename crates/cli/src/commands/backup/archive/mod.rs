@@ -1,6 +1,7 @@
-//! `paxosd archive`: continuous backup, and the state of the cluster at any moment in it.
+//! `paxosd archive`: backs up the cluster continuously, and extracts its state at any archived
+//! moment.
 //!
-//! `services::archive` has the archiver, and reads archives.
+//! The archiver, and the code that reads archives, are in `services::archive`.
 
 mod check;
 mod retire;
@@ -23,13 +24,13 @@ use crate::services::archive::bucket::Archive;
 use crate::services::archive::{archiver, catalog_of, described, extract, failure};
 use crate::services::backup_file::{begin, has_backup, unwritten};
 
-/// Does what `args` say.
+/// Runs a subcommand of `paxosd archive`.
 pub(crate) fn archive(args: &ArchiveArgs, env: &Env) -> Result<(), Failure> {
     match &args.order {
         Order::Run(args) => archiver::run(args, env),
         Order::List { archive, access } => list(archive, access, env),
         Order::Check { archive, moment, nodes, config } => {
-            check::check(archive, moment, (&nodes.urls, config.as_deref()), env)
+            check::check(archive, moment, &nodes.urls, config.as_deref(), env)
         }
         Order::Retire { nodes, config } => {
             wait_for(retire::retire(&nodes.urls, config.as_deref(), env))
@@ -40,13 +41,14 @@ pub(crate) fn archive(args: &ArchiveArgs, env: &Env) -> Result<(), Failure> {
                 return Err(failed(io::Error::other("name a file")));
             }
             Replacement::check(file).map_err(failed)?;
-            // It may be the key.
-            if file.metadata().is_ok_and(|it| it.len() > 0) && !has_backup(file) {
+            // Never overwrite a file that is not a backup: it could be the archive's encryption
+            // key.
+            if file.metadata().is_ok_and(|metadata| metadata.len() > 0) && !has_backup(file) {
                 return Err(failed(io::Error::other("it exists, and is not a backup")));
             }
-            let beside = directory_of(file);
-            beside.metadata().map_err(failed)?;
-            let extract = extract(archive, moment, beside, env)?;
+            let directory = directory_of(file);
+            directory.metadata().map_err(failed)?;
+            let extract = extract(archive, moment, directory, env)?;
             let mut new = begin(file).map_err(failed)?;
             showing("writing the backup", None, || extract.write_to(&mut new.file))
                 .map_err(failed)?;
@@ -55,6 +57,7 @@ pub(crate) fn archive(args: &ArchiveArgs, env: &Env) -> Result<(), Failure> {
     }
 }
 
+/// Prints the time spans that the archive at `url` can restore. Fails if it is damaged or empty.
 fn list(url: &str, access: &AccessArgs, env: &Env) -> Result<(), Failure> {
     let archive = Archive::open(url, access, false, env)?;
     let catalog = catalog_of(&archive)?;
@@ -62,10 +65,11 @@ fn list(url: &str, access: &AccessArgs, env: &Env) -> Result<(), Failure> {
         let mut table =
             Table::new([("FROM", 0), ("TO", 0), ("ZONE", 0), ("REVISIONS", 0), ("SIZE", 1)]);
         for Span { chain, first, last, .. } in
-            catalog.spans.iter().filter(|it| it.chain.cluster == cluster)
+            catalog.spans.iter().filter(|span| span.chain.cluster == cluster)
         {
             let Some((first, last)) = first.as_ref().zip(last.as_ref()) else { continue };
-            // Rounded inwards, so that --at takes both.
+            // Times are printed in seconds. Round the start up and the end down, so that `--at`
+            // accepts both as printed.
             let from_ms = first.at_ms.next_multiple_of(1000).min(last.at_ms);
             table.row([
                 moment::short(from_ms).into(),
@@ -78,13 +82,13 @@ fn list(url: &str, access: &AccessArgs, env: &Env) -> Result<(), Failure> {
         let table = table.render(output::takes_colour(env), output::width());
         output::line(&format!("Cluster {}\n{table}", described(cluster, &catalog)))?;
     }
-    for span in catalog.spans.iter().filter(|it| it.chain.completed_ms.is_none()) {
+    for span in catalog.spans.iter().filter(|span| span.chain.completed_ms.is_none()) {
         output::complain(&format!("the chain {} is not complete", span.chain.name));
     }
     if let Some(fault) = catalog.spans.iter().rev().find_map(|span| span.fault.clone()) {
         return Err(Failure::new(Exit::Error, fault));
     }
-    if let Some(Span { chain, .. }) = catalog.spans.iter().find(|it| it.chain.lacks_object()) {
+    if let Some(Span { chain, .. }) = catalog.spans.iter().find(|span| span.chain.lacks_object()) {
         return Err(Failure::new(Exit::Error, format!("an object of {} is missing", chain.name)));
     }
     if catalog.clusters().is_empty() {

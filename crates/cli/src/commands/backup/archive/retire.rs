@@ -1,4 +1,5 @@
-//! `paxosd archive retire`: tells the learners that nobody needs the archive any more.
+//! `paxosd archive retire`: makes the learners forget the archivers, when the archive is no longer
+//! needed.
 
 use std::path::Path;
 use std::time::Duration;
@@ -22,7 +23,7 @@ struct Retired {
     max_age_s: u64,
 }
 
-/// One learner is enough: it tells the others.
+/// Sends the request to the first learner that responds, which passes it on to the other learners.
 pub(super) async fn retire(
     urls: &[Endpoint],
     config: Option<&Path>,

@@ -1,4 +1,5 @@
-//! Prints what a change of the key-value store has done, or that nobody knows.
+//! The subcommands that change keys. Each prints the result, or reports that the outcome is
+//! unknown.
 
 use std::time::Duration;
 
@@ -28,11 +29,11 @@ pub(super) async fn put_expiring(
     ttl: Duration,
     args: &GatewayArgs,
 ) -> Result<(), Failure> {
-    // A second lease does no harm, so the grant may go to any node.
+    // A duplicate lease is harmless, so the grant may be retried on any node.
     let lease = match client.grant_as(Effect::None, ttl).await {
         Ok(lease) => lease.into_inner(),
         Err(error) => {
-            // The node's hint is about the outcome of the grant.
+            // The node's hint is about the outcome of the grant, not of the write, so replace it.
             let is_temporary = error.is_temporary();
             let failure = Failure::from(error).about("the key was not written");
             let failure = if is_temporary { failure.hint("try again later") } else { failure };
@@ -40,8 +41,11 @@ pub(super) async fn put_expiring(
         }
     };
     let written = put.lease(lease.id()).await;
-    if written.as_ref().is_err_and(|it| it.outcome() == Outcome::NotApplied && !it.is_temporary()) {
-        // An unused lease expires by itself, but perhaps only after days.
+    if written
+        .as_ref()
+        .is_err_and(|error| error.outcome() == Outcome::NotApplied && !error.is_temporary())
+    {
+        // Revoke the unused lease. It would expire by itself, but perhaps only after days.
         lease.end().await.ok();
     }
     print_key(written, args.output)

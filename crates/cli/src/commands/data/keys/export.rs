@@ -10,8 +10,8 @@ use crate::connect::client::hints::of_read;
 use crate::output;
 use crate::output::exit::Failure;
 
-/// One key, with the fields of `GET /keys`, and `ttl`. The import ignores the revisions and the
-/// version.
+/// One line of an export: a key with the fields of `GET /keys`, and `ttl`. The import does not
+/// restore the revisions and the version.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct KeyLine {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -27,10 +27,10 @@ pub(super) struct KeyLine {
     version: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) lease: Option<i64>,
-    /// How long the lease lasts, in seconds. Absent if it has ended.
+    /// The TTL of the lease, in seconds. Absent if the lease no longer exists.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) ttl: Option<i64>,
-    /// The fields that this version does not know.
+    /// The fields that this version does not know. The import rejects a line that has any.
     #[serde(flatten, skip_serializing)]
     pub(super) unknown: BTreeMap<String, serde_json::Value>,
 }
@@ -59,14 +59,20 @@ pub(super) async fn export(
     prefix: &str,
     revision: Option<u64>,
 ) -> Result<(), Failure> {
-    let (mut keys, mut ttls, mut is_first) = (client.keys(prefix).at(revision), None, true);
+    let mut keys = client.keys(prefix).at(revision);
+    let mut ttls = None;
+    let mut is_first = true;
     loop {
-        let cut = |it| {
-            if is_first { of_read(it) } else { of_read(it).about("the export is not complete") }
+        let to_failure = |error| {
+            if is_first {
+                of_read(error)
+            } else {
+                of_read(error).about("the export is not complete")
+            }
         };
-        let Some(page) = keys.next_page().await.map_err(cut)? else { return Ok(()) };
+        let Some(page) = keys.next_page().await.map_err(to_failure)? else { return Ok(()) };
         if ttls.is_none() && page.keys.iter().any(|entry| entry.lease.is_some()) {
-            ttls = Some(lease_ttls(client, prefix).await.map_err(cut)?);
+            ttls = Some(lease_ttls(client, prefix).await.map_err(to_failure)?);
         }
         let mut text = String::new();
         for entry in &page.keys {
@@ -83,12 +89,12 @@ pub(super) async fn export(
     }
 }
 
-/// How long each lease lasts that has keys with `prefix`.
+/// Returns the TTL in seconds of each lease that has keys with `prefix`, by lease id.
 async fn lease_ttls(client: &Client, prefix: &str) -> Result<BTreeMap<i64, i64>, Error> {
     let mut ttls = BTreeMap::new();
-    let note = |LeaseStatus { id, ttl, .. }| {
+    let record = |LeaseStatus { id, ttl, .. }| {
         ttls.insert(id, ttl.cast_signed());
     };
-    client.overview(prefix, u64::MAX).for_each(note).await?;
+    client.overview(prefix, u64::MAX).for_each(record).await?;
     Ok(ttls)
 }

@@ -9,11 +9,14 @@ use crate::connect::connect;
 use crate::output::exit::{Exit, Failure};
 use crate::output::{self, shown};
 
+/// Prints the versions of the key, newest first, up to `--limit`.
 pub(super) async fn history(args: &HistoryArgs, env: &Env) -> Result<(), Failure> {
     let client = connect(&args.gateways, env).await?.with_stale_reads(args.stale);
-    let (mut before, mut left) = (args.before, args.limit);
+    let mut before = args.before;
+    let mut remaining = args.limit;
     loop {
-        let page = client.history(&args.key, before, left).await.map_err(of_read).map_err(explain);
+        let page =
+            client.history(&args.key, before, remaining).await.map_err(of_read).map_err(explain);
         if args.gateways.output == Format::Json {
             return output::json(page);
         }
@@ -24,14 +27,14 @@ pub(super) async fn history(args: &HistoryArgs, env: &Env) -> Result<(), Failure
             return Err(Failure::new(Exit::Refused, why));
         };
         let revision = oldest.entry.revision;
-        left = left.saturating_sub(page.versions.len().try_into().unwrap_or(u64::MAX));
+        remaining = remaining.saturating_sub(page.versions.len().try_into().unwrap_or(u64::MAX));
         if !page.has_more {
             if oldest.entry.version > 1 {
                 output::complain("older versions are compacted");
             }
             return Ok(());
         }
-        if left == 0 {
+        if remaining == 0 {
             output::complain(&format!("there are more; continue with --before {revision}"));
             return Ok(());
         }
@@ -51,7 +54,8 @@ fn line(Change { kind, entry, .. }: &Change) -> String {
     }
 }
 
-/// Only a node that lacks the route answers 404.
+/// Adds an upgrade hint to a 404. Only an older node, which does not have the route, responds with
+/// 404.
 fn explain(failure: Failure) -> Failure {
     if !failure.is(ErrorKind::NotFound) {
         return failure;

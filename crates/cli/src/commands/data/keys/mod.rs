@@ -64,7 +64,7 @@ pub(crate) async fn keys(options: KeysOptions, env: &Env) -> Result<(), Failure>
                 return output::json(entry);
             }
             let mut value = Vec::from(entry?.into_inner().value);
-            // So that the prompt begins on a line of its own.
+            // End the line, so that the shell's prompt does not follow the value directly.
             if io::stdout().is_terminal() && !value.ends_with(b"\n") {
                 value.push(b'\n');
             }
@@ -98,8 +98,10 @@ pub(crate) async fn keys(options: KeysOptions, env: &Env) -> Result<(), Failure>
 async fn list(mut keys: Keys, with_values: bool) -> Result<bool, Failure> {
     let mut has_more = false;
     loop {
-        let cut = |it: Failure| if has_more { it.about("the list is not complete") } else { it };
-        let Some(page) = keys.next_page().await.map_err(of_read).map_err(cut)? else {
+        let mark_incomplete = |failure: Failure| {
+            if has_more { failure.about("the list is not complete") } else { failure }
+        };
+        let Some(page) = keys.next_page().await.map_err(of_read).map_err(mark_incomplete)? else {
             return Ok(has_more);
         };
         let mut lines = String::new();

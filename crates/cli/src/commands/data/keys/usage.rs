@@ -16,7 +16,7 @@ pub(super) async fn usage(args: &OverviewArgs, env: &Env) -> Result<(), Failure>
     if args.gateways.output == Format::Json {
         return output::json(reply);
     }
-    let all = reply?.into_inner();
+    let usage = reply?.into_inner();
     let mut table = Table::new([("SIZE", 0), ("KEYS", 0), ("PREFIX", 0)]);
     let mut row = |bytes, count, name: String| {
         table.row([
@@ -25,19 +25,19 @@ pub(super) async fn usage(args: &OverviewArgs, env: &Env) -> Result<(), Failure>
             name.into(),
         ]);
     };
-    for Share { name, count, bytes } in all.largest {
+    for Share { name, count, bytes } in usage.largest {
         row(bytes, count, shown(&name.0));
     }
-    if all.leases > 0 {
-        row(all.lease_bytes, 0, format!("(leases: {})", all.leases));
+    if usage.leases > 0 {
+        row(usage.lease_bytes, 0, format!("(leases: {})", usage.leases));
     }
-    row(all.bytes + all.lease_bytes, all.count, "(total)".to_owned());
+    row(usage.bytes + usage.lease_bytes, usage.count, "(total)".to_owned());
     output::line(&table.render(output::takes_colour(env), output::width()))?;
-    if all.leases > all.count {
+    if usage.leases > usage.count {
         output::complain("some leases have no keys; `paxosd leases prune` ends them");
     }
-    if all.has_more {
-        output::complain("smaller ones count only in the total; see --limit");
+    if usage.has_more {
+        output::complain("smaller prefixes appear only in the total; see --limit");
     }
     Ok(())
 }

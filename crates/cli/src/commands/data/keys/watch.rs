@@ -1,5 +1,5 @@
-//! `paxosd keys watch`: prints changes of keys as they happen. If a node goes away, hangs or is
-//! cut off, the next one continues, and no change is missing.
+//! `paxosd keys watch`: prints changes of keys as they happen. If a node crashes, hangs or is
+//! partitioned, the watch continues on the next node without missing a change.
 
 use paxosd_client::{Change, ChangeKind, ErrorKind, Notice};
 use paxosd_config::Env;
@@ -9,7 +9,7 @@ use crate::connect::connect;
 use crate::output::exit::Failure;
 use crate::output::{self, shown};
 
-/// Prints changes of the keys that begin with `prefix`, until nobody reads them any more.
+/// Prints changes of the keys that begin with `prefix`, until standard output is closed.
 pub(super) async fn watch(
     prefix: &str,
     from: Option<u64>,
@@ -23,9 +23,10 @@ pub(super) async fn watch(
             output::complain("a node answers again");
         }
     });
-    // Also with `from`, so that a cluster that does not run is an error.
-    let now = client.revision(prefix.as_bytes()).await?;
-    let mut watch = client.watch_from(prefix, from.unwrap_or(now + 1));
+    // Request the revision even if `from` is given. The watch would retry forever, but a cluster
+    // that is down at the start must be an error.
+    let current = client.revision(prefix.as_bytes()).await?;
+    let mut watch = client.watch_from(prefix, from.unwrap_or(current + 1));
     loop {
         let event = match watch.next().await.map_err(Failure::from) {
             Err(failure) if failure.is(ErrorKind::Gone) => {

@@ -1,4 +1,5 @@
-//! The command that runs under a lock, as `paxosd lock` sees it: through its guard.
+//! The handle through which `paxosd lock` controls its command. All control goes through the guard
+//! process.
 
 use std::ffi::OsString;
 use std::os::fd::AsRawFd as _;
@@ -13,30 +14,33 @@ use super::processes::{Descendants, code_of};
 use super::uptime;
 use crate::output::exit::Failure;
 
-/// How long the guard may take to kill everything. Then this process does it.
+/// How long the guard may take to kill all processes. After that, `paxosd lock` kills them itself.
 const GUARD_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A command that runs. If this is dropped, its guard kills it.
+/// A running command. Dropping it closes the pipe to the guard, which then kills the command.
 #[derive(Debug)]
 pub(super) struct Command {
     descendants: Descendants,
     guard: Pid,
-    /// How the guard has ended.
+    /// The exit status of the guard, once it has been reaped.
     status: Option<WaitStatus>,
     orders: pipe::Sender,
-    /// The guard opens this end by its path in `/proc`, so that the command does not inherit it.
+    /// The read end of the pipe. The guard opens it by its path in `/proc` instead of inheriting
+    /// it, so that the command does not inherit it too.
     _reader: pipe::Receiver,
 }
 
 impl Command {
-    /// Starts the command with these variables. It is killed at the uptime `kill_at`.
+    /// Starts `command` with the additional environment `variables`. The guard kills it when the
+    /// machine's uptime reaches `kill_at`.
     pub(super) fn start(
         command: &[OsString],
         variables: impl IntoIterator<Item = (&'static str, String)>,
         kill_at: Duration,
     ) -> Result<Self, Failure> {
         let descendants = Descendants::adopt()?;
-        let (orders, reader) = pipe::pipe().map_err(|it| Failure::io("start the command", &it))?;
+        let (orders, reader) =
+            pipe::pipe().map_err(|error| Failure::io("start the command", &error))?;
         send(&orders, Order::KillAt(kill_at));
         let path = format!("{}/fd/{}", descendants.own_directory(), reader.as_raw_fd());
         let guard = start_under(command, |guard| {
@@ -45,9 +49,10 @@ impl Command {
         Ok(Self { descendants, guard, status: None, orders, _reader: reader })
     }
 
-    /// Waits for its end, and for that of the processes that it has started. Returns its exit code.
+    /// Waits until the command and the processes that it has started have exited. Returns the
+    /// command's exit code.
     ///
-    /// If this future is dropped, the next one goes on.
+    /// This is cancel-safe: a later call continues the wait.
     pub(super) async fn end(&mut self) -> u8 {
         let status = loop {
             self.reap();
@@ -56,7 +61,8 @@ impl Command {
                 None => self.descendants.changed().await,
             }
         };
-        // Somebody has killed the guard. Nobody else could stop what it leaves behind.
+        // If the guard was killed by a signal, only this process can still stop the processes that
+        // it left behind.
         let mut empty_searches = 0;
         while status.signaled() && self.reap() && empty_searches < EMPTY_SEARCHES {
             let has_found = self.descendants.signal(Signal::KILL, None);
@@ -66,18 +72,18 @@ impl Command {
         code_of(status)
     }
 
-    /// Passes a signal on.
+    /// Forwards `signal` to the command.
     pub(super) fn signal(&self, signal: Signal) {
         send(&self.orders, Order::Signal(signal));
     }
 
-    /// Moves the uptime at which it is killed.
+    /// Sets the uptime of the machine at which the guard kills the command.
     pub(super) fn kill_at(&self, at: Duration) {
         send(&self.orders, Order::KillAt(at));
     }
 
-    /// Begins to stop it: with SIGTERM now, and with SIGKILL after `grace`. The future is ready
-    /// when it has ended.
+    /// Stops the command: with SIGTERM now, and with SIGKILL after `grace`. SIGTERM is sent even if
+    /// the future is not polled. The future completes when the command has exited.
     pub(super) fn stop(mut self, grace: Duration) -> impl Future<Output = ()> {
         self.signal(Signal::TERM);
         self.kill_at(uptime() + grace);
@@ -91,8 +97,8 @@ impl Command {
         }
     }
 
-    /// Reaps the guard, and orphans: process 1 of a container gets all of them. Returns whether a
-    /// child is left.
+    /// Reaps the guard and any orphans, of which process 1 of a container gets all. Returns whether
+    /// a child remains.
     fn reap(&mut self) -> bool {
         self.descendants.reap(|id, status| {
             if id == self.guard {

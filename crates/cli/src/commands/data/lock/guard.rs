@@ -1,9 +1,10 @@
-//! The guard: a process between `paxosd lock` and its command, which sees to it that nothing
-//! outlives the lock.
+//! The guard: a process between `paxosd lock` and its command, which ensures that no process of the
+//! command outlives the lock.
 //!
-//! `paxosd lock` sends it orders through a pipe. The guard kills the command and all that it has
-//! started when the pipe closes, or when the lease expires. So that also happens if `paxosd lock`
-//! is killed or stopped. It ends when they all have ended, with the exit code of the command.
+//! `paxosd lock` sends orders to the guard through a pipe. The guard kills the command and its
+//! descendants when the pipe closes or the lease expires. So they are also killed if `paxosd lock`
+//! is itself killed or suspended. When all of them have exited, the guard exits with the command's
+//! exit code.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -25,17 +26,19 @@ use crate::args::LockChildArgs;
 use crate::output::exit::{Exit, Failure};
 use crate::process::{die_with, program, wait_for};
 
-/// The name of the guard in lists of processes. `killall paxosd` must not end it.
+/// The process name of the guard. It differs from the binary's, so that `killall paxosd` does not
+/// kill the guard.
 const NAME: &str = "lock-guard";
 
-/// How often to look at the time. A timer does not run while the machine sleeps.
+/// How often the guard compares the uptime with its deadline. One long timer would not do, because
+/// timers pause while the machine is suspended.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// How often to look while the last processes end.
+/// How often to poll while the last processes are exiting.
 pub(super) const LOOK_SOON: Duration = Duration::from_millis(20);
 
-/// How many searches in a row must find no process. One search can miss a process that is just
-/// starting another one and ending.
+/// How many consecutive scans of `/proc` must find no process. A single scan can miss a process
+/// that forks and exits at that moment.
 pub(super) const EMPTY_SEARCHES: u8 = 5;
 
 /// The signals that the keyboard of a terminal sends to all processes of a group.
@@ -44,77 +47,83 @@ const FROM_KEYBOARD: [Signal; 2] = [Signal::INT, Signal::QUIT];
 /// How much later than `paxosd lock` the guard may notice such a signal.
 const KEYBOARD_DELAY: Duration = Duration::from_millis(100);
 
-/// The signals with which a terminal stops a job. The guard must go on.
+/// The signals with which a terminal suspends a job. The guard catches them, because it must keep
+/// running.
 const STOPS: [Signal; 3] = [Signal::TSTP, Signal::TTIN, Signal::TTOU];
 
 /// What a shell returns for a command that it cannot run, and for one that it does not find.
 const CANNOT_RUN: u8 = 126;
 const NOT_FOUND: u8 = 127;
 
-/// What `paxosd lock` tells its guard. Each order is one line, and the first one is `KillAt`.
+/// A message from `paxosd lock` to its guard. Each is one line, and the first must be `KillAt`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Order {
-    /// Pass this signal on.
+    /// Forward this signal to the command.
     Signal(Signal),
-    /// Kill everything at this uptime of the machine, unless another such order comes.
+    /// Kill all processes at this uptime of the machine, unless a later `KillAt` moves the
+    /// deadline.
     KillAt(Duration),
 }
 
-/// The guard and what it knows about the command.
+/// The state of the guard process.
 struct Guard {
     descendants: Descendants,
     command: Pid,
-    /// With a terminal only the command itself counts, and it stays in our process group.
-    /// Otherwise it could not read what people type.
+    /// Whether there is a controlling terminal. If so, the command stays in our process group, so
+    /// that it can read from the terminal, and its descendants are neither signalled nor waited
+    /// for.
     has_terminal: bool,
     /// The exit code of the command, once it has ended.
     code: Option<u8>,
-    /// A process that has outlived the command. While it holds the lock, no search is needed.
+    /// A descendant that has outlived the command. While it runs, the lock stays held and `/proc`
+    /// need not be scanned again.
     leftover: Option<(Pid, Process)>,
-    /// How many searches in a row have found none.
+    /// How many consecutive scans have found no descendant.
     empty_searches: u8,
 }
 
-/// Runs the command that `args` name: as its guard if there are orders, else instead of this
-/// process.
+/// Runs the hidden subcommand `paxosd under`. With `--orders`, this process becomes the guard.
+/// Without it, this process is the guard's child, and replaces itself with the command.
 pub(crate) fn under(args: &LockChildArgs) -> Result<(), Failure> {
     if let Some(orders) = &args.orders {
         return wait_for(guard(orders, &args.command));
     }
-    // In case the guard is killed together with `paxosd lock`.
+    // Have the kernel kill the command if the guard is killed together with `paxosd lock`.
     die_with(args.parent)?;
     let Some((program, arguments)) = args.command.split_first() else { return Ok(()) };
-    // This returns only if it fails.
+    // `exec` returns only if it fails.
     let error = Command::new(program).args(arguments).exec();
     let code = if error.kind() == io::ErrorKind::NotFound { NOT_FOUND } else { CANNOT_RUN };
     let message = format!("cannot run {}: {error}", program.to_string_lossy());
     Err(Failure::new(Exit::Command(code), message))
 }
 
-/// Starts `paxosd under` for `command`, once `prepare` has added its options. Without a terminal it
-/// gets a process group of its own.
+/// Spawns `paxosd under` for `command`, after `prepare` has added its options. Without a terminal,
+/// the child gets its own process group.
 pub(super) fn start_under(
     command: &[OsString],
     prepare: impl FnOnce(&mut Command),
 ) -> Result<Pid, Failure> {
-    let cannot = |error| Failure::io("start the command", &error);
-    let mut starter = Command::new(program().map_err(cannot)?);
-    prepare(starter.args(["under", &std::process::id().to_string()]));
+    let failed = |error| Failure::io("start the command", &error);
+    let mut child = Command::new(program().map_err(failed)?);
+    prepare(child.args(["under", &std::process::id().to_string()]));
     if !has_terminal() {
-        starter.process_group(0);
+        child.process_group(0);
     }
-    Ok(Pid::from_child(&starter.arg("--").args(command).spawn().map_err(cannot)?))
+    Ok(Pid::from_child(&child.arg("--").args(command).spawn().map_err(failed)?))
 }
 
 fn has_terminal() -> bool {
     File::open("/dev/tty").is_ok()
 }
 
+/// Runs the guard: starts `command`, and follows the orders from the pipe at `orders` until all
+/// processes have exited.
 async fn guard(orders: &Path, command: &[OsString]) -> Result<(), Failure> {
-    // With its usual name it works too.
+    // A failure is harmless: the guard also works under its original name.
     std::fs::write("/proc/self/comm", NAME).ok();
     let mut keyboard = Signals::listen(&FROM_KEYBOARD)?;
-    // `paxosd lock` gets these too, and decides.
+    // Catch and ignore these signals. `paxosd lock` receives them too, and decides what to forward.
     let _others = (Signals::listen(&PASSED_ON)?, Signals::listen(&STOPS)?);
     let orders = pipe::OpenOptions::new().open_receiver(orders);
     let orders =
@@ -142,7 +151,7 @@ async fn guard(orders: &Path, command: &[OsString]) -> Result<(), Failure> {
                 match line.ok().flatten().as_deref().and_then(Order::parse) {
                     Some(Order::Signal(signal)) => guard.pass_on(signal, &mut keyboard).await,
                     Some(Order::KillAt(at)) => kill_at = at,
-                    // Nobody renews the lease any more.
+                    // The pipe is closed, so the lease is no longer renewed.
                     None => kill_at = Duration::ZERO,
                 }
             }
@@ -164,10 +173,12 @@ impl Guard {
         })
     }
 
-    /// Passes on a signal that `paxosd lock` got. `keyboard` are those that this process got.
+    /// Forwards a `signal` that `paxosd lock` has received. `keyboard` yields the signals that the
+    /// guard has received itself.
     async fn pass_on(&self, signal: Signal, keyboard: &mut Signals) {
-        // If the guard got it too, it went to the whole group, as with Ctrl-C. Many programs take a
-        // second one as the order to end without cleaning up.
+        // If the guard has received the signal too, it went to the whole process group, as with
+        // Ctrl-C, and the command already has it. Many programs exit without cleaning up on a
+        // second one.
         if self.has_terminal && FROM_KEYBOARD.contains(&signal) {
             let same = async { while keyboard.next().await != signal {} };
             let is_for_group = timeout(KEYBOARD_DELAY, same).await.is_ok();
@@ -182,12 +193,13 @@ impl Guard {
         if !self.has_terminal {
             self.descendants.signal(signal, Some(self.command));
         } else if self.code.is_none() {
-            // It fails only if we may not signal the command.
+            // This fails only without permission to signal the command.
             kill_process(self.command, signal).ok();
         }
     }
 
-    /// The exit code of the command, if all processes that count have ended.
+    /// Reaps exited children. Returns the command's exit code once no process remains that holds
+    /// the lock.
     fn outcome(&mut self) -> Option<u8> {
         let has_children = self.descendants.reap(|id, status| {
             self.empty_searches = 0;
@@ -204,7 +216,8 @@ impl Guard {
         if self.leftover.is_none() {
             self.leftover = self.descendants.signalable().pop();
         }
-        // Processes that we may not signal do not hold the lock: nobody could stop them.
+        // Processes that we may not signal do not keep the lock held, because the guard could not
+        // stop them.
         self.empty_searches = if self.leftover.is_some() { 0 } else { self.empty_searches + 1 };
         (self.empty_searches >= EMPTY_SEARCHES).then_some(code)
     }

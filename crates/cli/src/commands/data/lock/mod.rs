@@ -1,7 +1,12 @@
 //! `paxosd lock`: runs a command while it holds a lock of the cluster.
 //!
-//! The library takes the lock and renews its lease. `command` runs the command below a `guard`,
-//! which finds and stops its `processes`. Both catch `signals`.
+//! The client library acquires the lock and renews its lease. The command must not outlive the
+//! lock, even if `paxosd lock` is killed, so it runs as the child of a separate guard process.
+//!
+//! - `command`: the handle through which `paxosd lock` controls the guard.
+//! - `guard`: the guard process.
+//! - `processes`: finds and signals the descendants of a process.
+//! - `signals`: catches signals, in both processes.
 
 mod command;
 mod guard;
@@ -25,21 +30,23 @@ use crate::connect::connect;
 use crate::output;
 use crate::output::exit::{Exit, Failure};
 
-/// Names the key of the lock to the command.
+/// The environment variable that passes the key of the lock to the command.
 const PAXOSD_LOCK_KEY: &str = "PAXOSD_LOCK_KEY";
 
-/// Names the revision that created the key. Whoever gets the lock later has a higher one.
+/// The environment variable that passes the fencing token to the command: the revision that created
+/// the lock's key. Each later holder gets a higher token.
 const PAXOSD_LOCK_REVISION: &str = "PAXOSD_LOCK_REVISION";
 
-/// How long a command may take to end when the lock is gone already. The next one may be running.
+/// How long the command may take to exit if the lock is already lost. It is short, because the next
+/// holder may be running.
 const GRACE: Duration = Duration::from_secs(1);
 
 /// Runs the command that `args` name while it holds the lock.
 pub(crate) async fn lock(args: LockArgs, env: &Env) -> Result<(), Failure> {
     let mut signals = Signals::listen(&PASSED_ON)?;
     let client = connect(&args.gateways, env).await?.on_notice(|notice| {
-        if let Notice::WaitingFor(before) = notice {
-            let holder = before.text().filter(|name| !name.is_empty());
+        if let Notice::WaitingFor(predecessor) = notice {
+            let holder = predecessor.text().filter(|name| !name.is_empty());
             output::complain(&format!("waiting for {}", holder.unwrap_or("another process")));
         }
     });
@@ -49,11 +56,11 @@ pub(crate) async fn lock(args: LockArgs, env: &Env) -> Result<(), Failure> {
         .ttl(Duration::from_secs(args.ttl))
         .wait(args.wait.map_or(Duration::MAX, Duration::from_secs));
     let lease = request.grant().await?;
-    let turn = tokio::select! {
-        turn = request.acquire(&lease) => turn.map_err(Failure::from),
+    let acquired = tokio::select! {
+        acquired = request.acquire(&lease) => acquired.map_err(Failure::from),
         signal = signals.next() => Err(ended_by(signal)),
     };
-    let outcome = match turn {
+    let outcome = match acquired {
         Ok(lock) => run(&args, &lock, &lease, &mut signals).await,
         Err(failure) => Err(failure),
     };
@@ -63,7 +70,7 @@ pub(crate) async fn lock(args: LockArgs, env: &Env) -> Result<(), Failure> {
     outcome
 }
 
-/// Runs the command, and ends it if the lock may be lost.
+/// Runs the command until it exits, and stops it if the lock is or may be lost.
 async fn run(
     args: &LockArgs,
     lock: &Lock,
@@ -79,7 +86,8 @@ async fn run(
     let (why, is_gone) = loop {
         tokio::select! {
             code = command.end() => match code {
-                // This process was stopped, so the guard had to kill the command.
+                // The lease expired while this process was suspended, so the guard killed the
+                // command.
                 1.. if lease.time_left().is_zero() => break ("its lease expired".to_owned(), true),
                 code => return ended_with(code),
             },
@@ -93,20 +101,21 @@ async fn run(
     };
     let (grace, state) =
         if is_gone { (lease.time_left().min(GRACE), "is") } else { (lease.time_left(), "may be") };
-    // First, because printing can block.
+    // Signal the command before printing, because printing can block.
     let stopped = command.stop(grace);
     output::complain(&format!("the lock {} {state} lost: {why}; the command must stop", args.name));
     stopped.await;
     Err(Failure::new(Exit::Error, "the command was stopped"))
 }
 
-/// A signal came while nothing was started yet.
+/// Returns the failure for a `signal` that arrived before the command was started. As in shells,
+/// the exit code is 128 plus the signal's number.
 fn ended_by(signal: Signal) -> Failure {
     let code = 128 + u8::try_from(signal.as_raw()).unwrap_or_default();
     Failure::new(Exit::Command(code), "")
 }
 
-/// Ends this process with the exit code of the command.
+/// Returns the result that makes this process exit with the command's exit `code`.
 fn ended_with(code: u8) -> Result<(), Failure> {
     if code == 0 { Ok(()) } else { Err(Failure::new(Exit::Command(code), "")) }
 }

@@ -1,7 +1,7 @@
-//! Finds the processes below this one, signals them, and reaps those that have ended.
+//! Finds the descendants of this process, signals them, and reaps those that have exited.
 //!
-//! A process can leave its group and its session, but not the tree: this process adopts every
-//! orphan below it.
+//! A process can leave its process group and its session, but not the process tree: this process is
+//! a subreaper, so it adopts every orphaned descendant.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,42 +15,44 @@ use tokio::signal::unix::{self, SignalKind};
 
 use crate::output::exit::Failure;
 
-/// The processes below this one.
+/// The descendants of this process.
 #[derive(Debug)]
 pub(super) struct Descendants {
     /// This process.
     own: Process,
-    /// Children that were there before, as after `job & exec paxosd lock`. They do not count.
+    /// Children that existed before `adopt`, as after `job & exec paxosd lock`. They and their
+    /// descendants are ignored.
     earlier: Vec<Pid>,
-    /// Arrives when a child ends.
+    /// The stream of SIGCHLD.
     ends: unix::Signal,
 }
 
-/// A process that runs.
+/// A running process, as `/proc/PID/status` describes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Process {
-    /// Its id in each PID namespace, from that of `/proc` inwards. That need not be ours.
+    /// The process id in each PID namespace, from the namespace of `/proc` inwards. `/proc` may
+    /// belong to an outer namespace, not to ours.
     ids: Vec<i32>,
-    /// The ids of its process group, likewise. Empty if the kernel does not tell them.
+    /// The process group id in each of those namespaces. Empty if the kernel does not report it.
     groups: Vec<i32>,
-    /// The first id of its parent.
+    /// The id of the parent process in the namespace of `/proc`.
     parent: i32,
 }
 
 impl Descendants {
-    /// From now on, orphans below this process become its children.
+    /// Makes this process a subreaper, so that orphaned descendants become its children.
     pub(super) fn adopt() -> Result<Self, Failure> {
-        let cannot = |error| Failure::io("watch the processes of the command", &error);
-        set_child_subreaper(Some(getpid())).map_err(|error| cannot(error.into()))?;
-        let ends = unix::signal(SignalKind::child()).map_err(cannot)?;
+        let failed = |error| Failure::io("watch the processes of the command", &error);
+        set_child_subreaper(Some(getpid())).map_err(|error| failed(error.into()))?;
+        let ends = unix::signal(SignalKind::child()).map_err(failed)?;
         let own = Process::read("self").ok_or_else(|| {
-            cannot(std::io::Error::other("/proc/self/status cannot be read")).hint("mount /proc")
+            failed(std::io::Error::other("/proc/self/status cannot be read")).hint("mount /proc")
         })?;
-        let mut all = Self { own, earlier: Vec::new(), ends };
-        if all.reap(|_, _| {}) {
-            all.earlier = all.list().into_iter().map(|(id, _)| id).collect();
+        let mut descendants = Self { own, earlier: Vec::new(), ends };
+        if descendants.reap(|_, _| {}) {
+            descendants.earlier = descendants.list().into_iter().map(|(id, _)| id).collect();
         }
-        Ok(all)
+        Ok(descendants)
     }
 
     /// The directory of this process in `/proc`.
@@ -58,12 +60,13 @@ impl Descendants {
         format!("/proc/{}", self.own.name())
     }
 
-    /// Returns when a child may have ended.
+    /// Waits until a child may have exited.
     pub(super) async fn changed(&mut self) {
         self.ends.recv().await;
     }
 
-    /// Reaps the children that have ended, and names each to `on_end`. Returns whether any is left.
+    /// Reaps the children that have exited, and calls `on_end` for each. Returns whether any child
+    /// remains.
     pub(super) fn reap(&mut self, mut on_end: impl FnMut(Pid, WaitStatus)) -> bool {
         loop {
             match wait(WaitOptions::NOHANG) {
@@ -77,26 +80,28 @@ impl Descendants {
         }
     }
 
-    /// The running processes that this one may signal, each with its id in our namespace.
+    /// Returns the running descendants that this process may signal, each with its id in our
+    /// namespace.
     pub(super) fn signalable(&self) -> Vec<(Pid, Process)> {
         let mut all = self.list();
         all.retain(|(id, _)| may_signal(*id));
         all
     }
 
-    /// Sends `signal` to each of them once. Returns whether there was any.
+    /// Sends `signal` once to each descendant. Returns whether there was any.
     ///
-    /// The process group of `leader` gets it as a whole, so no process misses it that starts there
-    /// meanwhile.
+    /// The process group of `leader` is signalled as a whole, so that a process that is forked in
+    /// it meanwhile does not miss the signal.
     pub(super) fn signal(&self, signal: Signal, leader: Option<Pid>) -> bool {
         let all = self.signalable();
-        let is_member = |it: &Process| leader.is_some() && self.local(&it.groups) == leader;
-        // The id of a group without members may belong to somebody else by now.
-        if let Some(leader) = leader.filter(|_| all.iter().any(|(_, it)| is_member(it))) {
+        let is_member =
+            |process: &Process| leader.is_some() && self.local(&process.groups) == leader;
+        // Signal the group only if it has members. Otherwise its id may have been reused.
+        if let Some(leader) = leader.filter(|_| all.iter().any(|(_, process)| is_member(process))) {
             kill_process_group(leader, signal).ok();
         }
-        for (id, _) in all.iter().filter(|(_, it)| !is_member(it)) {
-            // One that has ended needs no signal.
+        for (id, _) in all.iter().filter(|(_, process)| !is_member(process)) {
+            // This fails if the process has just exited, which is harmless.
             kill_process(*id, signal).ok();
         }
         !all.is_empty()
@@ -105,20 +110,21 @@ impl Descendants {
     /// Whether the process `id` is in the same process group as this one.
     pub(super) fn shares_group(&self, id: Pid) -> bool {
         let group = self.own.groups.first();
-        self.list().iter().any(|(its, it)| *its == id && it.groups.first() == group)
+        self.list().iter().any(|(pid, process)| *pid == id && process.groups.first() == group)
     }
 
-    /// All that run, parents first.
+    /// Returns all running descendants, parents first, each with its id in our namespace.
     fn list(&self) -> Vec<(Pid, Process)> {
         let mut children = BTreeMap::<i32, Vec<Process>>::new();
         for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
             let name = entry.file_name();
-            let name = name.to_str().filter(|name| name.bytes().all(|it| it.is_ascii_digit()));
+            let name = name.to_str().filter(|name| name.bytes().all(|byte| byte.is_ascii_digit()));
             if let Some(process) = name.and_then(Process::read) {
                 children.entry(process.parent).or_default().push(process);
             }
         }
-        let (mut found, mut parents) = (Vec::new(), vec![self.own.name()]);
+        let mut found = Vec::new();
+        let mut parents = vec![self.own.name()];
         while let Some(parent) = parents.pop() {
             for child in children.remove(&parent).unwrap_or_default() {
                 if let Some(id) = self.local(&child.ids).filter(|id| !self.earlier.contains(id)) {
@@ -130,19 +136,19 @@ impl Descendants {
         found
     }
 
-    /// The one of `ids` that is valid in our namespace.
+    /// Returns the element of `ids` that is valid in the PID namespace of this process.
     fn local(&self, ids: &[i32]) -> Option<Pid> {
         Pid::from_raw(*ids.get(self.own.ids.len().checked_sub(1)?)?)
     }
 }
 
 impl Process {
-    /// Whether it still runs, below the same parent.
+    /// Returns whether the process still runs, with the same parent and process group.
     pub(super) fn is_unchanged(&self) -> bool {
         Self::read(&self.name().to_string()).as_ref() == Some(self)
     }
 
-    /// The name of its directory in `/proc`.
+    /// Returns the process id that names its directory in `/proc`.
     fn name(&self) -> i32 {
         self.ids.first().copied().unwrap_or_default()
     }
@@ -151,7 +157,7 @@ impl Process {
         Self::parse(&String::from_utf8_lossy(&fs::read(format!("/proc/{name}/status")).ok()?))
     }
 
-    /// Reads the file `status`. `None` for a zombie.
+    /// Parses the text of `/proc/PID/status`. Returns `None` for a zombie.
     fn parse(status: &str) -> Option<Self> {
         let field = |name| status.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
         let numbers = |name| -> Option<Vec<i32>> {
@@ -174,9 +180,10 @@ pub(super) fn may_signal(id: Pid) -> bool {
     test_kill_process(id).is_ok()
 }
 
-/// The exit code for a process that ended like this, as shells have it.
+/// Converts `status` to an exit code as shells do: death by a signal is 128 plus its number.
 pub(super) fn code_of(status: WaitStatus) -> u8 {
-    let code = status.exit_status().or_else(|| status.terminating_signal().map(|it| 128 + it));
+    let code =
+        status.exit_status().or_else(|| status.terminating_signal().map(|signal| 128 + signal));
     code.and_then(|code| u8::try_from(code).ok()).unwrap_or(1)
 }
 

@@ -1,4 +1,4 @@
-//! Catches the signals that would end `paxosd lock` or its guard.
+//! Catches the signals that would terminate `paxosd lock` or its guard.
 
 use rustix::process::Signal;
 use tokio::signal::unix::{SignalKind, signal};
@@ -10,24 +10,26 @@ use crate::output::exit::Failure;
 pub(super) const PASSED_ON: [Signal; 6] =
     [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT, Signal::USR1, Signal::USR2];
 
-/// The signals that this process gets.
+/// A queue of the signals that this process has caught.
 #[derive(Debug)]
 pub(super) struct Signals(mpsc::Receiver<Signal>);
 
 impl Signals {
-    /// From now on, these `kinds` of signals do not end or stop this process.
+    /// Installs handlers for `kinds`, so that these signals no longer terminate or suspend this
+    /// process.
     ///
-    /// The command ignores the signals that this process ignores. So `nohup` works as usual.
+    /// A signal that this process ignores gets no handler. The command then inherits that it is
+    /// ignored, so `nohup` works as usual.
     pub(super) fn listen(kinds: &[Signal]) -> Result<Self, Failure> {
-        let (to, signals) = mpsc::channel(kinds.len());
+        let (sender, signals) = mpsc::channel(kinds.len());
         let ignored = ignored();
-        for kind in kinds.iter().copied().filter(|it| ignored >> (it.as_raw() - 1) & 1 == 0) {
+        for kind in kinds.iter().copied().filter(|kind| ignored >> (kind.as_raw() - 1) & 1 == 0) {
             let mut arrivals = signal(SignalKind::from_raw(kind.as_raw()))
                 .map_err(|error| Failure::io("listen for signals", &error))?;
-            let to = to.clone();
+            let sender = sender.clone();
             tokio::spawn(async move {
                 while arrivals.recv().await.is_some() {
-                    if to.send(kind).await.is_err() {
+                    if sender.send(kind).await.is_err() {
                         return;
                     }
                 }
@@ -36,7 +38,7 @@ impl Signals {
         Ok(Self(signals))
     }
 
-    /// The next one.
+    /// Waits for the next signal. Never returns if no handler was installed.
     pub(super) async fn next(&mut self) -> Signal {
         match self.0.recv().await {
             Some(signal) => signal,
@@ -45,7 +47,7 @@ impl Signals {
     }
 }
 
-/// The signals that this process ignores, a bit for each.
+/// Returns the mask of the signals that this process ignores. Signal `n` is bit `n - 1`.
 fn ignored() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));

@@ -35,11 +35,12 @@ pub(crate) async fn read(args: ReadArgs, env: &Env) -> Result<(), Failure> {
     }
     let page = page?;
     if args.limit.is_some_and(|limit| is_cut_short(&page, args.from, limit)) {
-        // A node limits the bytes of one answer.
+        // A node limits the size of a response, so the rest needs more requests.
         return pages::print(&client, &args).await;
     }
     output::bytes(lines(&page, args.numbered)?.as_bytes())?;
-    // A script sees that there is no line; a person may think that something is broken.
+    // Explain an empty result only on a terminal. A script needs no notice, but a person may think
+    // that something is broken.
     if page.values.is_empty() && output::width().is_some() {
         output::complain(&why_empty(&page));
     }
@@ -49,9 +50,10 @@ pub(crate) async fn read(args: ReadArgs, env: &Env) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A note that the `count` oldest values were not printed; `None` if there are none.
+/// Returns a notice that the `count` oldest values were not printed, or `None` if `count` is 0.
 fn older_left_out(count: u64) -> Option<String> {
-    // Only a restore that skips indices makes so high a number.
+    // Such a high count comes from a restore that skipped indices, so it is not the number of
+    // values.
     if count >= 1 << 40 {
         return Some("older values are not shown; use --all to print all values".to_owned());
     }
@@ -59,15 +61,16 @@ fn older_left_out(count: u64) -> Option<String> {
     (count > 0).then(|| format!("{count} older {values} not shown; use --all to print all values"))
 }
 
-/// Whether the node sent fewer values than the `limit`, although there are more.
+/// Returns whether the node sent fewer values than `limit` although there are more.
 fn is_cut_short(page: &ValuesPage, from: Option<u64>, limit: u64) -> bool {
-    let (first, next) = (page.first_index, page.next_index());
+    let first = page.first_index;
+    let next = page.next_index();
     let has_more = next <= page.delivered_index;
     let is_short = next - first < limit;
     is_short && (has_more || (from.is_none() && first > 1))
 }
 
-/// What to say about a page without values.
+/// Returns the notice for a page without values.
 fn why_empty(page: &ValuesPage) -> String {
     match page.delivered_index {
         0 => "the list is empty; `paxosd send VALUE` writes a value".to_owned(),
@@ -75,9 +78,10 @@ fn why_empty(page: &ValuesPage) -> String {
     }
 }
 
-/// A note about the values that were not printed; `None` if there are none.
+/// Returns a notice about the values that were not printed, or `None` if there are none.
 fn left_out(page: &ValuesPage, from: Option<u64>) -> Option<String> {
-    let (first, next) = (page.first_index, page.next_index());
+    let first = page.first_index;
+    let next = page.next_index();
     if from.is_none() {
         return older_left_out(first.saturating_sub(1));
     }
@@ -88,7 +92,7 @@ fn left_out(page: &ValuesPage, from: Option<u64>) -> Option<String> {
     ))
 }
 
-/// The values, one per line; with the index in front if `numbered`.
+/// Formats the values, one per line. With `numbered`, each line begins with the index.
 fn lines(page: &ValuesPage, numbered: bool) -> Result<String, Failure> {
     let first = page.first_index;
     if first == 0 && numbered && !page.values.is_empty() {

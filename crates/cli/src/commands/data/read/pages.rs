@@ -9,7 +9,7 @@ use crate::output;
 use crate::output::exit::Failure;
 use crate::output::pages::{on_one_line, tell};
 
-/// Prints what the command line asks for.
+/// Prints the values that `args` select, with as many requests as that takes.
 pub(super) async fn print(client: &Client, args: &ReadArgs) -> Result<(), Failure> {
     let mut values = client.on_notice(tell).values(args.from.unwrap_or(1));
     if args.follow {
@@ -33,6 +33,8 @@ pub(super) async fn print(client: &Client, args: &ReadArgs) -> Result<(), Failur
                 return Err(of_read(error).also_hint(&format!("go on with --from {next}")));
             }
             Err(error) => {
+                // If the values at `next` do not exist, continue after the gap, unless `--from`
+                // names exactly that index.
                 let next = values.next_index();
                 let gap = values.skip_gap(&error).filter(|_| args.from != Some(next));
                 let last = gap.ok_or_else(|| of_read(error))?.end - 1;
@@ -41,11 +43,11 @@ pub(super) async fn print(client: &Client, args: &ReadArgs) -> Result<(), Failur
             }
         };
         has_begun = true;
-        let is_read = match args.gateways.output {
+        let has_reader = match args.gateways.output {
             Format::Text => output::bytes_if_read(lines(&page, args.numbered)?.as_bytes())?,
             Format::Json => output::data_if_read(&on_one_line(page.json()))?,
         };
-        if !is_read {
+        if !has_reader {
             return Ok(());
         }
     }

@@ -12,14 +12,14 @@ use crate::input::Lines;
 use crate::output;
 use crate::output::exit::{Exit, Failure};
 
-/// The most values in one request. How a file is split depends only on its lines: if they are sent
-/// again under the same key, the requests are the same.
+/// The maximum number of values in one request. How a file is split must depend only on its lines,
+/// so that a rerun with the same idempotency key sends the same requests.
 const VALUES_MAX: usize = 1000;
 
 /// The most bytes of values in one request, unless a single value is longer.
 const BYTES_MAX: usize = 256 << 10;
 
-/// Lines of one request: all of them are written, or none.
+/// The lines of one request, which are written atomically.
 struct Batch {
     first_line: u64,
     last_line: u64,
@@ -99,8 +99,11 @@ impl Batches {
         Self { lines: Lines::new(input), is_json, from_line, ahead: None }
     }
 
+    /// Returns the next batch, or `None` at the end of the input.
     fn next(&mut self) -> Result<Option<Batch>, Failure> {
-        let (mut first_line, mut last_line, mut bytes) = (0, 0, 0);
+        let mut first_line = 0;
+        let mut last_line = 0;
+        let mut bytes = 0;
         let mut values = Vec::new();
         while let Some((line, value)) = self.value()? {
             let is_full = values.len() == VALUES_MAX || bytes + value.get().len() > BYTES_MAX;
@@ -118,7 +121,7 @@ impl Batches {
         Ok((!values.is_empty()).then_some(Batch { first_line, last_line, values }))
     }
 
-    /// The next line that is not empty, and its number, from 1 on.
+    /// Returns the number (from 1) and the value of the next non-empty line.
     fn value(&mut self) -> Result<Option<(u64, Box<RawValue>)>, Failure> {
         if let Some(ahead) = self.ahead.take() {
             return Ok(Some(ahead));
@@ -172,7 +175,8 @@ impl Tally {
         if self.values == 0 && failure.exit != Exit::Unknown {
             return failure;
         }
-        // Idempotency keys expire, so the beginning of a long file is not sent again.
+        // Idempotency keys expire, so resending a long file from its beginning could write lines
+        // twice. Suggest resuming instead.
         failure.also_hint(&format!(
             "continue with --from-line {} --key {key}\n    No line is then written twice.",
             self.next_line
@@ -231,7 +235,7 @@ mod tests {
 
     #[test]
     fn a_file_that_windows_saved_has_the_same_values() {
-        // Letters of which one byte is that of a line's end.
+        // These characters contain a newline byte in UTF-16.
         let text = "größe\r\n\r\nĊ਀ਊ🙂\r\nlast";
         let expected = batches("größe\n\nĊ਀ਊ🙂\nlast", false).unwrap();
         assert_eq!(expected[0].2.len(), 3);
@@ -242,7 +246,7 @@ mod tests {
         for bytes in [marked.clone().into(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
             assert_eq!(batches_of(&bytes, false).unwrap(), expected);
         }
-        // A mark further on is a letter of its value.
+        // A byte order mark after the start of the file is part of its value.
         assert_eq!(batches("a\n\u{FEFF}b", false).unwrap()[0].2[1], "\"\u{FEFF}b\"");
     }
 

@@ -43,6 +43,7 @@ pub(crate) async fn send(args: SendArgs, env: &Env) -> Result<(), Failure> {
     output::answer(output, reply, confirmation)
 }
 
+/// Converts `error` into a failure, with hints about the options of `send`.
 fn explain(error: Error) -> Failure {
     if error.kind() == ErrorKind::InvalidInput {
         return Failure::new(Exit::Usage, format!("--key {error}"))
@@ -54,13 +55,15 @@ fn explain(error: Error) -> Failure {
 /// Whether the value may have been written although the command failed.
 fn is_in_doubt(exit: Exit) -> bool {
     match exit {
-        // A redirection by a proxy ends so, and says nothing about the value.
+        // A redirect by a proxy results in `Exit::Error`, and says nothing about whether the value
+        // was written.
         Exit::Unknown | Exit::Error => true,
         Exit::Done | Exit::Usage | Exit::Unavailable | Exit::Refused | Exit::Command(_) => false,
     }
 }
 
-/// What is known about a write that failed; `what` is, for example, "the value was".
+/// Describes the outcome of a failed write. `what` is the subject and verb, such as "the value
+/// was".
 fn fate(is_in_doubt: bool, what: &str) -> String {
     if is_in_doubt {
         format!("it is not known whether {what} written")
@@ -75,7 +78,7 @@ fn confirmation(sent: Appended) -> String {
     format!("ok: index {}{slot}{request}", sent.index)
 }
 
-/// `text` as JSON: itself, or a string that contains it.
+/// Returns `text` as a JSON value: parsed if `is_json`, and otherwise as a JSON string.
 fn as_json(text: String, is_json: bool) -> Result<Box<RawValue>, Failure> {
     if is_json {
         return RawValue::from_string(text).map_err(|error| {

@@ -1,4 +1,4 @@
-//! Checks whether the acceptors' disks really sync, by the metrics of the acceptors during the
+//! Checks whether the acceptors' disks really sync, by comparing their metrics before and after the
 //! load.
 
 use std::time::Duration;
@@ -13,23 +13,23 @@ use crate::endpoint::Endpoint;
 
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The metric for one turn of a journal: a write and a sync.
+/// The histogram of journal turns. A turn is one write of an acceptor's journal with its sync.
 const TURN: &str = "paxosd_fsync_duration_seconds";
 
-/// A disk that really syncs takes longer than this on average.
+/// A disk that really syncs takes more than this many microseconds for an average turn.
 const TOO_FAST_US: f64 = 15.0;
 
 /// How many turns are needed for a reliable average.
 const TURNS_MIN: f64 = 50.0;
 
-/// The turns of one acceptor's journal since it started.
+/// The total duration and the number of one acceptor's journal turns since its start.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 struct Turns {
     seconds: f64,
     count: f64,
 }
 
-/// The journals of the acceptors, as they were before a load.
+/// The journal metrics of the acceptors before a load.
 #[derive(Debug)]
 pub(super) struct Disks {
     acceptors: Vec<Endpoint>,
@@ -39,14 +39,14 @@ pub(super) struct Disks {
 /// The journal turns of one acceptor during a load.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub(super) struct Synced {
-    /// How many turns there were.
+    /// The number of turns, each a write and a sync.
     pub(super) turns: f64,
-    /// How long one took on average.
+    /// The average duration of a turn, in microseconds.
     pub(super) mean_us: f64,
 }
 
 impl Disks {
-    /// Asks the acceptors of `config` for their metrics before a load.
+    /// Fetches the metrics of the acceptors in `config`. Call this before the load.
     pub(super) async fn before(client: &HttpClient, config: &Config, env: &Env) -> Self {
         let acceptors: Vec<Endpoint> = config
             .with_role(Role::Acceptor)
@@ -56,8 +56,8 @@ impl Disks {
         Self { acceptors, before }
     }
 
-    /// What each journal has done since then. An acceptor that did not answer, or that restarted,
-    /// is left out.
+    /// Returns the turns of each journal since `before`. An acceptor that did not respond, or that
+    /// has restarted, is left out.
     pub(super) async fn since(self, client: &HttpClient) -> Vec<Synced> {
         let after = ask(client, &self.acceptors).await;
         let pairs = self.before.into_iter().zip(after);
@@ -70,8 +70,10 @@ pub(super) fn is_too_fast(synced: &Synced) -> bool {
     synced.turns >= TURNS_MIN && synced.mean_us < TOO_FAST_US
 }
 
+/// Returns the difference of two samples, or `None` if the count has not risen, as after a restart.
 fn between(before: Turns, after: Turns) -> Option<Synced> {
-    let (turns, seconds) = (after.count - before.count, after.seconds - before.seconds);
+    let turns = after.count - before.count;
+    let seconds = after.seconds - before.seconds;
     (turns >= 1.0).then(|| Synced { turns, mean_us: seconds * 1e6 / turns })
 }
 
@@ -89,7 +91,8 @@ fn turns_of(metrics: &str) -> Option<Turns> {
         let line = metrics.lines().find_map(|line| line.strip_prefix(&name));
         line.and_then(|rest| rest.trim().parse().ok())
     };
-    let (seconds, count) = (number(format!("{TURN}_sum "))?, number(format!("{TURN}_count "))?);
+    let seconds = number(format!("{TURN}_sum "))?;
+    let count = number(format!("{TURN}_count "))?;
     Some(Turns { seconds, count })
 }
 

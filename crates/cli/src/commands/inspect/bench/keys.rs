@@ -1,4 +1,4 @@
-//! Makes the requests of a load on the keys, through the API of etcd.
+//! Builds the requests of a load on the key-value store, which use etcd's API.
 
 use bytes::Bytes;
 use paxosd_etcd::frame;
@@ -8,13 +8,13 @@ use serde::Serialize;
 
 use crate::args::Api;
 
-/// The path and the body of a write to the key with this `number`.
+/// Returns the path and the body of a write to the key with this `number`.
 pub(super) fn put(api: Api, number: u64, value: Bytes) -> (&'static str, Bytes) {
     let put = PutRequest { key: key(number), value, ..PutRequest::default() };
     encode(api, ["/v3/kv/put", "/etcdserverpb.KV/Put"], &put)
 }
 
-/// The same for a read.
+/// Returns the path and the body of a read of the key with this `number`.
 pub(super) fn get(api: Api, number: u64, serializable: bool) -> (&'static str, Bytes) {
     let range = RangeRequest { key: key(number), serializable, ..RangeRequest::default() };
     encode(api, ["/v3/kv/range", "/etcdserverpb.KV/Range"], &range)

@@ -1,6 +1,6 @@
-//! Plays the callers of a load test. Each sends a request, waits for the answer, and sends the next
-//! one, on its own connection. All run on one thread, so that they take little from the machine
-//! that is measured.
+//! Runs the callers of a load test. Each caller has its own connection, and sends its next request
+//! when the response to the previous one has arrived. All callers run on one thread, so that they
+//! take little CPU from the machine that is measured.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -26,29 +26,33 @@ use crate::endpoint::Endpoint;
 /// down.
 const REST: Duration = Duration::from_millis(10);
 
-/// How much longer a node may take than the timeout that it was given.
+/// How much longer a caller waits than the timeout that it passes to the node.
 const MARGIN: Duration = Duration::from_millis(500);
 
-/// Gives out the requests: their numbers, and when each is due.
+/// Assigns the request numbers to the callers, and decides when each request is due.
 #[derive(Debug)]
 pub(super) struct Schedule {
     /// When the load begins.
     pub(super) start: Instant,
-    /// When it ends, if it is limited by time.
+    /// When the load ends, if it is limited by time.
     pub(super) end: Option<Instant>,
-    /// After how many requests it ends, if it is limited by their number.
+    /// After how many requests the load ends, if it is limited by their number.
     pub(super) requests: Option<u64>,
-    /// Requests a second, in an open loop.
+    /// Requests per second in an open loop. `None` is a closed loop, in which each caller sends as
+    /// fast as it can.
     pub(super) rate: Option<u64>,
-    /// How many requests were given out.
+    /// How many request numbers have been assigned.
     pub(super) dealt: Cell<u64>,
     /// Set when the load should end early.
     pub(super) is_over: Cell<bool>,
 }
 
 impl Schedule {
-    /// The number of the next request, and the moment from which its latency counts; `None` at the
-    /// end.
+    /// Waits until the next request is due. Returns its number and the instant from which its
+    /// latency is measured, or `None` at the end of the load.
+    ///
+    /// A request that is already late is measured from its due time, so that a stall of the cluster
+    /// shows in the latencies of all requests that it delays.
     async fn next(&self) -> Option<(u64, Instant)> {
         let number = self.dealt.get();
         let now = Instant::now();
@@ -68,7 +72,7 @@ impl Schedule {
         Some((number, Instant::now()))
     }
 
-    /// When a request is due in an open loop.
+    /// Returns when request `number` is due, or `None` in a closed loop.
     fn due(&self, number: u64) -> Option<Instant> {
         let rate = self.rate?;
         let (seconds, rest) = (number / rate, number % rate);
@@ -88,7 +92,7 @@ pub(super) struct Load {
     pub(super) tally: RefCell<Tally>,
 }
 
-/// Runs so many `callers` until the schedule ends. It must be called inside a
+/// Runs `callers` concurrent callers until the schedule ends. It must be called inside a
 /// [`tokio::task::LocalSet`].
 pub(super) async fn run(load: &Rc<Load>, callers: u32) {
     let mut tasks = JoinSet::new();
@@ -98,13 +102,17 @@ pub(super) async fn run(load: &Rc<Load>, callers: u32) {
     while tasks.join_next().await.is_some() {}
 }
 
+/// Runs one caller. It starts at the endpoint with the index `first`, and moves to the next
+/// endpoint whenever its connection is lost.
 async fn call(load: Rc<Load>, first: usize) {
-    let mut nth = first;
+    let mut endpoint_index = first;
     let mut connection = None;
     while let Some((number, since)) = load.schedule.next().await {
-        let Some(endpoint) = load.endpoints.get(nth % load.endpoints.len()) else { return };
-        let asking = exchange(&load, number, endpoint, &mut connection);
-        let outcome = match tokio::time::timeout(load.timeout + MARGIN, asking).await {
+        let Some(endpoint) = load.endpoints.get(endpoint_index % load.endpoints.len()) else {
+            return;
+        };
+        let attempt = exchange(&load, number, endpoint, &mut connection);
+        let outcome = match tokio::time::timeout(load.timeout + MARGIN, attempt).await {
             Ok(outcome) => outcome,
             Err(_) => Err(Setback::Lost("no answer in time")),
         };
@@ -117,7 +125,7 @@ async fn call(load: Rc<Load>, first: usize) {
         load.note(number, since, outcome);
         if is_lost {
             connection = None;
-            nth += 1;
+            endpoint_index += 1;
         }
         if is_failed {
             sleep(REST).await;
@@ -134,9 +142,9 @@ impl Load {
 
 /// Why a request failed.
 enum Setback {
-    /// The node answered, with this status.
+    /// The node responded with this error status.
     Refused(String),
-    /// There was no answer, and the connection cannot be used any more.
+    /// There was no response, and the connection cannot be used any more.
     Lost(&'static str),
 }
 
@@ -144,6 +152,7 @@ enum Setback {
 struct Connection {
     sender: Sender,
     host: HeaderValue,
+    /// The task that drives the connection's I/O.
     driver: AbortHandle,
 }
 
@@ -169,7 +178,8 @@ impl Connection {
         let stream = tls.connect(&address.host, dial).await.map_err(|_| UNREACHABLE)?;
         let stream = TokioIo::new(stream);
         let host = HeaderValue::try_from(address.to_string()).map_err(|_| UNREACHABLE)?;
-        // If the connection breaks, the next request fails.
+        // The result of the driver task is ignored: if the connection breaks, the next request
+        // fails.
         let (sender, driver) = if api == Api::EtcdGrpc {
             let opened = http2::handshake(TokioExecutor::new(), stream).await;
             let (sender, connection) = opened.map_err(|_| UNREACHABLE)?;
@@ -190,23 +200,24 @@ impl Connection {
 
     async fn ask(&mut self, request: Request<Full<Bytes>>) -> Result<(), Setback> {
         const BROKEN: Setback = Setback::Lost("connection broken");
-        let answer = match &mut self.sender {
+        let response = match &mut self.sender {
             Sender::Http1(sender) => {
                 sender.ready().await.map_err(|_| BROKEN)?;
                 sender.send_request(request).await
             }
             Sender::Http2(sender) => sender.send_request(request).await,
         };
-        let answer = answer.map_err(|_| BROKEN)?;
-        // A call that succeeds has its status after the body.
-        if let Some(code) = answer.headers().get("grpc-status") {
+        let response = response.map_err(|_| BROKEN)?;
+        // A successful gRPC call has its status in the trailers, so a status in the headers is an
+        // error.
+        if let Some(code) = response.headers().get("grpc-status") {
             return Err(Setback::Refused(format!(
                 "gRPC status {}",
                 code.as_bytes().escape_ascii()
             )));
         }
-        let status = answer.status();
-        let mut body = answer.into_body();
+        let status = response.status();
+        let mut body = response.into_body();
         while let Some(frame) = body.frame().await {
             frame.map_err(|_| BROKEN)?;
         }
@@ -218,6 +229,8 @@ impl Connection {
     }
 }
 
+/// Sends request `number` and reads its response. Opens `connection` first if it is missing or
+/// closed.
 async fn exchange(
     load: &Load,
     number: u64,
@@ -238,7 +251,8 @@ mod tests {
     use super::*;
 
     fn schedule(rate: Option<u64>, requests: Option<u64>) -> Schedule {
-        let (start, end) = (Instant::now(), None);
+        let start = Instant::now();
+        let end = None;
         Schedule { start, end, requests, rate, dealt: Cell::new(0), is_over: Cell::new(false) }
     }
 
@@ -249,7 +263,8 @@ mod tests {
         schedule.start = begun;
         let due = |number| schedule.due(number).unwrap().duration_since(begun).as_micros();
         assert_eq!([0, 1, 3, 7].map(due), [0, 333_333, 1_000_000, 2_333_333]);
-        // Two seconds in, nothing was asked yet: what is late counts from when it was due.
+        // Two seconds have passed without a request, so these are late and are measured from their
+        // due times.
         for number in 0..3 {
             let since = schedule.due(number).unwrap();
             assert_eq!(schedule.next().await.unwrap(), (number, since));

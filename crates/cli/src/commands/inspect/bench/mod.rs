@@ -1,7 +1,10 @@
 //! `paxosd bench`: runs a load test and prints the result.
 //!
-//! - `work`: what is asked. `load`: the callers, and when they ask. `tally`: what they saw.
-//! - `disk`: whether the acceptors really sync. `report`: how all that is told.
+//! - `work` and `keys` build the requests.
+//! - `load` schedules and sends them.
+//! - `tally` records latencies and failures.
+//! - `disk` checks whether the acceptors really sync.
+//! - `report` formats the result.
 
 mod disk;
 mod keys;
@@ -64,7 +67,8 @@ pub(crate) async fn bench(args: BenchArgs, env: &Env) -> Result<(), Failure> {
              --api etcd-json writes keys below paxosd-bench/ instead, which you can delete",
         );
     }
-    // Clients that are named by URL say nothing about the acceptors.
+    // If the client nodes are given by URL, there is no configuration, and the acceptors are
+    // unknown.
     let disks = match config {
         None => None,
         Some(config) => {
@@ -97,27 +101,28 @@ pub(crate) async fn bench(args: BenchArgs, env: &Env) -> Result<(), Failure> {
         None => Vec::new(),
     };
     let load = Rc::into_inner(load).expect("every caller has ended");
-    let (seen, counted) = load.tally.into_inner().close(ended);
-    tell(&args, &Report::new(&args, seen, counted, acceptors), env)
+    let (results, measured) = load.tally.into_inner().close(ended);
+    tell(&args, &Report::new(&args, results, measured, acceptors), env)
 }
 
-/// Runs the callers to the end, or until Ctrl-C; then the results so far count.
+/// Runs the callers until the schedule ends or Ctrl-C is pressed. After Ctrl-C, the results so far
+/// are reported.
 async fn drive(load: &Rc<Load>, callers: u32) {
     let bar = progress_bar(&load.schedule);
-    let mut looks = interval(PROGRESS);
+    let mut ticks = interval(PROGRESS);
     let running = load::run(load, callers);
     tokio::pin!(running);
     loop {
         tokio::select! {
             () = &mut running => break,
             _ = tokio::signal::ctrl_c() => load.schedule.is_over.set(true),
-            _ = looks.tick() => show(&bar, load),
+            _ = ticks.tick() => show(&bar, load),
         }
     }
     bar.finish_and_clear();
 }
 
-/// On standard error, and only where that is a terminal.
+/// Creates the progress bar. It is drawn on standard error, and only if that is a terminal.
 fn progress_bar(schedule: &Schedule) -> ProgressBar {
     let length = match (schedule.requests, schedule.end) {
         (Some(requests), _) => requests,
@@ -140,6 +145,7 @@ fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
+/// Prints `report`. Fails if no request has succeeded.
 fn tell(args: &BenchArgs, report: &Report, env: &Env) -> Result<(), Failure> {
     match args.gateways.output {
         Format::Text => output::line(&report.text(output::takes_colour(env), output::width()))?,

@@ -15,7 +15,7 @@ use crate::output::{Cell, Table, wrapped};
 pub(super) struct Report {
     work: &'static str,
     clients: u32,
-    /// The wanted requests a second of an open loop; absent for a closed one.
+    /// The target requests per second of an open loop; absent for a closed loop.
     #[serde(skip_serializing_if = "Option::is_none")]
     rate: Option<u64>,
     value_bytes: u32,
@@ -26,7 +26,7 @@ pub(super) struct Report {
     writes: Option<Side>,
     #[serde(skip_serializing_if = "Option::is_none")]
     reads: Option<Side>,
-    /// The journals of the acceptors that answered.
+    /// The journal syncs of the acceptors that responded.
     acceptors: Vec<Synced>,
     warnings: Vec<String>,
 }
@@ -34,14 +34,16 @@ pub(super) struct Report {
 /// The results of one kind of request.
 #[derive(Debug, Serialize)]
 struct Side {
+    /// The number of successful requests.
     granted: u64,
     granted_per_second: f64,
     #[serde(skip_serializing_if = "Option::is_none")]
     values_per_second: Option<f64>,
+    /// The number of failed requests, by reason.
     failed: BTreeMap<String, u64>,
     latency_us: Latency,
     longest_gap_ms: f64,
-    /// Counted from the start of the measurement.
+    /// When the longest time without a success began, in seconds from the start of the measurement.
     longest_gap_at_s: f64,
 }
 
@@ -55,17 +57,18 @@ struct Latency {
 }
 
 impl Report {
-    /// The report on the load `args`, which was measured for the time `counted`.
+    /// Creates the report for the load `args`, whose measurement lasted for `counted`.
     pub(super) fn new(
         args: &BenchArgs,
-        mut seen: BTreeMap<Kind, Results>,
-        counted: Duration,
+        mut results: BTreeMap<Kind, Results>,
+        measured: Duration,
         acceptors: Vec<Synced>,
     ) -> Self {
-        let seconds = counted.as_secs_f64().max(f64::MIN_POSITIVE);
+        let seconds = measured.as_secs_f64().max(f64::MIN_POSITIVE);
         let values = (args.values > 1).then_some(args.values);
-        let writes = seen.remove(&Kind::Write).map(|seen| Side::new(&seen, seconds, values));
-        let reads = seen.remove(&Kind::Read).map(|seen| Side::new(&seen, seconds, None));
+        let writes =
+            results.remove(&Kind::Write).map(|results| Side::new(&results, seconds, values));
+        let reads = results.remove(&Kind::Read).map(|results| Side::new(&results, seconds, None));
         let mut report = Self {
             work: name(args.work),
             clients: args.clients,
@@ -90,8 +93,9 @@ impl Report {
     /// Why requests failed, for a load in which none succeeded.
     pub(super) fn failures(&self) -> String {
         let failures = self.sides().flat_map(|(_, side)| &side.failed);
-        let told: Vec<String> = failures.map(|(what, count)| format!("{count}x {what}")).collect();
-        if told.is_empty() { "no answer came in time".to_owned() } else { told.join(", ") }
+        let reasons: Vec<String> =
+            failures.map(|(what, count)| format!("{count}x {what}")).collect();
+        if reasons.is_empty() { "no answer came in time".to_owned() } else { reasons.join(", ") }
     }
 
     fn sides(&self) -> impl Iterator<Item = (&'static str, &Side)> {
@@ -99,12 +103,14 @@ impl Report {
         sides.into_iter().filter_map(|(name, side)| Some((name, side.as_ref()?)))
     }
 
+    /// Returns warnings about conditions that make the figures misleading.
     fn doubts(&self, work: Work) -> Vec<String> {
-        // Reads make the acceptors answer, but write nothing. With them, the duration of a turn
-        // does not show how fast the disk is.
+        // Reads cause journal turns that write nothing. So the average turn shows the speed of the
+        // disk only if the load has no reads.
         let writes_only = work == Work::Write;
         let mut doubts = Vec::new();
-        if let Some(fast) = self.acceptors.iter().find(|it| writes_only && is_too_fast(it)) {
+        if let Some(fast) = self.acceptors.iter().find(|synced| writes_only && is_too_fast(synced))
+        {
             doubts.push(format!(
                 "the disk of an acceptor answers in {:.0} us, so it does not really sync: these \
                  figures do not show what durable writes cost",
@@ -154,31 +160,31 @@ impl Report {
         if self.acceptors.is_empty() {
             return None;
         }
-        let turn = |it: &Synced| format!("{:.0} x {:.0} us", it.turns, it.mean_us);
+        let turn = |synced: &Synced| format!("{:.0} x {:.0} us", synced.turns, synced.mean_us);
         let turns: Vec<String> = self.acceptors.iter().map(turn).collect();
         Some(format!("syncs to disk of the acceptors: {}", turns.join(", ")))
     }
 }
 
 impl Side {
-    fn new(seen: &Results, seconds: f64, values: Option<u32>) -> Self {
-        let granted = seen.latencies.len();
+    fn new(results: &Results, seconds: f64, values: Option<u32>) -> Self {
+        let granted = results.latencies.len();
         let granted_per_second = as_f64(granted) / seconds;
-        let at = |quantile| seen.latencies.value_at_quantile(quantile);
+        let at = |quantile| results.latencies.value_at_quantile(quantile);
         Self {
             granted,
             granted_per_second,
             values_per_second: values.map(|values| granted_per_second * f64::from(values)),
-            failed: seen.failures.clone(),
+            failed: results.failures.clone(),
             latency_us: Latency {
                 p50: at(0.5),
                 p90: at(0.9),
                 p99: at(0.99),
                 p999: at(0.999),
-                max: seen.latencies.max(),
+                max: results.latencies.max(),
             },
-            longest_gap_ms: seen.gap.as_secs_f64() * 1e3,
-            longest_gap_at_s: seen.gap_at.as_secs_f64(),
+            longest_gap_ms: results.gap.as_secs_f64() * 1e3,
+            longest_gap_at_s: results.gap_at.as_secs_f64(),
         }
     }
 
@@ -222,18 +228,18 @@ fn name(work: Work) -> &'static str {
     }
 }
 
-#[expect(clippy::cast_precision_loss, clippy::as_conversions, reason = "2^53 requests are ages")]
+#[expect(clippy::cast_precision_loss, clippy::as_conversions, reason = "counts stay below 2^53")]
 fn as_f64(count: u64) -> f64 {
     count as f64
 }
 
-/// `number` to the nearest whole, its thousands apart.
+/// Formats `number` as the nearest integer, with commas between the thousands.
 fn rounded(number: f64) -> String {
     let text = format!("{number:.0}");
     text.parse().map_or(text, grouped)
 }
 
-/// `number` with commas between the thousands.
+/// Formats `number` with commas between the thousands.
 fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::with_capacity(digits.len() + digits.len() / 3);

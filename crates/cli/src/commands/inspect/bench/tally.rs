@@ -1,5 +1,5 @@
-//! Counts what the callers of a load see: latencies, failures, and the longest time without an
-//! answer.
+//! Records the results of a load: latencies, failures, and the longest time without a successful
+//! response.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use tokio::time::Instant;
 /// The longest latency that is measured exactly. No caller waits longer.
 const LATENCY_MAX_US: u64 = 3_600_000_000;
 
-/// How many decimal digits of a latency are kept.
+/// The number of significant decimal digits that the histogram keeps.
 const DIGITS: u8 = 3;
 
 /// Which kind of request.
@@ -32,53 +32,54 @@ pub(super) struct Results {
     pub(super) failures: BTreeMap<String, u64>,
     /// The longest time in which no request succeeded.
     pub(super) gap: Duration,
-    /// When that time began, from the start of the measurement.
+    /// When `gap` began, measured from the start of the measurement.
     pub(super) gap_at: Duration,
+    /// When the last request succeeded, or else the start of the measurement.
     granted_at: Instant,
 }
 
-/// The results from a certain moment on.
+/// The results of all requests that complete after the warm-up.
 #[derive(Debug)]
 pub(super) struct Tally {
-    /// Answers count from this moment on.
+    /// The end of the warm-up. Earlier responses are ignored.
     from: Instant,
-    seen: BTreeMap<Kind, Results>,
+    results: BTreeMap<Kind, Results>,
 }
 
 impl Tally {
-    /// Counts requests of these `kinds` that are answered at `from` or later.
+    /// Creates a tally for requests of these `kinds` that complete at `from` or later.
     pub(super) fn new(from: Instant, kinds: &[Kind]) -> Self {
-        let seen = kinds.iter().map(|kind| (*kind, Results::new(from))).collect();
-        Self { from, seen }
+        let results = kinds.iter().map(|kind| (*kind, Results::new(from))).collect();
+        Self { from, results }
     }
 
-    /// Counts a request of `kind` that ended `now`. Its latency begins at `since`.
+    /// Records a request of `kind` that completed `now`. Its latency is measured from `since`.
     pub(super) fn note(&mut self, kind: Kind, since: Instant, now: Instant, outcome: Outcome) {
         if now < self.from {
             return;
         }
-        let Some(seen) = self.seen.get_mut(&kind) else { return };
+        let Some(results) = self.results.get_mut(&kind) else { return };
         match outcome {
             Ok(()) => {
-                seen.close_gap(self.from, now);
-                seen.granted_at = now;
-                seen.latencies.saturating_record(micros(now.saturating_duration_since(since)));
+                results.close_gap(self.from, now);
+                results.granted_at = now;
+                results.latencies.saturating_record(micros(now.saturating_duration_since(since)));
             }
-            Err(failure) => *seen.failures.entry(failure).or_default() += 1,
+            Err(failure) => *results.failures.entry(failure).or_default() += 1,
         }
     }
 
     /// How many requests have succeeded so far.
     pub(super) fn granted(&self) -> u64 {
-        self.seen.values().map(|seen| seen.latencies.len()).sum()
+        self.results.values().map(|results| results.latencies.len()).sum()
     }
 
-    /// The results at the moment `now`, and how long was measured.
+    /// Ends the measurement at `now`. Returns the results and the duration of the measurement.
     pub(super) fn close(mut self, now: Instant) -> (BTreeMap<Kind, Results>, Duration) {
-        for seen in self.seen.values_mut() {
-            seen.close_gap(self.from, now);
+        for results in self.results.values_mut() {
+            results.close_gap(self.from, now);
         }
-        (self.seen, now.saturating_duration_since(self.from))
+        (self.results, now.saturating_duration_since(self.from))
     }
 }
 
@@ -94,6 +95,7 @@ impl Results {
         }
     }
 
+    /// Records the time from the last success until `now`, if it is the longest gap so far.
     fn close_gap(&mut self, from: Instant, now: Instant) {
         let gap = now.saturating_duration_since(self.granted_at);
         if gap > self.gap {

@@ -17,10 +17,10 @@ use crate::endpoint::Endpoint;
 
 const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 
-/// How many digits make a value unique in its run.
+/// The number of hexadecimal digits at the start of a value, which make it unique within its run.
 const DIGITS: usize = 16;
 
-/// A load overwrites so many keys again and again, so that it does not fill the store.
+/// By default a load overwrites this many keys repeatedly, so that it does not fill the store.
 const KEYS_DEFAULT: u64 = 1000;
 
 /// The requests of a load.
@@ -30,7 +30,7 @@ pub(super) struct Requests {
     pub(super) api: Api,
     reads_percent: u64,
     timeout_ms: u64,
-    /// Makes the values of this run different from those of every other run.
+    /// A random id that pads each value, so that values differ from those of every other run.
     run: String,
     value_bytes: usize,
     values: u64,
@@ -63,7 +63,7 @@ impl Requests {
         }
     }
 
-    /// The kind of the request numbered `number`. Those of a mix are spread evenly.
+    /// Returns the kind of request `number`. In a mixed load, the reads are spread evenly.
     pub(super) fn kind(&self, number: u64) -> Kind {
         match self.work {
             Work::Write => Kind::Write,
@@ -75,7 +75,7 @@ impl Requests {
         }
     }
 
-    /// The request with this `number` for `endpoint`, whose name in a header is `host`.
+    /// Builds request `number` for `endpoint`, with `host` as its `Host` header.
     pub(super) fn request(
         &self,
         number: u64,
@@ -84,7 +84,8 @@ impl Requests {
     ) -> Request<Full<Bytes>> {
         let (method, path, body) =
             if self.api == Api::List { self.to_list(number) } else { self.to_keys(number) };
-        let (is_grpc, path) = (self.api == Api::EtcdGrpc, endpoint.path(&path));
+        let is_grpc = self.api == Api::EtcdGrpc;
+        let path = endpoint.path(&path);
         let path = if is_grpc { format!("http://{}{path}", endpoint.address) } else { path };
         let mut request = Request::new(Full::new(body));
         *request.method_mut() = method;
@@ -140,16 +141,17 @@ impl Requests {
         usize::try_from(self.values).unwrap_or(usize::MAX)
     }
 
-    /// Appends a JSON string of the wanted size; its quotes count too.
+    /// Appends the value `number` to `body`, as a JSON string of `value_bytes` including its
+    /// quotes.
     fn push_value(&self, body: &mut String, number: u64) {
-        let text = self.value_bytes.saturating_sub(2);
+        let text_bytes = self.value_bytes.saturating_sub(2);
         body.push('"');
         write!(body, "{number:0DIGITS$x}").expect("a string takes all that is written");
-        let mut left = text.saturating_sub(DIGITS);
-        while left > 0 {
-            let part = self.run.get(..left.min(self.run.len())).unwrap_or_default();
+        let mut padding_bytes = text_bytes.saturating_sub(DIGITS);
+        while padding_bytes > 0 {
+            let part = self.run.get(..padding_bytes.min(self.run.len())).unwrap_or_default();
             body.push_str(part);
-            left -= part.len();
+            padding_bytes -= part.len();
         }
         body.push('"');
     }

@@ -1,5 +1,5 @@
-//! A process that runs one or more nodes. A task of its own starts it, sends it signals, and waits
-//! for its end.
+//! A child process that runs one or more nodes. Each child has a task that sends it signals and
+//! waits for its exit.
 
 use std::fs::{self, File};
 use std::io;
@@ -17,22 +17,23 @@ use crate::process::program;
 /// How many signals may wait to be sent.
 const SIGNALS_MAX: usize = 8;
 
-/// Variables, besides `PAXOSD_*`, that tell a node who it is. The nodes must not inherit them from
-/// us.
+/// The variables, besides `PAXOSD_*`, that set the identity of a node. The children must not
+/// inherit them.
 const IDENTITY: [&str; 4] = ["NODE_ID", "NODE_ROLE", "PORT", "SEED_NODES"];
 
-/// A process of nodes, running or ended. Clones stand for the same process.
+/// A handle to a child process, which may have exited. Clones refer to the same process.
 #[derive(Debug, Clone)]
 pub(super) struct Child {
     pub(super) name: String,
     pub(super) pid: u32,
-    /// How long its log was before it started, in bytes.
+    /// The length of the log file before this process started, in bytes.
     pub(super) log_start: u64,
     signals: mpsc::Sender<Signal>,
+    /// The exit status, or `None` while the process runs.
     end: watch::Receiver<Option<ExitStatus>>,
 }
 
-/// A process that ended.
+/// The notice that a child process has exited.
 #[derive(Debug)]
 pub(super) struct Ended {
     pub(super) name: String,
@@ -42,7 +43,7 @@ pub(super) struct Ended {
 }
 
 impl Child {
-    /// Starts `process` of the cluster at `folder`. When it ends, `ended` gets a message.
+    /// Starts `process` of the cluster at `folder`. When it exits, a notice is sent to `ended`.
     ///
     /// # Errors
     /// When its log cannot be opened, or the process cannot be started.
@@ -65,23 +66,23 @@ impl Child {
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)
-            // The process gets a group of its own, so that Ctrl-C reaches only us. We stop the
-            // nodes in the right order.
+            // Give the child its own process group, so that Ctrl-C reaches only the supervisor,
+            // which stops the nodes in the right order.
             .process_group(0)
             .kill_on_drop(true);
         for (variable, _) in std::env::vars_os() {
-            let ours = variable.to_str().is_some_and(|variable| {
+            let is_node_variable = variable.to_str().is_some_and(|variable| {
                 variable.starts_with("PAXOSD_") || IDENTITY.contains(&variable)
             });
-            if ours {
+            if is_node_variable {
                 command.env_remove(variable);
             }
         }
         let mut running = command.spawn()?;
-        let pid = running.id().ok_or_else(|| io::Error::other("it ended before it began"))?;
+        let pid = running.id().ok_or_else(|| io::Error::other("the process exited immediately"))?;
         fs::write(folder.pid_file(name), format!("{pid}\n"))?;
         let (signals, mut to_send) = mpsc::channel(SIGNALS_MAX);
-        let (tell, end) = watch::channel(None);
+        let (status_sender, end) = watch::channel(None);
         let child = Self { name: name.clone(), pid, log_start, signals, end };
         let name = child.name.clone();
         tasks.spawn(async move {
@@ -93,37 +94,37 @@ impl Child {
             };
             // Waiting for a child of ours cannot fail.
             if let Ok(status) = status {
-                tell.send_replace(Some(status));
-                // While the whole cluster stops, nobody receives this.
+                status_sender.send_replace(Some(status));
+                // The receiver is gone while the whole cluster stops.
                 drop(ended.send(Ended { name, pid, log_start, status }).await);
             }
         });
         Ok(child)
     }
 
-    /// Whether it still runs, as far as we know.
+    /// Returns `true` until the exit of the process has been observed.
     pub(super) fn runs(&self) -> bool {
         self.end.borrow().is_none()
     }
 
-    /// Sends it `signal`. Nothing happens if it has ended.
+    /// Sends `signal` to the process. Does nothing if it has exited.
     pub(super) fn signal(&self, signal: Signal) {
         self.signals.try_send(signal).ok();
     }
 
-    /// Waits for its end.
+    /// Waits until the process exits, and returns its status.
     pub(super) async fn end(&self) -> Option<ExitStatus> {
         let mut end = self.end.clone();
         end.wait_for(Option::is_some).await.ok().and_then(|status| *status)
     }
 }
 
-/// Sends `signal` to the process `pid`. Nobody has waited for it yet, so no other process can have
-/// this number.
+/// Sends `signal` to the child `pid`. The child has not been reaped yet, so its id cannot have been
+/// reused.
 fn send(signal: Signal, pid: Option<u32>) {
     let pid = pid.and_then(|pid| i32::try_from(pid).ok()).and_then(Pid::from_raw);
     if let Some(pid) = pid {
-        // A process that has just ended needs no signal.
+        // This fails if the process has just exited, which is harmless.
         kill_process(pid, signal).ok();
     }
 }

@@ -8,13 +8,15 @@
 //!  DIR/run/dev.sock ◄── paxosd dev start|kill|stop|status               from another terminal
 //! ```
 //!
-//! A process runs one node; or all nodes of a host, if the file has several hosts.
-//! Each one is a child of the same `paxosd dev`, also after a restart. So the kernel can end it
-//! when that process ends.
+//! Each child process runs one node, or all nodes of one host if the configuration has several
+//! hosts. Every process is a child of the same `paxosd dev`, even after a restart, so the kernel
+//! can kill it when `paxosd dev` dies.
 //!
-//! - `ports`: are they free. `process`: who runs which nodes. `child`: a process that runs.
-//! - `supervisor`: starts and watches them. `readiness`: waits until they serve. `stopping`: stops
-//!   them in order.
+//! - `process` decides which nodes share a process, and `child` runs one such process.
+//! - `ports` checks that their ports are free.
+//! - `supervisor` starts and watches the processes.
+//! - `readiness` waits until they serve, and `stopping` stops them in order.
+//! - `page` serves the cluster's web page.
 //!
 //! The directory and the control socket are in `connect::dev`, because other commands use them to
 //! find the cluster.
@@ -81,13 +83,14 @@ fn tell(order: &Order, folder: &Folder) -> Result<(), Failure> {
         return Err(Failure::new(Exit::Refused, text));
     }
     if stops_all {
-        // When the command returns, the cluster can be started again at once.
+        // Wait for the directory's lock, so that the cluster can be started again as soon as this
+        // command returns.
         folder.wait_until_free()?;
     }
     output::line(&text)
 }
 
-/// Starts the cluster and runs until it is told to stop.
+/// Starts the cluster, and supervises it until a signal or a command stops it.
 fn stay(args: &DevArgs, folder: Folder, env: &Env) -> Result<(), Failure> {
     let (base, file) = dev_base(args.config.as_deref(), env)?;
     let mut config = for_folder(&base, &folder)?;
@@ -117,8 +120,8 @@ fn stay(args: &DevArgs, folder: Folder, env: &Env) -> Result<(), Failure> {
         std::thread::sleep(Duration::from_millis(20));
     }
     folder.write_config(&config, file.as_deref())?;
-    // The nodes must be started on this thread: the kernel ends them when the thread that started
-    // them ends.
+    // The nodes must be spawned on this thread, because the kernel kills them when the thread that
+    // spawned them exits.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -129,7 +132,7 @@ fn stay(args: &DevArgs, folder: Folder, env: &Env) -> Result<(), Failure> {
     ended
 }
 
-/// Calls the nodes of `config` as one of them, so that it needs no token of its own.
+/// Returns a client with the nodes' own credentials, so that `paxosd dev` needs no token.
 fn client_of(config: &Config) -> Result<HttpClient, Failure> {
     let found = access::read(config, None).map_err(|why| Failure::new(Exit::Error, why))?;
     let access = Access::new(found);
@@ -158,7 +161,8 @@ fn for_folder(base: &Config, folder: &Folder) -> Result<Config, Failure> {
     Ok(config)
 }
 
-/// The names of the processes to start: all, or those that `only` names, or whose nodes it names.
+/// Returns the names of the processes to start: those that `only` selects by process, machine or
+/// node, or all if `only` is empty. Fails if `only` names just some nodes of a process.
 fn chosen(config: &Config, processes: &[Process], only: &[String]) -> Result<Vec<String>, Failure> {
     if only.is_empty() {
         return Ok(processes.iter().map(|process| process.name.clone()).collect());

@@ -1,5 +1,5 @@
-//! Serves the page of a local cluster, with buttons that kill, pause and start nodes. `paxosd dev`
-//! serves it itself, so it works even if nodes are down.
+//! Serves the web page of a local cluster, with buttons that kill, pause and start nodes.
+//! `paxosd dev` serves the page itself, so it works even if nodes are down.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -32,10 +32,10 @@ use crate::connect::dev::control::{Asked, Reply, Request as Order};
 
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
-/// How long to wait for a client beyond its own timeout.
+/// How much longer to wait for a client node than that node's own timeout.
 const SEND_MARGIN: Duration = Duration::from_secs(1);
 
-/// When to try again if no client answers.
+/// The retry delay that a 503 response suggests.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// The limits of the page's server.
@@ -70,7 +70,7 @@ impl Source for Nodes {
     }
 }
 
-/// What can be called.
+/// The handlers to which `ROUTES` dispatch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Endpoint {
     Index,
@@ -83,7 +83,7 @@ enum Endpoint {
 
 const READ: Needs = Needs::OneOf(&[Right::Read]);
 
-/// What can be called, and what a caller needs for it when the nodes ask for tokens.
+/// The routes, each with the permission that it requires if the nodes require tokens.
 const ROUTES: [(Method, &str, (Needs, Endpoint)); 6] = [
     (Method::GET, "/", (READ, Endpoint::Index)),
     (Method::GET, "/page/{file}", (READ, Endpoint::File)),
@@ -103,8 +103,8 @@ struct PageServer {
     paused: Paused,
 }
 
-/// Serves the page of the cluster `live` until `closing` is cancelled. Returns its address, or
-/// `None` if it cannot be served. The cluster works without it.
+/// Serves the page until `closing` is cancelled. `live` has the current configuration. Returns the
+/// page's address, or `None` if it cannot be served; the cluster works without the page.
 pub(super) async fn start(
     live: watch::Receiver<Config>,
     client: &HttpClient,
@@ -129,8 +129,8 @@ pub(super) async fn start(
     Some(address)
 }
 
-/// Opens the port before the first monitor port, normally 8000. If it is in use, or a node will
-/// need it, opens any free port.
+/// Binds the port just below the lowest monitor port, normally 8000. If that port is in use, or a
+/// node needs it, binds any free port.
 async fn listen(config: &Config) -> Option<TcpListener> {
     let first = config.nodes.iter().map(|node| node.monitor_port).min()?.saturating_sub(1);
     let is_needed = config.nodes.iter().any(|node| node.api_port == first);
@@ -146,7 +146,7 @@ async fn listen(config: &Config) -> Option<TcpListener> {
 impl Service for PageServer {
     async fn call(self: Arc<Self>, request: Request<Incoming>) -> Response<Body> {
         let (method, path) = (request.method().clone(), request.uri().path().to_owned());
-        let answer = match self.router.find(&method, &path) {
+        let response = match self.router.find(&method, &path) {
             Err(missed) => Err(missed.into_problem(&method, &path)),
             Ok(found) => {
                 let param = |name| found.param(name).unwrap_or_default();
@@ -169,13 +169,13 @@ impl Service for PageServer {
                 }
             }
         };
-        answer.unwrap_or_else(Problem::into_response)
+        response.unwrap_or_else(Problem::into_response)
     }
 }
 
 impl PageServer {
-    /// Checks the token of a caller if the nodes ask for tokens. The files are read each time, so
-    /// that changes count here as soon as in the nodes.
+    /// Checks the caller's token if the nodes require tokens. The token files are read for each
+    /// request, so that a change takes effect here as soon as in the nodes.
     fn admit(&self, needs: Needs, request: &Request<Incoming>) -> Result<(), Problem> {
         let found = access::read(&self.config, None)
             .map_err(|why| Problem::unavailable("The tokens cannot be read", RETRY).detail(why))?;
@@ -216,7 +216,7 @@ impl PageServer {
         }
     }
 
-    /// Passes a value on to the first client that answers.
+    /// Forwards a write to the first client node that is reachable and not paused.
     async fn send(&self, mut request: Request<Incoming>) -> Result<Response<Body>, Problem> {
         check_origin(request.headers())?;
         let limits = &self.config.limits;
@@ -228,18 +228,19 @@ impl PageServer {
         let body = read_json(&mut request, &limit).await?;
         let key = request.headers().get(IDEMPOTENCY_KEY);
         let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
-        let after = Duration::from_millis(self.config.client.timeout_ms) + SEND_MARGIN;
+        let timeout = Duration::from_millis(self.config.client.timeout_ms) + SEND_MARGIN;
         let paused = self.paused.lock().clone();
-        let answers = |node: &&NodeConfig| !paused.contains(&node.name);
-        for node in self.config.with_role(Role::Client).filter(answers) {
+        let is_unpaused = |node: &&NodeConfig| !paused.contains(&node.name);
+        for node in self.config.with_role(Role::Client).filter(is_unpaused) {
             let mut request = Request::new(Full::new(body.clone()));
             *request.method_mut() = Method::POST;
             request.headers_mut().insert(CONTENT_TYPE, JSON);
-            // The page sends a value again under its key if it does not know the outcome.
+            // Forward the idempotency key: the page uses it to resend a value whose outcome is
+            // unknown.
             request.headers_mut().extend(key.map(|key| (IDEMPOTENCY_KEY, key.clone())));
             let to = Address::new(&node.host, node.api_port);
-            match self.client.proxy(&to, &format!("/send{query}"), request, after).await {
-                Ok(answer) => return Ok(answer),
+            match self.client.proxy(&to, &format!("/send{query}"), request, timeout).await {
+                Ok(response) => return Ok(response),
                 Err(error) if error.is_certainly_not_sent() => {}
                 Err(error) => {
                     return Err(Problem::gateway_timeout("The outcome is unknown")
@@ -259,7 +260,8 @@ fn check_origin(headers: &HeaderMap) -> Result<(), Problem> {
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let host = text(HOST);
     let name = host.rsplit_once(':').map_or(host, |(name, _)| name);
-    // An attacker can let a name of his own point to the loopback address.
+    // Check `Host` against DNS rebinding, in which an attacker's domain resolves to the loopback
+    // address.
     let is_local = ["127.0.0.1", "localhost", "[::1]"].contains(&name);
     let is_own = text(ORIGIN) == format!("http://{host}");
     if !is_local || !is_own || !headers.contains_key(CONTENT_TYPE) {
@@ -281,7 +283,7 @@ mod tests {
     use crate::connect::client::anonymous_client;
     use crate::connect::config::shipped_dev;
 
-    /// A client node that repeats the key of a write.
+    /// A mock client node that responds with the idempotency key and the path of a write.
     struct Echo;
 
     impl Service for Echo {
@@ -291,7 +293,7 @@ mod tests {
         }
     }
 
-    /// Sends a request as the page does, or another one at the address `origin`.
+    /// Sends a POST to `page` as a browser would from a page at `origin`.
     async fn post(page: &Address, path: &str, origin: &str) -> HttpReply {
         let mut request = Request::new(Full::new("{}".into()));
         *request.method_mut() = Method::POST;
@@ -328,7 +330,7 @@ mod tests {
         tasks.spawn(serve(client, || LIMITS, echo, closing.clone(), tasks.clone()));
         let mut config = shipped_dev().unwrap();
         for node in &mut config.nodes {
-            // The page takes a free port, because port 0 is none.
+            // With monitor port 1 the page binds port 0, which selects a free port.
             (node.api_port, node.monitor_port) = (port, 1);
         }
         let (orders, mut asked) = mpsc::channel(1);
@@ -377,7 +379,7 @@ mod tests {
             ("127.0.0.1:8000", "http://127.0.0.1:8000", json, 200),
             ("localhost:8000", "http://localhost:8000", json, 200),
             ("[::1]:8000", "http://[::1]:8000", json, 200),
-            // Another page, one that sends no JSON, a name that leads here, and no page at all.
+            // A foreign origin, a body that is not JSON, DNS rebinding, and no origin.
             ("127.0.0.1:8000", "http://example.com", json, 403),
             ("127.0.0.1:8000", "http://127.0.0.1:9000", json, 403),
             ("127.0.0.1:8000", "null", json, 403),

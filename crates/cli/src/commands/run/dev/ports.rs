@@ -5,10 +5,10 @@ use std::net::TcpListener;
 
 use paxosd_config::NodeConfig;
 
-/// The ports of `nodes` that another process uses, each with its purpose.
+/// Returns the ports of `nodes` that another process uses, each with its purpose.
 ///
-/// This names all of them at once, before anything is started. A port may still be taken before its
-/// node opens it; then the node reports it.
+/// The check lets the user see all conflicts at once, before anything is started. A port can still
+/// be taken before its node binds it; the node then reports that itself.
 pub(super) fn taken<'n>(nodes: impl IntoIterator<Item = &'n NodeConfig>) -> Vec<String> {
     let mut taken = Vec::new();
     for node in nodes {

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use paxosd_config::{Config, NodeConfig};
 
-/// A process, running or not.
+/// A group of nodes that run in one process. The process need not be running; see `Child`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Process {
-    /// The name of its node, or the host of its nodes.
+    /// The name of the process: that of its only node, or the host of its nodes.
     pub(super) name: String,
     pub(super) nodes: Vec<NodeConfig>,
     /// The machine of its nodes, if the file has machines.
@@ -19,26 +19,28 @@ impl Process {
         Self { name: node.name.clone(), nodes: vec![node.clone()], machine }
     }
 
-    /// Whether it is called `name`, or runs the node with this name.
+    /// Returns whether this process is called `name`, or runs the node `name`.
     fn answers_to(&self, name: &str) -> bool {
         self.name == name || self.nodes.iter().any(|node| node.name == name)
     }
 
-    /// Its nodes, as `paxosd run --name` takes them.
+    /// Returns the names of the nodes, in the format of `paxosd run --name`.
     pub(super) fn node_names(&self) -> String {
         let names: Vec<&str> = self.nodes.iter().map(|node| node.name.as_str()).collect();
         names.join(",")
     }
 }
 
-/// The processes of `config`, which was made from the file `written`. Each host of the file has a
-/// process. If all nodes have the same host, each node has one.
+/// Groups the nodes of `config` into processes. `written` is the original configuration, before its
+/// hosts were rewritten to this machine. Each of its hosts gets one process. If it has only one
+/// host, each node gets its own process.
 pub(super) fn processes(written: &Config, config: &Config) -> Vec<Process> {
     let hosts: BTreeSet<&str> = written.nodes.iter().map(|node| node.host.as_str()).collect();
     let mut processes = Vec::<(&str, Process)>::new();
     for (NodeConfig { host, .. }, node) in written.nodes.iter().zip(&config.nodes) {
-        let beside = processes.iter_mut().find(|(its, _)| hosts.len() > 1 && its == host);
-        if let Some((_, process)) = beside {
+        let same_host =
+            processes.iter_mut().find(|(other_host, _)| hosts.len() > 1 && other_host == host);
+        if let Some((_, process)) = same_host {
             process.nodes.push(node.clone());
         } else {
             let machine = written.machine_of(&node.name).map(|it| it.name.clone());
@@ -46,7 +48,8 @@ pub(super) fn processes(written: &Config, config: &Config) -> Vec<Process> {
         }
     }
     for (host, process) in &mut processes {
-        // Another node can have the name of this host. Then the first node names the process.
+        // If a node has the same name as this host, the process keeps the name of its first node,
+        // to avoid ambiguity.
         if process.nodes.len() > 1 && config.named(host).is_none() {
             (*host).clone_into(&mut process.name);
         }
@@ -54,22 +57,23 @@ pub(super) fn processes(written: &Config, config: &Config) -> Vec<Process> {
     processes.into_iter().map(|(_, process)| process).collect()
 }
 
-/// Takes the addresses of the `live` file, and adds a process for each new node. The process of a
-/// removed node stays, because it may still run.
+/// Updates the nodes of `processes` from the reloaded configuration `live`, and adds a process for
+/// each new node. The process of a removed node stays, because it may still run.
 pub(super) fn follow(processes: &mut Vec<Process>, live: &Config) {
     for node in &live.nodes {
         let mut known = processes.iter_mut().flat_map(|process| &mut process.nodes);
-        match known.find(|it| it.name == node.name) {
+        match known.find(|known| known.name == node.name) {
             Some(known) => known.clone_from(node),
             None => processes.push(Process::of(node, None)),
         }
     }
 }
 
-/// The names of the processes of the machine `name`. Without such a machine, only `name`.
+/// Returns the names of the processes of the machine `name`, or just `name` if there is no such
+/// machine.
 pub(super) fn meant(processes: &[Process], name: &str) -> Vec<String> {
-    let its = processes.iter().filter(|process| process.machine.as_deref() == Some(name));
-    let names: Vec<String> = its.map(|process| process.name.clone()).collect();
+    let on_machine = processes.iter().filter(|process| process.machine.as_deref() == Some(name));
+    let names: Vec<String> = on_machine.map(|process| process.name.clone()).collect();
     if names.is_empty() { vec![name.to_owned()] } else { names }
 }
 
@@ -108,7 +112,7 @@ mod tests {
         let config = shipped_dev().unwrap();
         let mut written = config.clone();
         for node in &mut written.nodes {
-            // The name of a node, which some other host has.
+            // The host of all other nodes has the same name as the node `client2`.
             node.host = if node.name == "client2" { "lonely" } else { "client2" }.to_owned();
         }
         let processes = processes(&written, &config);

@@ -25,63 +25,66 @@ const START_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long one node may take to become healthy after its start.
 const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What is found for a moment after a node's start, until links are up and a leader is elected.
+/// The findings that are normal just after a node's start, until its links are up and a leader is
+/// elected.
 const REJOINING: [Kind; 4] = [Kind::NoLeader, Kind::CutOff, Kind::ClientCutOff, Kind::Detour];
 
-/// Waits until the cluster serves and the `started` nodes are healthy, or until the time is up, and
-/// returns the state.
+/// Waits until the cluster serves and `started` nodes are healthy, or until the timeout. Returns
+/// the last survey.
 pub(super) async fn first_service(client: &HttpClient, config: &Config, started: usize) -> Cluster {
     let deadline = Instant::now() + START_TIMEOUT;
-    let mut last_call = deadline;
+    let mut wait_until = deadline;
     loop {
         // All nodes of a local cluster are at 127.0.0.1, whatever the environment says.
         let survey = survey(client, config, &Env::new()).await;
         let now = Instant::now();
         if survey.serves() {
-            last_call = last_call.min(now + STRAGGLERS_TIMEOUT);
+            wait_until = wait_until.min(now + STRAGGLERS_TIMEOUT);
         }
-        if now >= last_call || (survey.serves() && survey.healthy() >= started) {
+        if now >= wait_until || (survey.serves() && survey.healthy() >= started) {
             return survey;
         }
         sleep(LOOK_INTERVAL).await;
     }
 }
 
-/// Waits until all nodes of `process` are healthy. It runs as `child`.
+/// Waits until all nodes of `process` are healthy, its `child` exits, or `NODE_TIMEOUT` passes.
+/// Returns the reply to the start command.
 pub(super) async fn first_health(
     client: &HttpClient,
     process: &Process,
     child: &Child,
     folder: &Folder,
 ) -> Reply {
-    let well = async {
+    let healthy = async {
         for node in &process.nodes {
             let monitor = Address::new(&node.host, node.monitor_port);
-            let is_well = async || {
+            let is_healthy = async || {
                 let reply = client.get(&monitor, "/health", NODE_TIMEOUT).await;
                 reply.is_ok_and(|reply| health_problem(&reply).is_none())
             };
-            while !is_well().await {
+            while !is_healthy().await {
                 sleep(LOOK_INTERVAL).await;
             }
         }
     };
-    let said = format!("{} (pid {})", child.name, child.pid);
+    let label = format!("{} (pid {})", child.name, child.pid);
     tokio::select! {
-        () = well => Reply::done(format!("{said} is running")),
+        () = healthy => Reply::done(format!("{label} is running")),
         _ = child.end() => {
-            let mut text = format!("{said} ended right after the start");
+            let mut text = format!("{label} ended right after the start");
             for line in folder.last_words(&child.name, child.log_start) {
                 text = format!("{text}\n    {line}");
             }
             Reply::refused(text)
         }
-        () = sleep(NODE_TIMEOUT) => Reply::done(format!("{said} is running, but not ready yet")),
+        () = sleep(NODE_TIMEOUT) => Reply::done(format!("{label} is running, but not ready yet")),
     }
 }
 
-/// Waits until the nodes that run work together. Without a quorum, client nodes refuse writes at
-/// once, and they go on so until the next election: a script's next write would fail.
+/// Waits until the running nodes are connected and have a leader. After a loss of the quorum,
+/// client nodes reject writes at once until the next election. Without this wait, a script's first
+/// write after `paxosd dev start` would fail.
 pub(super) async fn rejoined(client: &HttpClient, config: &Config) {
     loop {
         let findings = survey(client, config, &Env::new()).await.findings;

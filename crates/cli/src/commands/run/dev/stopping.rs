@@ -1,4 +1,4 @@
-//! Hears the signals that stop a cluster, and stops its processes in order.
+//! Listens for the signals that stop a cluster, and stops its processes in order.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ const STAGE_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// progress can finish.
 const STOP_ORDER: [Role; 4] = [Role::Client, Role::Proposer, Role::Learner, Role::Acceptor];
 
-/// Tells a node to stop. The second signal wakes one that was frozen.
+/// Asks `child` to stop cleanly. SIGCONT lets a paused process handle the SIGTERM.
 pub(super) fn ask_to_stop(child: &Child) {
     child.signal(Signal::TERM);
     child.signal(Signal::CONT);

@@ -1,4 +1,4 @@
-//! Starts the processes, reports when one ends, and stops them.
+//! Starts the processes, reports when one exits, and stops them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -29,16 +29,16 @@ use crate::output::exit::{Exit, Failure};
 use crate::services::certs;
 use crate::services::survey::{headline, table};
 
-/// How long the other nodes may take to work with one that has become healthy.
+/// How long the other nodes may take to reconnect to a restarted node after it has become healthy.
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long the kernel may take to end a killed process.
+/// How long a process may take to exit after SIGKILL.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How many ended nodes may wait to be reported: all of them at once.
+/// The capacity of the channel for exit notices, enough for all nodes to exit at once.
 const ENDS_MAX: usize = 99;
 
-/// What there is before anything runs.
+/// The inputs of the supervisor, prepared before any process starts.
 pub(super) struct Parts {
     pub(super) folder: Folder,
     pub(super) config: Config,
@@ -50,16 +50,17 @@ pub(super) struct Parts {
 struct Supervisor {
     folder: Folder,
     config: Config,
-    /// Tells the page when `config` changes.
+    /// Publishes changes of `config` to the web page.
     shown: watch::Sender<Config>,
     processes: Vec<Process>,
     colour: bool,
-    /// The processes that were started, by their names. Only the latest one of each name.
+    /// The most recently started child for each process name.
     children: BTreeMap<String, Child>,
-    /// Processes that we were told to stop or kill.
+    /// The ids of the processes that the user has asked to stop or kill. Their exit is not reported
+    /// as unexpected.
     doomed: BTreeSet<u32>,
     paused: Paused,
-    /// Where the page of the cluster is.
+    /// The address of the cluster's web page.
     page: Option<Address>,
     ended: mpsc::Sender<Ended>,
     client: HttpClient,
@@ -69,12 +70,14 @@ struct Supervisor {
 /// Why the supervisor stops.
 enum Stop {
     Signal,
+    /// `paxosd dev stop` was run, and waits for this reply.
     Order(oneshot::Sender<Reply>),
-    /// All nodes ended before the cluster served.
+    /// All nodes exited before the cluster served.
     Failed,
 }
 
-/// Runs the processes `names` until a signal or a command ends it. Their folder is locked.
+/// Runs the processes `names` until a signal or a command stops the cluster. The caller must hold
+/// the lock on the folder.
 pub(super) async fn run(
     Parts { folder, config, processes, client }: Parts,
     names: Vec<String>,
@@ -82,11 +85,12 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let mut signals = Signals::new()?;
     let tasks = TaskTracker::new();
-    let (orders, asked) = mpsc::channel(control::ORDERS_MAX);
+    let (orders, requests) = mpsc::channel(control::ORDERS_MAX);
     let listener = control::listen(&folder)?;
     let serving = tokio::spawn(control::serve(listener, orders.clone(), tasks.clone()));
-    let (ended, ends) = mpsc::channel(ENDS_MAX);
-    let (closing, paused) = (CancellationToken::new(), Paused::default());
+    let (ended, exits) = mpsc::channel(ENDS_MAX);
+    let closing = CancellationToken::new();
+    let paused = Paused::default();
     let (shown, live) = watch::channel(config.clone());
     let page = page::start(live, &client, paused.clone(), orders, closing.clone(), &tasks).await;
     let mut supervisor = Supervisor {
@@ -105,7 +109,7 @@ pub(super) async fn run(
     };
 
     let outcome = match supervisor.start_all(&names) {
-        Ok(()) => Ok(supervisor.watch(&mut signals, asked, ends).await),
+        Ok(()) => Ok(supervisor.watch(&mut signals, requests, exits).await),
         Err(failure) => Err(failure),
     };
     let survivors = supervisor.stop_all(&mut signals).await;
@@ -133,7 +137,7 @@ pub(super) async fn run(
     serving.abort();
     closing.cancel();
     supervisor.tasks.close();
-    // The last replies are being sent. A caller that does not read its reply is not waited for.
+    // Let the last replies be sent, but do not hang on a caller that does not read its reply.
     drop(tokio::time::timeout(Duration::from_secs(1), supervisor.tasks.wait()).await);
     ended
 }
@@ -170,23 +174,25 @@ impl Supervisor {
         Ok(child)
     }
 
-    /// Watches the nodes until there is a reason to stop.
+    /// Handles commands, exits and signals until there is a reason to stop.
     async fn watch(
         &mut self,
         signals: &mut Signals,
-        mut asked: mpsc::Receiver<Asked>,
-        mut ends: mpsc::Receiver<Ended>,
+        mut requests: mpsc::Receiver<Asked>,
+        mut exits: mpsc::Receiver<Ended>,
     ) -> Stop {
         let started = Instant::now();
-        let (client, config) = (self.client.clone(), self.config.clone());
-        let running = self.processes.iter().filter(|it| self.children.contains_key(&it.name));
+        let client = self.client.clone();
+        let config = self.config.clone();
+        let running =
+            self.processes.iter().filter(|process| self.children.contains_key(&process.name));
         let count = running.map(|process| process.nodes.len()).sum();
-        let mut begun = std::pin::pin!(first_service(&client, &config, count));
-        let mut is_begun = false;
+        let mut startup = std::pin::pin!(first_service(&client, &config, count));
+        let mut has_started = false;
         loop {
             tokio::select! {
                 () = signals.next() => return Stop::Signal,
-                Some((request, reply)) = asked.recv() => match request {
+                Some((request, reply)) = requests.recv() => match request {
                     Request::StopAll => return Stop::Order(reply),
                     Request::Start { node } => self.for_each(&node, reply, Self::start),
                     Request::Kill { node } => self.for_each(&node, reply, Self::kill),
@@ -195,21 +201,24 @@ impl Supervisor {
                     Request::Resume { node } => drop(reply.send(self.resume(&node))),
                     Request::Status => drop(reply.send(Reply::done(self.processes()))),
                 },
-                Some(end) = ends.recv() => {
+                Some(end) = exits.recv() => {
                     self.on_end(&end);
-                    if !is_begun && self.children.is_empty() {
+                    if !has_started && self.children.is_empty() {
                         return Stop::Failed;
                     }
                 }
-                survey = &mut begun, if !is_begun => {
-                    is_begun = true;
-                    // The text fits the terminal already, and its commands must not be wrapped.
+                survey = &mut startup, if !has_started => {
+                    has_started = true;
+                    // Bypass `say`: the text already fits the terminal, and its commands must not
+                    // be wrapped.
                     drop(output::line(&self.welcome(&survey, started.elapsed())));
                 }
             }
         }
     }
 
+    /// Forgets a child that has exited, and reports the exit. An unexpected exit is shown with the
+    /// end of its log.
     fn on_end(&mut self, end: &Ended) {
         let Ended { name, pid, log_start, status } = end;
         // The node may have been started again in the meantime.
@@ -230,7 +239,7 @@ impl Supervisor {
         say(&format!("{text}\n  start it again with `paxosd dev start {name}{flag}`"));
     }
 
-    /// Carries out `order` for each process that `name` means, and joins the replies.
+    /// Runs `order` for each process that `name` selects, and sends one combined reply.
     fn for_each(
         &mut self,
         name: &str,
@@ -251,11 +260,14 @@ impl Supervisor {
         });
     }
 
+    /// Starts the process of `name`. Replies when it has rejoined the cluster, has exited, or a
+    /// timeout has passed.
     fn start(&mut self, name: &str, reply: oneshot::Sender<Reply>) {
         match self.begin(name) {
             Ok((child, process)) => {
                 say(&format!("{} (pid {}) has started", child.name, child.pid));
-                let (client, folder) = (self.client.clone(), self.folder.clone());
+                let client = self.client.clone();
+                let folder = self.folder.clone();
                 let config = self.config.clone();
                 self.tasks.spawn(async move {
                     let started = first_health(&client, &process, &child, &folder).await;
@@ -271,7 +283,7 @@ impl Supervisor {
         }
     }
 
-    /// Reads the file of the nodes again, because somebody may have added one.
+    /// Reloads the configuration file, because the user may have added a node.
     fn follow_file(&mut self) -> Result<(), Failure> {
         let config = Config::load(&self.folder.config_file(), &Env::new())?;
         folder::check_names(&config)?;
@@ -282,8 +294,10 @@ impl Supervisor {
         Ok(())
     }
 
+    /// Spawns the process of `name`. The error is the reply if nothing is spawned, which is a
+    /// success if the process already runs.
     fn begin(&mut self, name: &str) -> Result<(Child, Process), Reply> {
-        // The node could not start with a wrong file either.
+        // An invalid file is a refusal, because the node could not start with it either.
         self.follow_file().map_err(|failure| Reply::refused(failure.to_string()))?;
         let Some(process) = process::find(&self.processes, name).cloned() else {
             return Err(Reply::refused(no_such_node(&self.config, name)));
@@ -319,21 +333,21 @@ impl Supervisor {
         };
         ask_to_stop(&child);
         self.tasks.spawn(async move {
-            let said = format!("{} (pid {})", child.name, child.pid);
+            let label = format!("{} (pid {})", child.name, child.pid);
             let in_time = tokio::time::timeout(STOP_TIMEOUT, child.end()).await.is_ok();
             if !in_time {
                 child.signal(Signal::KILL);
                 child.end().await;
             }
             drop(reply.send(if in_time {
-                Reply::done(format!("{said} has stopped"))
+                Reply::done(format!("{label} has stopped"))
             } else {
-                Reply::refused(format!("{said} did not stop in time and was killed"))
+                Reply::refused(format!("{label} did not stop in time and was killed"))
             }));
         });
     }
 
-    /// Marks the process of `name` as one that is supposed to end, and returns it.
+    /// Records that the process of `name` is expected to exit, and returns its child.
     fn doom(&mut self, name: &str) -> Result<Child, Reply> {
         if process::find(&self.processes, name).is_none() {
             return Err(Reply::refused(no_such_node(&self.config, name)));
@@ -373,13 +387,13 @@ impl Supervisor {
         }
     }
 
-    /// The process that is called `name`, or runs the node with this name, while it runs.
+    /// Returns the running child that is called `name`, or that runs the node `name`.
     fn running(&self, name: &str) -> Option<&Child> {
         let process = process::find(&self.processes, name)?;
         self.children.get(&process.name).filter(|child| child.runs())
     }
 
-    /// The nodes and their process ids, as a table.
+    /// Returns the output of `paxosd dev status`: a table of the nodes and their process ids.
     fn processes(&self) -> String {
         let mut table = output::Table::new([("NAME", 0), ("PID", 0)]);
         for node in &self.config.nodes {
@@ -403,7 +417,7 @@ impl Supervisor {
             self.children.values().filter(|child| child.runs()).cloned().collect();
         if !running.is_empty() {
             let processes =
-                running.iter().filter_map(|it| process::find(&self.processes, &it.name));
+                running.iter().filter_map(|child| process::find(&self.processes, &child.name));
             let count = processes.map(|process| process.nodes.len()).sum::<usize>();
             say(&format!("Stopping {count} nodes."));
         }
@@ -425,16 +439,18 @@ impl Supervisor {
         survivors.into_iter().map(|child| child.name.clone()).collect()
     }
 
-    /// The text that is shown when the cluster serves, or when it should have.
+    /// Returns the text that is shown when the cluster is ready, or when the wait for that has
+    /// timed out.
     fn welcome(&self, survey: &Cluster, after: Duration) -> String {
-        let (colour, width) = (self.colour, output::width());
-        let begun = if survey.serves() {
+        let colour = self.colour;
+        let width = output::width();
+        let readiness = if survey.serves() {
             format!("The cluster is ready after {:.1} s.", after.as_secs_f64())
         } else {
             format!("The cluster is not ready after {:.0} s:", after.as_secs_f64())
         };
         let headline = output::wrapped(&headline(survey, colour), width);
-        let mut text = format!("{begun}\n{headline}\n\n{}\n", table(survey, colour, width));
+        let mut text = format!("{readiness}\n{headline}\n\n{}\n", table(survey, colour, width));
         if let Some(page) = &self.page {
             text = format!(
                 "{text}\nWatch the cluster in a browser, and stop and start its nodes there:\
@@ -442,7 +458,7 @@ impl Supervisor {
             );
         }
         text.push_str("\nIn another terminal:");
-        // The other verbs find the nodes of the shipped configuration by themselves.
+        // The other subcommands find the nodes of the default configuration without this variable.
         if shipped_dev().is_ok_and(|shipped| shipped.nodes != self.config.nodes) {
             let file = self.folder.config_file();
             text = format!("{text}\n  export PAXOSD_CONFIG={}", file.display());
@@ -467,7 +483,8 @@ impl Supervisor {
     }
 }
 
-/// Prints `text`. The cluster continues even if nobody can read it.
+/// Prints `text`, wrapped to the terminal. Errors are ignored, so that the cluster keeps running if
+/// standard output is closed.
 fn say(text: &str) {
     drop(output::line(&output::wrapped(text, output::width())));
 }

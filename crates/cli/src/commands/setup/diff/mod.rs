@@ -1,6 +1,7 @@
 //! `paxosd diff`: shows what running nodes would do with an edited configuration.
 //!
-//! For the deploy script, `rollout` compares manifests with the `objects` in Kubernetes.
+//! For the deploy script, the module `rollout` compares new manifests with the objects in
+//! Kubernetes, which the module `objects` parses.
 
 mod objects;
 mod rollout;
@@ -14,11 +15,11 @@ use crate::args::DiffArgs;
 use crate::output::exit::{Exit, Failure};
 use crate::output::{self, printable};
 
-/// What an edit does.
+/// The effect of an edit of the configuration on the running nodes.
 #[derive(Debug, Default)]
 struct Diff<'c> {
-    /// Each node of either file, with `keep`, `add`, `remove`, `move` or `restart`, and the
-    /// settings that wait for its restart.
+    /// For each node of either file: its action (`keep`, `add`, `remove`, `move` or `restart`), the
+    /// node, and the settings that take effect only at its restart.
     nodes: Vec<(&'static str, &'c NodeConfig, String)>,
     /// The changed settings, with their old and new values.
     settings: BTreeSet<String>,
@@ -31,7 +32,8 @@ pub(crate) fn diff(args: &DiffArgs, env: &Env) -> Result<(), Failure> {
     if args.objects {
         return rollout::compare(&args.old, &args.new);
     }
-    let (old, new) = (load(&args.old, env)?, load(&args.new, env)?);
+    let old = load(&args.old, env)?;
+    let new = load(&args.new, env)?;
     let Diff { nodes, settings, has_conflict } = Diff::between(&old, &new).map_err(|errors| {
         Failure::new(Exit::Refused, format!("running nodes would refuse this edit:\n{errors}"))
     })?;
@@ -39,14 +41,16 @@ pub(crate) fn diff(args: &DiffArgs, env: &Env) -> Result<(), Failure> {
     if args.lines {
         lines.push(format!("digest\t{:016x}", new.digest()));
         lines.extend(has_conflict.then(|| "conflict".to_owned()));
-        lines.extend(settings.iter().map(|it| format!("set\t{}", printable(it))));
-        lines.extend(nodes.iter().map(|(act, it, _)| format!("{act}\t{}\t{}", it.name, it.role)));
-        let waiting = nodes.iter().filter(|(act, ..)| ["move", "restart"].contains(act));
-        lines.extend(waiting.map(|(_, it, keys)| format!("waits\t{}\t{keys}", it.name)));
+        lines.extend(settings.iter().map(|setting| format!("set\t{}", printable(setting))));
+        lines.extend(
+            nodes.iter().map(|(action, node, _)| format!("{action}\t{}\t{}", node.name, node.role)),
+        );
+        let waiting = nodes.iter().filter(|(action, ..)| ["move", "restart"].contains(action));
+        lines.extend(waiting.map(|(_, node, keys)| format!("waits\t{}\t{keys}", node.name)));
     } else {
-        lines.extend(settings.iter().map(|it| format!("set {}", printable(it))));
-        let changed = nodes.iter().filter(|(act, ..)| *act != "keep");
-        lines.extend(changed.map(|(act, node, _)| format!("{act} {}", node.name)));
+        lines.extend(settings.iter().map(|setting| format!("set {}", printable(setting))));
+        let changed = nodes.iter().filter(|(action, ..)| *action != "keep");
+        lines.extend(changed.map(|(action, node, _)| format!("{action} {}", node.name)));
     }
     output::line(&if lines.is_empty() { "nothing changes".to_owned() } else { lines.join("\n") })
 }
@@ -54,21 +58,23 @@ pub(crate) fn diff(args: &DiffArgs, env: &Env) -> Result<(), Failure> {
 impl<'c> Diff<'c> {
     fn between(old: &'c Config, new: &'c Config) -> Result<Self, ConfigErrors> {
         let mut diff = Self::default();
-        for was in &old.nodes {
-            let is = new.node(was.id);
-            let followed = old.follow(new, was, is.unwrap_or(was));
-            let act = match (is, &followed) {
+        for old_node in &old.nodes {
+            let new_node = new.node(old_node.id);
+            let followed = old.follow(new, old_node, new_node.unwrap_or(old_node));
+            let action = match (new_node, &followed) {
                 (None, _) => "remove",
-                (Some(is), _) if is != was => "move",
+                (Some(new_node), _) if new_node != old_node => "move",
                 (Some(_), Ok(followed)) if followed.waiting.is_empty() => "keep",
                 (Some(_), _) => "restart",
             };
-            let (own, waiting) =
-                (format!("{}.", was.name), followed.iter().flat_map(|it| &it.waiting));
-            let keys = waiting.filter_map(|it| it.trim_start_matches(&own).split(':').next());
-            diff.nodes.push((act, was, keys.collect::<Vec<_>>().join(", ")));
-            // A machine refuses every file that lacks it.
-            if is.is_some() || old.machines.is_empty() {
+            let own_prefix = format!("{}.", old_node.name);
+            let waiting = followed.iter().flat_map(|it| &it.waiting);
+            let keys = waiting
+                .filter_map(|change| change.trim_start_matches(&own_prefix).split(':').next());
+            diff.nodes.push((action, old_node, keys.collect::<Vec<_>>().join(", ")));
+            // A machine rejects every file that does not list it, so the error of a removed machine
+            // is expected and ignored.
+            if new_node.is_some() || old.machines.is_empty() {
                 let followed = followed?;
                 diff.has_conflict |= followed.conflict.is_some();
                 let changes = followed.taken.into_iter().chain(followed.waiting);

@@ -18,7 +18,8 @@ pub(super) struct Pod<'o> {
 }
 
 impl Objects {
-    /// Reads documents and lists. An object replaces an earlier one of the same kind and name.
+    /// Parses YAML documents, each an object or a list of objects. An object replaces an earlier
+    /// one of the same kind and name.
     pub(super) fn parse(text: &str) -> Result<Self, serde_yaml::Error> {
         let mut all: Vec<Value> = Vec::new();
         for document in serde_yaml::Deserializer::from_str(text) {
@@ -33,72 +34,80 @@ impl Objects {
     }
 
     pub(super) fn pods(&self) -> impl Iterator<Item = Pod<'_>> {
-        self.of_kind("Deployment")
-            .map(|it| Pod { name: name(it), template: at(it, "/spec/template") })
+        self.of_kind("Deployment").map(|deployment| Pod {
+            name: name(deployment),
+            template: at(deployment, "/spec/template"),
+        })
     }
 
     pub(super) fn pod(&self, name: &str) -> Option<Pod<'_>> {
         self.pods().find(|pod| pod.name == name)
     }
 
-    /// The configuration as `pod` reads it, if there is a file.
+    /// Parses the configuration in the `ConfigMap` with the variables of `pod`. Returns `None` if
+    /// there is no such file.
     pub(super) fn read_as(&self, pod: Pod<'_>) -> Option<Result<Config, ConfigErrors>> {
-        let map = self.of_kind("ConfigMap").find(|it| name(it) == "paxos-config")?;
+        let map = self.of_kind("ConfigMap").find(|object| name(object) == "paxos-config")?;
         let file = at(map, "/data/cluster.yaml").as_str()?.to_owned();
         Some(Config::parse("cluster.yaml".to_owned(), file, &pod.env()))
     }
 
-    /// The same, unless it has a mistake.
+    /// Returns the configuration as `pod` reads it, or `None` if it is missing or invalid.
     pub(super) fn config_of(&self, pod: Pod<'_>) -> Option<Config> {
         self.read_as(pod)?.ok()
     }
 
     pub(super) fn has_secret(&self, secret: &str) -> bool {
-        self.of_kind("Secret").any(|it| name(it) == secret)
+        self.of_kind("Secret").any(|object| name(object) == secret)
     }
 
-    /// The nodes of `role` that have a volume claim.
+    /// Returns the names of the nodes of `role` that have a `PersistentVolumeClaim`.
     pub(super) fn claimants(&self, role: &str) -> Vec<&str> {
         let claims = self.of_kind("PersistentVolumeClaim");
-        let claims = claims.filter(|it| text(it, "/metadata/labels/role") == role);
-        claims.filter_map(|it| name(it).strip_suffix("-data")).collect()
+        let claims = claims.filter(|object| text(object, "/metadata/labels/role") == role);
+        claims.filter_map(|object| name(object).strip_suffix("-data")).collect()
     }
 
-    /// Whether an Ingress, or a Service of the type `way`, leads into the namespace.
+    /// Returns whether an object exposes the namespace by `way`, which is `Ingress` or a type of
+    /// Service.
     pub(super) fn publishes(&self, way: &str) -> bool {
-        self.0.iter().any(|it| kind(it) == way || text(it, "/spec/type") == way)
+        self.0.iter().any(|object| kind(object) == way || text(object, "/spec/type") == way)
     }
 
     fn of_kind(&self, wanted: &'static str) -> impl Iterator<Item = &Value> {
-        self.0.iter().filter(move |it| kind(it) == wanted)
+        self.0.iter().filter(move |object| kind(object) == wanted)
     }
 }
 
 impl<'o> Pod<'o> {
-    /// Whether the address of `node` is the Service of this pod.
+    /// Returns whether this pod runs `node`, which is so if the node's host is the pod's Service.
     pub(super) fn runs(self, node: &NodeConfig) -> bool {
         node.host.split('.').next() == Some(self.name)
     }
 
-    /// Its variables. Of those whose values only Kubernetes knows, a file counts as set.
+    /// Returns the pod's environment variables. Those whose values only Kubernetes can resolve are
+    /// omitted, except that a `*_FILE` variable gets a placeholder, so that it is still set.
     pub(super) fn env(self) -> Env {
-        let pair = |it| {
-            let (name, value) = (text(it, "/name"), text(it, "/value"));
-            let is_known = at(it, "/valueFrom").is_null() && !value.contains("$(");
+        let pair = |entry| {
+            let name = text(entry, "/name");
+            let value = text(entry, "/value");
+            let is_known = at(entry, "/valueFrom").is_null() && !value.contains("$(");
             let value = if is_known { value } else { name.ends_with("_FILE").then_some(name)? };
             Some((name.to_owned(), value.to_owned()))
         };
         list(self.container(), "/env").iter().filter_map(pair).collect()
     }
 
-    /// Whether it takes more variables from a Secret or a `ConfigMap`.
+    /// Returns whether the pod takes more variables from a Secret or a `ConfigMap`, through
+    /// `envFrom`.
     pub(super) fn has_hidden_variables(self) -> bool {
         !list(self.container(), "/envFrom").is_empty()
     }
 
-    /// The port to which the Services pass the calls for `name`.
+    /// Returns the number of the container port `name`, to which the Services forward.
     pub(super) fn port(self, name: &str) -> Option<u64> {
-        let port = list(self.container(), "/ports").iter().find(|it| text(it, "/name") == name)?;
+        let port =
+            list(self.container(), "/ports").iter().find(|port| text(port, "/name") == name)?;
         at(port, "/containerPort").as_u64()
     }
 
@@ -112,14 +121,15 @@ impl<'o> Pod<'o> {
         }
     }
 
-    /// The Secrets without which it cannot start.
+    /// Returns the names of the Secrets that the pod needs in order to start.
     pub(super) fn secrets(self) -> impl Iterator<Item = &'o str> {
         let volumes = list(self.template, "/spec/volumes").iter();
-        let needed = volumes.filter(|it| at(it, "/secret/optional") != true);
-        needed.filter_map(|it| at(it, "/secret/secretName").as_str())
+        let needed = volumes.filter(|volume| at(volume, "/secret/optional") != true);
+        needed.filter_map(|volume| at(volume, "/secret/secretName").as_str())
     }
 
-    /// The fields that differ in `other`. Kubernetes replaces the pod if there is one.
+    /// Returns the fields of the pod template that differ in `other`. If there are any, Kubernetes
+    /// replaces the pod.
     pub(super) fn changes(self, other: Self) -> Vec<&'o str> {
         let mut fields = differences(self.container(), other.container());
         let is_explained = !fields.is_empty();
@@ -132,10 +142,14 @@ impl<'o> Pod<'o> {
 
     fn container(self) -> &'o Value {
         let all = list(self.template, "/spec/containers");
-        all.iter().find(|it| text(it, "/name") == "paxosd").or(all.first()).unwrap_or(&Value::Null)
+        all.iter()
+            .find(|container| text(container, "/name") == "paxosd")
+            .or(all.first())
+            .unwrap_or(&Value::Null)
     }
 }
 
+/// Returns the keys whose values differ between two JSON objects.
 fn differences<'o>(one: &'o Value, other: &'o Value) -> Vec<&'o str> {
     let keys = |object: &'o Value| object.as_object().into_iter().flat_map(|it| it.keys());
     let all = keys(one).chain(keys(other).filter(|key| one.get(key).is_none()));

@@ -1,6 +1,6 @@
 //! Finds out what new manifests would do to the objects in Kubernetes.
 //!
-//! `scripts/plan.sh` reads these records, and has the words for them:
+//! The output is one tab-separated record per line, which `scripts/plan.sh` turns into messages:
 //!
 //! | record | meaning |
 //! |---|---|
@@ -29,12 +29,14 @@ use crate::output::exit::{Exit, Failure};
 #[derive(Debug, Default)]
 struct Records(Vec<String>);
 
-/// Prints the records for the objects in these two files.
+/// Prints the records that describe the change from the objects in the file `running` to those in
+/// `wanted`.
 pub(super) fn compare(running: &Path, wanted: &Path) -> Result<(), Failure> {
     let read = |path: &Path| {
         let act = format!("read {}", path.display());
         let text = std::fs::read_to_string(path).map_err(|error| Failure::io(&act, &error))?;
-        Objects::parse(&text).map_err(|it| Failure::new(Exit::Error, format!("cannot {act}: {it}")))
+        Objects::parse(&text)
+            .map_err(|error| Failure::new(Exit::Error, format!("cannot {act}: {error}")))
     };
     output::line(&Records::between(&read(running)?, &read(wanted)?).0.join("\n"))
 }
@@ -42,7 +44,8 @@ pub(super) fn compare(running: &Path, wanted: &Path) -> Result<(), Failure> {
 impl Records {
     fn between(running: &Objects, wanted: &Objects) -> Self {
         let mut records = Self::default();
-        // Nodes ignore a file with a mistake, and their variables still count.
+        // If the running file is invalid, the nodes have ignored it. Read the new file with the old
+        // pod's variables instead, because those still apply.
         let config_of = |old| running.config_of(old).or_else(|| wanted.config_of(old));
         for new in wanted.pods() {
             let old = running.pod(new.name);
@@ -50,15 +53,15 @@ impl Records {
             if !fields.is_empty() {
                 records.add(&["restart", new.name, &fields.join(", ")]);
             }
-            for secret in new.secrets().filter(|it| !wanted.has_secret(it)) {
-                if !old.is_some_and(|old| old.secrets().any(|it| it == secret)) {
+            for secret in new.secrets().filter(|name| !wanted.has_secret(name)) {
+                if !old.is_some_and(|old| old.secrets().any(|name| name == secret)) {
                     records.add(&["secret", new.name, secret]);
                 }
             }
             if old.is_some_and(Pod::has_hidden_variables) && !new.has_hidden_variables() {
                 records.add(&["weakens", new.name, "envFrom"]);
             }
-            let is = match wanted.read_as(new) {
+            let new_config = match wanted.read_as(new) {
                 Some(Ok(config)) => config,
                 Some(Err(errors)) if variable(&new.env(), "PAXOSD_NAME").is_some() => {
                     records.add(&["unreadable", new.name, &output::printable(&errors.to_string())]);
@@ -66,19 +69,25 @@ impl Records {
                 }
                 Some(Err(_)) | None => continue,
             };
-            // Of a cluster whose data was kept, only the file is left.
-            let was = old.map_or_else(|| running.config_of(new), config_of);
-            records.nodes(new, &is);
-            records.ports(old, new, &is);
-            records.memory(was.as_ref().map(|was| (old.unwrap_or(new), was)), new, &is);
-            if let Some(was) = was.filter(|was| was.nodes.iter().any(|node| new.runs(node))) {
-                records.security(new, &was, &is, !fields.is_empty());
+            // If the cluster was deleted but its data kept, there is no old pod, only the old file.
+            let old_config = old.map_or_else(|| running.config_of(new), config_of);
+            records.nodes(new, &new_config);
+            records.ports(old, new, &new_config);
+            records.memory(
+                old_config.as_ref().map(|old_config| (old.unwrap_or(new), old_config)),
+                new,
+                &new_config,
+            );
+            if let Some(old_config) =
+                old_config.filter(|old_config| old_config.nodes.iter().any(|node| new.runs(node)))
+            {
+                records.security(new, &old_config, &new_config, !fields.is_empty());
             }
         }
-        // A removed proposer may still lead.
+        // Also list the nodes of removed pods, because a removed proposer may still be the leader.
         for old in running.pods().filter(|old| wanted.pod(old.name).is_none()) {
-            if let Some(was) = config_of(old) {
-                records.nodes(old, &was);
+            if let Some(old_config) = config_of(old) {
+                records.nodes(old, &old_config);
             }
         }
         if wanted.pods().any(|new| running.pod(new.name).is_some()) {
@@ -89,18 +98,21 @@ impl Records {
         records
     }
 
+    /// Adds a `node` record for each node that `pod` runs.
     fn nodes(&mut self, pod: Pod<'_>, config: &Config) {
-        for NodeConfig { name, id, role, .. } in config.nodes.iter().filter(|it| pod.runs(it)) {
+        for NodeConfig { name, id, role, .. } in config.nodes.iter().filter(|node| pod.runs(node)) {
             self.add(&["node", pod.name, name, &id.to_string(), role.as_str(), config.scheme()]);
         }
     }
 
+    /// Adds a record if the ports of the old or the new pod contradict `config`.
     fn ports(&mut self, old: Option<Pod<'_>>, new: Pod<'_>, config: &Config) {
         let Some(node) = config.named(new.name) else { return };
         let refuses = |pod: Pod<'_>| {
             variable(&pod.env(), "PORT").is_some_and(|port| port != node.api_port.to_string())
         };
-        let differs = |name, port: u16| new.port(name).is_some_and(|it| it != u64::from(port));
+        let differs =
+            |name, port: u16| new.port(name).is_some_and(|actual| actual != u64::from(port));
         if refuses(new) || differs("api", node.api_port) || differs("monitor", node.monitor_port) {
             self.add(&["wrong_port", new.name]);
         } else if old.is_some_and(refuses) {
@@ -108,25 +120,31 @@ impl Records {
         }
     }
 
+    /// Adds a `memory` record if the new pod is too small for a full store.
     fn memory(&mut self, old: Option<(Pod<'_>, &Config)>, new: Pod<'_>, config: &Config) {
         let Some((needs, has)) = memory_shortage(new, config) else { return };
-        let is_worse = old.is_some_and(|(old, was)| {
-            memory_shortage(old, was).is_none_or(|(needed, had)| needs - has > needed - had)
+        let is_worse = old.is_some_and(|(old, old_config)| {
+            memory_shortage(old, old_config).is_none_or(|(needed, had)| needs - has > needed - had)
         });
         self.add(&["memory", new.name, &size(needs), &size(has), &is_worse.to_string()]);
     }
 
-    fn security(&mut self, pod: Pod<'_>, was: &Config, is: &Config, restarts: bool) {
-        for ((what, had), (_, has)) in protections(was).into_iter().zip(protections(is)) {
+    /// Adds a record for each protection that changes, and `splits` if a restarted pod could not
+    /// talk to the old pods.
+    fn security(&mut self, pod: Pod<'_>, old_config: &Config, new_config: &Config, restarts: bool) {
+        for ((what, had), (_, has)) in
+            protections(old_config).into_iter().zip(protections(new_config))
+        {
             if has != had {
                 self.add(&[if has < had { "weakens" } else { "demands" }, pod.name, what]);
             }
         }
-        if restarts && !(admits(was, is) && admits(is, was)) {
+        if restarts && !(admits(old_config, new_config) && admits(new_config, old_config)) {
             self.add(&["splits", pod.name]);
         }
     }
 
+    /// Adds `publishes` records if a namespace that was not exposed becomes reachable from outside.
     fn entrances(&mut self, running: &Objects, wanted: &Objects) {
         let ways = ["NodePort", "LoadBalancer", "Ingress"];
         let is_closed = !ways.iter().any(|way| running.publishes(way));
@@ -135,16 +153,20 @@ impl Records {
         }
     }
 
-    /// Kept data needs most of its acceptors, and one of its learners.
+    /// Adds an `unlisted` record if the new pods leave out too many of the kept volumes. The data
+    /// can be used only with a majority of its acceptors and one of its learners.
     fn kept_volumes(&mut self, running: &Objects, wanted: &Objects) {
-        let was = wanted.pods().find_map(|pod| running.config_of(pod));
+        let old_config = wanted.pods().find_map(|pod| running.config_of(pod));
         for role in [Role::Acceptor, Role::Learner] {
             let mut kept = running.claimants(role.as_str());
             // The claim of a node that was removed earlier does not count.
-            kept.retain(|name| was.as_ref().is_none_or(|was| was.named(name).is_some()));
-            let spare = kept.len().saturating_sub(1) / if role == Role::Acceptor { 2 } else { 1 };
+            kept.retain(|name| {
+                old_config.as_ref().is_none_or(|old_config| old_config.named(name).is_some())
+            });
+            let dispensable =
+                kept.len().saturating_sub(1) / if role == Role::Acceptor { 2 } else { 1 };
             kept.retain(|name| wanted.pod(name).is_none());
-            if kept.len() > spare {
+            if kept.len() > dispensable {
                 self.add(&["unlisted", &kept.join(" ")]);
             }
         }
@@ -155,11 +177,13 @@ impl Records {
     }
 }
 
-/// The bytes that the learner of `pod` needs for a full store and those that it has, if it has
-/// fewer.
+/// Returns the memory that the learner of `pod` needs for a full store, and the pod's limit, in
+/// bytes. Returns `None` if the limit suffices or the pod runs no learner.
 fn memory_shortage(pod: Pod<'_>, config: &Config) -> Option<(u64, u64)> {
-    let (needs, has) = (memory_needed(config.keys.max_bytes?), pod.memory_bytes_max()?);
-    (needs > has && config.with_role(Role::Learner).any(|it| pod.runs(it))).then_some((needs, has))
+    let needs = memory_needed(config.keys.max_bytes?);
+    let has = pod.memory_bytes_max()?;
+    (needs > has && config.with_role(Role::Learner).any(|node| pod.runs(node)))
+        .then_some((needs, has))
 }
 
 /// Each protection, with a number that grows with its strength.
@@ -172,7 +196,8 @@ fn protections(config: &Config) -> [(&'static str, u8); 4] {
     ]
 }
 
-/// Whether `node` takes the calls of `peer`.
+/// Returns whether a node with the configuration `node` accepts calls from a node with the
+/// configuration `peer`.
 fn admits(node: &Config, peer: &Config) -> bool {
     let demands_key = !node.api.tokens_file.is_empty() || node.api.users;
     if demands_tls(node) {

@@ -19,13 +19,15 @@ use crate::process::wait_for;
 use crate::services::files;
 use crate::services::member_calls::{CallFailure, call};
 
-/// Lies in `admin` while the cluster may have a machine that the administrator's file lacks.
+/// The name of a marker file in `admin`. It exists while the cluster may have a machine that the
+/// administrator's configuration does not list yet.
 pub(super) const UNFINISHED: &str = "adding";
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Returns the `wanted` machines with the numbers and ids that the cluster `old` has given them.
-/// `None` if it has certainly added none.
+/// Adds the `wanted` machines to the running cluster, whose configuration is `old`. The first
+/// replaces the machine `leaving`, if given. Returns them with the numbers and ids that the cluster
+/// has assigned, or `None` if the cluster has certainly added none.
 pub(super) fn add(
     admin: &Path,
     old: &Config,
@@ -35,11 +37,13 @@ pub(super) fn add(
     let wanted: Option<Vec<_>> = wanted.iter().map(MachineConfig::line).collect();
     let Some(wanted) = wanted else { return Ok(None) };
     let marker = admin.join(UNFINISHED);
-    let (is_repeated, mut added) = (marker.exists(), Vec::new());
+    let is_repeated = marker.exists();
+    let mut added = Vec::new();
     files::write(admin, UNFINISHED, "The last `init` has not finished. Run it again.\n")?;
     let mut replaces = leaving.and_then(|name| old.machine(name)).map(MachineConfig::number);
     for line in wanted {
-        // The same command has the same id, so its repetition finds the entry.
+        // Derive the id from the inputs, so that a repeated command finds its earlier entry instead
+        // of adding another.
         let id = MemberId::from_random(xxh3_64(
             format!("{} {replaces:?} {}", line.address.host, old.text()).as_bytes(),
         ));
@@ -50,6 +54,7 @@ pub(super) fn add(
             replaces: replaces.take(),
             number_min: line.number,
         };
+        // Only the first call of a first run can prove that the cluster is unchanged.
         let is_first = !is_repeated && added.is_empty();
         let failure = match wait_for(async { Ok(add_one(admin, old, new).await) })? {
             Ok(machine) => {
@@ -85,16 +90,17 @@ async fn add_one(admin: &Path, old: &Config, new: NewMachine) -> Result<Machine,
     let is_replaced =
         |node: &&NodeConfig| old.machine_of(&node.name).map(MachineConfig::number) == new.replaces;
     let mut proposers: Vec<_> = old.with_role(Role::Proposer).collect();
+    // Try the proposer of the replaced machine last.
     proposers.sort_by_key(is_replaced);
     let proposers: Vec<_> =
-        proposers.iter().map(|it| endpoint_of(it, old.api_entrance(it), &env)).collect();
+        proposers.iter().map(|node| endpoint_of(node, old.api_entrance(node), &env)).collect();
     let id = new.id;
     let add = |new| call(&client, &proposers, MemberCall::Add(new), TIMEOUT);
     let epoch = match add(new.clone()).await {
-        // A command has removed it already.
+        // The machine to be replaced has already been removed, so only add the new one.
         Err(CallFailure::NoSuchMachine) => add(NewMachine { replaces: None, ..new }).await?,
         added => added?,
     };
-    let machine = epoch.table().member(id).map(|it| it.machine.clone());
+    let machine = epoch.table().member(id).map(|member| member.machine.clone());
     machine.ok_or_else(|| CallFailure::Unknown("the response lacks the new machine".to_owned()))
 }

@@ -31,23 +31,25 @@ tls:
 machines:
 {}",
         quoted(cluster),
-        lines("  ", (1, Ids::default()), hosts)?
+        lines("  ", 1, Ids::default(), hosts)?
     );
     Ok(Config::parse(file.to_owned(), text, &Env::new())?)
 }
 
-/// `old` with new machines from the number `first` on, and without the machine `removed`. The rest
-/// of its text stays as it is.
+/// Returns `old` with a new machine for each of `hosts`, numbered from `first`, and without the
+/// machine `removed`. The rest of the text is preserved.
 pub(super) fn edit(
     file: &str,
     old: &Config,
-    (first, hosts): (u64, &[String]),
+    first: u64,
+    hosts: &[String],
     removed: Option<&str>,
 ) -> Result<Config, Failure> {
-    with_lines(file, old, |indent| lines(indent, (first, Ids::of(old)), hosts), removed)
+    with_lines(file, old, |indent| lines(indent, first, Ids::of(old), hosts), removed)
 }
 
-/// The same with the numbers and ids that the cluster has given to the `added` machines.
+/// Like `edit`, but with the numbers and ids that the running cluster has assigned to the `added`
+/// machines.
 pub(super) fn edit_as_added(
     file: &str,
     old: &Config,
@@ -57,43 +59,48 @@ pub(super) fn edit_as_added(
     let lines = |indent: &str| {
         Ok(added
             .iter()
-            .map(|it| line(indent, it.number, &it.address.host, MachineConfig::ids_for(it)))
+            .map(|machine| {
+                line(indent, machine.number, &machine.address.host, MachineConfig::ids_for(machine))
+            })
             .collect())
     };
     with_lines(file, old, lines, removed)
 }
 
-/// `old` for a restored cluster. Its machines get the `hosts`, if any, and it gets `name`.
+/// Returns `old` edited for a restored cluster. Its machines move to `hosts`, in order, and the
+/// cluster is renamed to `name` if that is given.
 pub(super) fn restored(
     file: &str,
     old: &Config,
     hosts: &[String],
     name: Option<&str>,
 ) -> Result<Config, Failure> {
-    let (mut text, mut section) = (String::new(), "");
-    for line in old.text().lines().filter(|it| !it.starts_with(Config::REPLACED)) {
+    let mut text = String::new();
+    let mut section = "";
+    for line in old.text().lines().filter(|line| !line.starts_with(Config::REPLACED)) {
         section = if line.starts_with(char::is_alphabetic) { line } else { section };
-        let place =
-            machine_in(line).and_then(|its| old.machines.iter().position(|it| it.name == its.name));
-        let new = match place.and_then(|it| hosts.get(it).zip(old.machines.get(it))) {
-            Some((host, its)) if *host == its.host => None,
-            Some((host, its)) => moved(line, its, host),
+        let position = machine_in(line)
+            .and_then(|listed| old.machines.iter().position(|machine| machine.name == listed.name));
+        let new = match position.and_then(|index| hosts.get(index).zip(old.machines.get(index))) {
+            Some((host, machine)) if *host == machine.host => None,
+            Some((host, machine)) => moved(line, machine, host),
             None => name
                 .filter(|_| section.starts_with("cluster:"))
-                .and_then(|it| with_value(line, "name:", it)),
+                .and_then(|name| with_value(line, "name:", name)),
         };
         text.extend([new.as_deref().unwrap_or(line), "\n"]);
     }
     let new = Config::parse(file.to_owned(), text, &Env::new())?;
-    let has_hosts = new.machines.iter().zip(hosts).all(|(it, host)| it.host == *host);
-    if !has_hosts || name.is_some_and(|it| it != new.cluster.name) {
+    let has_hosts = new.machines.iter().zip(hosts).all(|(machine, host)| machine.host == *host);
+    if !has_hosts || name.is_some_and(|name| name != new.cluster.name) {
         return Err(Failure::new(Exit::Refused, format!("cannot edit {file}"))
             .hint("it needs `cluster.name`, and each machine in one line"));
     }
     Ok(new)
 }
 
-/// The `line` of `machine` on another `host`. Its URLs follow, or they would lead to the old one.
+/// Returns the `line` of `machine` with a new `host`. Its URLs are rewritten too, or they would
+/// lead to the old host.
 fn moved(line: &str, machine: &MachineConfig, host: &str) -> Option<String> {
     let MachineConfig { client_urls, listen_urls, peer_listen_urls, monitor_listen_urls, .. } =
         machine;
@@ -111,7 +118,8 @@ fn moved(line: &str, machine: &MachineConfig, host: &str) -> Option<String> {
     Some(line)
 }
 
-/// `line` with another `value` after `key`, if it has that key.
+/// Returns `line` with the value of `key` replaced by `value`, or `None` if the line has no such
+/// key.
 fn with_value(line: &str, key: &str, value: &str) -> Option<String> {
     let (before, rest) = line.split_once(key)?;
     let after = rest
@@ -119,10 +127,12 @@ fn with_value(line: &str, key: &str, value: &str) -> Option<String> {
         .into_iter()
         .chain(rest.find(" #"))
         .min()
-        .and_then(|it| rest.get(it..));
+        .and_then(|end| rest.get(end..));
     Some(format!("{before}{key} {}{}", quoted(value), after.unwrap_or_default()))
 }
 
+/// Returns `old` with new lines after its last machine, and without the line of the machine
+/// `removed`. `lines` builds the new lines for a given indentation.
 fn with_lines(
     file: &str,
     old: &Config,
@@ -135,8 +145,9 @@ fn with_lines(
     };
     let mut text: Vec<String> = old.text().lines().map(|line| format!("{line}\n")).collect();
     let line_of = |name: &str| {
-        let is_its = |line: &String| machine_in(line).is_some_and(|it| it.name == name);
-        text.iter().position(is_its).ok_or_else(unusual)
+        let lists_machine =
+            |line: &String| machine_in(line).is_some_and(|machine| machine.name == name);
+        text.iter().position(lists_machine).ok_or_else(unusual)
     };
     let last = line_of(&old.machines.last().ok_or_else(unusual)?.name)?;
     let ports = super::ports::inherited(old, removed);
@@ -155,10 +166,11 @@ fn machine_in(line: &str) -> Option<MachineConfig> {
     serde_yaml::from_str::<Vec<MachineConfig>>(line).ok()?.pop()
 }
 
-fn lines(indent: &str, (first, mut ids): (u64, Ids), hosts: &[String]) -> Result<String, Failure> {
+/// Returns a line for each of `hosts`, with machine numbers from `first` on.
+fn lines(indent: &str, first: u64, mut ids: Ids, hosts: &[String]) -> Result<String, Failure> {
     let mut lines = Vec::new();
     for (number, host) in (first..).zip(hosts) {
-        if hosts.iter().filter(|it| it.eq_ignore_ascii_case(host)).count() > 1 {
+        if hosts.iter().filter(|other| other.eq_ignore_ascii_case(host)).count() > 1 {
             return Err(Failure::new(Exit::Usage, format!("the host {host} comes twice"))
                 .hint("each machine needs a host of its own; `paxosd dev` runs a local cluster"));
         }
@@ -168,11 +180,12 @@ fn lines(indent: &str, (first, mut ids): (u64, Ids), hosts: &[String]) -> Result
 }
 
 fn line(indent: &str, number: u64, host: &str, ids: Option<[u64; 4]>) -> String {
-    let (host, ids) = (quoted(host), ids.map(|ids| format!(", ids: {ids:?}")).unwrap_or_default());
+    let host = quoted(host);
+    let ids = ids.map(|ids| format!(", ids: {ids:?}")).unwrap_or_default();
     format!("{indent}- {{name: machine{number}, host: {host}, number: {number}{ids}}}\n")
 }
 
-/// `text` as a string of YAML, whatever it contains.
+/// Quotes `text` for YAML. Every JSON string is a valid YAML string.
 fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
@@ -190,7 +203,7 @@ mod tests {
         let text = create("c", "paxos", &hosts("a ::1 c")).unwrap().text().to_owned();
         let text = text.replace("1}\n", "1}  # rack 7\n") + "log:\n  level: warn";
         let old = Config::parse("c".to_owned(), text.clone(), &Env::new()).unwrap();
-        let new = edit("c", &old, (4, &hosts("d")), Some("machine3")).unwrap();
+        let new = edit("c", &old, 4, &hosts("d"), Some("machine3")).unwrap();
         let expected = text.replace("3, host: \"c\", number: 3", "4, host: \"d\", number: 4");
         assert_eq!(new.text(), expected + "\n");
     }
@@ -202,6 +215,6 @@ mod tests {
         }
         let text = "machines:\n- name: m\n  host: a\n  number: 1\n".to_owned();
         let old = Config::parse("c".to_owned(), text, &Env::new()).unwrap();
-        assert!(edit("c", &old, (2, &hosts("b")), None).unwrap_err().message.contains("one line"));
+        assert!(edit("c", &old, 2, &hosts("b"), None).unwrap_err().message.contains("one line"));
     }
 }

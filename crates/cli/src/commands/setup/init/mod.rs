@@ -6,8 +6,8 @@
 //!  machine4/   the same, and machine4.joins if it was added later
 //! ```
 //!
-//! `admin` has the originals. `file` writes the text of the configuration. `call` tells a running
-//! cluster of new machines. `restore` writes all directories again.
+//! `admin` has the originals. The module `file` generates and edits the configuration, `call` adds
+//! new machines to a running cluster, and `restore` rewrites all directories for a restore.
 
 mod call;
 mod file;
@@ -33,14 +33,15 @@ use crate::services::token;
 const CONFIG: &str = "cluster.yaml";
 const TOKENS: &str = "tokens.yaml";
 
-/// The words that start a machine.
+/// The command that starts a machine, without the name of the systemd unit.
 const ENABLE: [&str; 4] = ["sudo", "systemctl", "enable", "--now"];
 
-/// The variables with which commands find the cluster, after `PAXOSD_`, and their files in `admin`.
+/// The environment variables with which commands find the cluster, without their prefix `PAXOSD_`,
+/// and the files in `admin` to which they point.
 const VARIABLES: [(&str, &str); 3] =
     [("CONFIG", CONFIG), ("CA_FILE", "tls/ca.crt"), ("TOKEN_FILE", "token")];
 
-/// The text of the file that marks a machine which was added later.
+/// The text of the join marker, the file that stops a machine from founding a new cluster.
 const JOINS: &str = "While this file lies beside the configuration, this machine only joins a \
                      cluster.\nIt forms no empty one. A backup can be restored on it.\n";
 
@@ -76,27 +77,32 @@ fn create_or_extend(args: &InitArgs) -> Result<(), Failure> {
             files::write(&dir, &Config::join_marker_name(&machine.name), &text)?;
         }
     }
-    // The file on a lone machine lists nobody else. With an empty disk, it would form a cluster.
+    // The configuration on the only old machine may list no other machine. With an empty disk it
+    // would found a new cluster, so it needs a join marker too.
     let lone = kept.first().filter(|_| kept.len() == 1);
     if let Some(MachineConfig { name, .. }) = lone {
-        let (dir, others) = (args.dir.join(name), if peers.is_some() { added } else { &[] });
+        let dir = args.dir.join(name);
+        let others = if peers.is_some() { added } else { &[] };
         create_dir(&dir)?;
         let text = format!("{JOINS}{}", peer_lines(&config, others));
         files::write(&dir, &Config::join_marker_name(name), &text)?;
     }
-    for dir in kept.iter().map(|it| args.dir.join(&it.name)).filter(|dir| dir.is_dir()) {
+    for dir in kept.iter().map(|machine| args.dir.join(&machine.name)).filter(|dir| dir.is_dir()) {
         files::write(&dir, CONFIG, config.text())?;
     }
     numbers::note(&args.dir, &config)?;
-    // Last, so that the machines are listed only when they have their files.
+    // Write the administrator's configuration last, so that it lists the machines only when they
+    // have their files.
     files::write(&admin, CONFIG, config.text())?;
     fs::remove_file(admin.join(call::UNFINISHED)).ok();
-    let told = if peers.is_some() { &[] } else { kept };
-    output::line(&next_steps(&args.dir, (lone, told), added, is_new))
+    // If the running cluster has added the machines itself, the others need no new file.
+    let outdated = if peers.is_some() { &[] } else { kept };
+    output::line(&next_steps(&args.dir, lone, outdated, added, is_new))
 }
 
-/// The configuration in `file`, with the machines that `args` add and without the one they replace.
-/// If the cluster has added them, also the lines that tell them whom to ask.
+/// Returns the configuration in `file` with the machines that `args` add, and without the machine
+/// that they replace. If the running cluster has accepted the change, also returns the peer lines
+/// for the join markers of the new machines.
 fn edited(args: &InitArgs, file: &str) -> Result<(Config, Option<String>), Failure> {
     let old = load(&args.dir)?;
     if let Some(name) = args.replace.as_deref().filter(|name| old.machine(name).is_none()) {
@@ -104,10 +110,12 @@ fn edited(args: &InitArgs, file: &str) -> Result<(Config, Option<String>), Failu
     }
     let last = numbers::last(&args.dir, &old);
     let replaced = args.replace.as_deref();
-    let planned = file::edit(file, &old, (last + 1, &args.hosts), replaced)?;
+    let planned = file::edit(file, &old, last + 1, &args.hosts, replaced)?;
     let (_, wanted) = planned.machines.split_at(planned.machines.len() - args.hosts.len());
     let Some(added) = call::add(&args.dir.join("admin"), &old, wanted, replaced)? else {
-        // The other machines may never have had the line of a machine that a call has added.
+        // State the replacement explicitly. If the replaced machine was added by a call, the files
+        // of the other machines may never have listed it, so its absence would mean nothing to
+        // them.
         let Some(machine) = replaced.and_then(|name| old.machine(name)) else {
             return Ok((planned, None));
         };
@@ -117,12 +125,12 @@ fn edited(args: &InitArgs, file: &str) -> Result<(Config, Option<String>), Failu
     Ok((file::edit_as_added(file, &old, &added, replaced)?, Some(peer_lines(&old, &old.machines))))
 }
 
-/// The configuration in `dir`, which must have the CA too.
+/// Loads the administrator's configuration in `dir`. Fails if the certificate of the CA is missing.
 fn load(dir: &Path) -> Result<Config, Failure> {
     let old = Config::load(&dir.join("admin").join(CONFIG), &Env::new()).map_err(|errors| {
         Failure::from(errors).hint("--dir names the directory with the files of the cluster")
     })?;
-    // Otherwise a new CA would be made, which the running machines do not trust.
+    // Without this check a new CA would be created, which the running machines do not trust.
     let ca = dir.join("admin/tls").join(CA_FILE);
     if !ca.exists() {
         return Err(Failure::new(Exit::Refused, format!("{} is missing", ca.display()))
@@ -131,10 +139,10 @@ fn load(dir: &Path) -> Result<Config, Failure> {
     Ok(old)
 }
 
-/// The lines of a join marker that tell its machine to ask these `machines`.
+/// Returns the lines of a join marker that name `machines` as the peers to contact.
 fn peer_lines(config: &Config, machines: &[MachineConfig]) -> String {
     let urls =
-        machines.iter().filter_map(MachineConfig::line).map(|it| config.peer_url(&it.address));
+        machines.iter().filter_map(MachineConfig::line).map(|line| config.peer_url(&line.address));
     urls.map(|url| format!("{PEER_LINE}{url}\n")).collect::<Vec<_>>().concat()
 }
 
@@ -153,13 +161,14 @@ fn create_admin(dir: &Path, admin: &Path) -> Result<(), Failure> {
 }
 
 fn write_env(admin: &Path) -> Result<(), Failure> {
-    let full = path::absolute(admin).map_err(|it| Failure::io("find the directory", &it))?;
+    let full = path::absolute(admin).map_err(|error| Failure::io("find the directory", &error))?;
     let export = |(name, file)| format!("export PAXOSD_{name}={}\n", for_shell(&full.join(file)));
-    // The endpoints would win over the file, and lead a drill to the real cluster.
+    // `PAXOSD_ENDPOINTS` takes precedence over the file, and would direct a restore drill to the
+    // real cluster.
     files::write(admin, "env", &(VARIABLES.map(export).concat() + "unset PAXOSD_ENDPOINTS\n"))
 }
 
-/// Writes what one machine needs into `dir`. It gets no key but its own.
+/// Writes the files of one machine into `dir`. The machine gets no private key but its own.
 fn create_machine(
     admin: &Path,
     dir: &Path,
@@ -167,21 +176,25 @@ fn create_machine(
     config: &Config,
 ) -> Result<(), Failure> {
     create_dir(dir)?;
-    let (tls, own) = (admin.join("tls"), |ending| format!("{name}.{ending}"));
+    let tls = admin.join("tls");
+    let own = |ending| format!("{name}.{ending}");
     for (from, file) in [(admin, TOKENS), (&tls, CA_FILE), (&tls, &own("crt")), (&tls, &own("key"))]
     {
         let from = from.join(file);
         let text = fs::read_to_string(&from);
-        let text = text.map_err(|it| Failure::io(format_args!("read {}", from.display()), &it))?;
+        let text =
+            text.map_err(|error| Failure::io(format_args!("read {}", from.display()), &error))?;
         files::write(dir, file, &text)?;
     }
     files::write(dir, CONFIG, config.text())
 }
 
-/// The commands that mark a `lone` machine, start the `added` ones, and tell the `kept` ones.
+/// Returns the instructions to install the join marker on a `lone` old machine, to start the
+/// `added` machines, and to give the new configuration to the `kept` machines.
 fn next_steps(
     dir: &Path,
-    (lone, kept): (Option<&MachineConfig>, &[MachineConfig]),
+    lone: Option<&MachineConfig>,
+    kept: &[MachineConfig],
     added: &[MachineConfig],
     is_new: bool,
 ) -> String {
@@ -215,7 +228,8 @@ fn next_steps(
         lines.push(format!("  {install} {CONFIG}"));
     }
     if let Some(first) = added.first().filter(|_| is_new) {
-        let (callers, peers) = (first.caller_port(), first.open_peer_port().unwrap_or_default());
+        let callers = first.caller_port();
+        let peers = first.open_peer_port().unwrap_or_default();
         lines.push(format!("\nOpen port {callers} for callers, and {peers} between the machines."));
     }
     let check = if is_new { "status" } else { "members" };

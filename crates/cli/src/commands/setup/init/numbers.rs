@@ -1,5 +1,6 @@
-//! Chooses the numbers and ids of new machines. A number is never used twice, because a former
-//! machine may still run, and its certificate has the names. Ids are few, so they are used in turn.
+//! Chooses the numbers and node ids of new machines. A number is never reused, because a former
+//! machine may still run with a certificate for the names that derive from its number. Node ids are
+//! scarce, so they are reused in rotation.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -13,24 +14,28 @@ use crate::services::files;
 /// The file in `admin` with the highest number that a machine has had.
 const LAST_NUMBER: &str = "last-number";
 
-/// The highest number that a machine of the cluster in `dir` has had. `config` lists today's.
+/// Returns the highest number that any machine of the cluster in `dir` has had. `config` lists the
+/// current machines.
 pub(super) fn last(dir: &Path, config: &Config) -> u64 {
-    let noted = fs::read_to_string(dir.join("admin").join(LAST_NUMBER)).unwrap_or_default();
-    // Earlier versions noted none, but left the files of each machine.
+    let recorded = fs::read_to_string(dir.join("admin").join(LAST_NUMBER)).unwrap_or_default();
+    // Earlier versions did not record the number, but left the files of each machine, so scan the
+    // file names too.
     let files = [dir.to_owned(), dir.join("admin/tls")].into_iter().flat_map(fs::read_dir);
     let files = files.flatten().flatten().filter_map(|file| file.file_name().into_string().ok());
     let names = files.chain(config.machines.iter().map(|machine| machine.name.clone()));
     let number_in = |name: String| name.strip_prefix("machine")?.split('.').next()?.parse().ok();
     let listed = config.machines.iter().map(MachineConfig::number);
-    names.filter_map(number_in).chain(listed).chain(noted.trim().parse()).max().unwrap_or(0)
+    names.filter_map(number_in).chain(listed).chain(recorded.trim().parse()).max().unwrap_or(0)
 }
 
-/// Notes the highest number of the cluster in `dir`, once `config` lists its new machines.
+/// Records the highest machine number of the cluster in `dir`. `config` must already list the new
+/// machines.
 pub(super) fn note(dir: &Path, config: &Config) -> Result<(), Failure> {
     files::write(&dir.join("admin"), LAST_NUMBER, &format!("{}\n", last(dir, config)))
 }
 
-/// The ids of a cluster, in groups of four as those of the numbers 1 to 24.
+/// Allocates node ids in groups of four, one group for each machine. Group `n` has the default ids
+/// of the machine with the number `n`, from 1 to 24.
 #[derive(Debug, Default)]
 pub(super) struct Ids {
     used: BTreeSet<u64>,
@@ -39,17 +44,19 @@ pub(super) struct Ids {
 }
 
 impl Ids {
-    /// The ids in `config`. Those of a machine that is being replaced are still in use.
+    /// Collects the ids that `config` uses. Those of a machine that is being replaced are still in
+    /// use.
     pub(super) fn of(config: &Config) -> Self {
         let newest = config.machines.iter().max_by_key(|machine| machine.number());
-        let last_node = newest.and_then(|it| config.named(it.node_names().last()?));
+        let last_node = newest.and_then(|machine| config.named(machine.node_names().last()?));
         Self {
             used: config.nodes.iter().map(|node| node.id.get().into()).collect(),
             newest: last_node.map_or(0, |node| u64::from(node.id.get()).div_ceil(4)),
         }
     }
 
-    /// Takes ids for the machine `number`. Returns them, unless they follow from the number.
+    /// Allocates the ids for the machine `number`. Returns `None` if they are the default ids for
+    /// that number, which the configuration need not list.
     pub(super) fn take(&mut self, number: u64) -> Result<Option<[u64; 4]>, Failure> {
         let groups = MachineConfig::NUMBER_MAX;
         let own = Some(number).filter(|number| *number <= groups);
@@ -81,7 +88,7 @@ mod tests {
             assert_eq!(last(dir.path(), &config), number - 1);
             let (host, old) = ([format!("h{number}")], format!("machine{}", number - 1));
             recent.push(config.nodes[8].id);
-            config = file::edit("c", &config, (number, &host), Some(&old)).unwrap();
+            config = file::edit("c", &config, number, &host, Some(&old)).unwrap();
             assert_eq!(config.nodes[8].name, format!("proposer{number}"));
             assert!(!recent.iter().rev().take(21).any(|id| *id == config.nodes[8].id), "{number}");
         }

@@ -2,8 +2,8 @@
 
 use paxosd_config::{Config, MachineConfig};
 
-/// The fields with the ports of the machine that is `replaced` in `old`, or else of its last one.
-/// Each begins with a comma.
+/// Returns the YAML fields for the ports of a new machine, each with a leading comma. They are
+/// copied from the machine `replaced`, or else from the last machine of `old`.
 pub(super) fn inherited(old: &Config, replaced: Option<&str>) -> String {
     let model = replaced.and_then(|name| old.machine(name)).or(old.machines.last());
     let Some(MachineConfig { port, peer_port, monitor_port, api_ports, monitor_ports, .. }) = model

@@ -1,5 +1,6 @@
-//! `paxosd init --restore`: gives each machine today's files, or each member of etcd its flags, for
-//! a cluster that begins with a backup. It calls nobody.
+//! `paxosd init --restore`: prepares a cluster that will be restored from a backup. It writes the
+//! current files for each machine, or prints the flags for each member that uses etcd's flags. It
+//! makes no network calls.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -15,16 +16,17 @@ use crate::services::etcd::new_flags;
 use crate::services::files::{self, ETC, create_dir};
 use crate::services::{certs, token};
 
-/// Keeps the configuration from before the last change of the hosts.
+/// The file in `admin` that keeps the configuration from before the last change of the hosts.
 const BEFORE: &str = "before.yaml";
 
 /// Writes the files, and prints the next commands.
 pub(super) fn prepare(args: &InitArgs, is_drill: bool) -> Result<(), Failure> {
-    if args.hosts.iter().any(|it| it.contains('=')) {
+    if args.hosts.iter().any(|host| host.contains('=')) {
         return output::line(&new_flags(&args.hosts.join(","), is_drill)?);
     }
-    let old = load(&args.dir)
-        .map_err(|it| it.also_hint("with etcd's flags, list each member as NAME=PEER_URL"))?;
+    let old = load(&args.dir).map_err(|failure| {
+        failure.also_hint("with etcd's flags, list each member as NAME=PEER_URL")
+    })?;
     check_hosts(&old, &args.hosts, is_drill)?;
     let key = args.dir.join("admin/tls").join(certs::CA_KEY_FILE);
     if !key.exists() {
@@ -41,22 +43,26 @@ pub(super) fn prepare(args: &InitArgs, is_drill: bool) -> Result<(), Failure> {
             "The machines have other hosts now. admin/{BEFORE} has the old ones."
         ))?;
     }
-    // First, so that the copy for a drill never leads to the real cluster.
+    // Write these two files first, so that the copy for a drill never points to the real cluster,
+    // even if a later step fails.
     files::write(&admin, CONFIG, config.text())?;
     write_env(&admin)?;
     certs::for_machines(&admin.join("tls"), &config, &[])?;
-    let more = further_files(&admin, &config)?;
+    let extra = further_files(&admin, &config)?;
     for machine in &config.machines {
-        let own = dir.join(&machine.name);
-        create_machine(&admin, &own, machine, &config)?;
-        // It names no peers, so it replaces a marker that would call the old cluster.
-        files::write(&own, &Config::join_marker_name(&machine.name), JOINS)?;
-        more.iter().try_for_each(|(name, text)| files::write(&own, name, text))?;
+        let machine_dir = dir.join(&machine.name);
+        create_machine(&admin, &machine_dir, machine, &config)?;
+        // This marker names no peers. It overwrites any earlier marker, which would make the
+        // machine contact the old cluster.
+        files::write(&machine_dir, &Config::join_marker_name(&machine.name), JOINS)?;
+        extra.iter().try_for_each(|(name, text)| files::write(&machine_dir, name, text))?;
     }
     output::line(&callers(&admin)?)?;
     output::line(&next_steps(&dir, &config.machines))
 }
 
+/// Fails unless `hosts` has one host for each machine, or is empty. A drill needs hosts, and none
+/// of them may belong to the real cluster.
 fn check_hosts(old: &Config, hosts: &[String], is_drill: bool) -> Result<(), Failure> {
     let names: Vec<&str> = old.machines.iter().map(|it| &*it.name).collect();
     if hosts.len() != names.len() && (is_drill || !hosts.is_empty()) {
@@ -66,7 +72,8 @@ fn check_hosts(old: &Config, hosts: &[String], is_drill: bool) -> Result<(), Fai
         )
         .hint(format!("if one of them has left, delete its line in admin/{CONFIG}")));
     }
-    let is_named = |it: &&MachineConfig| hosts.iter().any(|new| new.eq_ignore_ascii_case(&it.host));
+    let is_named =
+        |machine: &&MachineConfig| hosts.iter().any(|new| new.eq_ignore_ascii_case(&machine.host));
     match old.machines.iter().find(is_named).filter(|_| is_drill) {
         Some(MachineConfig { name, host, .. }) => {
             Err(Failure::new(Exit::Usage, format!("{host} is the host of {name}"))
@@ -76,7 +83,7 @@ fn check_hosts(old: &Config, hosts: &[String], is_drill: bool) -> Result<(), Fai
     }
 }
 
-/// Makes a directory beside `dir` with a copy of its `admin`.
+/// Creates the directory for a restore drill beside `dir`, with a copy of its `admin`.
 fn copy_for_drill(dir: &Path) -> Result<PathBuf, Failure> {
     let failed = |error| Failure::io(format_args!("copy {}", dir.display()), &error);
     let named: PathBuf = match dir.file_name() {
@@ -105,8 +112,9 @@ fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The names and texts of files that the administrator has added to the configuration. The key of
-/// the nodes is a new one, because `admin` may have one that was replaced.
+/// Returns the names and contents of the optional files that the configuration refers to: the node
+/// key and the CA of the callers. The node key is generated anew, because the copy in `admin` may
+/// have been replaced on the machines since.
 fn further_files(admin: &Path, config: &Config) -> Result<Vec<(String, String)>, Failure> {
     let name_of = |path: &str| {
         let is_beside = [ETC, ".", ""].map(Path::new).contains(&Path::new(path).parent()?);
@@ -119,7 +127,7 @@ fn further_files(admin: &Path, config: &Config) -> Result<Vec<(String, String)>,
     let mut files = Vec::new();
     for path in [&config.api.node_key_file, &config.tls.client_ca_file] {
         match name_of(path)
-            .and_then(|it| Some((it.clone(), fs::read_to_string(admin.join(it)).ok()?)))
+            .and_then(|name| Some((name.clone(), fs::read_to_string(admin.join(name)).ok()?)))
         {
             Some(file) => files.push(file),
             None if path.is_empty() || *path == config.tls.ca_file => {}
@@ -129,13 +137,14 @@ fn further_files(admin: &Path, config: &Config) -> Result<Vec<(String, String)>,
     Ok(files)
 }
 
-/// Names the callers of `admin`, because one may have been removed only on the machines.
+/// Returns a notice that lists the callers in the token file of `admin`. The user must check it,
+/// because a caller may have been removed only on the machines.
 fn callers(admin: &Path) -> Result<String, Failure> {
     let path = admin.join(TOKENS);
-    let text = fs::read_to_string(&path).map_err(|it| Failure::io("read the tokens", &it))?;
+    let text = fs::read_to_string(&path).map_err(|error| Failure::io("read the tokens", &error))?;
     let list: serde_yaml::Value = serde_yaml::from_str(&text).unwrap_or_default();
     let entries = list.as_sequence().into_iter().flatten();
-    let names: Vec<&str> = entries.filter_map(|it| it.get("name")?.as_str()).collect();
+    let names: Vec<&str> = entries.filter_map(|entry| entry.get("name")?.as_str()).collect();
     Ok(format!(
         "These tokens will work: {}.\nIf one was revoked, delete it in admin/{TOKENS}, and run \
          this again.\n",
@@ -153,14 +162,16 @@ fn next_steps(dir: &Path, machines: &[MachineConfig]) -> String {
          would take the empty machines back."
             .to_owned(),
     ];
-    for (place, MachineConfig { name, host, .. }) in machines.iter().enumerate() {
+    for (position, MachineConfig { name, host, .. }) in machines.iter().enumerate() {
         lines.push(format!("\nCopy {} to {host}, and run there:", for_shell(&dir.join(name))));
         lines.push(format!("  sudo install -o paxosd -m 400 -t {ETC} {name}/*"));
         let restore = format!("paxosd restore BACKUP --skip-to auto --name {name}");
-        lines.extend((place == 0).then(|| format!("  sudo -u paxosd {restore}")));
+        lines.extend((position == 0).then(|| format!("  sudo -u paxosd {restore}")));
     }
     lines.push("\nWhen all are ready, start each on its host, and then any archiver:".to_owned());
-    lines.extend(machines.iter().map(|it| format!("  {} paxosd@{}", ENABLE.join(" "), it.name)));
+    lines.extend(
+        machines.iter().map(|machine| format!("  {} paxosd@{}", ENABLE.join(" "), machine.name)),
+    );
     let env = for_shell(&dir.join("admin/env"));
     lines.push(format!("\nThen, on this machine:\n  . {env}\n  paxosd status"));
     lines.join("\n")

@@ -15,7 +15,7 @@ use crate::connect::config::no_such_node;
 use crate::output;
 use crate::output::exit::{Exit, Failure};
 
-/// How a generated file begins. The checksum of the other lines follows.
+/// The start of the first line of a generated file. The checksum of the other lines follows it.
 const HEADER: &str = "# Written by `paxosd manifests`. Put your changes into an overlay. Checksum:";
 
 /// Kubernetes allows 63 characters, and the name of a claim adds `-data`.
@@ -24,7 +24,8 @@ const NAME_CHARS_MAX: usize = 58;
 /// Kubernetes reads these words as booleans or null.
 const YAML_WORDS: [&str; 9] = ["y", "n", "yes", "no", "on", "off", "true", "false", "null"];
 
-/// Writes the files that are out of date, and names them. If it refuses one, it writes none.
+/// Writes the files that are out of date, and prints their paths. If any of them was edited by
+/// hand, writes none.
 pub(crate) fn manifests(args: &ManifestsArgs, env: &Env) -> Result<(), Failure> {
     let config = Config::load(&args.config, env)?;
     if let Some(name) = args.except.iter().find(|name| config.named(name).is_none()) {
@@ -42,7 +43,8 @@ pub(crate) fn manifests(args: &ManifestsArgs, env: &Env) -> Result<(), Failure> 
     let mut files = vec![(args.dir.join("base/01-configmap.yaml"), render::config_map(&config)?)];
     files.retain(|(path, text)| !fs::read_to_string(path).is_ok_and(|old| old == *text));
     for (name, body) in render::files(&config, &args.except) {
-        let (path, header) = (args.dir.join(name), header_of(&body));
+        let path = args.dir.join(name);
+        let header = header_of(&body);
         if is_outdated(&path, &header)? {
             files.push((path, format!("{header}\n{body}")));
         }
@@ -58,7 +60,9 @@ fn header_of(body: &str) -> String {
     format!("{HEADER} {:08x}", crc32c::crc32c(body.as_bytes()))
 }
 
-/// Whether the file at `path` lacks `header`. Edits by hand stay until then, and are never lost.
+/// Returns whether the file at `path` must be rewritten, because it does not begin with `header`.
+/// Manual edits survive while the generated content is unchanged. When it changes, an edited file
+/// is an error, so the edits are never lost.
 fn is_outdated(path: &Path, header: &str) -> Result<bool, Failure> {
     if !path.exists() {
         return Ok(true);
@@ -77,7 +81,8 @@ fn is_outdated(path: &Path, header: &str) -> Result<bool, Failure> {
     }
 }
 
-/// What is valid on machines, but would not work in these pods.
+/// Returns a message for each setting that is valid on plain machines, but would not work in these
+/// pods.
 fn mistakes(config: &Config) -> Vec<String> {
     if !config.machines.is_empty() {
         return vec!["these manifests need `nodes`; for `machines`, use the Helm chart".to_owned()];
@@ -100,7 +105,10 @@ fn mistake_of(NodeConfig { name, host, .. }: &NodeConfig) -> Option<String> {
     if is_reserved {
         Some(format!("{name}: this name is reserved; choose another"))
     } else if name.len() > NAME_CHARS_MAX || !name.starts_with(char::is_alphabetic) {
-        Some(format!("{name}: begin the name with a letter, and use at most {NAME_CHARS_MAX}"))
+        Some(format!(
+            "{name}: begin the name with a letter, and use at most {NAME_CHARS_MAX} \
+             characters"
+        ))
     } else if host.split('.').next() != Some(name) {
         Some(format!("{name}: write `host: {name}`, the name of its Service, and not `{host}`"))
     } else {

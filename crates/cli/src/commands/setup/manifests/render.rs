@@ -16,7 +16,7 @@ const ROLES: [Role; 4] = [Role::Proposer, Role::Acceptor, Role::Learner, Role::C
 const NODE_PORTS: [(Role, u16, u16); 3] =
     [(Role::Client, 30601, 30801), (Role::Proposer, 30301, 30811), (Role::Learner, 30501, 30821)];
 
-/// What a configuration without this section gets.
+/// The section that is appended to a configuration without `keys`.
 const KEYS: &str = "
 # What fits the pods of the learners. A section `keys` in config/cluster.yaml replaces this one.
 keys:
@@ -28,21 +28,24 @@ pub(super) fn config_map(config: &Config) -> Result<String, Failure> {
     let lines = config.text().trim_start_matches('\u{feff}').lines();
     let lines = lines.flat_map(|line| line.trim_end_matches('\r').split('\r'));
     let mut text: String = lines.flat_map(|line| [line, "\n"]).collect();
-    if serde_yaml::from_str::<serde_yaml::Value>(&text).is_ok_and(|it| it.get("keys").is_none()) {
+    if serde_yaml::from_str::<serde_yaml::Value>(&text).is_ok_and(|yaml| yaml.get("keys").is_none())
+    {
         text.push_str(KEYS);
         serde_yaml::from_str::<serde_yaml::Value>(&text).map_err(|_| {
             Failure::new(Exit::Error, "cannot add the limit for keys to this configuration")
                 .hint("set keys.max_bytes there; 576MiB fits the pods")
         })?;
     }
-    // Otherwise YAML takes the indentation of the first line for that of all.
+    // If the first line is indented, state the indentation of the block explicitly. YAML would
+    // otherwise infer it from that line.
     let style = if text.trim_start_matches('\n').starts_with([' ', '\t']) { "|2" } else { "|" };
     let indent = |line| [if str::is_empty(line) { "" } else { "    " }, line, "\n"];
     let text: String = text.lines().flat_map(indent).collect();
     Ok(format!("{}  cluster.yaml: {style}\n{text}", include_str!("templates/configmap.yaml")))
 }
 
-/// The path and the text of each other file. An overlay has the objects of the nodes `except`.
+/// Returns the path and the text of each file other than the `ConfigMap`. The objects of the nodes
+/// in `except` are omitted, because an overlay provides them.
 pub(super) fn files(config: &Config, except: &[String]) -> Vec<(String, String)> {
     let mut files = Vec::new();
     for (number, role) in (2..).zip(ROLES) {
@@ -94,6 +97,7 @@ fn node(node: &NodeConfig) -> String {
     )
 }
 
+/// Fills `template` with the values of `node`.
 fn for_node(template: &str, node: &NodeConfig) -> String {
     let NodeConfig { name, id, role, api_port, monitor_port, host: _ } = node;
     fill(
@@ -102,8 +106,10 @@ fn for_node(template: &str, node: &NodeConfig) -> String {
     )
 }
 
+/// Keeps the lines of `template` that apply to `role`, and fills in the role.
 fn for_role(template: &str, role: Role) -> String {
-    let (mut text, mut is_wanted) = (String::new(), true);
+    let mut text = String::new();
+    let mut is_wanted = true;
     for line in template.lines() {
         if let Some(roles) = line.strip_prefix("{{if ") {
             is_wanted = roles.contains(role.as_str());

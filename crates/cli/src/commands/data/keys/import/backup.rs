@@ -1,4 +1,5 @@
-//! Imports the keys of a backup, to undo a deletion. The revision is not raised, so watches go on.
+//! Imports the keys of a backup, for example to undo a deletion. The revision is not raised, so
+//! running watches continue.
 
 use std::path::Path;
 
@@ -28,6 +29,7 @@ pub(super) async fn import(args: &ImportArgs, env: &Env) -> Result<(), Failure> 
     import.finish().await
 }
 
+/// Replays the backup `file`, and returns its final key-value store.
 fn read(file: &Path) -> Result<Store, Failure> {
     let broken = |error| unusable(file, &error);
     let mut backup = Backup::open(input(file)?).map_err(broken)?;

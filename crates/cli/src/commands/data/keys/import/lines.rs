@@ -1,4 +1,5 @@
-//! Reads the lines of `paxosd keys export`, and those that people and programs write like them.
+//! Reads JSON lines in the format of `paxosd keys export`, which may also be written by hand or by
+//! scripts.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read as _};
@@ -14,18 +15,18 @@ use super::super::export::KeyLine;
 use crate::input::Lines;
 use crate::output::exit::{Exit, Failure};
 
-/// So many bytes of a file tell what it is.
+/// The format of a file is detected from this many bytes at its start.
 const HEAD_BYTES: u64 = 4096;
 
 /// The keys of a file or of standard input.
 pub(super) struct KeyLines(Lines);
 
-/// A key, and how long its lease lasts if the line says so.
+/// A key, and the TTL of its lease in seconds if the line has one.
 pub(super) type KeyWithTtl = (KeyValue, Option<i64>);
 
 impl KeyLines {
-    /// Opens `path` if it has lines. A file is checked to its end first, so that a mistake in it
-    /// leaves nothing half imported.
+    /// Opens `path`, or returns `None` if it is not a file of JSON lines. A file is validated to
+    /// its end first, so that a bad line does not cause a partial import.
     pub(super) fn open(path: &Path) -> Result<Option<Self>, Failure> {
         let failed = |error| Failure::io(format!("read {}", path.display()), &error);
         if path == Path::new("-") {
@@ -38,7 +39,8 @@ impl KeyLines {
         if !path.is_file() {
             return Ok(None);
         }
-        let (open, mut head) = (|| File::open(path).map(BufReader::new), Vec::new());
+        let open = || File::open(path).map(BufReader::new);
+        let mut head = Vec::new();
         open().and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut head)).map_err(failed)?;
         if head.is_empty() {
             return Err(empty(&path.display().to_string()));
@@ -48,12 +50,13 @@ impl KeyLines {
         }
         let lines = || Ok(Self(Lines::new(Box::new(open().map_err(failed)?))));
         let mut checked: Self = lines()?;
-        let nothing = |it: Failure| it.about(&format!("{} cannot be imported", path.display()));
-        while checked.next().map_err(nothing)?.is_some() {}
+        let name_file =
+            |failure: Failure| failure.about(&format!("{} cannot be imported", path.display()));
+        while checked.next().map_err(name_file)?.is_some() {}
         lines().map(Some)
     }
 
-    /// The key of the next line that is not empty.
+    /// Returns the key on the next non-empty line, or `None` at the end of the input.
     pub(super) fn next(&mut self) -> Result<Option<KeyWithTtl>, Failure> {
         while let Some(text) = self.0.text()? {
             if !text.trim().is_empty() {
@@ -73,24 +76,27 @@ fn empty(input: &str) -> Failure {
         .hint("check that the export or the snapshot has worked, and has found keys")
 }
 
-/// A snapshot of etcd begins with zero bytes.
+/// Returns whether `head` is the start of JSON text. A snapshot of etcd begins with zero bytes
+/// instead.
 fn looks_like_json(head: &[u8]) -> bool {
     Encoding::marked(head).is_some() || matches!(head.trim_ascii_start(), [b'{' | b'[', ..])
 }
 
 fn parse(text: &str) -> Result<KeyWithTtl, String> {
-    // Serde would also take an array, field by field.
+    // Serde would also accept an array as the fields of the struct.
     if !text.trim_start().starts_with('{') {
         return Err("it is not a JSON object".to_owned());
     }
     let line: KeyLine = serde_json::from_str(text)
         .map_err(|error| error.to_string().replace(" at line 1 column ", " at column "))?;
-    // It could be a lifetime, and the key would stay for ever.
+    // Reject unknown fields. If one was meant as a lifetime, ignoring it would keep the key
+    // forever.
     if let Some(name) = line.unknown.keys().next() {
         return Err(format!("a key has no field `{}`", name.escape_debug()));
     }
     let key = bytes("key", line.key, line.key_base64)?;
-    let (value, lease) = (bytes("value", line.value, line.value_base64)?, line.lease.unwrap_or(0));
+    let value = bytes("value", line.value, line.value_base64)?;
+    let lease = line.lease.unwrap_or(0);
     if key.is_empty() {
         return Err("the key is empty".to_owned());
     }
@@ -101,6 +107,7 @@ fn parse(text: &str) -> Result<KeyWithTtl, String> {
     Ok((KeyValue { key, create_revision, value, lease, ..KeyValue::default() }, line.ttl))
 }
 
+/// Decodes the field `name`, which must be given either as text or as Base64.
 fn bytes(name: &str, text: Option<String>, base64: Option<String>) -> Result<Bytes, String> {
     match (text, base64) {
         (Some(text), None) => Ok(text.into()),

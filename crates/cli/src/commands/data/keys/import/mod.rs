@@ -1,8 +1,9 @@
-//! `paxosd keys import`: writes the keys of a snapshot of etcd, of a `backup`, or of `lines`.
+//! `paxosd keys import`: writes keys from a snapshot of etcd, from a backup (module `backup`), or
+//! from JSON lines (module `lines`).
 //!
-//! For a snapshot, the revision is first raised above the file's. Then the keys are written, many
-//! in one transaction (`step`). A key is created only if it does not exist, so the command can be
-//! repeated after an error.
+//! For a snapshot, the cluster's revision is first raised above the snapshot's. The keys are then
+//! written in batches, with one transaction for each batch (module `step`). A key is created only
+//! if it does not exist, so the command can be repeated after an error.
 
 mod backup;
 mod lines;
@@ -38,30 +39,35 @@ use crate::output::exit::{Exit, Failure};
 use crate::output::{self, counted};
 use crate::services::backup_file::has_backup;
 
-/// The most keys of one transaction, and about how many bytes they have. A longer key comes alone.
+/// The maximum number of keys in one transaction, and the approximate maximum of their bytes. A
+/// larger key is sent alone.
 const KEYS_MAX: usize = 100;
 const BYTES_MAX: usize = 512 << 10;
 
-/// Writes keys to the cluster.
+/// An import in progress. Pass each key that `selects` accepts to `take`, and then call `finish`.
 struct Import<'a> {
     args: &'a ImportArgs,
     client: Client,
-    /// The longest request that the cluster takes, as far as the configuration tells.
+    /// The longest request that the cluster accepts, according to the local configuration. The
+    /// running cluster may have another limit.
     request_bytes_max: usize,
-    /// How long each lease lasts, in seconds.
+    /// The TTL in seconds of each lease, by lease id.
     leases: BTreeMap<i64, i64>,
+    /// The keys of the next transaction.
     waiting: Vec<KeyValue>,
     waiting_bytes: usize,
-    /// The most keys that the cluster seems to take in one transaction.
+    /// The maximum number of keys in a batch. It is lowered when the cluster rejects a transaction
+    /// for having too many operations.
     keys_max: usize,
-    /// Keys with leases. They come last, because their time begins then.
+    /// The keys with leases. They are written last, because a lease starts to run out when it is
+    /// granted.
     leased: BTreeMap<Bytes, KeyValue>,
-    /// The prefixes with which no key has begun so far.
+    /// The `--prefix` values that no key has matched so far.
     unmatched: Vec<&'a String>,
     summary: Summary,
 }
 
-/// Copies the keys of a file.
+/// Imports the keys of `args.file`, after detecting its format.
 pub(super) async fn import(args: &ImportArgs, env: &Env) -> Result<(), Failure> {
     if args.file.starts_with("s3:") {
         return Err(Failure::new(Exit::Usage, "an archive cannot be imported")
@@ -108,12 +114,12 @@ async fn import_snapshot(args: &ImportArgs, env: &Env) -> Result<(), Failure> {
     import.finish().await
 }
 
-/// Opens the file, and warns if nothing shows that it is unchanged.
+/// Opens a snapshot of etcd, and warns if it has no checksum.
 fn open(path: &Path) -> Result<Saved<File>, Failure> {
     let failed = |error| Failure::io(format!("open {}", path.display()), &error);
-    let kind = fs::metadata(path).map_err(failed)?;
-    if !kind.is_file() {
-        let what = if kind.is_dir() { "a directory" } else { "a pipe or a device" };
+    let metadata = fs::metadata(path).map_err(failed)?;
+    if !metadata.is_file() {
+        let what = if metadata.is_dir() { "a directory" } else { "a pipe or a device" };
         let message = format!("{} cannot be imported: it is {what}", path.display());
         return Err(Failure::new(Exit::Error, message).hint(
             "name a file of `etcdctl snapshot save`, or member/snap/db in the directory of an etcd \
@@ -155,16 +161,17 @@ impl<'a> Import<'a> {
         })
     }
 
-    /// Whether `--prefix` selects this key. Notes which prefixes it has.
+    /// Returns whether `--prefix` selects `key`, and marks the prefixes that match it as used.
     fn selects(&mut self, key: &[u8]) -> bool {
         self.unmatched.retain(|prefix| !key.starts_with(prefix.as_bytes()));
         let prefixes = &self.args.prefixes;
         prefixes.is_empty() || prefixes.iter().any(|prefix| key.starts_with(prefix.as_bytes()))
     }
 
-    /// Takes the next key of the file.
+    /// Adds the next key of the file to the batch. A key with a lease is held back until `finish`.
     async fn take(&mut self, key: KeyValue) -> Result<(), Failure> {
-        // Lines can repeat a key. The last one wins if it may overwrite, and else the first.
+        // JSON lines can repeat a key. With `--overwrite` the last occurrence wins, and otherwise
+        // the first.
         if !self.args.overwrite && self.leased.contains_key(&key.key) {
             self.summary.kept += 1;
             return Ok(());
@@ -177,23 +184,24 @@ impl<'a> Import<'a> {
         Ok(())
     }
 
-    /// Writes the rest, and prints what was done.
+    /// Writes the last batch and the keys with leases, and prints the summary.
     async fn finish(mut self) -> Result<(), Failure> {
         self.write().await?;
-        // Keys with leases may be locks, and the oldest one holds its lock. So each gets a revision
-        // of its own, in their order.
+        // Keys with leases may be the queue of a lock, in which the oldest key holds the lock. So
+        // write each in a revision of its own, in the original order.
         let mut leased: Vec<KeyValue> = mem::take(&mut self.leased).into_values().collect();
         leased.sort_by_key(|key| key.create_revision);
         let used: BTreeSet<i64> = leased.iter().map(|key| key.lease).collect();
-        let mut ended = BTreeSet::new();
+        let mut expired_leases = BTreeSet::new();
         for key in leased {
             let lease = key.lease;
-            if ended.contains(&lease) || !self.write_leased(key).await? {
-                ended.insert(lease);
+            if expired_leases.contains(&lease) || !self.write_leased(key).await? {
+                expired_leases.insert(lease);
                 self.summary.expired += 1;
             }
         }
-        // Programs renew leases that have no keys yet too.
+        // Also grant the leases without keys, because applications may be renewing them. With
+        // `--prefix`, skip the leases that no imported key uses.
         self.leases.retain(|id, _| self.args.prefixes.is_empty() || used.contains(id));
         for id in self.leases.clone().into_keys() {
             self.lease(id).await.map_err(|failure| self.stopped(failure))?;
@@ -201,7 +209,8 @@ impl<'a> Import<'a> {
         self.report()
     }
 
-    /// Writes one key alone. Returns `false` if its lease has ended during the import.
+    /// Writes one key in a transaction of its own. Returns `false` if its lease has expired during
+    /// the import.
     async fn write_leased(&mut self, key: KeyValue) -> Result<bool, Failure> {
         let lease = key.lease;
         self.add(key).await?;
@@ -211,7 +220,8 @@ impl<'a> Import<'a> {
         if has_ended { Ok(false) } else { Err(failure) }
     }
 
-    /// Whether a line can have this lease: it is none, or the file or the cluster has it.
+    /// Returns whether a key can be written with the lease `id`: it is 0 (no lease), or it exists
+    /// in the file or in the cluster.
     async fn has_lease(&mut self, id: i64) -> Result<bool, Failure> {
         if id == 0 || self.leases.contains_key(&id) {
             return Ok(true);
@@ -221,20 +231,20 @@ impl<'a> Import<'a> {
         Ok(ttl.is_some())
     }
 
-    /// How long a lease of the cluster lasts, if it exists.
+    /// Returns the TTL in seconds of the lease `id` in the cluster, or `None` if it does not exist.
     async fn granted_ttl(&mut self, id: i64) -> Result<Option<i64>, Failure> {
-        let ask = LeaseTimeToLiveRequest { ID: id, keys: false };
-        let known: LeaseTimeToLiveResponse =
-            self.call(Effect::None, "/v3/lease/timetolive", &ask).await?;
-        Ok((known.TTL >= 0).then_some(known.grantedTTL))
+        let request = LeaseTimeToLiveRequest { ID: id, keys: false };
+        let response: LeaseTimeToLiveResponse =
+            self.call(Effect::None, "/v3/lease/timetolive", &request).await?;
+        Ok((response.TTL >= 0).then_some(response.grantedTTL))
     }
 
     /// Raises the revision above the file's, so that watchers of the old etcd list their keys again
     /// and fencing tokens keep rising. Warns if the cluster cannot do that.
     async fn raise_revision(&mut self) -> Result<(), Failure> {
-        let above = self.summary.revision;
-        if above <= RAISE_MAX
-            && let Some(Raised { revision, raised }) = self.client.raise_revision(above).await?
+        let saved = self.summary.revision;
+        if saved <= RAISE_MAX
+            && let Some(Raised { revision, raised }) = self.client.raise_revision(saved).await?
         {
             if raised {
                 output::complain(&format!("the revision is now {revision}, above the file's"));
@@ -242,24 +252,28 @@ impl<'a> Import<'a> {
             }
             return Ok(());
         }
-        let any = RangeRequest { key: vec![0].into(), count_only: true, ..RangeRequest::default() };
-        let found: RangeResponse = self.call(Effect::None, "/v3/kv/range", &any).await?;
+        // The cluster has not raised its revision. Read it, to warn only if it is too low.
+        let request =
+            RangeRequest { key: vec![0].into(), count_only: true, ..RangeRequest::default() };
+        let found: RangeResponse = self.call(Effect::None, "/v3/kv/range", &request).await?;
         let revision = found.header.map_or(0, |header| header.revision.unsigned_abs());
-        if revision <= above {
-            let why = if above > RAISE_MAX {
+        if revision <= saved {
+            let why = if saved > RAISE_MAX {
                 "programs that read JSON could not tell such revisions apart"
             } else {
                 "some nodes run an older version, or cluster.format_max is below 7; change that, \
                  and import the file again"
             };
             output::complain(&format!(
-                "warning: cannot raise the revision from {revision} above the file's {above}\n  \
+                "warning: cannot raise the revision from {revision} above the file's {saved}\n  \
                  {why}\n  until then, restart all programs that watch keys, or they miss changes"
             ));
         }
         Ok(())
     }
 
+    /// Appends `key` to the batch, after writing the batch if it is full. A dry run only counts the
+    /// key.
     async fn add(&mut self, key: KeyValue) -> Result<(), Failure> {
         let bytes = key.key.len() + key.value.len();
         if self.args.dry_run {
@@ -269,7 +283,7 @@ impl<'a> Import<'a> {
             }
             return Ok(());
         }
-        // Lines can repeat a key, and a transaction cannot.
+        // JSON lines can repeat a key, but one transaction cannot write a key twice.
         let is_repeated = self.waiting.iter().any(|other| other.key == key.key);
         if is_repeated
             || self.waiting.len() >= self.keys_max
@@ -282,7 +296,7 @@ impl<'a> Import<'a> {
         Ok(())
     }
 
-    /// Writes the keys that wait.
+    /// Writes the current batch, if it is not empty.
     async fn write(&mut self) -> Result<(), Failure> {
         self.waiting_bytes = 0;
         let keys = mem::take(&mut self.waiting);
@@ -291,13 +305,15 @@ impl<'a> Import<'a> {
         written.map_err(|failure| self.stopped(failure.about(&format!("at the key {first}"))))
     }
 
-    /// The same failure, with how far the import has come.
+    /// Adds the progress of the import to `failure`, and a hint on how to resume.
     fn stopped(&self, failure: Failure) -> Failure {
         let imported = counted(self.summary.imported, "new key");
         let failure = failure.about(&format!("stopped after {imported}"));
         failure.also_hint("then import the file again: it continues")
     }
 
+    /// Creates `keys`. Those that exist already are compared, and with `--overwrite` replaced if
+    /// they differ.
     async fn write_all(&mut self, mut keys: Vec<KeyValue>) -> Result<(), Failure> {
         for key in &mut keys {
             key.lease = self.lease(key.lease).await?;
@@ -306,20 +322,20 @@ impl<'a> Import<'a> {
         for key in &created {
             self.summary.add(key);
         }
-        let (same, other) = self.apply(Step::Compare, existing).await?;
+        let (same, different) = self.apply(Step::Compare, existing).await?;
         let count = |keys: &[KeyValue]| u64::try_from(keys.len()).unwrap_or(u64::MAX);
         self.summary.unchanged += count(&same);
         if self.args.overwrite {
-            let (replaced, _) = self.apply(Step::Replace, other).await?;
+            let (replaced, _) = self.apply(Step::Replace, different).await?;
             self.summary.replaced += count(&replaced);
         } else {
-            self.summary.kept += count(&other);
+            self.summary.kept += count(&different);
         }
         Ok(())
     }
 
-    /// Applies `step` to all keys. Returns those for which it succeeded, and those for which it did
-    /// not. Keys that are too large are in neither list.
+    /// Applies `step` to all `keys`. Returns the keys for which it succeeded, and those for which
+    /// it did not. A key that is too large is in neither list, and is recorded in the summary.
     async fn apply(
         &mut self,
         step: Step,
@@ -341,7 +357,8 @@ impl<'a> Import<'a> {
         Ok((succeeded, failed))
     }
 
-    /// Returns for each key whether `step` succeeded, or nothing if they are too large together.
+    /// Applies `step` to `keys` in one request, and returns for each key whether it succeeded.
+    /// Returns an empty list if the request is too large; the caller then sends each key alone.
     async fn apply_together(
         &mut self,
         step: Step,
@@ -351,17 +368,17 @@ impl<'a> Import<'a> {
         if keys.is_empty() || bytes > BYTES_MAX.min(self.request_bytes_max) {
             return Ok(Vec::new());
         }
-        let answer: TxnResponse =
+        let response: TxnResponse =
             match self.call(step.effect(), "/v3/kv/txn", &step.for_all(keys)).await {
                 Err(failure) if failure.is(ErrorKind::RequestTooLarge) => return Ok(Vec::new()),
                 Err(failure) if failure.is(ErrorKind::TooManyOperations) => {
                     self.keys_max = keys.len().div_ceil(2);
                     return Ok(Vec::new());
                 }
-                answer => answer?,
+                response => response?,
             };
         let held = |txn: Option<TxnResponse>| txn.is_some_and(|txn| txn.succeeded);
-        Ok(answer.responses.into_iter().map(|answer| held(answer.response_txn)).collect())
+        Ok(response.responses.into_iter().map(|response| held(response.response_txn)).collect())
     }
 
     /// Returns whether `step` succeeded, or `None` if the key is too large.
@@ -369,9 +386,10 @@ impl<'a> Import<'a> {
         let applied = self.client.txn_body(step.effect(), &step.for_one(key)).await;
         match applied.map(|it| it.succeeded).map_err(Failure::from) {
             Ok(true) if step == Step::Compare => {
-                let ask = TxnRequest { compare: vec![same_lease(key)], ..TxnRequest::default() };
-                let answer: TxnResponse = self.call(Effect::None, "/v3/kv/txn", &ask).await?;
-                Ok(Some(answer.succeeded))
+                let request =
+                    TxnRequest { compare: vec![same_lease(key)], ..TxnRequest::default() };
+                let response: TxnResponse = self.call(Effect::None, "/v3/kv/txn", &request).await?;
+                Ok(Some(response.succeeded))
             }
             Ok(succeeded) => Ok(Some(succeeded)),
             Err(failure) if failure.is(ErrorKind::RequestTooLarge) => Ok(None),
@@ -387,8 +405,9 @@ impl<'a> Import<'a> {
         }
     }
 
-    /// The lease with this id in the file. If it does not exist here, it is created with its full
-    /// time. A lease that had ended in etcd is none.
+    /// Returns the lease to attach to a key whose lease in the file is `id`. If the cluster does
+    /// not have that lease, grants it with its full TTL. Returns 0 (no lease) if the lease had
+    /// already expired in etcd.
     async fn lease(&mut self, id: i64) -> Result<i64, Failure> {
         let Some(ttl) = self.leases.get(&id).copied() else { return Ok(0) };
         let is_unchecked = !self.summary.leases.contains(&id) && !self.args.dry_run;
@@ -434,7 +453,7 @@ impl<'a> Import<'a> {
             Err(failure) if failure.is(ErrorKind::StoreFull) => {
                 Err(failure.hint("the store is full; delete keys"))
             }
-            answer => Ok(answer?.into_inner()),
+            response => Ok(response?.into_inner()),
         }
     }
 }

@@ -1,8 +1,8 @@
 //! The transactions with which keys are imported.
 //!
-//! etcd's API takes many keys in one request, but no request that is longer than etcd's longest
-//! write. The largest values of etcd do not fit into that together with a condition. So a large key
-//! comes alone, through `POST /txn`.
+//! etcd's API accepts many keys in one request, but limits a request to the size of etcd's largest
+//! write. A value of that size does not fit into a request together with a condition. So a large
+//! key is sent alone, through paxosd's own `POST /txn`.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -10,19 +10,21 @@ use paxosd_client::internal::{Action, ConditionBody, Effect, PutBody, TxnBody};
 use paxosd_etcd::messages::{Compare, CompareTarget, KeyValue, PutRequest, RequestOp, TxnRequest};
 use serde_json::json;
 
-/// What is done with a key. A value is in a request only once, because it may be long.
+/// An operation on a key. Creating and comparing are separate steps so that a request contains each
+/// value only once, because values may be large.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
     /// Writes the key. Succeeds if it did not exist.
     Create,
     /// Succeeds if the key has this value and this lease. `for_one` compares only the value.
     Compare,
-    /// Writes the key.
+    /// Writes the key unconditionally.
     Replace,
 }
 
 impl Step {
-    /// Whether its request may be sent to a second node.
+    /// Returns the effect of this step's request, which decides whether it may be retried on
+    /// another node.
     pub(super) const fn effect(self) -> Effect {
         match self {
             Self::Create => Effect::Idempotent,
@@ -31,15 +33,15 @@ impl Step {
         }
     }
 
-    /// The request of etcd's API for all `keys`. It has a transaction for each.
+    /// Returns the request to etcd's API for all `keys`, with a nested transaction for each key.
     pub(super) fn for_all(self, keys: &[KeyValue]) -> TxnRequest {
-        let inside = |key| RequestOp { request_txn: Some(self.txn(key)), ..RequestOp::default() };
-        TxnRequest { success: keys.iter().map(inside).collect(), ..TxnRequest::default() }
+        let nested = |key| RequestOp { request_txn: Some(self.txn(key)), ..RequestOp::default() };
+        TxnRequest { success: keys.iter().map(nested).collect(), ..TxnRequest::default() }
     }
 
-    /// The body of `POST /txn` for one key.
+    /// Returns the body of `POST /txn` for one key.
     pub(super) fn for_one(self, key: &KeyValue) -> TxnBody {
-        let [name, value_base64] = [&key.key, &key.value].map(|it| Some(STANDARD.encode(it)));
+        let [name, value_base64] = [&key.key, &key.value].map(|bytes| Some(STANDARD.encode(bytes)));
         let of_key = ConditionBody { key_base64: name.clone(), ..ConditionBody::default() };
         let put = PutBody { key_base64: name, lease: Some(key.lease), ..PutBody::default() };
         let put = |value_base64| vec![Action::Put(PutBody { value_base64, ..put })];
@@ -74,9 +76,11 @@ impl Step {
     }
 }
 
-/// Holds if the key in the cluster has the lease of `key`, or neither has one.
+/// Returns the condition that the key in the cluster has the same lease as `key`, or that neither
+/// has a lease.
 pub(super) fn same_lease(key: &KeyValue) -> Compare {
-    let (target, lease) = (CompareTarget::Lease, Some(key.lease));
+    let target = CompareTarget::Lease;
+    let lease = Some(key.lease);
     Compare { key: key.key.clone(), target, lease, ..Compare::default() }
 }
 

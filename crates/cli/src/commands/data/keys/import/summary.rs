@@ -7,17 +7,17 @@ use serde::Serialize;
 
 use crate::output::counted;
 
-/// So many bytes of a key's name are shown.
+/// At most this many bytes of a key's name are shown.
 const NAME_BYTES_MAX: usize = 200;
 
-/// What was done, or would be done.
+/// The counts of an import, or of a dry run. `--output json` prints these fields.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Summary {
-    /// The revision at which the file was saved. 0 for lines.
+    /// The revision at which the file was saved, or 0 for JSON lines.
     pub(super) revision: u64,
-    /// The revision to which the cluster's was raised before the first key, if it was.
+    /// The revision to which the cluster was raised before the first key, if it was raised.
     pub(super) raised_to: Option<u64>,
-    /// Keys that are new here, and the bytes of their names and values.
+    /// The number of keys that were created, and the bytes of their names and values.
     pub(super) imported: u64,
     pub(super) bytes: usize,
     /// Keys that had the same value.
@@ -26,13 +26,13 @@ pub(super) struct Summary {
     pub(super) replaced: u64,
     /// Keys that have another value, and keep it.
     pub(super) kept: u64,
-    /// Keys that are not written, because their lease has ended.
+    /// Keys that were not written, because their lease has expired.
     pub(super) expired: u64,
     /// Keys that are too large for the cluster.
     pub(super) left_out: Vec<LeftOut>,
     /// The leases, with and without keys.
     pub(super) leases: BTreeSet<i64>,
-    /// The leases that the cluster had already. Their time goes on.
+    /// The leases that already existed in the cluster. The import does not renew them.
     pub(super) existing_leases: BTreeSet<i64>,
 }
 
@@ -52,27 +52,28 @@ impl Summary {
         self.bytes += key.key.len() + key.value.len();
     }
 
-    /// Notes a key that needs a request of `request_bytes`, which is too long.
+    /// Records that `key` is skipped, because its request of `request_bytes` is too long.
     pub(super) fn leave_out(&mut self, key: &KeyValue, request_bytes: usize) {
         self.left_out.push(LeftOut { key: name_of(key), request_bytes });
     }
 
-    /// Names the keys that are too large, and says what to do about them.
+    /// Returns a message that lists the keys that are too large, and a hint. Returns `None` if
+    /// there are no such keys.
     pub(super) fn too_large(&self) -> Option<(String, String)> {
-        let most = self.left_out.iter().map(|it| it.request_bytes).max()?;
+        let bytes_max = self.left_out.iter().map(|it| it.request_bytes).max()?;
         let names: Vec<&str> = self.left_out.iter().map(|it| it.key.as_str()).collect();
         let message = format!("too large for the cluster:\n  {}", names.join("\n  "));
-        let hint = format!("raise limits.request_bytes to {most}, and import the file again");
+        let hint = format!("raise limits.request_bytes to {bytes_max}, and import the file again");
         Some((message, hint))
     }
 
     pub(super) fn text(&self, is_dry: bool) -> String {
         let Self { revision, imported, bytes, unchanged, replaced, kept, leases, .. } = self;
-        let begin = if is_dry { "would import" } else { "imported" };
+        let verb = if is_dry { "would import" } else { "imported" };
         let from =
             if *revision > 0 { format!(", from revision {revision}") } else { String::new() };
         let mut lines = vec![format!(
-            "{begin} {} with {} KiB{from}",
+            "{verb} {} with {} KiB{from}",
             counted(*imported, "key"),
             bytes.div_ceil(1024),
         )];
@@ -93,7 +94,8 @@ impl Summary {
             let expired = counted(self.expired, "key");
             lines.push(format!("{expired} left out, because the lease has ended"));
         }
-        // As their source shows them: etcdctl writes them in hexadecimal, and lines do not.
+        // Print lease ids as the source of the import shows them: hexadecimal for a snapshot, like
+        // etcdctl, and decimal for JSON lines.
         let shown = |id: &i64| if *revision > 0 { format!("{id:x}") } else { id.to_string() };
         let new = leases - &self.existing_leases;
         for (ids, time) in [(&new, "the full time"), (&self.existing_leases, "the time left")] {
@@ -109,7 +111,7 @@ impl Summary {
     }
 }
 
-/// The name of a key, or its beginning, on one line.
+/// Returns the name of `key` for messages: escaped, and truncated to `NAME_BYTES_MAX`.
 pub(super) fn name_of(key: &KeyValue) -> String {
     let shown = key.key.get(..NAME_BYTES_MAX).unwrap_or(&key.key);
     let more = if shown.len() < key.key.len() { "..." } else { "" };
