@@ -28,7 +28,7 @@ pub(crate) fn token(args: &TokenArgs, env: &Env) -> Result<(), Failure> {
         let is_new = !file.exists();
         add(file, &entry.line())?;
         if is_new {
-            output::complain(&about_new_file(file, env));
+            output::complain(&new_file_notice(file, env));
         }
     }
     if args.common_name.is_some() { Ok(()) } else { output::line(&secret) }
@@ -36,7 +36,7 @@ pub(crate) fn token(args: &TokenArgs, env: &Env) -> Result<(), Failure> {
 
 /// Returns the notice that the token file `file` was just created. If the cluster seems to have
 /// another token file, the notice warns that installing `file` would lock its callers out.
-fn about_new_file(file: &Path, env: &Env) -> String {
+fn new_file_notice(file: &Path, env: &Env) -> String {
     let new = format!("{} is a new token file, with only this caller", file.display());
     // In a directory of `paxosd init`, the original token file is beside the configuration.
     let beside_config = config_file(None, env).with_file_name("tokens.yaml");

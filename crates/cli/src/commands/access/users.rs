@@ -18,7 +18,7 @@ use crate::services::token::secret;
 
 /// The response to the calls below `/users`.
 #[derive(Deserialize)]
-struct Answer {
+struct UsersResponse {
     /// Whether the cluster requires callers to authenticate.
     in_force: bool,
     #[serde(default)]
@@ -52,7 +52,7 @@ pub(crate) async fn users(args: UsersArgs, env: &Env) -> Result<(), Failure> {
         UsersCommand::Revoke { name, gateways } => {
             let path = format!("/users/{}", utf8_percent_encode(&name, NON_ALPHANUMERIC));
             let doubt = doubting("the user is revoked", "it is safe to try again");
-            let text = |response: Answer| {
+            let text = |response: UsersResponse| {
                 response.warn();
                 if response.in_file.contains(&name) {
                     output::complain("warning: the token file still has a caller of that name");
@@ -80,7 +80,7 @@ async fn add(user: &NewUser, env: &Env) -> Result<(), Failure> {
     let given = fields.into_iter().filter(|(_, value)| !value.is_null() && *value != json!([]));
     let entry: Map<_, _> = given.map(|(name, value)| (name.to_owned(), value)).collect();
     let call = Call::post(Effect::Write, "/users", &entry)?;
-    let added = connect(&user.gateways, env).await?.call::<Answer>(call).await;
+    let added = connect(&user.gateways, env).await?.call::<UsersResponse>(call).await;
     let hint = "revoke the user if `paxosd users list` shows it, and add it again";
     let response = match added.map_err(doubting("the user was added", hint)) {
         Err(failure) if user.gateways.output == Format::Json => return output::raw(Err(failure)),
@@ -109,7 +109,7 @@ async fn rotate(
     let path = format!("/users/{}/token", utf8_percent_encode(name, NON_ALPHANUMERIC));
     let done = connect(gateways, env)
         .await?
-        .call::<Answer>(Call::post(Effect::Write, &path, &body)?)
+        .call::<UsersResponse>(Call::post(Effect::Write, &path, &body)?)
         .await;
     match done.map_err(doubting("the token has changed", "run the same command again")) {
         Err(failure) if gateways.output == Format::Json => return output::raw(Err(failure)),
@@ -128,7 +128,7 @@ async fn rotate(
 }
 
 async fn list(gateways: &GatewayArgs, env: &Env) -> Result<(), Failure> {
-    let reply = connect(gateways, env).await?.call::<Answer>(Call::get("/users")).await;
+    let reply = connect(gateways, env).await?.call::<UsersResponse>(Call::get("/users")).await;
     if gateways.output == Format::Json {
         return output::json(reply);
     }
@@ -147,12 +147,12 @@ async fn list(gateways: &GatewayArgs, env: &Env) -> Result<(), Failure> {
     Ok(())
 }
 
-impl Answer {
+impl UsersResponse {
     /// Warns if the cluster does not require authentication, so that users have no effect yet.
     fn warn(&self) {
         if !self.in_force {
             output::complain(
-                "warning: authentication is not enabled yet\n  hint: name a file in api.tokens_file, \
+                "warning: users are not in effect yet\n  hint: name a file in api.tokens_file, \
                  which may be empty, or run `etcdctl auth enable`",
             );
         }

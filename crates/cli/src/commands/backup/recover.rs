@@ -16,12 +16,12 @@ use crate::services::backup_file::keys_in;
 use crate::services::restore::Founder;
 
 /// The hint for a new cluster that has the same name as the old cluster.
-const RENAME: &str = "change `cluster.name` in the configuration of all machines, so that no old \
-                      node can join the new cluster";
+const RENAME_HINT: &str = "change `cluster.name` in the configuration of all machines, so that \
+                           no old node can join the new cluster";
 
-/// Replaces `RENAME` for a cluster that uses etcd's flags. The name of such a cluster is derived
-/// from the names of its first members.
-const RENAME_MEMBERS: &str = "move the old directories away, and give the members new names:
+/// Replaces `RENAME_HINT` for a cluster that uses etcd's flags. The name of such a cluster is
+/// derived from the names of its first members.
+const RENAME_MEMBERS_HINT: &str = "move the old directories away, and give the members new names:
     paxosd init --restore NEW-NAME=PEER-URL,...
   That prints their flags. In place of its restore, run:
     paxosd recover OLD-DIR --skip-to auto --config member.yaml --name NAME";
@@ -33,17 +33,17 @@ pub(crate) fn recover(args: &RecoverArgs, env: &Env) -> Result<(), Failure> {
     // applies the skip, and the founder must not apply it again.
     let skip_to = founder.continuation.skip_to.take();
     let (_, now_ms) = founder.settings;
-    let found = Survivors::find(&args.places, skip_to, now_ms).map_err(refused)?;
+    let found = Survivors::find(&args.places, skip_to, now_ms).map_err(to_failure)?;
     let Contents { epoch, index, .. } = found.contents();
     let cluster = &founder.identity.cluster;
     if epoch.cluster == *cluster {
         let message = format!("the old cluster has the name `{cluster}` too");
-        let hint = if founder.has_flags() { RENAME_MEMBERS } else { RENAME };
+        let hint = if founder.has_flags() { RENAME_MEMBERS_HINT } else { RENAME_HINT };
         return Err(Failure::new(Exit::Refused, message).hint(hint));
     }
     founder.check(*index)?;
     output::line(&report(&found, &founder, skip_to))?;
-    if !args.yes && !is_agreed()? {
+    if !args.yes && !confirm()? {
         return Err(Failure::new(Exit::Error, "nothing was changed"));
     }
     let broken = |error: BackupError| {
@@ -80,7 +80,7 @@ fn report(found: &Survivors, founder: &Founder, skip_to: Option<Index>) -> Strin
     }
     if !found.missing.is_empty() {
         lines.push("Missing acceptors:".to_owned());
-        lines.extend(found.missing.iter().map(|id| format!("  {}", name_of(*id, founder))));
+        lines.extend(found.missing.iter().map(|id| format!("  {}", acceptor_name(*id, founder))));
     }
     let caution = "If a majority of the old acceptors still runs or can come back, answer no.";
     lines.extend([caution.to_owned(), String::new()]);
@@ -127,7 +127,7 @@ fn report(found: &Survivors, founder: &Founder, skip_to: Option<Index>) -> Strin
 
 /// Returns a name for the old acceptor `id`: its name in the new configuration, else the default
 /// name for that id, else the id itself.
-fn name_of(id: AcceptorId, founder: &Founder) -> String {
+fn acceptor_name(id: AcceptorId, founder: &Founder) -> String {
     let mut nodes = founder.config.nodes.iter();
     match nodes.find(|node| node.role == Role::Acceptor && AcceptorId(node.id) == id) {
         Some(node) => format!("{} (id {id})", node.name),
@@ -138,7 +138,7 @@ fn name_of(id: AcceptorId, founder: &Founder) -> String {
 }
 
 /// Prompts for confirmation on standard input. Returns `true` if the user agrees.
-fn is_agreed() -> Result<bool, Failure> {
+fn confirm() -> Result<bool, Failure> {
     output::bytes(b"\nBegin the new cluster? [y/N] ")?;
     let mut answer = String::new();
     let read = io::stdin().read_line(&mut answer);
@@ -150,7 +150,7 @@ fn is_agreed() -> Result<bool, Failure> {
 }
 
 /// Converts `error` into a failure with the matching exit code and hint.
-fn refused(error: SurvivorsError) -> Failure {
+fn to_failure(error: SurvivorsError) -> Failure {
     let hint = match &error {
         SurvivorsError::Majority { .. } => {
             "put the directories back, and start the old nodes; then ask `paxosd why`"
@@ -163,7 +163,7 @@ fn refused(error: SurvivorsError) -> Failure {
         }
         SurvivorsError::Disk(DiskError::InUse { .. }) => "stop this node first",
         SurvivorsError::Strangers { .. } => "name only directories of one cluster",
-        SurvivorsError::Unreadable { .. } | SurvivorsError::Disk(_) if is_of_system(&error) => {
+        SurvivorsError::Unreadable { .. } | SurvivorsError::Disk(_) if is_access_error(&error) => {
             "the data may be good: check the path, the user who runs this, and the mount"
         }
         SurvivorsError::Unreadable { .. } | SurvivorsError::Disk(_) => {
@@ -189,7 +189,7 @@ fn refused(error: SurvivorsError) -> Failure {
 
 /// Returns whether the operating system refused the read, for example because of permissions. The
 /// data may then be intact. A bad sector is damage, so it returns `false`.
-fn is_of_system(error: &SurvivorsError) -> bool {
+fn is_access_error(error: &SurvivorsError) -> bool {
     let error: &(dyn Error + 'static) = error;
     iter::successors(Some(error), |&error| error.source())
         .filter_map(|cause| cause.downcast_ref::<io::Error>())
@@ -227,7 +227,7 @@ mod tests {
             (journal(Errno::IO), true),
             (SurvivorsError::Disk(damaged), true),
         ] {
-            let failure = refused(error);
+            let failure = to_failure(error);
             let hint = failure.hint.clone().unwrap();
             assert_eq!(hint.contains("leave this directory out"), is_damage, "{failure}");
             assert_eq!(hint.contains("run its node once"), is_damage, "{failure}");

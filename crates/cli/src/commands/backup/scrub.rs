@@ -32,12 +32,12 @@ pub(crate) async fn scrub(args: ScrubArgs, env: &Env) -> Result<(), Failure> {
     let nodes = Nodes::find(&args.at.urls, args.config.as_deref(), env).await?;
     let mut damaged = Vec::new();
     let mut unchecked = Vec::new();
-    for node in chosen(&nodes, &args.names)? {
-        let text = match check(&nodes, node).await {
+    for node in selected_nodes(&nodes, &args.names)? {
+        let text = match scrub_node(&nodes, node).await {
             Ok((first, files)) => {
                 damaged.extend((!files.is_sound()).then_some(&*node.name));
                 unchecked.extend(files.scrub.error.is_some().then_some(&*node.name));
-                outcome(&first, &files)
+                describe_result(&first, &files)
             }
             Err(failure) if failure.is(ErrorKind::Denied) => return Err(failure),
             Err(failure) => {
@@ -65,7 +65,7 @@ pub(crate) async fn scrub(args: ScrubArgs, env: &Env) -> Result<(), Failure> {
 
 /// Returns the acceptors and learners that `names` select, by node or by machine. Empty `names`
 /// select all of them. The other roles have no files.
-fn chosen<'n>(nodes: &'n Nodes, names: &[String]) -> Result<Vec<&'n Node>, Failure> {
+fn selected_nodes<'n>(nodes: &'n Nodes, names: &[String]) -> Result<Vec<&'n Node>, Failure> {
     let has_files = |node: &&Node| matches!(node.role, Role::Acceptor | Role::Learner);
     let machines = nodes.machines();
     let mut selected = Vec::new();
@@ -90,7 +90,7 @@ fn chosen<'n>(nodes: &'n Nodes, names: &[String]) -> Result<Vec<&'n Node>, Failu
 
 /// Starts a scrub pass on `node`, and waits for the pass and then for the repairs. Returns the
 /// node's first and last report.
-async fn check(nodes: &Nodes, node: &Node) -> Result<(FileReport, FileReport), Failure> {
+async fn scrub_node(nodes: &Nodes, node: &Node) -> Result<(FileReport, FileReport), Failure> {
     let first = call(nodes, node, Method::POST).await?;
     let mut files = first.clone();
     let wanted = files.scrub.wanted;
@@ -121,7 +121,7 @@ async fn call(nodes: &Nodes, node: &Node, method: Method) -> Result<FileReport, 
 }
 
 /// Describes the result for a node that reported `first` before its pass, and `files` at the end.
-fn outcome(first: &FileReport, files: &FileReport) -> String {
+fn describe_result(first: &FileReport, files: &FileReport) -> String {
     let ScrubReport { files: count, found, error, .. } = &files.scrub;
     let count = counted(u64::try_from(*count).unwrap_or(u64::MAX), "file");
     let repair = if files.is_sound() { "repaired" } else { "not repaired yet" };
@@ -141,8 +141,10 @@ mod tests {
     fn a_repair_that_ends_during_the_command_is_reported() {
         let intact = FileReport::default();
         let damaged = FileReport { has_aside: true, ..FileReport::default() };
-        assert!(outcome(&intact, &intact).ends_with("no damage"));
-        assert!(outcome(&damaged, &intact).ends_with("earlier damage is repaired"));
-        assert!(outcome(&damaged, &damaged).ends_with("earlier damage is not repaired yet"));
+        assert!(describe_result(&intact, &intact).ends_with("no damage"));
+        assert!(describe_result(&damaged, &intact).ends_with("earlier damage is repaired"));
+        assert!(
+            describe_result(&damaged, &damaged).ends_with("earlier damage is not repaired yet")
+        );
     }
 }

@@ -24,7 +24,7 @@ pub(crate) async fn txn(args: TxnArgs, env: &Env) -> Result<(), Failure> {
         None => client.txn(&txn).await,
     };
     let has_failed = done.as_ref().is_ok_and(|it| !it.succeeded);
-    let done = done.map_err(explain);
+    let done = done.map_err(to_failure);
     output::answer(args.gateways.output, done, |result| describe(&body, &result))?;
     if has_failed {
         return Err(Failure::new(Exit::Refused, "a condition does not hold, so only `else` ran"));
@@ -68,7 +68,7 @@ fn warn_of_nulls(text: &str) {
 }
 
 /// Converts `error` into a failure. If the outcome is unknown, adds a hint on how to retry safely.
-fn explain(error: Error) -> Failure {
+fn to_failure(error: Error) -> Failure {
     let hint = error.idempotency_key().map_or_else(
         || "read the keys before you try again".to_owned(),
         |key| format!("to repeat it safely, run it again with --key {key:?}"),

@@ -65,7 +65,7 @@ async fn follow(mut stream: Answer, args: &GetArgs) -> Result<(), Failure> {
 fn part(body: &[u8], pointer: &str, fields: &[String]) -> Result<String, Failure> {
     let document: &RawValue = serde_json::from_slice(body)
         .map_err(|error| Failure::new(Exit::Error, format!("the answer is not JSON: {error}")))?;
-    let part = pointed(document, pointer).ok_or_else(|| {
+    let part = resolve_pointer(document, pointer).ok_or_else(|| {
         Failure::new(Exit::Error, format!("the answer has nothing at `{pointer}`"))
     })?;
     let text = part.get();
@@ -100,7 +100,7 @@ fn record(object: &RawValue, fields: &[String]) -> Result<String, Failure> {
 
 /// Returns the value at a JSON pointer (RFC 6901). The value stays raw text, so that numbers keep
 /// all their digits.
-fn pointed<'b>(document: &'b RawValue, pointer: &str) -> Option<&'b RawValue> {
+fn resolve_pointer<'b>(document: &'b RawValue, pointer: &str) -> Option<&'b RawValue> {
     let mut steps = pointer.split('/');
     if !steps.next()?.is_empty() {
         return None;

@@ -53,13 +53,13 @@ async fn endpoints(args: &HealthArgs, env: &Env) -> Result<Vec<Endpoint>, Failur
     let is_own =
         !is_named && ["PAXOSD_NAME", "NODE_ID"].iter().any(|name| variable(env, name).is_some());
     let urls = if is_own { None } else { told_urls(&[], args.config.as_deref(), env)? };
-    let Some(urls) = urls else { return own_monitors(args, env) };
+    let Some(urls) = urls else { return monitors_from_config(args, env) };
     if !is_named {
         return Ok(urls);
     }
     let nodes = Nodes::find(&urls, None, env).await?;
     if matches!(nodes.source, FoundIn::File(_)) {
-        return own_monitors(args, env);
+        return monitors_from_config(args, env);
     }
     if let Some(name) = &args.name {
         return Ok(nodes.called(name)?.iter().map(|node| node.monitor.clone()).collect());
@@ -91,7 +91,7 @@ async fn health_problem_of(endpoint: &Endpoint, env: &Env) -> Result<Option<Stri
 /// Returns the monitor endpoints of the nodes that `args` or the environment name, according to a
 /// configuration file. If no file is named, uses that of the running `paxosd dev`, or else the
 /// default file.
-fn own_monitors(args: &HealthArgs, env: &Env) -> Result<Vec<Endpoint>, Failure> {
+fn monitors_from_config(args: &HealthArgs, env: &Env) -> Result<Vec<Endpoint>, Failure> {
     let flag = args.config.as_deref();
     let running = if has_file(flag, env) { None } else { dev::running_config() };
     let has_no_config =

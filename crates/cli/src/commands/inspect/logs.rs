@@ -24,7 +24,7 @@ use crate::output::exit::{Exit, Failure, IS_IT_RUNNING};
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long to wait before reconnecting to a node that does not respond.
-const PAUSE: Duration = Duration::from_millis(500);
+const RECONNECT_DELAY: Duration = Duration::from_millis(500);
 
 /// The maximum lifetime of one stream. After it, a new stream continues from the last event.
 const STREAM_MAX: Duration = Duration::from_secs(24 * 60 * 60);
@@ -33,13 +33,13 @@ const STREAM_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 const WAITING_MAX: usize = 256;
 
 /// How many events are requested from each node without `--limit`.
-const NEWEST: u32 = 10;
+const LIMIT_DEFAULT: u32 = 10;
 
 /// The rows of the screen that are reserved for the heading and for the shell's next prompt.
-const OTHER_LINES: usize = 2;
+const RESERVED_ROWS: usize = 2;
 
 /// A terminal with this many columns is wide enough for the date and the kind of an event.
-const COLUMNS_FOR_ALL: usize = 120;
+const WIDE_COLUMNS_MIN: usize = 120;
 
 /// The heading of the first column.
 const NODE: &str = "NODE";
@@ -72,7 +72,7 @@ struct LogsPage {
 }
 
 /// The events of one node, or the reason why it did not send them.
-type Paged = Result<Vec<Event>, Failure>;
+type PageResult = Result<Vec<Event>, Failure>;
 
 /// A node whose events are shown.
 #[derive(Clone)]
@@ -84,7 +84,7 @@ struct LoggingNode {
 
 /// The position of the last event printed for a node, from which a new stream continues.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Mark {
+struct Cursor {
     seq: u64,
     /// The time of the event, which reveals a restart of the node. `None` if the position comes
     /// from `--since`.
@@ -92,12 +92,12 @@ struct Mark {
 }
 
 /// A message from the task that follows one node to the task that prints.
-enum Said {
+enum Update {
     Event(Event),
     /// The stream has failed, for this reason.
-    Away(String),
+    Disconnected(String),
     /// The stream is open again after a failure.
-    Back,
+    Reconnected,
 }
 
 /// Prints the newest events, and with `--follow` also new ones.
@@ -108,7 +108,8 @@ pub(crate) async fn logs(args: LogsArgs, env: &Env) -> Result<(), Failure> {
         name: node.name.clone(),
         monitor: node.monitor.clone(),
     };
-    let sources: Vec<LoggingNode> = chosen(&nodes, &args.names)?.into_iter().map(source).collect();
+    let sources: Vec<LoggingNode> =
+        selected_nodes(&nodes, &args.names)?.into_iter().map(source).collect();
     let columns = output::width();
     let narrowest = if columns.is_some() { NODE.len() } else { 0 };
     let names = sources.iter().map(|source| source.name.len()).fold(narrowest, usize::max);
@@ -116,11 +117,11 @@ pub(crate) async fn logs(args: LogsArgs, env: &Env) -> Result<(), Failure> {
 
     let pages = pages(&sources, &args).await;
     let is_refused =
-        |page: &Paged| page.as_ref().is_err_and(|failure| failure.exit == Exit::Refused);
+        |page: &PageResult| page.as_ref().is_err_and(|failure| failure.exit == Exit::Refused);
     // `--follow` waits for nodes that are down, but not if a node has refused the credentials:
     // waiting would not help.
     if pages.iter().all(Result::is_err) && (!args.follow || pages.iter().any(is_refused)) {
-        return Err(nobody(pages));
+        return Err(no_response_error(pages));
     }
     let mut events: Vec<(&LoggingNode, &Event)> = Vec::new();
     for (source, page) in sources.iter().zip(&pages) {
@@ -153,7 +154,7 @@ pub(crate) async fn logs(args: LogsArgs, env: &Env) -> Result<(), Failure> {
 
 /// Returns the error for the case that no node sent events. It is a node's refusal of the
 /// credentials if there is one, and otherwise has the first node's reason.
-fn nobody(pages: Vec<Paged>) -> Failure {
+fn no_response_error(pages: Vec<PageResult>) -> Failure {
     let count = pages.len();
     let failures = pages.into_iter().filter_map(Result::err);
     let why = match failures.min_by_key(|failure| failure.exit != Exit::Refused) {
@@ -169,7 +170,8 @@ fn nobody(pages: Vec<Paged>) -> Failure {
 
 /// Keeps only the newest `lines`, as many as fit on a screen with this `height`.
 fn keep_newest(lines: &mut Vec<String>, height: Option<usize>) {
-    let Some(mut rows_left) = height.map(|height| height.saturating_sub(OTHER_LINES).max(1)) else {
+    let Some(mut rows_left) = height.map(|height| height.saturating_sub(RESERVED_ROWS).max(1))
+    else {
         return;
     };
     let fits = |line: &&String| {
@@ -183,7 +185,7 @@ fn keep_newest(lines: &mut Vec<String>, height: Option<usize>) {
 }
 
 /// Returns the nodes that `names` select, or all nodes if `names` is empty.
-fn chosen<'n>(nodes: &'n Nodes, names: &[String]) -> Result<Vec<&'n Node>, Failure> {
+fn selected_nodes<'n>(nodes: &'n Nodes, names: &[String]) -> Result<Vec<&'n Node>, Failure> {
     if names.is_empty() {
         return Ok(nodes.all.iter().collect());
     }
@@ -193,7 +195,7 @@ fn chosen<'n>(nodes: &'n Nodes, names: &[String]) -> Result<Vec<&'n Node>, Failu
 impl Layout {
     /// Whether the terminal is too narrow for the date and the kind of an event.
     fn is_narrow(self) -> bool {
-        self.columns.is_some_and(|columns| columns < COLUMNS_FOR_ALL)
+        self.columns.is_some_and(|columns| columns < WIDE_COLUMNS_MIN)
     }
 }
 
@@ -235,11 +237,11 @@ fn line(name: &str, layout: Layout, event: &Event) -> String {
 
 /// Requests a page of events from all `sources` concurrently. The results have the order of
 /// `sources`.
-async fn pages(sources: &[LoggingNode], args: &LogsArgs) -> Vec<Paged> {
+async fn pages(sources: &[LoggingNode], args: &LogsArgs) -> Vec<PageResult> {
     let limit = match (args.limit, args.since) {
         // Even `--limit 0` needs one event, as the position from which `--follow` continues.
         (Some(limit), _) => limit.max(1),
-        (None, None) => NEWEST,
+        (None, None) => LIMIT_DEFAULT,
         (None, Some(_)) => u32::MAX,
     };
     let since = args.since.map(|since| format!("&since={since}")).unwrap_or_default();
@@ -257,39 +259,39 @@ async fn pages(sources: &[LoggingNode], args: &LogsArgs) -> Vec<Paged> {
 /// Prints new events of `sources` until standard output is closed.
 async fn follow(
     sources: Vec<LoggingNode>,
-    pages: &[Paged],
+    pages: &[PageResult],
     since: Option<u64>,
     layout: Layout,
 ) -> Result<(), Failure> {
     let (updates, mut receiver) = mpsc::channel(WAITING_MAX);
     let mut following = JoinSet::new();
     for (source, page) in sources.into_iter().zip(pages) {
-        let newest = page.as_ref().ok().and_then(|page| page.last()).map(Mark::of);
-        let named = since.map(|seq| Mark { seq, at: None });
+        let newest = page.as_ref().ok().and_then(|page| page.last()).map(Cursor::of);
+        let named = since.map(|seq| Cursor { seq, at: None });
         // A node that did not respond has no newest event, so it starts at `--since` or at its
         // first event.
-        let mark = newest.or(named);
-        let is_away = page.is_err();
+        let cursor = newest.or(named);
+        let is_disconnected = page.is_err();
         let updates = updates.clone();
-        following.spawn(async move { source.follow(mark, is_away, &updates).await });
+        following.spawn(async move { source.follow(cursor, is_disconnected, &updates).await });
     }
     drop(updates);
     while let Some((name, update)) = receiver.recv().await {
         match update {
-            Said::Event(event) => {
+            Update::Event(event) => {
                 if !output::bytes_if_read(line(&name, layout, &event).as_bytes())? {
                     break;
                 }
             }
-            Said::Away(why) => output::complain(&format!("{why}; waiting for {name}")),
-            Said::Back => output::complain(&format!("{name} is back")),
+            Update::Disconnected(why) => output::complain(&format!("{why}; waiting for {name}")),
+            Update::Reconnected => output::complain(&format!("{name} is back")),
         }
     }
     following.shutdown().await;
     Ok(())
 }
 
-impl Mark {
+impl Cursor {
     fn of(event: &Event) -> Self {
         Self { seq: event.seq, at: Some(event.at.clone()) }
     }
@@ -297,7 +299,7 @@ impl Mark {
 
 impl LoggingNode {
     /// Requests one page of `/view-logs` with the parameters `query`.
-    async fn page(&self, query: &str) -> Paged {
+    async fn page(&self, query: &str) -> PageResult {
         let failed = |why: String| Failure::new(Exit::Unavailable, why);
         let path = self.monitor.path(&format!("/view-logs?{query}"));
         let reply = self.http.get(&self.monitor.address, &path, TIMEOUT).await;
@@ -312,60 +314,61 @@ impl LoggingNode {
         Ok(page.events)
     }
 
-    /// Sends the events after `mark` to `said`, and reconnects whenever the stream fails. Returns
+    /// Sends the events after `cursor` to `said`, and reconnects whenever the stream fails. Returns
     /// when the receiver is dropped.
     async fn follow(
         &self,
-        mut mark: Option<Mark>,
-        mut is_away: bool,
-        updates: &mpsc::Sender<(String, Said)>,
+        mut cursor: Option<Cursor>,
+        mut is_disconnected: bool,
+        updates: &mpsc::Sender<(String, Update)>,
     ) {
         loop {
-            let why = match self.open(&mut mark).await {
+            let why = match self.open(&mut cursor).await {
                 Ok(stream) => {
-                    if is_away && !self.say(updates, Said::Back).await {
+                    if is_disconnected && !self.send_update(updates, Update::Reconnected).await {
                         return;
                     }
-                    is_away = false;
-                    match self.read(stream, &mut mark, updates).await {
+                    is_disconnected = false;
+                    match self.read(stream, &mut cursor, updates).await {
                         Some(why) => why,
                         None => return,
                     }
                 }
                 Err(why) => why,
             };
-            if !is_away && !self.say(updates, Said::Away(why)).await {
+            if !is_disconnected && !self.send_update(updates, Update::Disconnected(why)).await {
                 return;
             }
-            is_away = true;
-            sleep(PAUSE).await;
+            is_disconnected = true;
+            sleep(RECONNECT_DELAY).await;
         }
     }
 
     /// Sends `update` to the printing task. Returns `false` if that task has stopped.
-    async fn say(&self, updates: &mpsc::Sender<(String, Said)>, update: Said) -> bool {
+    async fn send_update(&self, updates: &mpsc::Sender<(String, Update)>, update: Update) -> bool {
         updates.send((self.name.clone(), update)).await.is_ok()
     }
 
-    /// Opens a stream of the events after `mark`. A restarted node numbers its events from 1 again,
-    /// so in that case `mark` is cleared and all events are streamed.
-    async fn open(&self, mark: &mut Option<Mark>) -> Result<Body, String> {
-        let stream = self.stream(mark.as_ref()).await?;
+    /// Opens a stream of the events after `cursor`. A restarted node numbers its events from 1
+    /// again, so in that case `cursor` is cleared and all events are streamed.
+    async fn open(&self, cursor: &mut Option<Cursor>) -> Result<Body, String> {
+        let stream = self.stream(cursor.as_ref()).await?;
         // Check for a restart only after opening the stream. In the reverse order, a restart
         // between the two requests would go unnoticed.
-        if let Some(Mark { seq, at: Some(at) }) = mark {
+        if let Some(Cursor { seq, at: Some(at) }) = cursor {
             let page = self.page(&format!("since={}&limit=1", seq.saturating_sub(1))).await;
             let page = page.map_err(|failure| failure.message)?;
-            if is_another_life(*seq, at, page.first()) {
-                *mark = None;
+            if has_restarted(*seq, at, page.first()) {
+                *cursor = None;
                 return self.stream(None).await;
             }
         }
         Ok(stream)
     }
 
-    async fn stream(&self, mark: Option<&Mark>) -> Result<Body, String> {
-        let path = format!("/view-logs?follow=true&since={}", mark.map_or(0, |mark| mark.seq));
+    async fn stream(&self, cursor: Option<&Cursor>) -> Result<Body, String> {
+        let path =
+            format!("/view-logs?follow=true&since={}", cursor.map_or(0, |cursor| cursor.seq));
         let request = Request::new(Full::default());
         let path = self.monitor.path(&path);
         let response = self.http.proxy(&self.monitor.address, &path, request, STREAM_MAX);
@@ -383,8 +386,8 @@ impl LoggingNode {
     async fn read(
         &self,
         mut stream: Body,
-        mark: &mut Option<Mark>,
-        updates: &mpsc::Sender<(String, Said)>,
+        cursor: &mut Option<Cursor>,
+        updates: &mpsc::Sender<(String, Update)>,
     ) -> Option<String> {
         let name = &self.name;
         let mut reader = sse::Reader::default();
@@ -408,8 +411,8 @@ impl LoggingNode {
                         ));
                     }
                 };
-                *mark = Some(Mark::of(&event));
-                if !self.say(updates, Said::Event(event)).await {
+                *cursor = Some(Cursor::of(&event));
+                if !self.send_update(updates, Update::Event(event)).await {
                     return None;
                 }
             }
@@ -419,7 +422,7 @@ impl LoggingNode {
 
 /// Returns whether a node has restarted since it reported event number `seq` with the time `at`.
 /// `found` is the node's first event whose number is now `seq` or higher.
-fn is_another_life(seq: u64, at: &str, found: Option<&Event>) -> bool {
+fn has_restarted(seq: u64, at: &str, found: Option<&Event>) -> bool {
     match found {
         // A node discards only its oldest events, so only a restart can remove `seq` and all later
         // ones.
@@ -512,11 +515,11 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_counts_anew_is_known_by_what_stands_at_the_mark() {
+    fn a_restart_is_detected_by_the_event_at_the_cursor() {
         let found = event(41, "noon");
-        assert!(!is_another_life(41, "noon", Some(&found)));
-        assert!(is_another_life(41, "morning", Some(&found)));
-        assert!(is_another_life(41, "noon", None));
-        assert!(!is_another_life(40, "noon", Some(&found)), "the ring went on beyond the mark");
+        assert!(!has_restarted(41, "noon", Some(&found)));
+        assert!(has_restarted(41, "morning", Some(&found)));
+        assert!(has_restarted(41, "noon", None));
+        assert!(!has_restarted(40, "noon", Some(&found)), "the ring went on beyond the mark");
     }
 }

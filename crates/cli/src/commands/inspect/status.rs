@@ -24,7 +24,8 @@ pub(crate) async fn status(args: StatusArgs, env: &Env) -> Result<(), Failure> {
     let mut cluster = state_of(&nodes, env).await?;
     match args.output {
         StatusFormat::Table => {
-            let (colour, width) = (output::takes_colour(env), output::width());
+            let colour = output::takes_colour(env);
+            let width = output::width();
             let headline = output::wrapped(&headline(&cluster, colour), width);
             let is_by_node = args.nodes || cluster.machines.is_empty();
             let table = if is_by_node { table } else { machines::table };

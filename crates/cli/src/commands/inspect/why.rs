@@ -23,7 +23,7 @@ struct Document<'c> {
 pub(crate) async fn why(args: WhyArgs, env: &Env) -> Result<(), Failure> {
     let nodes = Nodes::find(&args.at.urls, args.config.as_deref(), env).await?;
     let mut cluster = state_of(&nodes, env).await?;
-    if let Some(finding) = removal(&nodes)
+    if let Some(finding) = removal_finding(&nodes)
         .filter(|new| cluster.findings.iter().all(|finding| finding.advice != new.advice))
     {
         cluster.findings.push(finding);
@@ -38,8 +38,9 @@ pub(crate) async fn why(args: WhyArgs, env: &Env) -> Result<(), Failure> {
     } else if cluster.nodes.iter().all(|node| node.state == "down") {
         return Err(all_down(&cluster));
     } else {
-        let (colour, width) = (output::takes_colour(env), output::width());
-        output::line(&output::wrapped(&sentences(&cluster, colour), width))?;
+        let colour = output::takes_colour(env);
+        let width = output::width();
+        output::line(&output::wrapped(&format_findings(&cluster, colour), width))?;
     }
     let exit = exit_of(&cluster);
     // The findings are already printed, so the failure needs no message.
@@ -48,7 +49,7 @@ pub(crate) async fn why(args: WhyArgs, env: &Env) -> Result<(), Failure> {
 
 /// Returns a finding if the configuration belongs to a member that was removed. The survey cannot
 /// detect that, because the remaining members respond normally and have forgotten it.
-fn removal(nodes: &Nodes) -> Option<Finding> {
+fn removal_finding(nodes: &Nodes) -> Option<Finding> {
     let FoundIn::File(config) = &nodes.source else { return None };
     let local_table = roster::load(&config.data_dir.join(Config::ROSTER_OF_FLAGS))?;
     let name = &local_table.own().name;
@@ -64,10 +65,10 @@ fn removal(nodes: &Nodes) -> Option<Finding> {
 
 /// Returns the exit code for the findings. Informational findings alone are not a failure.
 fn exit_of(cluster: &Cluster) -> Exit {
-    let is_trouble = |finding: &Finding| finding.severity != Severity::Info;
+    let is_problem = |finding: &Finding| finding.severity != Severity::Info;
     if !cluster.can_write {
         Exit::Unavailable
-    } else if cluster.findings.iter().any(is_trouble) {
+    } else if cluster.findings.iter().any(is_problem) {
         Exit::Error
     } else {
         Exit::Done
@@ -75,14 +76,15 @@ fn exit_of(cluster: &Cluster) -> Exit {
 }
 
 /// Formats the findings, each with its advice on the next line.
-fn sentences(cluster: &Cluster, colour: bool) -> String {
+fn format_findings(cluster: &Cluster, colour: bool) -> String {
     if cluster.findings.is_empty() {
         let well = Tone::Good.paint("All is well.", colour);
         return format!("{well}\n{}", headline(cluster, colour));
     }
     let sentence = |finding: &Finding| {
         let (word, tone) = word(finding.severity);
-        let (text, advice) = (printable(&finding.text), printable(&finding.advice));
+        let text = printable(&finding.text);
+        let advice = printable(&finding.advice);
         format!("{}: {text}\n  {advice}", tone.paint(word, colour))
     };
     cluster.findings.iter().map(sentence).collect::<Vec<_>>().join("\n")
@@ -104,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn the_exit_code_tells_trouble_from_news() {
+    fn only_warnings_and_errors_fail_the_command() {
         let exit = |can_write, findings: &[Severity]| {
             let findings = findings.iter().map(|severity| finding(*severity)).collect();
             exit_of(&Cluster { can_write, findings, ..Cluster::default() })
@@ -119,13 +121,13 @@ mod tests {
     #[test]
     fn each_finding_has_its_advice_below_it() {
         let findings = vec![finding(Severity::Error), finding(Severity::Info)];
-        let text = sentences(&Cluster { findings, ..Cluster::default() }, false);
+        let text = format_findings(&Cluster { findings, ..Cluster::default() }, false);
         assert_eq!(
             text,
             "Error: client1 does not answer.\n  Start client1.\n\
              Note: client1 does not answer.\n  Start client1."
         );
-        let text = sentences(&Cluster::default(), false);
+        let text = format_findings(&Cluster::default(), false);
         assert!(text.starts_with("All is well.\nno leader elected"), "{text}");
     }
 }

@@ -11,7 +11,8 @@ use crate::services::etcd::{self, Flags};
 pub(crate) fn etcd(args: &EtcdArgs, env: &Env) -> Result<(), Failure> {
     let flags = Flags::read(&args.flags, env)?;
     if flags.is_on("version") {
-        let (api, own) = (Client::default().etcd_version, env!("CARGO_PKG_VERSION"));
+        let api = Client::default().etcd_version;
+        let own = env!("CARGO_PKG_VERSION");
         return output::line(&format!("etcd Version: {api}\npaxosd Version: {own}"));
     }
     etcd::run(flags, env)

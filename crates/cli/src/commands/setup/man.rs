@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_verb_has_a_page_with_its_example_and_the_exit_codes() {
+    fn every_subcommand_has_a_page_with_its_example_and_the_exit_codes() {
         let dir = tempfile::tempdir().unwrap();
         man(&ManArgs { dir: dir.path().join("man1") }).unwrap();
         let page = |name: &str| fs::read_to_string(dir.path().join("man1").join(name)).unwrap();

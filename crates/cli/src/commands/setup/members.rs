@@ -25,11 +25,11 @@ use crate::services::survey::{SILENT, state_of};
 const PATH: &str = "/members";
 
 /// How long the proposers may take to respond to `GET /members`.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The fields of the response to `/members` that this command uses.
 #[derive(Debug, Default, Deserialize)]
-struct MembersAnswer {
+struct MembersResponse {
     epoch: u64,
     acceptors: Vec<String>,
     learners: Vec<String>,
@@ -88,7 +88,7 @@ enum Action<'a> {
 impl<'a> Action<'a> {
     /// Returns the action for `command`. The `current` members decide how `remove` works: through
     /// the table of machines if that table has every name, and otherwise node by node.
-    fn resolve(command: Option<&'a MembersCommand>, current: &MembersAnswer) -> Self {
+    fn resolve(command: Option<&'a MembersCommand>, current: &MembersResponse) -> Self {
         let Some(command) = command else { return Self::Show };
         match command {
             MembersCommand::Apply => Self::ApplyFile,
@@ -147,7 +147,7 @@ pub(crate) async fn members(options: MembersOptions, env: &Env) -> Result<(), Fa
             if !force {
                 check_last_copies(leaving, &current, &nodes, env).await?;
             }
-            let next = change(&by_node(command, &machines)?, &current, &nodes, env).await?;
+            let next = change(&expand_machines(command, &machines)?, &current, &nodes, env).await?;
             warn_if_replacement_votes(command, &current, &next);
             post_to_leader(PATH, json!(next)).await?
         }
@@ -157,21 +157,23 @@ pub(crate) async fn members(options: MembersOptions, env: &Env) -> Result<(), Fa
 
 /// Requests the current members from the first of `proposers` that responds.
 async fn get_members(nodes: &Nodes, proposers: &[Endpoint]) -> Result<Answer, Failure> {
-    Ok(client_of(&nodes.client, proposers, ANSWER_MAX)?.ask(&Call::get(PATH).untimed()).await?)
+    Ok(client_of(&nodes.client, proposers, RESPONSE_TIMEOUT)?
+        .ask(&Call::get(PATH).untimed())
+        .await?)
 }
 
 /// Requests the members again from the leader, if `current` lacks what only the leader knows.
 /// Returns `None` if `current` is complete, or if the leader is unknown or does not respond.
 async fn get_from_leader(
     nodes: &Nodes,
-    current: &MembersAnswer,
+    current: &MembersResponse,
 ) -> Result<Option<Answer>, Failure> {
     if current.unused_acceptors.is_some() {
         return Ok(None);
     }
     let is_leader = |node: &&Node| Some(&node.name) == current.leader.as_ref();
     let Some(leader) = nodes.with_role(Role::Proposer).find(is_leader) else { return Ok(None) };
-    let client = client_of(&nodes.client, [&leader.api], ANSWER_MAX)?;
+    let client = client_of(&nodes.client, [&leader.api], RESPONSE_TIMEOUT)?;
     Ok(client.ask(&Call::get(PATH).untimed()).await.ok())
 }
 
@@ -179,7 +181,7 @@ async fn get_from_leader(
 fn print_response(
     response: &Answer,
     format: Format,
-    describe: impl FnOnce(&MembersAnswer) -> String,
+    describe: impl FnOnce(&MembersResponse) -> String,
 ) -> Result<(), Failure> {
     match format {
         Format::Json => output::raw(Ok(&response.body)),
@@ -188,7 +190,7 @@ fn print_response(
 }
 
 /// Warns if `command` replaces an acceptor with another that is already a member.
-fn warn_if_replacement_votes(command: &MembersCommand, current: &MembersAnswer, next: &Change) {
+fn warn_if_replacement_votes(command: &MembersCommand, current: &MembersResponse, next: &Change) {
     if let MembersCommand::Replace { new: Some(new), .. } = command
         && next.acceptors.len() < current.acceptors.len()
     {
@@ -202,7 +204,7 @@ fn warn_if_replacement_votes(command: &MembersCommand, current: &MembersAnswer, 
 /// have their last copy. Other learners can repair from a leaving learner only while it runs.
 async fn check_last_copies(
     names: &[String],
-    seen: &MembersAnswer,
+    current: &MembersResponse,
     nodes: &Nodes,
     env: &Env,
 ) -> Result<(), Failure> {
@@ -216,7 +218,7 @@ async fn check_last_copies(
         return Ok(());
     };
     for name in names {
-        let member = seen
+        let member = current
             .machines
             .iter()
             .flatten()
@@ -260,9 +262,9 @@ async fn remove(
 
 /// Fails if the leader's file removes a node that the user's file (`nodes`) still lists.
 /// `members apply` confirms the leader's file, but the user expects their own to apply.
-fn check_same_file(seen: &MembersAnswer, nodes: &Nodes) -> Result<(), Failure> {
+fn check_same_file(current: &MembersResponse, nodes: &Nodes) -> Result<(), Failure> {
     let is_listed = |name: &String| nodes.all.iter().any(|node| node.name == *name);
-    let Some(edit) = seen.file.as_ref().filter(|edit| edit.removes.iter().any(is_listed)) else {
+    let Some(edit) = current.file.as_ref().filter(|edit| edit.removes.iter().any(is_listed)) else {
         return Ok(());
     };
     let message = format!("the file of the leader {}, but yours does not", edit.described());
@@ -270,27 +272,30 @@ fn check_same_file(seen: &MembersAnswer, nodes: &Nodes) -> Result<(), Failure> {
         .hint("give the leader your file; if its own is right, name that with --config"))
 }
 
-/// Returns the members after `orders`. If the orders fail, retries with the names from a survey of
+/// Returns the members after `commands`. If they fail, retries with the names from a survey of
 /// the cluster, because `paxosd why` may have suggested a name that only other nodes remember.
 async fn change(
-    orders: &[MembersCommand],
-    seen: &MembersAnswer,
+    commands: &[MembersCommand],
+    current: &MembersResponse,
     nodes: &Nodes,
     env: &Env,
 ) -> Result<Change, Failure> {
     let mut known: Vec<_> =
         nodes.all.iter().map(|node| (&*node.name, node.id.get().into(), node.role)).collect();
-    let failure = match Change::of(orders, seen, &known) {
+    let failure = match Change::of(commands, current, &known) {
         Ok(change) => return Ok(change),
         Err(failure) => failure,
     };
     let Ok(cluster) = state_of(nodes, env).await else { return Err(failure) };
     known.extend(cluster.nodes.iter().map(|node| (&*node.name, node.id.into(), node.role)));
-    Change::of(orders, seen, &known)
+    Change::of(commands, current, &known)
 }
 
-/// Expands each machine name in `order` to the names of its acceptor and its learner.
-fn by_node(order: &MembersCommand, machines: &[Machine]) -> Result<Vec<MembersCommand>, Failure> {
+/// Expands each machine name in `command` to the names of its acceptor and its learner.
+fn expand_machines(
+    command: &MembersCommand,
+    machines: &[Machine],
+) -> Result<Vec<MembersCommand>, Failure> {
     let members = |name: &String| members_of(name, machines);
     let expand = |names: &[String]| {
         names
@@ -299,7 +304,7 @@ fn by_node(order: &MembersCommand, machines: &[Machine]) -> Result<Vec<MembersCo
             .collect()
     };
     let replace = |old, new| MembersCommand::Replace { old, new };
-    Ok(match order {
+    Ok(match command {
         MembersCommand::Apply | MembersCommand::Lead { .. } => Vec::new(),
         MembersCommand::Add { names } => vec![MembersCommand::Add { names: expand(names) }],
         MembersCommand::Remove { names } => vec![MembersCommand::Remove { names: expand(names) }],
@@ -334,13 +339,13 @@ fn members_of(name: &str, machines: &[Machine]) -> Option<[String; 2]> {
     (!machines.is_empty() && !is_taken).then_some(default_names)
 }
 
-fn read(reply: &Answer) -> Result<MembersAnswer, Failure> {
+fn read(reply: &Answer) -> Result<MembersResponse, Failure> {
     serde_json::from_slice(&reply.body).map_err(|error| {
         Failure::new(Exit::Error, format!("the answer is not understood: {error}"))
     })
 }
 
-impl MembersAnswer {
+impl MembersResponse {
     /// Returns the ids of the machines `names`, or `None` unless the table of machines has all of
     /// them.
     fn member_ids(&self, names: &[String]) -> Option<Vec<MemberId>> {
@@ -429,7 +434,7 @@ fn line(title: &str, names: &[String]) -> String {
 /// Returns whether `one` and `other` refer to the same node. A proposer shows a node whose name it
 /// does not know as `acceptor 11` or `node 11`. The user may refer to it as 11, or by its name in
 /// the user's own file.
-fn is_same(one: &str, other: &str, known: &Known<'_>) -> bool {
+fn is_same_node(one: &str, other: &str, known: &Known<'_>) -> bool {
     let id = |word: &str| {
         let listed = known.iter().find(|(name, ..)| *name == word);
         listed.map(|(_, id, _)| *id).or_else(|| id_in(word)).or_else(|| word.parse().ok())
@@ -438,26 +443,26 @@ fn is_same(one: &str, other: &str, known: &Known<'_>) -> bool {
 }
 
 impl Change {
-    /// Returns the members after all `orders`, which the cluster applies as one change.
+    /// Returns the members after all `commands`, which the cluster applies as one change.
     fn of(
-        orders: &[MembersCommand],
-        seen: &MembersAnswer,
+        commands: &[MembersCommand],
+        current: &MembersResponse,
         known: &Known<'_>,
     ) -> Result<Self, Failure> {
-        // The role is a placeholder: for unlisted nodes, the lists in `seen` show which are
+        // The role is a placeholder: for unlisted nodes, the lists in `current` show which are
         // learners.
-        let unlisted = seen.unlisted.iter().map(|(name, id)| (&**name, *id, Role::Acceptor));
+        let unlisted = current.unlisted.iter().map(|(name, id)| (&**name, *id, Role::Acceptor));
         let known = &known.iter().copied().chain(unlisted).collect::<Vec<_>>();
-        let acceptors = seen.acceptors.clone();
-        let learners = seen.learners.clone();
-        let mut next = Self { acceptors, learners, renewed: Vec::new(), epoch: seen.epoch };
-        for order in orders {
-            next.apply(order, seen, known)?;
+        let acceptors = current.acceptors.clone();
+        let learners = current.learners.clone();
+        let mut next = Self { acceptors, learners, renewed: Vec::new(), epoch: current.epoch };
+        for command in commands {
+            next.apply(command, current, known)?;
         }
         // Send ids for unlisted nodes. Another proposer may receive the request, and have different
         // names for them.
         for name in next.acceptors.iter_mut().chain(&mut next.learners).chain(&mut next.renewed) {
-            if let Some(id) = id_in(name).or_else(|| seen.unlisted.get(name).copied()) {
+            if let Some(id) = id_in(name).or_else(|| current.unlisted.get(name).copied()) {
                 *name = id.to_string();
             }
         }
@@ -466,37 +471,39 @@ impl Change {
 
     fn apply(
         &mut self,
-        order: &MembersCommand,
-        seen: &MembersAnswer,
+        command: &MembersCommand,
+        current: &MembersResponse,
         known: &Known<'_>,
     ) -> Result<(), Failure> {
-        match order {
+        match command {
             MembersCommand::Apply | MembersCommand::Lead { .. } => {}
             MembersCommand::Replace { old, new: None } => {
-                if role_of_member(old, seen, known)? == Role::Learner {
+                if role_of_member(old, current, known)? == Role::Learner {
                     return Err(Failure::new(Exit::Usage, format!("{old} is a learner"))
                         .hint("start it with an empty directory; it catches up by itself"));
                 }
                 self.renewed.extend(
-                    self.acceptors.iter().find(|member| is_same(member, old, known)).cloned(),
+                    self.acceptors.iter().find(|member| is_same_node(member, old, known)).cloned(),
                 );
             }
             MembersCommand::Replace { old, new: Some(new) } => {
-                let names = self.with_role(role_of_member(old, seen, known)?);
-                names.retain(|member| !is_same(member, old, known) && !is_same(member, new, known));
+                let names = self.with_role(role_of_member(old, current, known)?);
+                names.retain(|member| {
+                    !is_same_node(member, old, known) && !is_same_node(member, new, known)
+                });
                 names.push(new.clone());
             }
             MembersCommand::Add { names } => {
                 for name in names {
-                    let names = self.with_role(role_of_new(name, seen, known));
-                    names.retain(|member| !is_same(member, name, known));
+                    let names = self.with_role(role_of_new(name, current, known));
+                    names.retain(|member| !is_same_node(member, name, known));
                     names.push(name.clone());
                 }
             }
             MembersCommand::Remove { names } => {
                 for name in names {
-                    let names = self.with_role(role_of_member(name, seen, known)?);
-                    names.retain(|member| !is_same(member, name, known));
+                    let names = self.with_role(role_of_member(name, current, known)?);
+                    names.retain(|member| !is_same_node(member, name, known));
                 }
             }
         }
@@ -508,24 +515,28 @@ impl Change {
     }
 }
 
-fn role_of_member(name: &str, seen: &MembersAnswer, known: &Known<'_>) -> Result<Role, Failure> {
-    let is_among = |names: &[String]| names.iter().any(|member| is_same(member, name, known));
-    if is_among(&seen.acceptors) {
+fn role_of_member(
+    name: &str,
+    current: &MembersResponse,
+    known: &Known<'_>,
+) -> Result<Role, Failure> {
+    let is_among = |names: &[String]| names.iter().any(|member| is_same_node(member, name, known));
+    if is_among(&current.acceptors) {
         return Ok(Role::Acceptor);
     }
-    if is_among(&seen.learners) {
+    if is_among(&current.learners) {
         return Ok(Role::Learner);
     }
-    let members = [seen.acceptors.join(", "), seen.learners.join(", ")].join(", ");
+    let members = [current.acceptors.join(", "), current.learners.join(", ")].join(", ");
     Err(Failure::new(Exit::Usage, format!("{name} is not a member; the members are {members}")))
 }
 
 /// Returns the role of a node that is being added. A node that is not known to be a learner is
 /// assumed to be an acceptor; the proposer verifies that.
-fn role_of_new(name: &str, seen: &MembersAnswer, known: &Known<'_>) -> Role {
+fn role_of_new(name: &str, current: &MembersResponse, known: &Known<'_>) -> Role {
     let listed = known.iter().filter(|(.., role)| *role == Role::Learner).map(|(name, ..)| *name);
-    let reported = seen.learners.iter().chain(&seen.other_learners).map(String::as_str);
-    let is_learner = listed.chain(reported).any(|member| is_same(member, name, known));
+    let reported = current.learners.iter().chain(&current.other_learners).map(String::as_str);
+    let is_learner = listed.chain(reported).any(|member| is_same_node(member, name, known));
     if is_learner { Role::Learner } else { Role::Acceptor }
 }
 
@@ -537,13 +548,13 @@ mod tests {
         list.split(',').filter(|it| !it.is_empty()).map(str::to_owned).collect()
     }
 
-    /// The acceptors, learners and renewed acceptors after `order`, or why it is refused.
-    fn applied(order: &MembersCommand) -> String {
-        let seen = MembersAnswer {
+    /// The acceptors, learners and renewed acceptors after `command`, or why it is refused.
+    fn applied(command: &MembersCommand) -> String {
+        let current = MembersResponse {
             acceptors: names("a1,a2,acceptor 11"),
             learners: names("l1,node 12"),
             other_learners: names("learner 13"),
-            ..MembersAnswer::default()
+            ..MembersResponse::default()
         };
         let known =
             [("a1", 4, Role::Acceptor), ("l2", 12, Role::Learner), ("l4", 14, Role::Learner)];
@@ -553,7 +564,9 @@ mod tests {
         };
         let machines =
             [machine("m1", ["p1", "a1", "l1", "c1"]), machine("m4", ["p4", "a4", "l4", "c4"])];
-        match by_node(order, &machines).and_then(|orders| Change::of(&orders, &seen, &known)) {
+        match expand_machines(command, &machines)
+            .and_then(|commands| Change::of(&commands, &current, &known))
+        {
             Ok(next) => {
                 [next.acceptors, next.learners, next.renewed].map(|it| it.join(",")).join(" ")
             }
@@ -562,7 +575,7 @@ mod tests {
     }
 
     #[test]
-    fn an_order_names_the_next_members() {
+    fn a_command_yields_the_next_members() {
         let replace = |old: &str, new: &str| MembersCommand::Replace {
             old: old.to_owned(),
             new: names(new).pop(),
@@ -570,7 +583,7 @@ mod tests {
         let add = |list| MembersCommand::Add { names: names(list) };
         let remove = |list| MembersCommand::Remove { names: names(list) };
         let members = "the members are a1, a2, acceptor 11, l1, node 12";
-        for (order, expected) in [
+        for (command, expected) in [
             (replace("a1", "a4"), "a2,11,a4 l1,12 "),
             (replace("4", ""), "a1,a2,11 l1,12 a1"),
             (replace("l1", "l4"), "a1,a2,11 12,l4 "),
@@ -585,7 +598,7 @@ mod tests {
             (remove("11,l2"), "a1,a2 l1 "),
             (remove("a1,1"), &format!("1 is not a member; {members}")),
         ] {
-            assert_eq!(applied(&order), expected, "{order:?}");
+            assert_eq!(applied(&command), expected, "{command:?}");
         }
     }
 
@@ -600,11 +613,11 @@ mod tests {
     #[test]
     fn an_acceptor_that_the_file_adds_is_not_to_be_deleted_whatever_an_older_leader_says() {
         let file = PendingEdit { adds: names("a4"), ..PendingEdit::default() };
-        let seen = MembersAnswer {
+        let current = MembersResponse {
             unused_acceptors: Some(names("a3,a4")),
             file: Some(file),
-            ..MembersAnswer::default()
+            ..MembersResponse::default()
         };
-        assert!(seen.text().contains("that you can delete: a3\n"), "{}", seen.text());
+        assert!(current.text().contains("that you can delete: a3\n"), "{}", current.text());
     }
 }

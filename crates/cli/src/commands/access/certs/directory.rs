@@ -77,7 +77,7 @@ impl Directory {
 
     /// Copies the `changed` files into the subdirectories of `machines`, if `paxosd init` created
     /// this directory. Returns the instructions for installing the files.
-    pub(super) fn hand_out(
+    pub(super) fn distribute(
         &self,
         machines: &[&MachineConfig],
         changed: Changed,

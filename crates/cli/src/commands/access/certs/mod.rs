@@ -49,9 +49,9 @@ pub(crate) fn certs(args: &CertsArgs, env: &Env) -> Result<(), Failure> {
         // In a directory of `init`, renewing all nodes also renews the certificates of the callers.
         let callers = directory.config_file().filter(|_| args.nodes.is_empty());
         let callers = callers.map(|_| callers_in(dir)).unwrap_or_default();
-        for_nodes(args, &directory, &config, &callers)?
+        issue_for_nodes(args, &directory, &config, &callers)?
     } else {
-        for_callers(args, dir, &config)?
+        issue_for_callers(args, dir, &config)?
     };
     if is_new {
         output::line(&format!(
@@ -75,7 +75,7 @@ pub(crate) fn certs(args: &CertsArgs, env: &Env) -> Result<(), Failure> {
 
 /// Issues certificates for the nodes that `args` select, and for `callers`. Returns the
 /// instructions for installing them.
-fn for_nodes(
+fn issue_for_nodes(
     args: &CertsArgs,
     directory: &Directory,
     config: &Config,
@@ -103,13 +103,13 @@ fn for_nodes(
         let callers = callers.join(", ");
         lines.push(format!("Give these callers their new NAME.crt and NAME.key: {callers}."));
     }
-    lines.push(directory.hand_out(&machines, Changed::All)?);
+    lines.push(directory.distribute(&machines, Changed::All)?);
     Ok(lines.join("\n"))
 }
 
 /// Issues certificates for the callers that `args` name. Returns the instructions for installing
 /// them.
-fn for_callers(args: &CertsArgs, dir: &Path, config: &Config) -> Result<String, Failure> {
+fn issue_for_callers(args: &CertsArgs, dir: &Path, config: &Config) -> Result<String, Failure> {
     let CertsArgs { callers, days, .. } = args;
     for name in callers {
         if !is_name(name) {

@@ -19,7 +19,7 @@ use paxosd_http::{Certificates, ClientError, Tls, TlsMode};
 use paxosd_survey::Cluster;
 
 use super::directory::{Changed, Directory, copy};
-use super::{callers_in, for_nodes};
+use super::{callers_in, issue_for_nodes};
 use crate::args::CertsArgs;
 use crate::connect::client::{anonymous_client, why};
 use crate::connect::config::endpoint_of;
@@ -35,13 +35,13 @@ use crate::services::files::write;
 use crate::services::survey::state_of;
 
 /// The directory with the new CA, and the file in it with the number of the last completed step.
-const STATE: &str = "new-ca";
+const STATE_DIR: &str = "new-ca";
 const STEP_FILE: &str = "step";
 
-/// The base names of two certificates in `STATE`, one issued by each CA. They are used only for the
-/// test handshakes.
-const OF_NEW_CA: &str = "paxosd-ca-check";
-const OF_OLD_CA: &str = "old";
+/// The base names of two certificates in `STATE_DIR`, one issued by each CA. They are used only for
+/// the test handshakes.
+const NEW_CA_PROBE: &str = "paxosd-ca-check";
+const OLD_CA_PROBE: &str = "old";
 
 /// How long a node may take to respond.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -52,7 +52,7 @@ enum Step {
     /// Step 1: the machines trust both CAs.
     TrustBoth,
     /// Step 2: the machines use certificates of the new CA.
-    Certify,
+    Reissue,
     /// Step 3: the machines trust only the new CA.
     DropOld,
 }
@@ -74,38 +74,38 @@ impl CaChange<'_> {
         }
         let (step, instructions) = match last {
             None => (1, self.trust_both()?),
-            Some(Step::TrustBoth) => (2, self.certify()?),
-            Some(Step::Certify) => (3, self.drop_old()?),
+            Some(Step::TrustBoth) => (2, self.reissue()?),
+            Some(Step::Reissue) => (3, self.drop_old()?),
             Some(Step::DropOld) => {
-                let state = self.state();
-                fs::remove_dir_all(&state).map_err(|error| {
-                    Failure::io(format_args!("delete {}", state.display()), &error)
+                let state_dir = self.state_dir();
+                fs::remove_dir_all(&state_dir).map_err(|error| {
+                    Failure::io(format_args!("delete {}", state_dir.display()), &error)
                 })?;
                 return output::line("The CA is replaced.");
             }
         };
         // Record the step last, so that an interrupted step is repeated.
-        write(&self.state(), STEP_FILE, &format!("{step}\n"))?;
+        write(&self.state_dir(), STEP_FILE, &format!("{step}\n"))?;
         output::line(&format!(
             "Step {step} of 3: {instructions}\nThen run this command again. It checks the nodes, \
              but it cannot check your callers."
         ))
     }
 
-    fn state(&self) -> PathBuf {
-        self.directory.tls.join(STATE)
+    fn state_dir(&self) -> PathBuf {
+        self.directory.tls.join(STATE_DIR)
     }
 
     /// Returns the last completed step, or `None` if no replacement is in progress.
     fn last_step(&self) -> Result<Option<Step>, Failure> {
-        let file = self.state().join(STEP_FILE);
+        let file = self.state_dir().join(STEP_FILE);
         if !file.exists() {
             return Ok(None);
         }
         let failed = |error| Failure::io(format_args!("read {}", file.display()), &error);
         match fs::read_to_string(&file).map_err(failed)?.trim() {
             "1" => Ok(Some(Step::TrustBoth)),
-            "2" => Ok(Some(Step::Certify)),
+            "2" => Ok(Some(Step::Reissue)),
             "3" => Ok(Some(Step::DropOld)),
             _ => Err(Failure::new(Exit::Error, format!("{} is damaged", file.display()))
                 .hint("write the number of the last step into it: 1, 2 or 3")),
@@ -115,7 +115,7 @@ impl CaChange<'_> {
     /// Step 1: creates the new CA, and adds it to the trusted CAs. This does not need the key of
     /// the old CA, which may be lost.
     fn trust_both(&self) -> Result<String, Failure> {
-        let (tls, state) = (&self.directory.tls, self.state());
+        let (tls, state_dir) = (&self.directory.tls, self.state_dir());
         let nodes = chosen(self.config, &[]);
         let has_files = |name: &&str| owners_in(tls).contains(*name);
         let node = nodes.iter().map(|it| it.name).find(has_files).filter(|_| has_authority(tls));
@@ -125,26 +125,31 @@ impl CaChange<'_> {
                 .hint("name the directory of the cluster's CA, and its configuration with --config")
         })?;
         let old = authorities(tls)?;
-        authority(&state, &self.config.cluster.name)?;
+        authority(&state_dir, &self.config.cluster.name)?;
         // Keep a certificate of the old CA, to check at the end that the nodes reject it.
         for ending in ["crt", "key"] {
-            copy(&tls.join(format!("{node}.{ending}")), &state, &format!("{OF_OLD_CA}.{ending}"))?;
+            copy(
+                &tls.join(format!("{node}.{ending}")),
+                &state_dir,
+                &format!("{OLD_CA_PROBE}.{ending}"),
+            )?;
         }
-        let new = authorities(&state)?;
+        let new = authorities(&state_dir)?;
         write(tls, CA_FILE, &format!("{}\n{new}", old.replace(&new, "").trim_end()))?;
         Ok(format!(
             "everybody trusts the old and the new CA.\n{} has both now. Give it to all \
              callers.\n{}",
             tls.join(CA_FILE).display(),
-            self.hand_out(Changed::Authorities)?
+            self.distribute(Changed::Authorities)?
         ))
     }
 
     /// Step 2: issues certificates of the new CA for all nodes and callers.
-    fn certify(&self) -> Result<String, Failure> {
+    fn reissue(&self) -> Result<String, Failure> {
         let tls = &self.directory.tls;
-        copy(&self.state().join(CA_KEY_FILE), tls, CA_KEY_FILE)?;
-        let instructions = for_nodes(self.args, self.directory, self.config, &callers_in(tls))?;
+        copy(&self.state_dir().join(CA_KEY_FILE), tls, CA_KEY_FILE)?;
+        let instructions =
+            issue_for_nodes(self.args, self.directory, self.config, &callers_in(tls))?;
         let mut others = owners_in(tls);
         let listed = chosen(self.config, &[]);
         others.retain(|owner| {
@@ -164,33 +169,33 @@ impl CaChange<'_> {
     /// Step 3: removes the old CA from the trusted CAs.
     fn drop_old(&self) -> Result<String, Failure> {
         let tls = &self.directory.tls;
-        copy(&self.state().join(CA_FILE), tls, CA_FILE)?;
+        copy(&self.state_dir().join(CA_FILE), tls, CA_FILE)?;
         Ok(format!(
             "nobody trusts the old CA any more.\n{} has only the new one now. Give it to all \
              callers.\n{}",
             tls.join(CA_FILE).display(),
-            self.hand_out(Changed::Authorities)?
+            self.distribute(Changed::Authorities)?
         ))
     }
 
-    fn hand_out(&self, changed: Changed) -> Result<String, Failure> {
-        self.directory.hand_out(&self.config.machines.iter().collect::<Vec<_>>(), changed)
+    fn distribute(&self, changed: Changed) -> Result<String, Failure> {
+        self.directory.distribute(&self.config.machines.iter().collect::<Vec<_>>(), changed)
     }
 
     /// Fails unless all nodes use the files of `step`. On failure, prints again how to install
     /// them.
     async fn check(&self, step: Step) -> Result<(), Failure> {
         self.check_members().await?;
-        let state = self.state();
-        make_for_callers(&state, self.config, &[OF_NEW_CA.to_owned()], 1)?;
+        let state_dir = self.state_dir();
+        make_for_callers(&state_dir, self.config, &[NEW_CA_PROBE.to_owned()], 1)?;
         let trusted =
-            authorities(if step == Step::TrustBoth { &self.directory.tls } else { &state })?;
+            authorities(if step == Step::TrustBoth { &self.directory.tls } else { &state_dir })?;
         let mut faults = Vec::new();
-        for (node, outcome) in self.shake_hands(&trusted, OF_NEW_CA).await? {
+        for (node, outcome) in self.handshake_all(&trusted, NEW_CA_PROBE).await? {
             faults.extend(outcome.err().map(|error| why(node.name.as_deref(), &error)));
         }
         if step == Step::DropOld && faults.is_empty() {
-            for (node, outcome) in self.shake_hands(&trusted, OF_OLD_CA).await? {
+            for (node, outcome) in self.handshake_all(&trusted, OLD_CA_PROBE).await? {
                 let name = node.name.unwrap_or_default();
                 match outcome {
                     Ok(()) => faults.push(format!("{name} still trusts the old CA")),
@@ -202,8 +207,8 @@ impl CaChange<'_> {
         if faults.is_empty() {
             return Ok(());
         }
-        let changed = if step == Step::Certify { Changed::All } else { Changed::Authorities };
-        output::line(self.hand_out(changed)?.trim_start())?;
+        let changed = if step == Step::Reissue { Changed::All } else { Changed::Authorities };
+        output::line(self.distribute(changed)?.trim_start())?;
         let message =
             format!("not all nodes have the files of the last step:\n  {}", faults.join("\n  "));
         Err(Failure::new(Exit::Unavailable, message)
@@ -241,18 +246,19 @@ impl CaChange<'_> {
 
     /// Calls each node with the certificate of `owner`, trusting the CAs in `trusted`. Any response
     /// proves that both sides have accepted the other's certificate.
-    async fn shake_hands(
+    async fn handshake_all(
         &self,
         trusted: &str,
         owner: &str,
     ) -> Result<Vec<(Endpoint, Result<(), ClientError>)>, Failure> {
-        let state = self.state();
-        let chain = text_of(&state, &format!("{owner}.crt"), Content::Certificates)?;
-        let own = Some((chain, text_of(&state, &format!("{owner}.key"), Content::Key)?));
+        let state_dir = self.state_dir();
+        let chain = text_of(&state_dir, &format!("{owner}.crt"), Content::Certificates)?;
+        let own = Some((chain, text_of(&state_dir, &format!("{owner}.key"), Content::Key)?));
         let authorities = trusted.to_owned();
         let pem = Pem { mode: TlsMode::Required, authorities, client_authorities: None, own };
-        let certificates = Certificates::read(pem)
-            .map_err(|error| Failure::new(Exit::Error, format!("{}: {error}", state.display())))?;
+        let certificates = Certificates::read(pem).map_err(|error| {
+            Failure::new(Exit::Error, format!("{}: {error}", state_dir.display()))
+        })?;
         let tls = Tls::default();
         tls.set(Some(Arc::new(certificates)));
         let client = &anonymous_client(tls);

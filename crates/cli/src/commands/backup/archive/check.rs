@@ -20,9 +20,9 @@ use crate::services::archive::replay;
 
 /// An archiver is assumed to have stopped if its last report is this many seconds older than the
 /// newest report of any archiver.
-const STOPPED_S: u64 = 60;
+const STOPPED_AFTER_S: u64 = 60;
 
-const NEW_CHAIN: &str = "restart the archiver, so that it begins a new chain";
+const NEW_CHAIN_HINT: &str = "restart the archiver, so that it begins a new chain";
 
 /// Replays the archive at `url` up to `moment`. If that is its end, also checks that the archive is
 /// as recent as the running cluster expects.
@@ -39,14 +39,14 @@ pub(super) fn check(
     let is_end = moment.target() == Target::Newest && moment.history.is_none();
     let cluster = is_end.then(|| archive.runtime.block_on(report(urls, config, env)));
     let running = cluster.as_ref().and_then(|result| result.as_ref().ok());
-    let extract = replay(&archive, (moment, running.and_then(id_of)), || Ok(io::sink()))?;
+    let extract = replay(&archive, (moment, running.and_then(cluster_id)), || Ok(io::sink()))?;
     if extract.avoided.is_some() {
         let message = "that moment can be restored, but the archive is damaged";
-        return Err(Failure::new(Exit::Error, message).hint(NEW_CHAIN));
+        return Err(Failure::new(Exit::Error, message).hint(NEW_CHAIN_HINT));
     }
     let id = extract.epoch.id().founded.0;
     let end = extract.log.slot().get();
-    if let Some(cluster) = running.filter(|cluster| id_of(cluster) == Some(id)) {
+    if let Some(cluster) = running.filter(|cluster| cluster_id(cluster) == Some(id)) {
         check_age(cluster, end)?;
     } else if let Some(other) =
         running.filter(|cluster| may_be_successor(cluster, &extract.epoch.cluster))
@@ -54,13 +54,13 @@ pub(super) fn check(
     {
         check_age(other, 0)?;
     }
-    match cluster.map(|result| remembered(&result?, id, &archive.url)) {
+    match cluster.map(|result| last_archived_slot(&result?, id, &archive.url)) {
         Some(Ok((slot, place))) if slot > end => {
             let message = format!(
                 "the archive ends at slot {end}, but the cluster remembers slot {slot} in {place}"
             );
             return Err(Failure::new(Exit::Error, message)
-                .hint(format!("it has lost objects, or is out of date; {NEW_CHAIN}")));
+                .hint(format!("it has lost objects, or is out of date; {NEW_CHAIN_HINT}")));
         }
         Some(Err(why)) => {
             output::complain(&format!(
@@ -98,7 +98,7 @@ fn check_age(cluster: &Cluster, end: u64) -> Result<(), Failure> {
 }
 
 /// Returns the id that the cluster got when it was founded.
-fn id_of(cluster: &Cluster) -> Option<u64> {
+fn cluster_id(cluster: &Cluster) -> Option<u64> {
     u64::from_str_radix(cluster.epoch.as_deref()?, 16).ok()
 }
 
@@ -116,13 +116,13 @@ async fn report(urls: &[Endpoint], config: Option<&Path>, env: &Env) -> Result<C
 
 /// Returns the last archived slot that the cluster `id` knows of, and the name of the archive that
 /// has it. Prefers the archive at `url`, unless its archiver has stopped.
-fn remembered(cluster: &Cluster, id: u64, url: &str) -> Result<(u64, String), String> {
-    if id_of(cluster) != Some(id) {
+fn last_archived_slot(cluster: &Cluster, id: u64, url: &str) -> Result<(u64, String), String> {
+    if cluster_id(cluster) != Some(id) {
         return Err("the nodes that answer belong to another cluster".to_owned());
     }
     let newest = cluster.archives.first();
     let own = cluster.archives.iter().find(|archive| archive.url == url);
-    let age_max_s = newest.map_or(0, |archive| archive.archived.age_s + STOPPED_S);
+    let age_max_s = newest.map_or(0, |archive| archive.archived.age_s + STOPPED_AFTER_S);
     let named = own.filter(|archive| archive.archived.age_s <= age_max_s).or(newest);
     let named = named.map(|archive| (archive.archived.slot, printable(&archive.url).to_string()));
     let unnamed = cluster.archive.map(|archive| (archive.slot, "an archive".to_owned()));
@@ -141,7 +141,7 @@ mod tests {
             let other = json!({ "url": "/other", "age_s": 1, "slot": 9 });
             let own = json!({ "url": "/own", "age_s": age_s, "slot": 5 });
             let cluster = serde_json::from_value(json!({ "epoch": "a", "archives": [other, own] }));
-            assert_eq!(remembered(&cluster.unwrap(), 10, "/own").unwrap().0, slot);
+            assert_eq!(last_archived_slot(&cluster.unwrap(), 10, "/own").unwrap().0, slot);
         }
     }
 }

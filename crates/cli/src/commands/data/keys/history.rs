@@ -15,8 +15,11 @@ pub(super) async fn history(args: &HistoryArgs, env: &Env) -> Result<(), Failure
     let mut before = args.before;
     let mut remaining = args.limit;
     loop {
-        let page =
-            client.history(&args.key, before, remaining).await.map_err(of_read).map_err(explain);
+        let page = client
+            .history(&args.key, before, remaining)
+            .await
+            .map_err(of_read)
+            .map_err(with_upgrade_hint);
         if args.gateways.output == Format::Json {
             return output::json(page);
         }
@@ -56,7 +59,7 @@ fn line(Change { kind, entry, .. }: &Change) -> String {
 
 /// Adds an upgrade hint to a 404. Only an older node, which does not have the route, responds with
 /// 404.
-fn explain(failure: Failure) -> Failure {
+fn with_upgrade_hint(failure: Failure) -> Failure {
     if !failure.is(ErrorKind::NotFound) {
         return failure;
     }

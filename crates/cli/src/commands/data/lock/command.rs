@@ -9,8 +9,8 @@ use rustix::process::{Pid, Signal, WaitStatus, kill_process};
 use tokio::net::unix::pipe;
 use tokio::time::{sleep, timeout};
 
-use super::guard::{EMPTY_SEARCHES, LOOK_SOON, Order, start_under};
-use super::processes::{Descendants, code_of};
+use super::guard::{EMPTY_SCANS_MIN, FAST_POLL_INTERVAL, Order, start_under};
+use super::processes::{Descendants, exit_code_of};
 use super::uptime;
 use crate::output::exit::Failure;
 
@@ -63,13 +63,13 @@ impl Command {
         };
         // If the guard was killed by a signal, only this process can still stop the processes that
         // it left behind.
-        let mut empty_searches = 0;
-        while status.signaled() && self.reap() && empty_searches < EMPTY_SEARCHES {
+        let mut empty_scans = 0;
+        while status.signaled() && self.reap() && empty_scans < EMPTY_SCANS_MIN {
             let has_found = self.descendants.signal(Signal::KILL, None);
-            empty_searches = if has_found { 0 } else { empty_searches + 1 };
-            sleep(LOOK_SOON).await;
+            empty_scans = if has_found { 0 } else { empty_scans + 1 };
+            sleep(FAST_POLL_INTERVAL).await;
         }
-        code_of(status)
+        exit_code_of(status)
     }
 
     /// Forwards `signal` to the command.

@@ -19,27 +19,27 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::net::unix::pipe;
 use tokio::time::{sleep, timeout};
 
-use super::processes::{Descendants, Process, code_of, may_signal};
-use super::signals::{PASSED_ON, Signals};
-use super::{ended_with, uptime};
+use super::processes::{Descendants, Process, exit_code_of, may_signal};
+use super::signals::{FORWARDED, Signals};
+use super::{exit_with, uptime};
 use crate::args::LockChildArgs;
 use crate::output::exit::{Exit, Failure};
 use crate::process::{die_with, program, wait_for};
 
 /// The process name of the guard. It differs from the binary's, so that `killall paxosd` does not
 /// kill the guard.
-const NAME: &str = "lock-guard";
+const PROCESS_NAME: &str = "lock-guard";
 
 /// How often the guard compares the uptime with its deadline. One long timer would not do, because
 /// timers pause while the machine is suspended.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How often to poll while the last processes are exiting.
-pub(super) const LOOK_SOON: Duration = Duration::from_millis(20);
+pub(super) const FAST_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How many consecutive scans of `/proc` must find no process. A single scan can miss a process
 /// that forks and exits at that moment.
-pub(super) const EMPTY_SEARCHES: u8 = 5;
+pub(super) const EMPTY_SCANS_MIN: u8 = 5;
 
 /// The signals that the keyboard of a terminal sends to all processes of a group.
 const FROM_KEYBOARD: [Signal; 2] = [Signal::INT, Signal::QUIT];
@@ -49,7 +49,7 @@ const KEYBOARD_DELAY: Duration = Duration::from_millis(100);
 
 /// The signals with which a terminal suspends a job. The guard catches them, because it must keep
 /// running.
-const STOPS: [Signal; 3] = [Signal::TSTP, Signal::TTIN, Signal::TTOU];
+const JOB_CONTROL_STOPS: [Signal; 3] = [Signal::TSTP, Signal::TTIN, Signal::TTOU];
 
 /// What a shell returns for a command that it cannot run, and for one that it does not find.
 const CANNOT_RUN: u8 = 126;
@@ -79,7 +79,7 @@ struct Guard {
     /// need not be scanned again.
     leftover: Option<(Pid, Process)>,
     /// How many consecutive scans have found no descendant.
-    empty_searches: u8,
+    empty_scans: u8,
 }
 
 /// Runs the hidden subcommand `paxosd under`. With `--orders`, this process becomes the guard.
@@ -121,10 +121,10 @@ fn has_terminal() -> bool {
 /// processes have exited.
 async fn guard(orders: &Path, command: &[OsString]) -> Result<(), Failure> {
     // A failure is harmless: the guard also works under its original name.
-    std::fs::write("/proc/self/comm", NAME).ok();
+    std::fs::write("/proc/self/comm", PROCESS_NAME).ok();
     let mut keyboard = Signals::listen(&FROM_KEYBOARD)?;
     // Catch and ignore these signals. `paxosd lock` receives them too, and decides what to forward.
-    let _others = (Signals::listen(&PASSED_ON)?, Signals::listen(&STOPS)?);
+    let _others = (Signals::listen(&FORWARDED)?, Signals::listen(&JOB_CONTROL_STOPS)?);
     let orders = pipe::OpenOptions::new().open_receiver(orders);
     let orders =
         orders.map_err(|error| Failure::io("reach the process that holds the lock", &error))?;
@@ -138,18 +138,22 @@ async fn guard(orders: &Path, command: &[OsString]) -> Result<(), Failure> {
         };
     let mut guard = Guard::start(command)?;
     loop {
-        let is_late = uptime() >= kill_at;
-        if is_late {
+        let is_past_deadline = uptime() >= kill_at;
+        if is_past_deadline {
             guard.signal(Signal::KILL);
         }
         if let Some(code) = guard.outcome() {
-            return ended_with(code);
+            return exit_with(code);
         }
-        let pause = if is_late || guard.empty_searches > 0 { LOOK_SOON } else { LOOK_EVERY };
+        let pause = if is_past_deadline || guard.empty_scans > 0 {
+            FAST_POLL_INTERVAL
+        } else {
+            POLL_INTERVAL
+        };
         tokio::select! {
-            line = orders.next_line(), if !is_late => {
+            line = orders.next_line(), if !is_past_deadline => {
                 match line.ok().flatten().as_deref().and_then(Order::parse) {
-                    Some(Order::Signal(signal)) => guard.pass_on(signal, &mut keyboard).await,
+                    Some(Order::Signal(signal)) => guard.forward(signal, &mut keyboard).await,
                     Some(Order::KillAt(at)) => kill_at = at,
                     // The pipe is closed, so the lease is no longer renewed.
                     None => kill_at = Duration::ZERO,
@@ -169,13 +173,13 @@ impl Guard {
             has_terminal: has_terminal(),
             code: None,
             leftover: None,
-            empty_searches: 0,
+            empty_scans: 0,
         })
     }
 
     /// Forwards a `signal` that `paxosd lock` has received. `keyboard` yields the signals that the
     /// guard has received itself.
-    async fn pass_on(&self, signal: Signal, keyboard: &mut Signals) {
+    async fn forward(&self, signal: Signal, keyboard: &mut Signals) {
         // If the guard has received the signal too, it went to the whole process group, as with
         // Ctrl-C, and the command already has it. Many programs exit without cleaning up on a
         // second one.
@@ -202,9 +206,9 @@ impl Guard {
     /// the lock.
     fn outcome(&mut self) -> Option<u8> {
         let has_children = self.descendants.reap(|id, status| {
-            self.empty_searches = 0;
+            self.empty_scans = 0;
             if id == self.command {
-                self.code = self.code.or(Some(code_of(status)));
+                self.code = self.code.or(Some(exit_code_of(status)));
             }
         });
         let code = self.code?;
@@ -218,8 +222,8 @@ impl Guard {
         }
         // Processes that we may not signal do not keep the lock held, because the guard could not
         // stop them.
-        self.empty_searches = if self.leftover.is_some() { 0 } else { self.empty_searches + 1 };
-        (self.empty_searches >= EMPTY_SEARCHES).then_some(code)
+        self.empty_scans = if self.leftover.is_some() { 0 } else { self.empty_scans + 1 };
+        (self.empty_scans >= EMPTY_SCANS_MIN).then_some(code)
     }
 }
 
@@ -248,7 +252,7 @@ mod tests {
 
     #[test]
     fn an_order_is_read_as_it_was_written() {
-        let signals = PASSED_ON.map(Order::Signal);
+        let signals = FORWARDED.map(Order::Signal);
         for order in signals.into_iter().chain([Order::KillAt(Duration::from_millis(71_500))]) {
             assert_eq!(Order::parse(&order.to_string()), Some(order));
         }

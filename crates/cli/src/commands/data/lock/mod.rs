@@ -24,7 +24,7 @@ use rustix::system::uname;
 
 use self::command::Command;
 pub(crate) use self::guard::under;
-use self::signals::{PASSED_ON, Signals};
+use self::signals::{FORWARDED, Signals};
 use crate::args::LockArgs;
 use crate::connect::connect;
 use crate::output;
@@ -39,11 +39,11 @@ const PAXOSD_LOCK_REVISION: &str = "PAXOSD_LOCK_REVISION";
 
 /// How long the command may take to exit if the lock is already lost. It is short, because the next
 /// holder may be running.
-const GRACE: Duration = Duration::from_secs(1);
+const LOST_LOCK_GRACE: Duration = Duration::from_secs(1);
 
 /// Runs the command that `args` name while it holds the lock.
 pub(crate) async fn lock(args: LockArgs, env: &Env) -> Result<(), Failure> {
-    let mut signals = Signals::listen(&PASSED_ON)?;
+    let mut signals = Signals::listen(&FORWARDED)?;
     let client = connect(&args.gateways, env).await?.on_notice(|notice| {
         if let Notice::WaitingFor(predecessor) = notice {
             let holder = predecessor.text().filter(|name| !name.is_empty());
@@ -58,7 +58,7 @@ pub(crate) async fn lock(args: LockArgs, env: &Env) -> Result<(), Failure> {
     let lease = request.grant().await?;
     let acquired = tokio::select! {
         acquired = request.acquire(&lease) => acquired.map_err(Failure::from),
-        signal = signals.next() => Err(ended_by(signal)),
+        signal = signals.next() => Err(interrupted_by(signal)),
     };
     let outcome = match acquired {
         Ok(lock) => run(&args, &lock, &lease, &mut signals).await,
@@ -89,7 +89,7 @@ async fn run(
                 // The lease expired while this process was suspended, so the guard killed the
                 // command.
                 1.. if lease.time_left().is_zero() => break ("its lease expired".to_owned(), true),
-                code => return ended_with(code),
+                code => return exit_with(code),
             },
             signal = signals.next() => command.signal(signal),
             why = &mut removed => break (why.to_string(), true),
@@ -99,8 +99,11 @@ async fn run(
             },
         }
     };
-    let (grace, state) =
-        if is_gone { (lease.time_left().min(GRACE), "is") } else { (lease.time_left(), "may be") };
+    let (grace, state) = if is_gone {
+        (lease.time_left().min(LOST_LOCK_GRACE), "is")
+    } else {
+        (lease.time_left(), "may be")
+    };
     // Signal the command before printing, because printing can block.
     let stopped = command.stop(grace);
     output::complain(&format!("the lock {} {state} lost: {why}; the command must stop", args.name));
@@ -110,12 +113,12 @@ async fn run(
 
 /// Returns the failure for a `signal` that arrived before the command was started. As in shells,
 /// the exit code is 128 plus the signal's number.
-fn ended_by(signal: Signal) -> Failure {
+fn interrupted_by(signal: Signal) -> Failure {
     let code = 128 + u8::try_from(signal.as_raw()).unwrap_or_default();
     Failure::new(Exit::Command(code), "")
 }
 
 /// Returns the result that makes this process exit with the command's exit `code`.
-fn ended_with(code: u8) -> Result<(), Failure> {
+fn exit_with(code: u8) -> Result<(), Failure> {
     if code == 0 { Ok(()) } else { Err(Failure::new(Exit::Command(code), "")) }
 }

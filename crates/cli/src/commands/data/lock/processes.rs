@@ -22,9 +22,9 @@ pub(super) struct Descendants {
     own: Process,
     /// Children that existed before `adopt`, as after `job & exec paxosd lock`. They and their
     /// descendants are ignored.
-    earlier: Vec<Pid>,
+    preexisting: Vec<Pid>,
     /// The stream of SIGCHLD.
-    ends: unix::Signal,
+    child_exits: unix::Signal,
 }
 
 /// A running process, as `/proc/PID/status` describes it.
@@ -44,13 +44,13 @@ impl Descendants {
     pub(super) fn adopt() -> Result<Self, Failure> {
         let failed = |error| Failure::io("watch the processes of the command", &error);
         set_child_subreaper(Some(getpid())).map_err(|error| failed(error.into()))?;
-        let ends = unix::signal(SignalKind::child()).map_err(failed)?;
+        let child_exits = unix::signal(SignalKind::child()).map_err(failed)?;
         let own = Process::read("self").ok_or_else(|| {
             failed(std::io::Error::other("/proc/self/status cannot be read")).hint("mount /proc")
         })?;
-        let mut descendants = Self { own, earlier: Vec::new(), ends };
+        let mut descendants = Self { own, preexisting: Vec::new(), child_exits };
         if descendants.reap(|_, _| {}) {
-            descendants.earlier = descendants.list().into_iter().map(|(id, _)| id).collect();
+            descendants.preexisting = descendants.list().into_iter().map(|(id, _)| id).collect();
         }
         Ok(descendants)
     }
@@ -62,17 +62,17 @@ impl Descendants {
 
     /// Waits until a child may have exited.
     pub(super) async fn changed(&mut self) {
-        self.ends.recv().await;
+        self.child_exits.recv().await;
     }
 
-    /// Reaps the children that have exited, and calls `on_end` for each. Returns whether any child
+    /// Reaps the children that have exited, and calls `on_exit` for each. Returns whether any child
     /// remains.
-    pub(super) fn reap(&mut self, mut on_end: impl FnMut(Pid, WaitStatus)) -> bool {
+    pub(super) fn reap(&mut self, mut on_exit: impl FnMut(Pid, WaitStatus)) -> bool {
         loop {
             match wait(WaitOptions::NOHANG) {
                 Ok(Some((id, status))) => {
-                    self.earlier.retain(|earlier| *earlier != id);
-                    on_end(id, status);
+                    self.preexisting.retain(|preexisting| *preexisting != id);
+                    on_exit(id, status);
                 }
                 Ok(None) => return true,
                 Err(error) => return error != Errno::CHILD,
@@ -95,7 +95,7 @@ impl Descendants {
     pub(super) fn signal(&self, signal: Signal, leader: Option<Pid>) -> bool {
         let all = self.signalable();
         let is_member =
-            |process: &Process| leader.is_some() && self.local(&process.groups) == leader;
+            |process: &Process| leader.is_some() && self.local_id(&process.groups) == leader;
         // Signal the group only if it has members. Otherwise its id may have been reused.
         if let Some(leader) = leader.filter(|_| all.iter().any(|(_, process)| is_member(process))) {
             kill_process_group(leader, signal).ok();
@@ -127,7 +127,9 @@ impl Descendants {
         let mut parents = vec![self.own.name()];
         while let Some(parent) = parents.pop() {
             for child in children.remove(&parent).unwrap_or_default() {
-                if let Some(id) = self.local(&child.ids).filter(|id| !self.earlier.contains(id)) {
+                if let Some(id) =
+                    self.local_id(&child.ids).filter(|id| !self.preexisting.contains(id))
+                {
                     parents.push(child.name());
                     found.push((id, child));
                 }
@@ -137,7 +139,7 @@ impl Descendants {
     }
 
     /// Returns the element of `ids` that is valid in the PID namespace of this process.
-    fn local(&self, ids: &[i32]) -> Option<Pid> {
+    fn local_id(&self, ids: &[i32]) -> Option<Pid> {
         Pid::from_raw(*ids.get(self.own.ids.len().checked_sub(1)?)?)
     }
 }
@@ -181,7 +183,7 @@ pub(super) fn may_signal(id: Pid) -> bool {
 }
 
 /// Converts `status` to an exit code as shells do: death by a signal is 128 plus its number.
-pub(super) fn code_of(status: WaitStatus) -> u8 {
+pub(super) fn exit_code_of(status: WaitStatus) -> u8 {
     let code =
         status.exit_status().or_else(|| status.terminating_signal().map(|signal| 128 + signal));
     code.and_then(|code| u8::try_from(code).ok()).unwrap_or(1)

@@ -7,7 +7,7 @@ use tokio::sync::mpsc;
 use crate::output::exit::Failure;
 
 /// The signals that are passed on to the command.
-pub(super) const PASSED_ON: [Signal; 6] =
+pub(super) const FORWARDED: [Signal; 6] =
     [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT, Signal::USR1, Signal::USR2];
 
 /// A queue of the signals that this process has caught.

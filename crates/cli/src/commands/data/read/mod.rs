@@ -34,7 +34,7 @@ pub(crate) async fn read(args: ReadArgs, env: &Env) -> Result<(), Failure> {
         return output::json(page);
     }
     let page = page?;
-    if args.limit.is_some_and(|limit| is_cut_short(&page, args.from, limit)) {
+    if args.limit.is_some_and(|limit| is_truncated(&page, args.from, limit)) {
         // A node limits the size of a response, so the rest needs more requests.
         return pages::print(&client, &args).await;
     }
@@ -42,16 +42,16 @@ pub(crate) async fn read(args: ReadArgs, env: &Env) -> Result<(), Failure> {
     // Explain an empty result only on a terminal. A script needs no notice, but a person may think
     // that something is broken.
     if page.values.is_empty() && output::width().is_some() {
-        output::complain(&why_empty(&page));
+        output::complain(&empty_page_notice(&page));
     }
-    if let (None, Some(left_out)) = (args.limit, left_out(&page, args.from)) {
-        output::complain(&left_out);
+    if let (None, Some(omitted_notice)) = (args.limit, omitted_notice(&page, args.from)) {
+        output::complain(&omitted_notice);
     }
     Ok(())
 }
 
 /// Returns a notice that the `count` oldest values were not printed, or `None` if `count` is 0.
-fn older_left_out(count: u64) -> Option<String> {
+fn older_omitted_notice(count: u64) -> Option<String> {
     // Such a high count comes from a restore that skipped indices, so it is not the number of
     // values.
     if count >= 1 << 40 {
@@ -62,7 +62,7 @@ fn older_left_out(count: u64) -> Option<String> {
 }
 
 /// Returns whether the node sent fewer values than `limit` although there are more.
-fn is_cut_short(page: &ValuesPage, from: Option<u64>, limit: u64) -> bool {
+fn is_truncated(page: &ValuesPage, from: Option<u64>, limit: u64) -> bool {
     let first = page.first_index;
     let next = page.next_index();
     let has_more = next <= page.delivered_index;
@@ -71,7 +71,7 @@ fn is_cut_short(page: &ValuesPage, from: Option<u64>, limit: u64) -> bool {
 }
 
 /// Returns the notice for a page without values.
-fn why_empty(page: &ValuesPage) -> String {
+fn empty_page_notice(page: &ValuesPage) -> String {
     match page.delivered_index {
         0 => "the list is empty; `paxosd send VALUE` writes a value".to_owned(),
         newest => format!("the newest value has index {newest}"),
@@ -79,11 +79,11 @@ fn why_empty(page: &ValuesPage) -> String {
 }
 
 /// Returns a notice about the values that were not printed, or `None` if there are none.
-fn left_out(page: &ValuesPage, from: Option<u64>) -> Option<String> {
+fn omitted_notice(page: &ValuesPage, from: Option<u64>) -> Option<String> {
     let first = page.first_index;
     let next = page.next_index();
     if from.is_none() {
-        return older_left_out(first.saturating_sub(1));
+        return older_omitted_notice(first.saturating_sub(1));
     }
     let newest = Some(page.delivered_index).filter(|newest| next <= *newest)?;
     Some(format!(
@@ -126,21 +126,22 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_out_is_counted() {
+    fn omitted_values_are_counted() {
         let page = |first: u64, newest: u64| {
             format!(r#"{{"values":[1,2],"first_index":{first},"delivered_index":{newest}}}"#)
         };
-        let left_out = |from, first, newest| left_out(&parse(page(first, newest).as_bytes()), from);
-        assert_eq!(left_out(None, 1, 2), None);
-        assert!(left_out(None, 2, 3).unwrap().starts_with("1 older value is not shown"));
-        assert!(left_out(None, 8, 9).unwrap().starts_with("7 older values are not shown"));
-        assert_eq!(left_out(Some(8), 8, 9), None);
-        assert!(left_out(Some(3), 3, 9).unwrap().starts_with("values 5 to 9 are not shown"));
+        let omitted_notice =
+            |from, first, newest| omitted_notice(&parse(page(first, newest).as_bytes()), from);
+        assert_eq!(omitted_notice(None, 1, 2), None);
+        assert!(omitted_notice(None, 2, 3).unwrap().starts_with("1 older value is not shown"));
+        assert!(omitted_notice(None, 8, 9).unwrap().starts_with("7 older values are not shown"));
+        assert_eq!(omitted_notice(Some(8), 8, 9), None);
+        assert!(omitted_notice(Some(3), 3, 9).unwrap().starts_with("values 5 to 9 are not shown"));
     }
 
     #[test]
     fn a_page_without_values_says_why() {
-        let why = |body: &str| why_empty(&parse(body.as_bytes()));
+        let why = |body: &str| empty_page_notice(&parse(body.as_bytes()));
         let empty = r#"{"values":[],"first_index":1,"delivered_index":0}"#;
         assert!(why(empty).starts_with("the list is empty"));
         let past_the_end = r#"{"values":[],"first_index":9,"delivered_index":7}"#;
@@ -148,17 +149,17 @@ mod tests {
     }
 
     #[test]
-    fn a_page_that_a_node_cut_short_is_known() {
-        let is_cut_short = |first: u64, newest: u64, from, limit| {
+    fn a_truncated_page_is_detected() {
+        let is_truncated = |first: u64, newest: u64, from, limit| {
             let body =
                 format!(r#"{{"values":[1,2],"first_index":{first},"delivered_index":{newest}}}"#);
-            is_cut_short(&parse(body.as_bytes()), from, limit)
+            is_truncated(&parse(body.as_bytes()), from, limit)
         };
-        assert!(!is_cut_short(8, 9, None, 2), "all that was asked for");
-        assert!(!is_cut_short(1, 2, None, 5), "all there is");
-        assert!(!is_cut_short(8, 9, Some(8), 5), "all there is from there on");
-        assert!(is_cut_short(8, 9, None, 5), "older ones are missing");
-        assert!(is_cut_short(5, 9, Some(5), 5), "newer ones are missing");
+        assert!(!is_truncated(8, 9, None, 2), "all that was asked for");
+        assert!(!is_truncated(1, 2, None, 5), "all there is");
+        assert!(!is_truncated(8, 9, Some(8), 5), "all there is from there on");
+        assert!(is_truncated(8, 9, None, 5), "older ones are missing");
+        assert!(is_truncated(5, 9, Some(5), 5), "newer ones are missing");
     }
 
     fn parse(body: &[u8]) -> ValuesPage {

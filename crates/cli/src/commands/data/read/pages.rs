@@ -2,7 +2,7 @@
 
 use paxosd_client::Client;
 
-use super::{VALUES_DEFAULT, lines, older_left_out};
+use super::{VALUES_DEFAULT, lines, older_omitted_notice};
 use crate::args::{Format, ReadArgs};
 use crate::connect::client::hints::of_read;
 use crate::output;
@@ -18,8 +18,10 @@ pub(super) async fn print(client: &Client, args: &ReadArgs) -> Result<(), Failur
     let mut has_begun = args.from.is_none() && !args.all;
     if has_begun {
         values.skip_to_last(args.limit.unwrap_or(VALUES_DEFAULT)).await.map_err(of_read)?;
-        if let (None, Some(left_out)) = (args.limit, older_left_out(values.next_index() - 1)) {
-            output::complain(&left_out);
+        if let (None, Some(omitted_notice)) =
+            (args.limit, older_omitted_notice(values.next_index() - 1))
+        {
+            output::complain(&omitted_notice);
         }
     } else if let Some(limit) = args.limit {
         values = values.limit(limit);

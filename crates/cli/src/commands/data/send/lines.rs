@@ -6,7 +6,7 @@ use std::io::{self, BufRead, BufReader};
 use paxosd_client::{AppendedAll, Client};
 use serde_json::value::RawValue;
 
-use super::{as_json, explain, fate, is_in_doubt};
+use super::{as_json, describe_outcome, is_in_doubt, to_failure};
 use crate::args::Format;
 use crate::input::Lines;
 use crate::output;
@@ -33,12 +33,12 @@ pub(super) struct Batches {
     /// Lines before this one are skipped.
     from_line: u64,
     /// A line that was read, but did not fit into the last batch.
-    ahead: Option<(u64, Box<RawValue>)>,
+    lookahead: Option<(u64, Box<RawValue>)>,
 }
 
 /// What was written so far.
 #[derive(Debug)]
-struct Tally {
+struct Progress {
     values: usize,
     from_line: u64,
     /// Where to continue after an error.
@@ -54,20 +54,20 @@ pub(super) async fn send_lines(
     mut batches: Batches,
     format: Format,
 ) -> Result<(), Failure> {
-    let mut tally = Tally::new(batches.from_line);
-    while let Some(batch) = batches.next().map_err(|failure| tally.explain(failure, key))? {
+    let mut progress = Progress::new(batches.from_line);
+    while let Some(batch) = batches.next().map_err(|failure| progress.annotate(failure, key))? {
         let Batch { first_line, last_line, values } = &batch;
         let reply = client.append_all_once(&format!("{key}/{first_line}"), values).await;
-        let reply = reply.map_err(explain).map_err(|failure| {
+        let reply = reply.map_err(to_failure).map_err(|failure| {
             let what = match last_line - first_line {
                 0 => format!("line {first_line} was"),
                 _ => format!("lines {first_line} to {last_line} were"),
             };
-            let fate = fate(is_in_doubt(failure.exit), &what);
-            tally.explain(failure.about(&fate), key)
+            let describe_outcome = describe_outcome(is_in_doubt(failure.exit), &what);
+            progress.annotate(failure.about(&describe_outcome), key)
         });
         if let Ok(reply) = &reply {
-            tally.add(&batch, reply);
+            progress.add(&batch, reply);
         }
         match format {
             Format::Json => output::json(reply)?,
@@ -76,7 +76,7 @@ pub(super) async fn send_lines(
     }
     match format {
         Format::Json => Ok(()),
-        Format::Text => output::line(&tally.confirmation()),
+        Format::Text => output::line(&progress.confirmation()),
     }
 }
 
@@ -96,7 +96,7 @@ pub(super) fn open(name: &str, is_json: bool, from_line: u64) -> Result<Batches,
 
 impl Batches {
     fn new(input: Box<dyn BufRead>, is_json: bool, from_line: u64) -> Self {
-        Self { lines: Lines::new(input), is_json, from_line, ahead: None }
+        Self { lines: Lines::new(input), is_json, from_line, lookahead: None }
     }
 
     /// Returns the next batch, or `None` at the end of the input.
@@ -108,7 +108,7 @@ impl Batches {
         while let Some((line, value)) = self.value()? {
             let is_full = values.len() == VALUES_MAX || bytes + value.get().len() > BYTES_MAX;
             if is_full && !values.is_empty() {
-                self.ahead = Some((line, value));
+                self.lookahead = Some((line, value));
                 break;
             }
             if values.is_empty() {
@@ -123,8 +123,8 @@ impl Batches {
 
     /// Returns the number (from 1) and the value of the next non-empty line.
     fn value(&mut self) -> Result<Option<(u64, Box<RawValue>)>, Failure> {
-        if let Some(ahead) = self.ahead.take() {
-            return Ok(Some(ahead));
+        if let Some(lookahead) = self.lookahead.take() {
+            return Ok(Some(lookahead));
         }
         while let Some(text) = self.lines.text()? {
             let line = self.lines.number();
@@ -144,7 +144,7 @@ impl Batches {
     }
 }
 
-impl Tally {
+impl Progress {
     const fn new(from_line: u64) -> Self {
         Self { values: 0, from_line, next_line: from_line, first_index: None, last_index: None }
     }
@@ -167,7 +167,7 @@ impl Tally {
     }
 
     /// Adds to `failure` what was written already, and how to continue.
-    fn explain(&self, mut failure: Failure, key: &str) -> Failure {
+    fn annotate(&self, mut failure: Failure, key: &str) -> Failure {
         if self.values > 0 {
             let (first, last) = (self.from_line, self.next_line - 1);
             failure.message = format!("{}\n  lines {first} to {last} are written", failure.message);
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_values_and_empty_ones_none() {
+    fn each_non_empty_line_is_a_value() {
         let all = batches("one\n\n\"two\"\r\nthree", false).unwrap();
         let values = [r#""one""#, r#""\"two\"""#, r#""three""#].map(str::to_owned);
         assert_eq!(all, [(1, 4, values.to_vec())]);
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_has_so_many_values_and_so_many_bytes() {
+    fn a_batch_is_limited_in_values_and_bytes() {
         let many = "x\n".repeat(2 * VALUES_MAX + 1);
         let ends: Vec<_> = batches(&many, false).unwrap().iter().map(|it| (it.0, it.1)).collect();
         assert_eq!(ends, [(1, 1000), (1001, 2000), (2001, 2001)]);
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_is_no_value_is_named() {
+    fn an_invalid_line_is_reported_with_its_number() {
         let failure = batches("1\n{\"a\":\n", true).unwrap_err();
         assert!(failure.message.starts_with("line 2: the value is not JSON"), "{failure}");
         let failure = batches("a\rb\r", false).unwrap_err();
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn utf16_that_is_broken_or_has_no_mark_is_named() {
+    fn invalid_or_unmarked_utf16_is_reported() {
         for (bytes, message) in [
             (&b"\xFF\xFEa\0\n\0b\0\0\xD8"[..], "line 2: it is not UTF-16 at byte 2"),
             (b"a\0b\0\n\0", "line 1: it looks like UTF-16, but has no byte order mark"),

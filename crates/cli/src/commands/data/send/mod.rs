@@ -29,10 +29,10 @@ pub(crate) async fn send(args: SendArgs, env: &Env) -> Result<(), Failure> {
     }
     let text = if args.value == "-" { standard_input()? } else { args.value };
     let value = as_json(text, args.json)?;
-    let reply = client.append_once(&key, &value).await.map_err(explain);
+    let reply = client.append_once(&key, &value).await.map_err(to_failure);
     let reply = reply.map_err(|failure| {
         let is_in_doubt = is_in_doubt(failure.exit);
-        let failure = failure.about(&fate(is_in_doubt, "the value was"));
+        let failure = failure.about(&describe_outcome(is_in_doubt, "the value was"));
         if !is_in_doubt {
             return failure;
         }
@@ -44,7 +44,7 @@ pub(crate) async fn send(args: SendArgs, env: &Env) -> Result<(), Failure> {
 }
 
 /// Converts `error` into a failure, with hints about the options of `send`.
-fn explain(error: Error) -> Failure {
+fn to_failure(error: Error) -> Failure {
     if error.kind() == ErrorKind::InvalidInput {
         return Failure::new(Exit::Usage, format!("--key {error}"))
             .hint("use letters, digits and dashes");
@@ -64,7 +64,7 @@ fn is_in_doubt(exit: Exit) -> bool {
 
 /// Describes the outcome of a failed write. `what` is the subject and verb, such as "the value
 /// was".
-fn fate(is_in_doubt: bool, what: &str) -> String {
+fn describe_outcome(is_in_doubt: bool, what: &str) -> String {
     if is_in_doubt {
         format!("it is not known whether {what} written")
     } else {
@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_is_quoted_whole_and_json_is_left_as_it_is() {
+    fn text_is_quoted_and_json_is_unchanged() {
         for (text, is_json, json) in [
             ("it's \"so\" \\ big", false, r#""it's \"so\" \\ big""#),
             ("größer ✓\n", false, "\"größer ✓\\n\""),
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_confirmation_says_what_the_answer_says() {
+    fn a_confirmation_shows_the_fields_of_the_response() {
         let body =
             br#"{"status":"value sent","proposer_id":1,"request_id":"7-3","slot":12,"index":17}"#;
         assert_eq!(

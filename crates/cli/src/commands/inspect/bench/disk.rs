@@ -14,7 +14,7 @@ use crate::endpoint::Endpoint;
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The histogram of journal turns. A turn is one write of an acceptor's journal with its sync.
-const TURN: &str = "paxosd_fsync_duration_seconds";
+const TURN_METRIC: &str = "paxosd_fsync_duration_seconds";
 
 /// A disk that really syncs takes more than this many microseconds for an average turn.
 const TOO_FAST_US: f64 = 15.0;
@@ -52,14 +52,14 @@ impl Disks {
             .with_role(Role::Acceptor)
             .map(|node| endpoint_of(node, config.state_entrance(node), env))
             .collect();
-        let before = ask(client, &acceptors).await;
+        let before = fetch_turns(client, &acceptors).await;
         Self { acceptors, before }
     }
 
     /// Returns the turns of each journal since `before`. An acceptor that did not respond, or that
     /// has restarted, is left out.
     pub(super) async fn since(self, client: &HttpClient) -> Vec<Synced> {
-        let after = ask(client, &self.acceptors).await;
+        let after = fetch_turns(client, &self.acceptors).await;
         let pairs = self.before.into_iter().zip(after);
         pairs.filter_map(|(before, after)| between(before?, after?)).collect()
     }
@@ -77,7 +77,7 @@ fn between(before: Turns, after: Turns) -> Option<Synced> {
     (turns >= 1.0).then(|| Synced { turns, mean_us: seconds * 1e6 / turns })
 }
 
-async fn ask(client: &HttpClient, acceptors: &[Endpoint]) -> Vec<Option<Turns>> {
+async fn fetch_turns(client: &HttpClient, acceptors: &[Endpoint]) -> Vec<Option<Turns>> {
     let mut all = Vec::with_capacity(acceptors.len());
     for acceptor in acceptors {
         let reply = client.get(&acceptor.address, &acceptor.path("/metrics"), TIMEOUT).await.ok();
@@ -91,8 +91,8 @@ fn turns_of(metrics: &str) -> Option<Turns> {
         let line = metrics.lines().find_map(|line| line.strip_prefix(&name));
         line.and_then(|rest| rest.trim().parse().ok())
     };
-    let seconds = number(format!("{TURN}_sum "))?;
-    let count = number(format!("{TURN}_count "))?;
+    let seconds = number(format!("{TURN_METRIC}_sum "))?;
+    let count = number(format!("{TURN_METRIC}_count "))?;
     Some(Turns { seconds, count })
 }
 
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_answers_before_it_could_have_written_is_told_from_one_that_syncs() {
+    fn a_disk_that_is_too_fast_to_sync_is_detected() {
         let before = Turns { seconds: 1.0, count: 100.0 };
         let real = between(before, Turns { seconds: 1.25, count: 1_100.0 }).unwrap();
         assert!((real.mean_us - 250.0).abs() < 1e-6 && !is_too_fast(&real));

@@ -24,10 +24,10 @@ use crate::endpoint::Endpoint;
 
 /// How long a caller waits after a failed request, so that it does not flood a cluster that is
 /// down.
-const REST: Duration = Duration::from_millis(10);
+const FAILURE_PAUSE: Duration = Duration::from_millis(10);
 
 /// How much longer a caller waits than the timeout that it passes to the node.
-const MARGIN: Duration = Duration::from_millis(500);
+const TIMEOUT_MARGIN: Duration = Duration::from_millis(500);
 
 /// Assigns the request numbers to the callers, and decides when each request is due.
 #[derive(Debug)]
@@ -42,7 +42,7 @@ pub(super) struct Schedule {
     /// fast as it can.
     pub(super) rate: Option<u64>,
     /// How many request numbers have been assigned.
-    pub(super) dealt: Cell<u64>,
+    pub(super) issued: Cell<u64>,
     /// Set when the load should end early.
     pub(super) is_over: Cell<bool>,
 }
@@ -54,7 +54,7 @@ impl Schedule {
     /// A request that is already late is measured from its due time, so that a stall of the cluster
     /// shows in the latencies of all requests that it delays.
     async fn next(&self) -> Option<(u64, Instant)> {
-        let number = self.dealt.get();
+        let number = self.issued.get();
         let now = Instant::now();
         let due = self.due(number).unwrap_or(now);
         let is_past = self.end.is_some_and(|end| due.max(now) >= end)
@@ -62,7 +62,7 @@ impl Schedule {
         if is_past || self.is_over.get() {
             return None;
         }
-        self.dealt.set(number + 1);
+        self.issued.set(number + 1);
         if due <= now {
             return Some((number, due));
         }
@@ -97,14 +97,14 @@ pub(super) struct Load {
 pub(super) async fn run(load: &Rc<Load>, callers: u32) {
     let mut tasks = JoinSet::new();
     for number in 0..usize::try_from(callers).unwrap_or(usize::MAX) {
-        tasks.spawn_local(call(Rc::clone(load), number));
+        tasks.spawn_local(run_caller(Rc::clone(load), number));
     }
     while tasks.join_next().await.is_some() {}
 }
 
 /// Runs one caller. It starts at the endpoint with the index `first`, and moves to the next
 /// endpoint whenever its connection is lost.
-async fn call(load: Rc<Load>, first: usize) {
+async fn run_caller(load: Rc<Load>, first: usize) {
     let mut endpoint_index = first;
     let mut connection = None;
     while let Some((number, since)) = load.schedule.next().await {
@@ -112,36 +112,36 @@ async fn call(load: Rc<Load>, first: usize) {
             return;
         };
         let attempt = exchange(&load, number, endpoint, &mut connection);
-        let outcome = match tokio::time::timeout(load.timeout + MARGIN, attempt).await {
+        let outcome = match tokio::time::timeout(load.timeout + TIMEOUT_MARGIN, attempt).await {
             Ok(outcome) => outcome,
-            Err(_) => Err(Setback::Lost("no answer in time")),
+            Err(_) => Err(RequestError::Lost("no answer in time")),
         };
         let (outcome, is_lost) = match outcome {
             Ok(()) => (Ok(()), false),
-            Err(Setback::Refused(status)) => (Err(status), false),
-            Err(Setback::Lost(why)) => (Err(why.to_owned()), true),
+            Err(RequestError::Refused(status)) => (Err(status), false),
+            Err(RequestError::Lost(why)) => (Err(why.to_owned()), true),
         };
         let is_failed = outcome.is_err();
-        load.note(number, since, outcome);
+        load.record(number, since, outcome);
         if is_lost {
             connection = None;
             endpoint_index += 1;
         }
         if is_failed {
-            sleep(REST).await;
+            sleep(FAILURE_PAUSE).await;
         }
     }
 }
 
 impl Load {
-    fn note(&self, number: u64, since: Instant, outcome: Outcome) {
+    fn record(&self, number: u64, since: Instant, outcome: Outcome) {
         let kind = self.requests.kind(number);
-        self.tally.borrow_mut().note(kind, since, Instant::now(), outcome);
+        self.tally.borrow_mut().record(kind, since, Instant::now(), outcome);
     }
 }
 
 /// Why a request failed.
-enum Setback {
+enum RequestError {
     /// The node responded with this error status.
     Refused(String),
     /// There was no response, and the connection cannot be used any more.
@@ -168,8 +168,8 @@ impl Drop for Connection {
 }
 
 impl Connection {
-    async fn open(endpoint: &Endpoint, tls: &Tls, api: Api) -> Result<Self, Setback> {
-        const UNREACHABLE: Setback = Setback::Lost("cannot connect");
+    async fn open(endpoint: &Endpoint, tls: &Tls, api: Api) -> Result<Self, RequestError> {
+        const UNREACHABLE: RequestError = RequestError::Lost("cannot connect");
         let address = &endpoint.address;
         let dial = async || {
             let stream = TcpStream::connect(address.to_string()).await?;
@@ -198,8 +198,8 @@ impl Connection {
         }
     }
 
-    async fn ask(&mut self, request: Request<Full<Bytes>>) -> Result<(), Setback> {
-        const BROKEN: Setback = Setback::Lost("connection broken");
+    async fn send(&mut self, request: Request<Full<Bytes>>) -> Result<(), RequestError> {
+        const BROKEN: RequestError = RequestError::Lost("connection broken");
         let response = match &mut self.sender {
             Sender::Http1(sender) => {
                 sender.ready().await.map_err(|_| BROKEN)?;
@@ -211,7 +211,7 @@ impl Connection {
         // A successful gRPC call has its status in the trailers, so a status in the headers is an
         // error.
         if let Some(code) = response.headers().get("grpc-status") {
-            return Err(Setback::Refused(format!(
+            return Err(RequestError::Refused(format!(
                 "gRPC status {}",
                 code.as_bytes().escape_ascii()
             )));
@@ -224,7 +224,7 @@ impl Connection {
         if status.is_success() {
             Ok(())
         } else {
-            Err(Setback::Refused(format!("status {}", status.as_u16())))
+            Err(RequestError::Refused(format!("status {}", status.as_u16())))
         }
     }
 }
@@ -236,14 +236,14 @@ async fn exchange(
     number: u64,
     endpoint: &Endpoint,
     connection: &mut Option<Connection>,
-) -> Result<(), Setback> {
+) -> Result<(), RequestError> {
     let connection = match connection {
         Some(connection) if !connection.is_closed() => connection,
         Some(_) | None => {
             connection.insert(Connection::open(endpoint, &load.tls, load.requests.api).await?)
         }
     };
-    connection.ask(load.requests.request(number, endpoint, &connection.host)).await
+    connection.send(load.requests.request(number, endpoint, &connection.host)).await
 }
 
 #[cfg(test)]
@@ -253,11 +253,11 @@ mod tests {
     fn schedule(rate: Option<u64>, requests: Option<u64>) -> Schedule {
         let start = Instant::now();
         let end = None;
-        Schedule { start, end, requests, rate, dealt: Cell::new(0), is_over: Cell::new(false) }
+        Schedule { start, end, requests, rate, issued: Cell::new(0), is_over: Cell::new(false) }
     }
 
     #[tokio::test]
-    async fn an_open_loop_is_due_at_even_intervals_and_counts_from_then_what_is_late() {
+    async fn an_open_loop_measures_late_requests_from_their_due_time() {
         let mut schedule = schedule(Some(3), None);
         let begun = schedule.start.checked_sub(Duration::from_secs(2)).unwrap();
         schedule.start = begun;

@@ -36,7 +36,7 @@ use crate::output;
 use crate::output::exit::{Exit, Failure};
 
 /// How often the progress bar is updated.
-const PROGRESS: Duration = Duration::from_millis(200);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Runs the load and prints the result.
 pub(crate) async fn bench(args: BenchArgs, env: &Env) -> Result<(), Failure> {
@@ -90,7 +90,7 @@ pub(crate) async fn bench(args: BenchArgs, env: &Env) -> Result<(), Failure> {
             end: args.requests.is_none().then(|| counted_from + Duration::from_secs(args.seconds)),
             requests: args.requests,
             rate: args.rate,
-            dealt: Cell::new(0),
+            issued: Cell::new(0),
             is_over: Cell::new(false),
         },
     });
@@ -102,21 +102,21 @@ pub(crate) async fn bench(args: BenchArgs, env: &Env) -> Result<(), Failure> {
     };
     let load = Rc::into_inner(load).expect("every caller has ended");
     let (results, measured) = load.tally.into_inner().close(ended);
-    tell(&args, &Report::new(&args, results, measured, acceptors), env)
+    print_report(&args, &Report::new(&args, results, measured, acceptors), env)
 }
 
 /// Runs the callers until the schedule ends or Ctrl-C is pressed. After Ctrl-C, the results so far
 /// are reported.
 async fn drive(load: &Rc<Load>, callers: u32) {
     let bar = progress_bar(&load.schedule);
-    let mut ticks = interval(PROGRESS);
+    let mut ticks = interval(PROGRESS_INTERVAL);
     let running = load::run(load, callers);
     tokio::pin!(running);
     loop {
         tokio::select! {
             () = &mut running => break,
             _ = tokio::signal::ctrl_c() => load.schedule.is_over.set(true),
-            _ = ticks.tick() => show(&bar, load),
+            _ = ticks.tick() => update_progress(&bar, load),
         }
     }
     bar.finish_and_clear();
@@ -132,9 +132,9 @@ fn progress_bar(schedule: &Schedule) -> ProgressBar {
     ProgressBar::new(length).with_style(style.expect("the template is right"))
 }
 
-fn show(bar: &ProgressBar, load: &Load) {
+fn update_progress(bar: &ProgressBar, load: &Load) {
     let position = match load.schedule.requests {
-        Some(_) => load.schedule.dealt.get(),
+        Some(_) => load.schedule.issued.get(),
         None => millis(load.schedule.start.elapsed()),
     };
     bar.set_position(position);
@@ -146,7 +146,7 @@ fn millis(duration: Duration) -> u64 {
 }
 
 /// Prints `report`. Fails if no request has succeeded.
-fn tell(args: &BenchArgs, report: &Report, env: &Env) -> Result<(), Failure> {
+fn print_report(args: &BenchArgs, report: &Report, env: &Env) -> Result<(), Failure> {
     match args.gateways.output {
         Format::Text => output::line(&report.text(output::takes_colour(env), output::width()))?,
         Format::Json => {

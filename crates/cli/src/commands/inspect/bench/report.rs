@@ -23,9 +23,9 @@ pub(super) struct Report {
     /// How long the measurement took.
     seconds: f64,
     #[serde(skip_serializing_if = "Option::is_none")]
-    writes: Option<Side>,
+    writes: Option<KindReport>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    reads: Option<Side>,
+    reads: Option<KindReport>,
     /// The journal syncs of the acceptors that responded.
     acceptors: Vec<Synced>,
     warnings: Vec<String>,
@@ -33,7 +33,7 @@ pub(super) struct Report {
 
 /// The results of one kind of request.
 #[derive(Debug, Serialize)]
-struct Side {
+struct KindReport {
     /// The number of successful requests.
     granted: u64,
     granted_per_second: f64,
@@ -67,8 +67,9 @@ impl Report {
         let seconds = measured.as_secs_f64().max(f64::MIN_POSITIVE);
         let values = (args.values > 1).then_some(args.values);
         let writes =
-            results.remove(&Kind::Write).map(|results| Side::new(&results, seconds, values));
-        let reads = results.remove(&Kind::Read).map(|results| Side::new(&results, seconds, None));
+            results.remove(&Kind::Write).map(|results| KindReport::new(&results, seconds, values));
+        let reads =
+            results.remove(&Kind::Read).map(|results| KindReport::new(&results, seconds, None));
         let mut report = Self {
             work: name(args.work),
             clients: args.clients,
@@ -81,43 +82,43 @@ impl Report {
             acceptors,
             warnings: Vec::new(),
         };
-        report.warnings = report.doubts(args.work);
+        report.warnings = report.find_warnings(args.work);
         report
     }
 
     /// How many requests succeeded.
     pub(super) fn granted(&self) -> u64 {
-        self.sides().map(|(_, side)| side.granted).sum()
+        self.kind_reports().map(|(_, report)| report.granted).sum()
     }
 
     /// Why requests failed, for a load in which none succeeded.
     pub(super) fn failures(&self) -> String {
-        let failures = self.sides().flat_map(|(_, side)| &side.failed);
+        let failures = self.kind_reports().flat_map(|(_, report)| &report.failed);
         let reasons: Vec<String> =
             failures.map(|(what, count)| format!("{count}x {what}")).collect();
         if reasons.is_empty() { "no answer came in time".to_owned() } else { reasons.join(", ") }
     }
 
-    fn sides(&self) -> impl Iterator<Item = (&'static str, &Side)> {
-        let sides = [("writes", &self.writes), ("reads", &self.reads)];
-        sides.into_iter().filter_map(|(name, side)| Some((name, side.as_ref()?)))
+    fn kind_reports(&self) -> impl Iterator<Item = (&'static str, &KindReport)> {
+        let reports = [("writes", &self.writes), ("reads", &self.reads)];
+        reports.into_iter().filter_map(|(name, report)| Some((name, report.as_ref()?)))
     }
 
     /// Returns warnings about conditions that make the figures misleading.
-    fn doubts(&self, work: Work) -> Vec<String> {
+    fn find_warnings(&self, work: Work) -> Vec<String> {
         // Reads cause journal turns that write nothing. So the average turn shows the speed of the
         // disk only if the load has no reads.
         let writes_only = work == Work::Write;
-        let mut doubts = Vec::new();
+        let mut warnings = Vec::new();
         if let Some(fast) = self.acceptors.iter().find(|synced| writes_only && is_too_fast(synced))
         {
-            doubts.push(format!(
+            warnings.push(format!(
                 "the disk of an acceptor answers in {:.0} us, so it does not really sync: these \
                  figures do not show what durable writes cost",
                 fast.mean_us
             ));
         }
-        doubts
+        warnings
     }
 
     /// The report for people, at most `width` columns wide.
@@ -144,12 +145,12 @@ impl Report {
             ("p99.9 ms", 5),
             ("max ms", 3),
         ]);
-        for (name, side) in self.sides() {
-            table.row(side.row(name));
+        for (name, report) in self.kind_reports() {
+            table.row(report.row(name));
         }
         lines.push(table.render(colour, width));
         let mut remarks: Vec<String> =
-            self.sides().flat_map(|(name, side)| side.remarks(name)).collect();
+            self.kind_reports().flat_map(|(name, report)| report.remarks(name)).collect();
         remarks.extend(self.disks());
         remarks.extend(self.warnings.iter().map(|warning| format!("warning: {warning}")));
         lines.extend(remarks.iter().map(|remark| wrapped(remark, width)));
@@ -166,7 +167,7 @@ impl Report {
     }
 }
 
-impl Side {
+impl KindReport {
     fn new(results: &Results, seconds: f64, values: Option<u32>) -> Self {
         let granted = results.latencies.len();
         let granted_per_second = as_f64(granted) / seconds;
@@ -271,9 +272,9 @@ mod tests {
         let ms = |ms| start + Duration::from_millis(ms);
         let mut tally = Tally::new(start, &[Kind::Write]);
         for number in 0..100 {
-            tally.note(Kind::Write, ms(number * 20), ms(number * 20 + 5), Ok(()));
+            tally.record(Kind::Write, ms(number * 20), ms(number * 20 + 5), Ok(()));
         }
-        tally.note(Kind::Write, ms(0), ms(1_990), Err("status 503".to_owned()));
+        tally.record(Kind::Write, ms(0), ms(1_990), Err("status 503".to_owned()));
         let (seen, counted) = tally.close(ms(2_000));
         Report::new(&args(options), seen, counted, acceptors)
     }
@@ -308,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn thousands_stand_apart() {
+    fn thousands_are_separated_by_commas() {
         let shown = [0, 999, 1_000, 12_345_678].map(grouped);
         assert_eq!(shown, ["0", "999", "1,000", "12,345,678"]);
     }

@@ -35,7 +35,7 @@ pub(super) struct Results {
     /// When `gap` began, measured from the start of the measurement.
     pub(super) gap_at: Duration,
     /// When the last request succeeded, or else the start of the measurement.
-    granted_at: Instant,
+    last_success_at: Instant,
 }
 
 /// The results of all requests that complete after the warm-up.
@@ -54,7 +54,7 @@ impl Tally {
     }
 
     /// Records a request of `kind` that completed `now`. Its latency is measured from `since`.
-    pub(super) fn note(&mut self, kind: Kind, since: Instant, now: Instant, outcome: Outcome) {
+    pub(super) fn record(&mut self, kind: Kind, since: Instant, now: Instant, outcome: Outcome) {
         if now < self.from {
             return;
         }
@@ -62,7 +62,7 @@ impl Tally {
         match outcome {
             Ok(()) => {
                 results.close_gap(self.from, now);
-                results.granted_at = now;
+                results.last_success_at = now;
                 results.latencies.saturating_record(micros(now.saturating_duration_since(since)));
             }
             Err(failure) => *results.failures.entry(failure).or_default() += 1,
@@ -91,16 +91,16 @@ impl Results {
             failures: BTreeMap::new(),
             gap: Duration::ZERO,
             gap_at: Duration::ZERO,
-            granted_at: from,
+            last_success_at: from,
         }
     }
 
     /// Records the time from the last success until `now`, if it is the longest gap so far.
     fn close_gap(&mut self, from: Instant, now: Instant) {
-        let gap = now.saturating_duration_since(self.granted_at);
+        let gap = now.saturating_duration_since(self.last_success_at);
         if gap > self.gap {
             self.gap = gap;
-            self.gap_at = self.granted_at.saturating_duration_since(from);
+            self.gap_at = self.last_success_at.saturating_duration_since(from);
         }
     }
 }
@@ -118,11 +118,11 @@ mod tests {
     }
 
     #[test]
-    fn only_answers_after_the_warm_up_count() {
+    fn responses_during_the_warm_up_are_ignored() {
         let start = Instant::now();
         let mut tally = Tally::new(start + ms(100), &[Kind::Write]);
-        tally.note(Kind::Write, start, start + ms(99), Ok(()));
-        tally.note(Kind::Write, start + ms(90), start + ms(110), Ok(()));
+        tally.record(Kind::Write, start, start + ms(99), Ok(()));
+        tally.record(Kind::Write, start + ms(90), start + ms(110), Ok(()));
         assert_eq!(tally.granted(), 1);
         let (seen, counted) = tally.close(start + ms(150));
         let latencies = &seen[&Kind::Write].latencies;
@@ -131,15 +131,15 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_gap_is_told_also_when_it_lasts_to_the_end() {
+    fn the_longest_gap_may_last_to_the_end() {
         let start = Instant::now();
         let at = |at| start + ms(at);
         let mut tally = Tally::new(start, &[Kind::Write, Kind::Read]);
         for answer in [10, 20, 70, 80] {
-            tally.note(Kind::Write, at(answer - 5), at(answer), Ok(()));
+            tally.record(Kind::Write, at(answer - 5), at(answer), Ok(()));
         }
-        tally.note(Kind::Write, at(75), at(90), Err("503".to_owned()));
-        tally.note(Kind::Read, at(0), at(10), Ok(()));
+        tally.record(Kind::Write, at(75), at(90), Err("503".to_owned()));
+        tally.record(Kind::Read, at(0), at(10), Ok(()));
         let (seen, _) = tally.close(at(100));
         assert_eq!((seen[&Kind::Write].gap, seen[&Kind::Write].gap_at), (ms(50), ms(20)));
         assert_eq!((seen[&Kind::Read].gap, seen[&Kind::Read].gap_at), (ms(90), ms(10)));

@@ -31,7 +31,7 @@ pub(super) struct Requests {
     reads_percent: u64,
     timeout_ms: u64,
     /// A random id that pads each value, so that values differ from those of every other run.
-    run: String,
+    run_id: String,
     value_bytes: usize,
     values: u64,
     keys: u64,
@@ -46,7 +46,7 @@ impl Requests {
             api: args.api,
             reads_percent: args.reads_percent.into(),
             timeout_ms: args.gateways.timeout_ms,
-            run: Uuid::new_v4().simple().to_string(),
+            run_id: Uuid::new_v4().simple().to_string(),
             value_bytes: usize::try_from(args.value_bytes).unwrap_or(usize::MAX),
             values: args.values.into(),
             keys: args.keys.unwrap_or(KEYS_DEFAULT),
@@ -149,7 +149,7 @@ impl Requests {
         write!(body, "{number:0DIGITS$x}").expect("a string takes all that is written");
         let mut padding_bytes = text_bytes.saturating_sub(DIGITS);
         while padding_bytes > 0 {
-            let part = self.run.get(..padding_bytes.min(self.run.len())).unwrap_or_default();
+            let part = self.run_id.get(..padding_bytes.min(self.run_id.len())).unwrap_or_default();
             body.push_str(part);
             padding_bytes -= part.len();
         }
@@ -162,14 +162,14 @@ mod tests {
     use super::*;
 
     fn requests(work: Work, values: u64) -> Requests {
-        let run = "r".repeat(32);
+        let run_id = "r".repeat(32);
         let bearer = Bearer::default();
         Requests {
             api: Api::List,
             work,
             reads_percent: 30,
             timeout_ms: 5_000,
-            run,
+            run_id,
             value_bytes: 100,
             values,
             keys: 1,
@@ -194,10 +194,10 @@ mod tests {
         let requests = requests(Work::Mixed, 1);
         let reads = |from, to| (from..to).filter(|n| requests.kind(*n) == Kind::Read).count();
         assert_eq!(reads(0, 1_000), 300);
-        assert!((from_ten(&reads)).iter().all(|count| *count == 3));
+        assert!((reads_per_ten_requests(&reads)).iter().all(|count| *count == 3));
     }
 
-    fn from_ten(reads: &impl Fn(u64, u64) -> usize) -> Vec<usize> {
+    fn reads_per_ten_requests(reads: &impl Fn(u64, u64) -> usize) -> Vec<usize> {
         (0..20).map(|tens| reads(tens * 10, tens * 10 + 10)).collect()
     }
 

@@ -19,7 +19,7 @@ const SIGNALS_MAX: usize = 8;
 
 /// The variables, besides `PAXOSD_*`, that set the identity of a node. The children must not
 /// inherit them.
-const IDENTITY: [&str; 4] = ["NODE_ID", "NODE_ROLE", "PORT", "SEED_NODES"];
+const IDENTITY_VARIABLES: [&str; 4] = ["NODE_ID", "NODE_ROLE", "PORT", "SEED_NODES"];
 
 /// A handle to a child process, which may have exited. Clones refer to the same process.
 #[derive(Debug, Clone)]
@@ -35,7 +35,7 @@ pub(super) struct Child {
 
 /// The notice that a child process has exited.
 #[derive(Debug)]
-pub(super) struct Ended {
+pub(super) struct Exited {
     pub(super) name: String,
     pub(super) pid: u32,
     pub(super) log_start: u64,
@@ -50,7 +50,7 @@ impl Child {
     pub(super) fn start(
         process: &Process,
         folder: &Folder,
-        ended: mpsc::Sender<Ended>,
+        ended: mpsc::Sender<Exited>,
         tasks: &TaskTracker,
     ) -> io::Result<Self> {
         let Process { name, .. } = process;
@@ -72,7 +72,7 @@ impl Child {
             .kill_on_drop(true);
         for (variable, _) in std::env::vars_os() {
             let is_node_variable = variable.to_str().is_some_and(|variable| {
-                variable.starts_with("PAXOSD_") || IDENTITY.contains(&variable)
+                variable.starts_with("PAXOSD_") || IDENTITY_VARIABLES.contains(&variable)
             });
             if is_node_variable {
                 command.env_remove(variable);
@@ -96,14 +96,14 @@ impl Child {
             if let Ok(status) = status {
                 status_sender.send_replace(Some(status));
                 // The receiver is gone while the whole cluster stops.
-                drop(ended.send(Ended { name, pid, log_start, status }).await);
+                drop(ended.send(Exited { name, pid, log_start, status }).await);
             }
         });
         Ok(child)
     }
 
     /// Returns `true` until the exit of the process has been observed.
-    pub(super) fn runs(&self) -> bool {
+    pub(super) fn is_running(&self) -> bool {
         self.end.borrow().is_none()
     }
 

@@ -52,18 +52,18 @@ const PORTS_TIMEOUT: Duration = Duration::from_millis(500);
 /// Starts a cluster and runs until it stops, or sends a command to a running one.
 pub(crate) fn dev(args: &DevArgs, env: &Env) -> Result<(), Failure> {
     let folder = Folder::at(&args.data)?;
-    let Some(order) = &args.order else { return stay(args, folder, env) };
+    let Some(order) = &args.order else { return run_cluster(args, folder, env) };
     if args.config.is_some() || !args.nodes.is_empty() {
         return Err(Failure::new(
             Exit::Usage,
             "--config and --nodes only work when a cluster is started",
         ));
     }
-    tell(order, &folder)
+    send_order(order, &folder)
 }
 
 /// Sends `order` to the cluster that runs at `folder`.
-fn tell(order: &Order, folder: &Folder) -> Result<(), Failure> {
+fn send_order(order: &Order, folder: &Folder) -> Result<(), Failure> {
     let (request, stops_all) = match order {
         Order::Start { name } => (Request::Start { node: name.clone() }, false),
         Order::Kill { name } => (Request::Kill { node: name.clone() }, false),
@@ -91,11 +91,11 @@ fn tell(order: &Order, folder: &Folder) -> Result<(), Failure> {
 }
 
 /// Starts the cluster, and supervises it until a signal or a command stops it.
-fn stay(args: &DevArgs, folder: Folder, env: &Env) -> Result<(), Failure> {
+fn run_cluster(args: &DevArgs, folder: Folder, env: &Env) -> Result<(), Failure> {
     let (base, file) = dev_base(args.config.as_deref(), env)?;
     let mut config = for_folder(&base, &folder)?;
     let processes = process::processes(&base, &config);
-    let names = chosen(&config, &processes, &args.nodes)?;
+    let names = selected_processes(&config, &processes, &args.nodes)?;
     let claim = folder.claim()?;
     if args.tls {
         config.tls = certs::for_dev(&folder.dir().join(folder::TLS), &config)?;
@@ -149,8 +149,8 @@ fn for_folder(base: &Config, folder: &Folder) -> Result<Config, Failure> {
     let ports: BTreeSet<u16> =
         base.nodes.iter().flat_map(|node| [node.api_port, node.monitor_port]).collect();
     if ports.len() == 2 * base.nodes.len() {
-        for (node, written) in config.nodes.iter_mut().zip(&base.nodes) {
-            node.monitor_port = written.monitor_port;
+        for (node, original) in config.nodes.iter_mut().zip(&base.nodes) {
+            node.monitor_port = original.monitor_port;
         }
     }
     folder::check_names(&config)?;
@@ -163,11 +163,16 @@ fn for_folder(base: &Config, folder: &Folder) -> Result<Config, Failure> {
 
 /// Returns the names of the processes to start: those that `only` selects by process, machine or
 /// node, or all if `only` is empty. Fails if `only` names just some nodes of a process.
-fn chosen(config: &Config, processes: &[Process], only: &[String]) -> Result<Vec<String>, Failure> {
+fn selected_processes(
+    config: &Config,
+    processes: &[Process],
+    only: &[String],
+) -> Result<Vec<String>, Failure> {
     if only.is_empty() {
         return Ok(processes.iter().map(|process| process.name.clone()).collect());
     }
-    let only: Vec<String> = only.iter().flat_map(|name| process::meant(processes, name)).collect();
+    let only: Vec<String> =
+        only.iter().flat_map(|name| process::resolve_name(processes, name)).collect();
     let mut names = Vec::new();
     for name in &only {
         let Some(process) = process::find(processes, name) else {
@@ -213,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn monitor_ports_that_nobody_shares_stay() {
+    fn unshared_monitor_ports_are_kept() {
         let folder = Folder::at(Path::new("data")).unwrap();
         let mut base = shipped_dev().unwrap();
         let ports = |config: &Config| -> Vec<u16> {
@@ -239,13 +244,13 @@ mod tests {
     fn a_subset_names_nodes_that_are_there() {
         let config = shipped_dev().unwrap();
         let processes = process::processes(&config, &config);
-        let chosen = |only: &[&str]| {
+        let selected_processes = |only: &[&str]| {
             let only: Vec<String> = only.iter().map(ToString::to_string).collect();
-            chosen(&config, &processes, &only)
+            selected_processes(&config, &processes, &only)
         };
-        assert_eq!(chosen(&[]).unwrap().len(), 10);
-        assert_eq!(chosen(&["client1"]).unwrap(), ["client1"]);
-        let failure = chosen(&["client9"]).unwrap_err();
+        assert_eq!(selected_processes(&[]).unwrap().len(), 10);
+        assert_eq!(selected_processes(&["client1"]).unwrap(), ["client1"]);
+        let failure = selected_processes(&["client9"]).unwrap_err();
         assert_eq!(failure.exit, Exit::Usage);
         assert!(failure.message.contains("the nodes are proposer1, proposer2"), "{failure}");
     }
@@ -253,18 +258,18 @@ mod tests {
     #[test]
     fn nodes_that_share_a_process_start_together() {
         let config = shipped_dev().unwrap();
-        let mut written = config.clone();
-        for node in &mut written.nodes {
+        let mut original = config.clone();
+        for node in &mut original.nodes {
             node.host = format!("machine{}", node.name.chars().last().unwrap());
         }
-        let processes = process::processes(&written, &config);
-        let chosen = |only: &[&str]| {
+        let processes = process::processes(&original, &config);
+        let selected_processes = |only: &[&str]| {
             let only: Vec<String> = only.iter().map(ToString::to_string).collect();
-            chosen(&config, &processes, &only)
+            selected_processes(&config, &processes, &only)
         };
-        assert_eq!(chosen(&["machine1", "learner1"]).unwrap(), ["machine1"]);
-        assert_eq!(chosen(&["acceptor3", "proposer3"]).unwrap(), ["machine3"]);
-        let failure = chosen(&["machine1", "acceptor3"]).unwrap_err();
+        assert_eq!(selected_processes(&["machine1", "learner1"]).unwrap(), ["machine1"]);
+        assert_eq!(selected_processes(&["acceptor3", "proposer3"]).unwrap(), ["machine3"]);
+        let failure = selected_processes(&["machine1", "acceptor3"]).unwrap_err();
         assert!(failure.hint.unwrap().contains("--nodes machine3"));
     }
 }

@@ -14,7 +14,7 @@ use paxosd_config::{Config, NodeConfig};
 use paxosd_core::paxos::state_machine::Outcome;
 use paxosd_core::types::Role;
 use paxosd_core::types::locks::Mutex;
-use paxosd_http::body::{JSON, check_json, json as json_answer, read_json};
+use paxosd_http::body::{JSON, check_json, json as json_response, read_json};
 use paxosd_http::{
     Address, Body, BodyLimit, HttpClient, Needs, Problem, Query, Right, Router, ServerLimits,
     Service, bind, serve, sse,
@@ -36,7 +36,7 @@ const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 const SEND_MARGIN: Duration = Duration::from_secs(1);
 
 /// The retry delay that a 503 response suggests.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// The limits of the page's server.
 const LIMITS: ServerLimits = ServerLimits {
@@ -145,7 +145,8 @@ async fn listen(config: &Config) -> Option<TcpListener> {
 
 impl Service for PageServer {
     async fn call(self: Arc<Self>, request: Request<Incoming>) -> Response<Body> {
-        let (method, path) = (request.method().clone(), request.uri().path().to_owned());
+        let method = request.method().clone();
+        let path = request.uri().path().to_owned();
         let response = match self.router.find(&method, &path) {
             Err(missed) => Err(missed.into_problem(&method, &path)),
             Ok(found) => {
@@ -177,8 +178,9 @@ impl PageServer {
     /// Checks the caller's token if the nodes require tokens. The token files are read for each
     /// request, so that a change takes effect here as soon as in the nodes.
     fn admit(&self, needs: Needs, request: &Request<Incoming>) -> Result<(), Problem> {
-        let found = access::read(&self.config, None)
-            .map_err(|why| Problem::unavailable("The tokens cannot be read", RETRY).detail(why))?;
+        let found = access::read(&self.config, None).map_err(|why| {
+            Problem::unavailable("The tokens cannot be read", RETRY_AFTER).detail(why)
+        })?;
         found.guard.admit(needs, request).map(drop)
     }
 
@@ -209,10 +211,10 @@ impl PageServer {
         let replied = if is_sent { replied.await.ok() } else { None };
         match replied {
             Some(Reply { done: true, text }) => {
-                Ok(json_answer(StatusCode::OK, &json!({ "text": text })))
+                Ok(json_response(StatusCode::OK, &json!({ "text": text })))
             }
             Some(Reply { done: false, text }) => Err(Problem::conflict("Refused").detail(text)),
-            None => Err(Problem::unavailable("`paxosd dev` is stopping", RETRY)),
+            None => Err(Problem::unavailable("`paxosd dev` is stopping", RETRY_AFTER)),
         }
     }
 
@@ -248,7 +250,7 @@ impl PageServer {
                 }
             }
         }
-        Err(Problem::unavailable("No client answers", RETRY)
+        Err(Problem::unavailable("No client answers", RETRY_AFTER)
             .outcome(Outcome::NotApplied)
             .hint("start a client"))
     }
@@ -289,7 +291,7 @@ mod tests {
     impl Service for Echo {
         async fn call(self: Arc<Self>, request: Request<Incoming>) -> Response<Body> {
             let key = request.headers().get(IDEMPOTENCY_KEY).and_then(|key| key.to_str().ok());
-            json_answer(StatusCode::OK, &json!({ "key": key, "path": request.uri().to_string() }))
+            json_response(StatusCode::OK, &json!({ "key": key, "path": request.uri().to_string() }))
         }
     }
 
@@ -323,7 +325,8 @@ mod tests {
 
     #[tokio::test]
     async fn orders_reach_the_supervisor_and_values_a_client() {
-        let (closing, tasks) = (CancellationToken::new(), TaskTracker::new());
+        let closing = CancellationToken::new();
+        let tasks = TaskTracker::new();
         let client = bind(&Address::new("127.0.0.1", 0)).await.unwrap();
         let port = client.local_addr().unwrap().port();
         let echo = Arc::new(Echo);
@@ -331,7 +334,8 @@ mod tests {
         let mut config = shipped_dev().unwrap();
         for node in &mut config.nodes {
             // With monitor port 1 the page binds port 0, which selects a free port.
-            (node.api_port, node.monitor_port) = (port, 1);
+            node.api_port = port;
+            node.monitor_port = 1;
         }
         let (orders, mut asked) = mpsc::channel(1);
         let (client, paused) = (anonymous_client(Tls::default()), Paused::default());

@@ -20,7 +20,7 @@ impl Process {
     }
 
     /// Returns whether this process is called `name`, or runs the node `name`.
-    fn answers_to(&self, name: &str) -> bool {
+    fn matches_name(&self, name: &str) -> bool {
         self.name == name || self.nodes.iter().any(|node| node.name == name)
     }
 
@@ -31,19 +31,19 @@ impl Process {
     }
 }
 
-/// Groups the nodes of `config` into processes. `written` is the original configuration, before its
+/// Groups the nodes of `config` into processes. `original` is the configuration before its
 /// hosts were rewritten to this machine. Each of its hosts gets one process. If it has only one
 /// host, each node gets its own process.
-pub(super) fn processes(written: &Config, config: &Config) -> Vec<Process> {
-    let hosts: BTreeSet<&str> = written.nodes.iter().map(|node| node.host.as_str()).collect();
+pub(super) fn processes(original: &Config, config: &Config) -> Vec<Process> {
+    let hosts: BTreeSet<&str> = original.nodes.iter().map(|node| node.host.as_str()).collect();
     let mut processes = Vec::<(&str, Process)>::new();
-    for (NodeConfig { host, .. }, node) in written.nodes.iter().zip(&config.nodes) {
+    for (NodeConfig { host, .. }, node) in original.nodes.iter().zip(&config.nodes) {
         let same_host =
             processes.iter_mut().find(|(other_host, _)| hosts.len() > 1 && other_host == host);
         if let Some((_, process)) = same_host {
             process.nodes.push(node.clone());
         } else {
-            let machine = written.machine_of(&node.name).map(|it| it.name.clone());
+            let machine = original.machine_of(&node.name).map(|it| it.name.clone());
             processes.push((host, Process::of(node, machine)));
         }
     }
@@ -71,7 +71,7 @@ pub(super) fn follow(processes: &mut Vec<Process>, live: &Config) {
 
 /// Returns the names of the processes of the machine `name`, or just `name` if there is no such
 /// machine.
-pub(super) fn meant(processes: &[Process], name: &str) -> Vec<String> {
+pub(super) fn resolve_name(processes: &[Process], name: &str) -> Vec<String> {
     let on_machine = processes.iter().filter(|process| process.machine.as_deref() == Some(name));
     let names: Vec<String> = on_machine.map(|process| process.name.clone()).collect();
     if names.is_empty() { vec![name.to_owned()] } else { names }
@@ -79,7 +79,7 @@ pub(super) fn meant(processes: &[Process], name: &str) -> Vec<String> {
 
 /// The process that is called `name`, or runs the node with this name.
 pub(super) fn find<'p>(processes: &'p [Process], name: &str) -> Option<&'p Process> {
-    processes.iter().find(|process| process.answers_to(name))
+    processes.iter().find(|process| process.matches_name(name))
 }
 
 #[cfg(test)]
@@ -87,35 +87,35 @@ mod tests {
     use super::*;
     use crate::connect::config::shipped_dev;
 
-    fn names(written: &Config) -> Vec<(String, String)> {
+    fn names(original: &Config) -> Vec<(String, String)> {
         let config = shipped_dev().unwrap();
-        let processes = processes(written, &config);
+        let processes = processes(original, &config);
         processes.iter().map(|it| (it.name.clone(), it.node_names())).collect()
     }
 
     #[test]
     fn each_host_has_a_process_unless_there_is_only_one() {
-        let mut written = shipped_dev().unwrap();
-        assert_eq!(names(&written).len(), 10, "all at 127.0.0.1");
-        for node in &mut written.nodes {
+        let mut original = shipped_dev().unwrap();
+        assert_eq!(names(&original).len(), 10, "all at 127.0.0.1");
+        for node in &mut original.nodes {
             node.host = format!("machine{}", u8::from(node.name.ends_with('2')));
         }
         let expected = [
             ("machine0", "proposer1,proposer3,acceptor1,acceptor3,learner1,client1"),
             ("machine1", "proposer2,acceptor2,learner2,client2"),
         ];
-        assert_eq!(names(&written), expected.map(|(name, nodes)| (name.into(), nodes.into())));
+        assert_eq!(names(&original), expected.map(|(name, nodes)| (name.into(), nodes.into())));
     }
 
     #[test]
     fn a_process_is_found_by_its_name_and_by_its_nodes() {
         let config = shipped_dev().unwrap();
-        let mut written = config.clone();
-        for node in &mut written.nodes {
+        let mut original = config.clone();
+        for node in &mut original.nodes {
             // The host of all other nodes has the same name as the node `client2`.
             node.host = if node.name == "client2" { "lonely" } else { "client2" }.to_owned();
         }
-        let processes = processes(&written, &config);
+        let processes = processes(&original, &config);
         let found = |name| find(&processes, name).map(|it| it.name.as_str());
         assert_eq!(found("learner1"), Some("proposer1"));
         assert_eq!([found("client2"), found("nobody")], [Some("client2"), None]);

@@ -14,7 +14,7 @@ use crate::connect::dev::folder::Folder;
 use crate::services::survey::survey;
 
 /// How often a starting cluster is checked.
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long to wait for the last nodes once the cluster serves.
 const STRAGGLERS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -31,7 +31,11 @@ const REJOINING: [Kind; 4] = [Kind::NoLeader, Kind::CutOff, Kind::ClientCutOff, 
 
 /// Waits until the cluster serves and `started` nodes are healthy, or until the timeout. Returns
 /// the last survey.
-pub(super) async fn first_service(client: &HttpClient, config: &Config, started: usize) -> Cluster {
+pub(super) async fn wait_until_serving(
+    client: &HttpClient,
+    config: &Config,
+    started: usize,
+) -> Cluster {
     let deadline = Instant::now() + START_TIMEOUT;
     let mut wait_until = deadline;
     loop {
@@ -44,13 +48,13 @@ pub(super) async fn first_service(client: &HttpClient, config: &Config, started:
         if now >= wait_until || (survey.serves() && survey.healthy() >= started) {
             return survey;
         }
-        sleep(LOOK_INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Waits until all nodes of `process` are healthy, its `child` exits, or `NODE_TIMEOUT` passes.
 /// Returns the reply to the start command.
-pub(super) async fn first_health(
+pub(super) async fn wait_until_healthy(
     client: &HttpClient,
     process: &Process,
     child: &Child,
@@ -64,7 +68,7 @@ pub(super) async fn first_health(
                 reply.is_ok_and(|reply| health_problem(&reply).is_none())
             };
             while !is_healthy().await {
-                sleep(LOOK_INTERVAL).await;
+                sleep(POLL_INTERVAL).await;
             }
         }
     };
@@ -85,12 +89,12 @@ pub(super) async fn first_health(
 /// Waits until the running nodes are connected and have a leader. After a loss of the quorum,
 /// client nodes reject writes at once until the next election. Without this wait, a script's first
 /// write after `paxosd dev start` would fail.
-pub(super) async fn rejoined(client: &HttpClient, config: &Config) {
+pub(super) async fn wait_until_rejoined(client: &HttpClient, config: &Config) {
     loop {
         let findings = survey(client, config, &Env::new()).await.findings;
         if !findings.iter().any(|found| REJOINING.iter().any(|kind| kind.word() == found.kind)) {
             return;
         }
-        sleep(LOOK_INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }

@@ -15,11 +15,11 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::child::{Child, Ended};
+use super::child::{Child, Exited};
 use super::page::{self, Paused};
 use super::ports;
 use super::process::{self, Process};
-use super::readiness::{first_health, first_service, rejoined};
+use super::readiness::{wait_until_healthy, wait_until_rejoined, wait_until_serving};
 use super::stopping::{STOP_TIMEOUT, Signals, ask_to_stop, stop_in_order};
 use crate::connect::config::{no_such_node, shipped_dev};
 use crate::connect::dev::control::{self, Asked, Reply, Request};
@@ -36,7 +36,7 @@ const REJOIN_TIMEOUT: Duration = Duration::from_secs(5);
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The capacity of the channel for exit notices, enough for all nodes to exit at once.
-const ENDS_MAX: usize = 99;
+const EXITS_MAX: usize = 99;
 
 /// The inputs of the supervisor, prepared before any process starts.
 pub(super) struct Parts {
@@ -51,18 +51,18 @@ struct Supervisor {
     folder: Folder,
     config: Config,
     /// Publishes changes of `config` to the web page.
-    shown: watch::Sender<Config>,
+    config_updates: watch::Sender<Config>,
     processes: Vec<Process>,
     colour: bool,
     /// The most recently started child for each process name.
     children: BTreeMap<String, Child>,
     /// The ids of the processes that the user has asked to stop or kill. Their exit is not reported
     /// as unexpected.
-    doomed: BTreeSet<u32>,
+    expected_exits: BTreeSet<u32>,
     paused: Paused,
     /// The address of the cluster's web page.
     page: Option<Address>,
-    ended: mpsc::Sender<Ended>,
+    ended: mpsc::Sender<Exited>,
     client: HttpClient,
     tasks: TaskTracker,
 }
@@ -88,19 +88,19 @@ pub(super) async fn run(
     let (orders, requests) = mpsc::channel(control::ORDERS_MAX);
     let listener = control::listen(&folder)?;
     let serving = tokio::spawn(control::serve(listener, orders.clone(), tasks.clone()));
-    let (ended, exits) = mpsc::channel(ENDS_MAX);
+    let (ended, exits) = mpsc::channel(EXITS_MAX);
     let closing = CancellationToken::new();
     let paused = Paused::default();
-    let (shown, live) = watch::channel(config.clone());
+    let (config_updates, live) = watch::channel(config.clone());
     let page = page::start(live, &client, paused.clone(), orders, closing.clone(), &tasks).await;
     let mut supervisor = Supervisor {
         folder,
         config,
-        shown,
+        config_updates,
         processes,
         colour,
         children: BTreeMap::new(),
-        doomed: BTreeSet::new(),
+        expected_exits: BTreeSet::new(),
         paused,
         page,
         ended,
@@ -179,7 +179,7 @@ impl Supervisor {
         &mut self,
         signals: &mut Signals,
         mut requests: mpsc::Receiver<Asked>,
-        mut exits: mpsc::Receiver<Ended>,
+        mut exits: mpsc::Receiver<Exited>,
     ) -> Stop {
         let started = Instant::now();
         let client = self.client.clone();
@@ -187,7 +187,7 @@ impl Supervisor {
         let running =
             self.processes.iter().filter(|process| self.children.contains_key(&process.name));
         let count = running.map(|process| process.nodes.len()).sum();
-        let mut startup = std::pin::pin!(first_service(&client, &config, count));
+        let mut startup = std::pin::pin!(wait_until_serving(&client, &config, count));
         let mut has_started = false;
         loop {
             tokio::select! {
@@ -202,7 +202,7 @@ impl Supervisor {
                     Request::Status => drop(reply.send(Reply::done(self.processes()))),
                 },
                 Some(end) = exits.recv() => {
-                    self.on_end(&end);
+                    self.on_exit(&end);
                     if !has_started && self.children.is_empty() {
                         return Stop::Failed;
                     }
@@ -219,8 +219,8 @@ impl Supervisor {
 
     /// Forgets a child that has exited, and reports the exit. An unexpected exit is shown with the
     /// end of its log.
-    fn on_end(&mut self, end: &Ended) {
-        let Ended { name, pid, log_start, status } = end;
+    fn on_exit(&mut self, end: &Exited) {
+        let Exited { name, pid, log_start, status } = end;
         // The node may have been started again in the meantime.
         if self.children.get(name).is_some_and(|child| child.pid == *pid) {
             self.children.remove(name);
@@ -228,7 +228,7 @@ impl Supervisor {
             // The file would name a process that does not exist any more.
             drop(fs::remove_file(self.folder.pid_file(name)));
         }
-        if self.doomed.remove(pid) {
+        if self.expected_exits.remove(pid) {
             return say(&format!("{name} (pid {pid}) has ended, as requested: {status}"));
         }
         let mut text = format!("{name} (pid {pid}) has ended unexpectedly: {status}");
@@ -247,7 +247,7 @@ impl Supervisor {
         order: fn(&mut Self, &str, oneshot::Sender<Reply>),
     ) {
         let mut parts = Vec::new();
-        for name in process::meant(&self.processes, name) {
+        for name in process::resolve_name(&self.processes, name) {
             let (reply, replied) = oneshot::channel();
             order(self, &name, reply);
             parts.push(replied);
@@ -263,16 +263,16 @@ impl Supervisor {
     /// Starts the process of `name`. Replies when it has rejoined the cluster, has exited, or a
     /// timeout has passed.
     fn start(&mut self, name: &str, reply: oneshot::Sender<Reply>) {
-        match self.begin(name) {
+        match self.try_spawn(name) {
             Ok((child, process)) => {
                 say(&format!("{} (pid {}) has started", child.name, child.pid));
                 let client = self.client.clone();
                 let folder = self.folder.clone();
                 let config = self.config.clone();
                 self.tasks.spawn(async move {
-                    let started = first_health(&client, &process, &child, &folder).await;
+                    let started = wait_until_healthy(&client, &process, &child, &folder).await;
                     tokio::select! {
-                        () = rejoined(&client, &config) => {}
+                        () = wait_until_rejoined(&client, &config) => {}
                         _ = child.end() => {}
                         () = sleep(REJOIN_TIMEOUT) => {}
                     }
@@ -284,21 +284,21 @@ impl Supervisor {
     }
 
     /// Reloads the configuration file, because the user may have added a node.
-    fn follow_file(&mut self) -> Result<(), Failure> {
+    fn reload_config(&mut self) -> Result<(), Failure> {
         let config = Config::load(&self.folder.config_file(), &Env::new())?;
         folder::check_names(&config)?;
         certs::for_added(&self.folder.dir().join(folder::TLS), &config)?;
         process::follow(&mut self.processes, &config);
-        self.shown.send_replace(config.clone());
+        self.config_updates.send_replace(config.clone());
         self.config = config;
         Ok(())
     }
 
     /// Spawns the process of `name`. The error is the reply if nothing is spawned, which is a
     /// success if the process already runs.
-    fn begin(&mut self, name: &str) -> Result<(Child, Process), Reply> {
+    fn try_spawn(&mut self, name: &str) -> Result<(Child, Process), Reply> {
         // An invalid file is a refusal, because the node could not start with it either.
-        self.follow_file().map_err(|failure| Reply::refused(failure.to_string()))?;
+        self.reload_config().map_err(|failure| Reply::refused(failure.to_string()))?;
         let Some(process) = process::find(&self.processes, name).cloned() else {
             return Err(Reply::refused(no_such_node(&self.config, name)));
         };
@@ -314,7 +314,7 @@ impl Supervisor {
     }
 
     fn kill(&mut self, name: &str, reply: oneshot::Sender<Reply>) {
-        let child = match self.doom(name) {
+        let child = match self.expect_exit(name) {
             Ok(child) => child,
             Err(refusal) => return drop(reply.send(refusal)),
         };
@@ -327,7 +327,7 @@ impl Supervisor {
     }
 
     fn stop(&mut self, name: &str, reply: oneshot::Sender<Reply>) {
-        let child = match self.doom(name) {
+        let child = match self.expect_exit(name) {
             Ok(child) => child,
             Err(refusal) => return drop(reply.send(refusal)),
         };
@@ -348,13 +348,13 @@ impl Supervisor {
     }
 
     /// Records that the process of `name` is expected to exit, and returns its child.
-    fn doom(&mut self, name: &str) -> Result<Child, Reply> {
+    fn expect_exit(&mut self, name: &str) -> Result<Child, Reply> {
         if process::find(&self.processes, name).is_none() {
             return Err(Reply::refused(no_such_node(&self.config, name)));
         }
         let child = self.running(name).cloned();
         let child = child.ok_or_else(|| Reply::refused(format!("{name} is not running")))?;
-        self.doomed.insert(child.pid);
+        self.expected_exits.insert(child.pid);
         Ok(child)
     }
 
@@ -390,7 +390,7 @@ impl Supervisor {
     /// Returns the running child that is called `name`, or that runs the node `name`.
     fn running(&self, name: &str) -> Option<&Child> {
         let process = process::find(&self.processes, name)?;
-        self.children.get(&process.name).filter(|child| child.runs())
+        self.children.get(&process.name).filter(|child| child.is_running())
     }
 
     /// Returns the output of `paxosd dev status`: a table of the nodes and their process ids.
@@ -414,7 +414,7 @@ impl Supervisor {
     /// A second signal kills them at once.
     async fn stop_all(&mut self, signals: &mut Signals) -> Vec<String> {
         let running: Vec<Child> =
-            self.children.values().filter(|child| child.runs()).cloned().collect();
+            self.children.values().filter(|child| child.is_running()).cloned().collect();
         if !running.is_empty() {
             let processes =
                 running.iter().filter_map(|child| process::find(&self.processes, &child.name));
@@ -425,7 +425,7 @@ impl Supervisor {
             () = stop_in_order(&running, &self.processes) => {}
             () = signals.next() => {}
         }
-        let survivors: Vec<&Child> = running.iter().filter(|child| child.runs()).collect();
+        let survivors: Vec<&Child> = running.iter().filter(|child| child.is_running()).collect();
         for child in &survivors {
             child.signal(Signal::KILL);
         }

@@ -62,7 +62,7 @@ impl Objects {
     }
 
     /// Returns the names of the nodes of `role` that have a `PersistentVolumeClaim`.
-    pub(super) fn claimants(&self, role: &str) -> Vec<&str> {
+    pub(super) fn nodes_with_claims(&self, role: &str) -> Vec<&str> {
         let claims = self.of_kind("PersistentVolumeClaim");
         let claims = claims.filter(|object| text(object, "/metadata/labels/role") == role);
         claims.filter_map(|object| name(object).strip_suffix("-data")).collect()
@@ -100,7 +100,7 @@ impl<'o> Pod<'o> {
 
     /// Returns whether the pod takes more variables from a Secret or a `ConfigMap`, through
     /// `envFrom`.
-    pub(super) fn has_hidden_variables(self) -> bool {
+    pub(super) fn has_env_from(self) -> bool {
         !list(self.container(), "/envFrom").is_empty()
     }
 

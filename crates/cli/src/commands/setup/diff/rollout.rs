@@ -58,7 +58,7 @@ impl Records {
                     records.add(&["secret", new.name, secret]);
                 }
             }
-            if old.is_some_and(Pod::has_hidden_variables) && !new.has_hidden_variables() {
+            if old.is_some_and(Pod::has_env_from) && !new.has_env_from() {
                 records.add(&["weakens", new.name, "envFrom"]);
             }
             let new_config = match wanted.read_as(new) {
@@ -91,7 +91,7 @@ impl Records {
             }
         }
         if wanted.pods().any(|new| running.pod(new.name).is_some()) {
-            records.entrances(running, wanted);
+            records.external_access(running, wanted);
         } else {
             records.kept_volumes(running, wanted);
         }
@@ -145,7 +145,7 @@ impl Records {
     }
 
     /// Adds `publishes` records if a namespace that was not exposed becomes reachable from outside.
-    fn entrances(&mut self, running: &Objects, wanted: &Objects) {
+    fn external_access(&mut self, running: &Objects, wanted: &Objects) {
         let ways = ["NodePort", "LoadBalancer", "Ingress"];
         let is_closed = !ways.iter().any(|way| running.publishes(way));
         for way in ways.into_iter().filter(|way| is_closed && wanted.publishes(way)) {
@@ -158,7 +158,7 @@ impl Records {
     fn kept_volumes(&mut self, running: &Objects, wanted: &Objects) {
         let old_config = wanted.pods().find_map(|pod| running.config_of(pod));
         for role in [Role::Acceptor, Role::Learner] {
-            let mut kept = running.claimants(role.as_str());
+            let mut kept = running.nodes_with_claims(role.as_str());
             // The claim of a node that was removed earlier does not count.
             kept.retain(|name| {
                 old_config.as_ref().is_none_or(|old_config| old_config.named(name).is_some())

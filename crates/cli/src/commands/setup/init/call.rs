@@ -21,7 +21,7 @@ use crate::services::member_calls::{CallFailure, call};
 
 /// The name of a marker file in `admin`. It exists while the cluster may have a machine that the
 /// administrator's configuration does not list yet.
-pub(super) const UNFINISHED: &str = "adding";
+pub(super) const UNFINISHED_MARKER: &str = "adding";
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -36,10 +36,10 @@ pub(super) fn add(
 ) -> Result<Option<Vec<Machine>>, Failure> {
     let wanted: Option<Vec<_>> = wanted.iter().map(MachineConfig::line).collect();
     let Some(wanted) = wanted else { return Ok(None) };
-    let marker = admin.join(UNFINISHED);
+    let marker = admin.join(UNFINISHED_MARKER);
     let is_repeated = marker.exists();
     let mut added = Vec::new();
-    files::write(admin, UNFINISHED, "The last `init` has not finished. Run it again.\n")?;
+    files::write(admin, UNFINISHED_MARKER, "The last `init` has not finished. Run it again.\n")?;
     let mut replaces = leaving.and_then(|name| old.machine(name)).map(MachineConfig::number);
     for line in wanted {
         // Derive the id from the inputs, so that a repeated command finds its earlier entry instead

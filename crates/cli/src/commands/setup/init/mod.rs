@@ -42,8 +42,9 @@ const VARIABLES: [(&str, &str); 3] =
     [("CONFIG", CONFIG), ("CA_FILE", "tls/ca.crt"), ("TOKEN_FILE", "token")];
 
 /// The text of the join marker, the file that stops a machine from founding a new cluster.
-const JOINS: &str = "While this file lies beside the configuration, this machine only joins a \
-                     cluster.\nIt forms no empty one. A backup can be restored on it.\n";
+const JOIN_MARKER_TEXT: &str = "While this file lies beside the configuration, this machine only \
+                                joins a cluster.\nIt forms no empty one. A backup can be restored \
+                                on it.\n";
 
 /// Writes the files, and prints the next commands.
 pub(crate) fn init(options: &InitOptions) -> Result<(), Failure> {
@@ -73,7 +74,7 @@ fn create_or_extend(args: &InitArgs) -> Result<(), Failure> {
         let dir = args.dir.join(&machine.name);
         create_machine(&admin, &dir, machine, &config)?;
         if !is_new {
-            let text = format!("{JOINS}{}", peers.as_deref().unwrap_or_default());
+            let text = format!("{JOIN_MARKER_TEXT}{}", peers.as_deref().unwrap_or_default());
             files::write(&dir, &Config::join_marker_name(&machine.name), &text)?;
         }
     }
@@ -84,17 +85,17 @@ fn create_or_extend(args: &InitArgs) -> Result<(), Failure> {
         let dir = args.dir.join(name);
         let others = if peers.is_some() { added } else { &[] };
         create_dir(&dir)?;
-        let text = format!("{JOINS}{}", peer_lines(&config, others));
+        let text = format!("{JOIN_MARKER_TEXT}{}", peer_lines(&config, others));
         files::write(&dir, &Config::join_marker_name(name), &text)?;
     }
     for dir in kept.iter().map(|machine| args.dir.join(&machine.name)).filter(|dir| dir.is_dir()) {
         files::write(&dir, CONFIG, config.text())?;
     }
-    numbers::note(&args.dir, &config)?;
+    numbers::record(&args.dir, &config)?;
     // Write the administrator's configuration last, so that it lists the machines only when they
     // have their files.
     files::write(&admin, CONFIG, config.text())?;
-    fs::remove_file(admin.join(call::UNFINISHED)).ok();
+    fs::remove_file(admin.join(call::UNFINISHED_MARKER)).ok();
     // If the running cluster has added the machines itself, the others need no new file.
     let outdated = if peers.is_some() { &[] } else { kept };
     output::line(&next_steps(&args.dir, lone, outdated, added, is_new))

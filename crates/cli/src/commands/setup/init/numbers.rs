@@ -30,7 +30,7 @@ pub(super) fn last(dir: &Path, config: &Config) -> u64 {
 
 /// Records the highest machine number of the cluster in `dir`. `config` must already list the new
 /// machines.
-pub(super) fn note(dir: &Path, config: &Config) -> Result<(), Failure> {
+pub(super) fn record(dir: &Path, config: &Config) -> Result<(), Failure> {
     files::write(&dir.join("admin"), LAST_NUMBER, &format!("{}\n", last(dir, config)))
 }
 
@@ -100,7 +100,7 @@ mod tests {
         fs::create_dir_all(dir.path().join("admin/tls")).unwrap();
         let of = |hosts: &[String]| file::create("c", "paxos", hosts).unwrap();
         let hosts = ["a", "b", "c"].map(str::to_owned);
-        note(dir.path(), &of(&hosts)).unwrap();
+        record(dir.path(), &of(&hosts)).unwrap();
         assert_eq!(last(dir.path(), &of(&hosts[..1])), 3);
         fs::write(dir.path().join("admin/tls/machine30.crt"), "").unwrap();
         assert_eq!(last(dir.path(), &of(&hosts)), 30);

@@ -8,7 +8,7 @@ use std::{fs, io};
 use paxosd_config::{Config, MachineConfig};
 use paxosd_core::backup::archive::DRILL;
 
-use super::{CONFIG, ENABLE, JOINS, TOKENS, create_machine, file, load, write_env};
+use super::{CONFIG, ENABLE, JOIN_MARKER_TEXT, TOKENS, create_machine, file, load, write_env};
 use crate::args::InitArgs;
 use crate::output::exit::{Exit, Failure};
 use crate::output::{self, for_shell};
@@ -17,7 +17,7 @@ use crate::services::files::{self, ETC, create_dir};
 use crate::services::{certs, token};
 
 /// The file in `admin` that keeps the configuration from before the last change of the hosts.
-const BEFORE: &str = "before.yaml";
+const PREVIOUS_CONFIG: &str = "before.yaml";
 
 /// Writes the files, and prints the next commands.
 pub(super) fn prepare(args: &InitArgs, is_drill: bool) -> Result<(), Failure> {
@@ -38,9 +38,9 @@ pub(super) fn prepare(args: &InitArgs, is_drill: bool) -> Result<(), Failure> {
     let dir = if is_drill { copy_for_drill(&args.dir)? } else { args.dir.clone() };
     let admin = dir.join("admin");
     if !is_drill && config.machines != old.machines {
-        files::write(&admin, BEFORE, old.text())?;
+        files::write(&admin, PREVIOUS_CONFIG, old.text())?;
         output::line(&format!(
-            "The machines have other hosts now. admin/{BEFORE} has the old ones."
+            "The machines have other hosts now. admin/{PREVIOUS_CONFIG} has the old ones."
         ))?;
     }
     // Write these two files first, so that the copy for a drill never points to the real cluster,
@@ -48,13 +48,13 @@ pub(super) fn prepare(args: &InitArgs, is_drill: bool) -> Result<(), Failure> {
     files::write(&admin, CONFIG, config.text())?;
     write_env(&admin)?;
     certs::for_machines(&admin.join("tls"), &config, &[])?;
-    let extra = further_files(&admin, &config)?;
+    let extra = extra_files(&admin, &config)?;
     for machine in &config.machines {
         let machine_dir = dir.join(&machine.name);
         create_machine(&admin, &machine_dir, machine, &config)?;
         // This marker names no peers. It overwrites any earlier marker, which would make the
         // machine contact the old cluster.
-        files::write(&machine_dir, &Config::join_marker_name(&machine.name), JOINS)?;
+        files::write(&machine_dir, &Config::join_marker_name(&machine.name), JOIN_MARKER_TEXT)?;
         extra.iter().try_for_each(|(name, text)| files::write(&machine_dir, name, text))?;
     }
     output::line(&callers(&admin)?)?;
@@ -115,7 +115,7 @@ fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
 /// Returns the names and contents of the optional files that the configuration refers to: the node
 /// key and the CA of the callers. The node key is generated anew, because the copy in `admin` may
 /// have been replaced on the machines since.
-fn further_files(admin: &Path, config: &Config) -> Result<Vec<(String, String)>, Failure> {
+fn extra_files(admin: &Path, config: &Config) -> Result<Vec<(String, String)>, Failure> {
     let name_of = |path: &str| {
         let is_beside = [ETC, ".", ""].map(Path::new).contains(&Path::new(path).parent()?);
         path.rsplit('/').next().filter(|_| is_beside).map(str::to_owned)

@@ -31,10 +31,10 @@ pub(crate) fn manifests(args: &ManifestsArgs, env: &Env) -> Result<(), Failure> 
     if let Some(name) = args.except.iter().find(|name| config.named(name).is_none()) {
         return Err(Failure::new(Exit::Usage, no_such_node(&config, name)));
     }
-    let mistakes = mistakes(&config);
-    if !mistakes.is_empty() {
+    let problems = problems(&config);
+    if !problems.is_empty() {
         let title = format!("{} cannot run on Kubernetes:", args.config.display());
-        return Err(Failure::new(Exit::Error, mistakes.join("\n  ")).about(&title));
+        return Err(Failure::new(Exit::Error, problems.join("\n  ")).about(&title));
     }
     let file: serde_yaml::Value = serde_yaml::from_str(config.text()).unwrap_or_default();
     if file.get("keys").is_some_and(|keys| keys.get("max_bytes").is_none()) {
@@ -83,22 +83,22 @@ fn is_outdated(path: &Path, header: &str) -> Result<bool, Failure> {
 
 /// Returns a message for each setting that is valid on plain machines, but would not work in these
 /// pods.
-fn mistakes(config: &Config) -> Vec<String> {
+fn problems(config: &Config) -> Vec<String> {
     if !config.machines.is_empty() {
         return vec!["these manifests need `nodes`; for `machines`, use the Helm chart".to_owned()];
     }
-    let mut mistakes: Vec<String> = config.nodes.iter().filter_map(mistake_of).collect();
+    let mut problems: Vec<String> = config.nodes.iter().filter_map(problem_of).collect();
     if config.name.is_some() {
-        mistakes.push("remove `name`: all pods share this file".to_owned());
+        problems.push("remove `name`: all pods share this file".to_owned());
     }
     let is_any = |host: &str| host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
     if !config.listen_address.as_deref().is_none_or(is_any) {
-        mistakes.push("remove `listen_address`: each pod has its own address".to_owned());
+        problems.push("remove `listen_address`: each pod has its own address".to_owned());
     }
-    mistakes
+    problems
 }
 
-fn mistake_of(NodeConfig { name, host, .. }: &NodeConfig) -> Option<String> {
+fn problem_of(NodeConfig { name, host, .. }: &NodeConfig) -> Option<String> {
     let is_reserved = YAML_WORDS.contains(&name.as_str())
         || ["-services", "-external"].iter().any(|end| name.ends_with(end))
         || ["archive", "backup", "restore"].contains(&name.as_str());

@@ -32,7 +32,7 @@ impl KeyLines {
         if path == Path::new("-") {
             let mut input = BufReader::new(io::stdin());
             if input.fill_buf().map_err(failed)?.is_empty() {
-                return Err(empty("standard input"));
+                return Err(empty_input_error("standard input"));
             }
             return Ok(Some(Self(Lines::new(Box::new(input)))));
         }
@@ -43,7 +43,7 @@ impl KeyLines {
         let mut head = Vec::new();
         open().and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut head)).map_err(failed)?;
         if head.is_empty() {
-            return Err(empty(&path.display().to_string()));
+            return Err(empty_input_error(&path.display().to_string()));
         }
         if !looks_like_json(&head) {
             return Ok(None);
@@ -71,7 +71,7 @@ impl KeyLines {
     }
 }
 
-fn empty(input: &str) -> Failure {
+fn empty_input_error(input: &str) -> Failure {
     Failure::new(Exit::Error, format!("{input} cannot be imported: it is empty"))
         .hint("check that the export or the snapshot has worked, and has found keys")
 }

@@ -54,16 +54,16 @@ struct Import<'a> {
     /// The TTL in seconds of each lease, by lease id.
     leases: BTreeMap<i64, i64>,
     /// The keys of the next transaction.
-    waiting: Vec<KeyValue>,
-    waiting_bytes: usize,
+    batch: Vec<KeyValue>,
+    batch_bytes: usize,
     /// The maximum number of keys in a batch. It is lowered when the cluster rejects a transaction
     /// for having too many operations.
     keys_max: usize,
     /// The keys with leases. They are written last, because a lease starts to run out when it is
     /// granted.
-    leased: BTreeMap<Bytes, KeyValue>,
+    leased_keys: BTreeMap<Bytes, KeyValue>,
     /// The `--prefix` values that no key has matched so far.
-    unmatched: Vec<&'a String>,
+    unmatched_prefixes: Vec<&'a String>,
     summary: Summary,
 }
 
@@ -80,14 +80,14 @@ pub(super) async fn import(args: &ImportArgs, env: &Env) -> Result<(), Failure> 
         return import_snapshot(args, env).await;
     };
     let mut import = Import::new(args, env).await?;
-    while let Some((key, ttl)) = lines.next().map_err(|failure| import.stopped(failure))? {
+    while let Some((key, ttl)) = lines.next().map_err(|failure| import.with_progress(failure))? {
         if let Some(ttl) = ttl {
             import.leases.insert(key.lease, ttl);
         }
         if !import.selects(&key.key) {
             continue;
         }
-        if import.has_lease(key.lease).await.map_err(|failure| import.stopped(failure))? {
+        if import.has_lease(key.lease).await.map_err(|failure| import.with_progress(failure))? {
             import.take(key).await?;
         } else {
             import.summary.expired += 1;
@@ -103,7 +103,7 @@ async fn import_snapshot(args: &ImportArgs, env: &Env) -> Result<(), Failure> {
     import.leases.clone_from(saved.leases());
     import.summary.revision = saved.revision();
     if !args.dry_run {
-        import.raise_revision().await.map_err(|failure| import.stopped(failure))?;
+        import.raise_revision().await.map_err(|failure| import.with_progress(failure))?;
     }
     for key in saved.keys().map_err(broken)? {
         let key = key.map_err(broken)?;
@@ -152,18 +152,18 @@ impl<'a> Import<'a> {
             client: gateways.client(&args.gateways, env)?,
             request_bytes_max: limits.unwrap_or_else(|| Limits::default().request_bytes),
             leases: BTreeMap::new(),
-            waiting: Vec::new(),
-            waiting_bytes: 0,
+            batch: Vec::new(),
+            batch_bytes: 0,
             keys_max: KEYS_MAX,
-            leased: BTreeMap::new(),
-            unmatched: args.prefixes.iter().collect(),
+            leased_keys: BTreeMap::new(),
+            unmatched_prefixes: args.prefixes.iter().collect(),
             summary: Summary::default(),
         })
     }
 
     /// Returns whether `--prefix` selects `key`, and marks the prefixes that match it as used.
     fn selects(&mut self, key: &[u8]) -> bool {
-        self.unmatched.retain(|prefix| !key.starts_with(prefix.as_bytes()));
+        self.unmatched_prefixes.retain(|prefix| !key.starts_with(prefix.as_bytes()));
         let prefixes = &self.args.prefixes;
         prefixes.is_empty() || prefixes.iter().any(|prefix| key.starts_with(prefix.as_bytes()))
     }
@@ -172,28 +172,29 @@ impl<'a> Import<'a> {
     async fn take(&mut self, key: KeyValue) -> Result<(), Failure> {
         // JSON lines can repeat a key. With `--overwrite` the last occurrence wins, and otherwise
         // the first.
-        if !self.args.overwrite && self.leased.contains_key(&key.key) {
+        if !self.args.overwrite && self.leased_keys.contains_key(&key.key) {
             self.summary.kept += 1;
             return Ok(());
         }
-        self.leased.remove(&key.key);
+        self.leased_keys.remove(&key.key);
         if key.lease == 0 {
             return self.add(key).await;
         }
-        self.leased.insert(key.key.clone(), key);
+        self.leased_keys.insert(key.key.clone(), key);
         Ok(())
     }
 
     /// Writes the last batch and the keys with leases, and prints the summary.
     async fn finish(mut self) -> Result<(), Failure> {
-        self.write().await?;
+        self.flush_batch().await?;
         // Keys with leases may be the queue of a lock, in which the oldest key holds the lock. So
         // write each in a revision of its own, in the original order.
-        let mut leased: Vec<KeyValue> = mem::take(&mut self.leased).into_values().collect();
-        leased.sort_by_key(|key| key.create_revision);
-        let used: BTreeSet<i64> = leased.iter().map(|key| key.lease).collect();
+        let mut leased_keys: Vec<KeyValue> =
+            mem::take(&mut self.leased_keys).into_values().collect();
+        leased_keys.sort_by_key(|key| key.create_revision);
+        let used: BTreeSet<i64> = leased_keys.iter().map(|key| key.lease).collect();
         let mut expired_leases = BTreeSet::new();
-        for key in leased {
+        for key in leased_keys {
             let lease = key.lease;
             if expired_leases.contains(&lease) || !self.write_leased(key).await? {
                 expired_leases.insert(lease);
@@ -204,7 +205,7 @@ impl<'a> Import<'a> {
         // `--prefix`, skip the leases that no imported key uses.
         self.leases.retain(|id, _| self.args.prefixes.is_empty() || used.contains(id));
         for id in self.leases.clone().into_keys() {
-            self.lease(id).await.map_err(|failure| self.stopped(failure))?;
+            self.ensure_lease(id).await.map_err(|failure| self.with_progress(failure))?;
         }
         self.report()
     }
@@ -214,7 +215,7 @@ impl<'a> Import<'a> {
     async fn write_leased(&mut self, key: KeyValue) -> Result<bool, Failure> {
         let lease = key.lease;
         self.add(key).await?;
-        let Err(failure) = self.write().await else { return Ok(true) };
+        let Err(failure) = self.flush_batch().await else { return Ok(true) };
         let has_ended = self.summary.leases.contains(&lease)
             && matches!(self.granted_ttl(lease).await, Ok(None));
         if has_ended { Ok(false) } else { Err(failure) }
@@ -284,29 +285,27 @@ impl<'a> Import<'a> {
             return Ok(());
         }
         // JSON lines can repeat a key, but one transaction cannot write a key twice.
-        let is_repeated = self.waiting.iter().any(|other| other.key == key.key);
-        if is_repeated
-            || self.waiting.len() >= self.keys_max
-            || self.waiting_bytes + bytes > BYTES_MAX
+        let is_repeated = self.batch.iter().any(|other| other.key == key.key);
+        if is_repeated || self.batch.len() >= self.keys_max || self.batch_bytes + bytes > BYTES_MAX
         {
-            self.write().await?;
+            self.flush_batch().await?;
         }
-        self.waiting_bytes += bytes;
-        self.waiting.push(key);
+        self.batch_bytes += bytes;
+        self.batch.push(key);
         Ok(())
     }
 
     /// Writes the current batch, if it is not empty.
-    async fn write(&mut self) -> Result<(), Failure> {
-        self.waiting_bytes = 0;
-        let keys = mem::take(&mut self.waiting);
+    async fn flush_batch(&mut self) -> Result<(), Failure> {
+        self.batch_bytes = 0;
+        let keys = mem::take(&mut self.batch);
         let Some(first) = keys.first().map(name_of) else { return Ok(()) };
-        let written = self.write_all(keys).await;
-        written.map_err(|failure| self.stopped(failure.about(&format!("at the key {first}"))))
+        let written = self.write_keys(keys).await;
+        written.map_err(|failure| self.with_progress(failure.about(&format!("at the key {first}"))))
     }
 
     /// Adds the progress of the import to `failure`, and a hint on how to resume.
-    fn stopped(&self, failure: Failure) -> Failure {
+    fn with_progress(&self, failure: Failure) -> Failure {
         let imported = counted(self.summary.imported, "new key");
         let failure = failure.about(&format!("stopped after {imported}"));
         failure.also_hint("then import the file again: it continues")
@@ -314,9 +313,9 @@ impl<'a> Import<'a> {
 
     /// Creates `keys`. Those that exist already are compared, and with `--overwrite` replaced if
     /// they differ.
-    async fn write_all(&mut self, mut keys: Vec<KeyValue>) -> Result<(), Failure> {
+    async fn write_keys(&mut self, mut keys: Vec<KeyValue>) -> Result<(), Failure> {
         for key in &mut keys {
-            key.lease = self.lease(key.lease).await?;
+            key.lease = self.ensure_lease(key.lease).await?;
         }
         let (created, existing) = self.apply(Step::Create, keys).await?;
         for key in &created {
@@ -342,7 +341,8 @@ impl<'a> Import<'a> {
         keys: Vec<KeyValue>,
     ) -> Result<(Vec<KeyValue>, Vec<KeyValue>), Failure> {
         let mut together = self.apply_together(step, &keys).await?.into_iter();
-        let (mut succeeded, mut failed) = (Vec::new(), Vec::new());
+        let mut succeeded = Vec::new();
+        let mut failed = Vec::new();
         for key in keys {
             let has_succeeded = match together.next() {
                 Some(has_succeeded) => Some(has_succeeded),
@@ -408,7 +408,7 @@ impl<'a> Import<'a> {
     /// Returns the lease to attach to a key whose lease in the file is `id`. If the cluster does
     /// not have that lease, grants it with its full TTL. Returns 0 (no lease) if the lease had
     /// already expired in etcd.
-    async fn lease(&mut self, id: i64) -> Result<i64, Failure> {
+    async fn ensure_lease(&mut self, id: i64) -> Result<i64, Failure> {
         let Some(ttl) = self.leases.get(&id).copied() else { return Ok(0) };
         let is_unchecked = !self.summary.leases.contains(&id) && !self.args.dry_run;
         if is_unchecked && self.granted_ttl(id).await?.is_some() {
@@ -427,7 +427,7 @@ impl<'a> Import<'a> {
             Format::Json => output::line(&json!(self.summary).to_string())?,
             Format::Text => output::line(&self.summary.text(self.args.dry_run))?,
         }
-        for prefix in &self.unmatched {
+        for prefix in &self.unmatched_prefixes {
             let prefix = output::printable(prefix);
             output::complain(&format!("warning: no key of the file begins with `{prefix}`"));
         }
