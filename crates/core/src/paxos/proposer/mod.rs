@@ -12,31 +12,51 @@
 //! - `format` raises the format version, `quota` sets the size of the store of keys, and `space`
 //!   knows whose disks are full.
 
+#[path = "phase/leading/accept.rs"]
 mod accept;
+#[path = "phase/leading/calls.rs"]
 mod calls;
+#[path = "phase/leading/change.rs"]
 mod change;
 mod config;
+#[path = "shared/distance.rs"]
 mod distance;
+#[path = "phase/asking.rs"]
 mod election;
+#[path = "phase/transition.rs"]
 mod epoch;
+#[path = "shared/file.rs"]
 mod file;
+#[path = "phase/leading/control.rs"]
 mod format;
+#[path = "phase/formation.rs"]
 mod formation;
 mod invariants;
+#[path = "shared/leadership.rs"]
 mod leadership;
+#[path = "phase/messages.rs"]
 mod messages;
+#[path = "phase/preparing.rs"]
 mod prepare;
+#[path = "shared/queue.rs"]
 mod queue;
 mod quota;
+#[path = "phase/leading/reconfiguration.rs"]
 mod reconfiguration;
+#[path = "shared/space.rs"]
 mod space;
+#[path = "phase/leading/spares.rs"]
 mod spares;
+#[path = "shared/stalls.rs"]
 mod stalls;
 mod status;
+#[path = "shared/stuck.rs"]
 mod stuck;
+#[path = "shared/submissions.rs"]
 mod submissions;
 #[cfg(test)]
 mod tests;
+#[path = "shared/voters.rs"]
 mod voters;
 
 use std::collections::BTreeSet;
