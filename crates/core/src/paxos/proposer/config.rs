@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::Effect;
 use crate::paxos::message::{Outbound, ToProposer};
 use crate::types::{
-    AcceptorId, Ballot, Epoch, FormatVersion, Incarnation, Instant, LearnerId, LogLimits, NodeId,
+    AcceptorId, Ballot, FormatVersion, Incarnation, Instant, LearnerId, LogLimits, NodeId,
     ProposerId,
 };
 
@@ -98,23 +98,5 @@ impl Peers {
         let others = self.proposers.iter().filter(move |it| **it != ballot.proposer);
         others
             .map(move |&to| Effect::Send(Outbound::Proposer(to, ToProposer::Heartbeat { ballot })))
-    }
-
-    /// The learner that counts the votes, so that acceptors do not have to send them to every
-    /// learner. The leader tells the other learners what is chosen. Callers wait for this learner,
-    /// so one near the leader is preferred, and then one of the epoch: one that joined later may be
-    /// far away. Returns `None` if the leader cannot reach all learners.
-    pub(super) fn counting_learner(
-        &self,
-        epoch: &Epoch,
-        up: &BTreeSet<NodeId>,
-    ) -> Option<LearnerId> {
-        let is_up = |learner: &LearnerId| up.contains(&learner.node());
-        let near = self.learners.iter().find(|learner| self.near.contains(&learner.node()));
-        let of_epoch = self.learners.intersection(&epoch.learners).next();
-        near.or(of_epoch)
-            .or(self.learners.first())
-            .copied()
-            .filter(|_| self.learners.iter().all(is_up))
     }
 }

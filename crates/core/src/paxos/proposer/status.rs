@@ -1,10 +1,12 @@
-//! What a proposer says about itself: on status pages, and to a gateway that it refuses.
+//! Reports the state of a proposer to its host, for status pages and metrics.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use super::{ChangeStatus, Leading, Phase, Proposer};
-use crate::paxos::message::RejectReason;
-use crate::types::{AcceptorId, Ballot, EpochId, FormatVersion, Instant, Slot};
+use super::phase::{Leading, Phase, Pipeline};
+use super::{ChangeStatus, Proposer};
+use crate::paxos::edits::KnownFile;
+use crate::types::{AcceptorId, Ballot, Epoch, EpochId, FormatVersion, Instant, Membership, Slot};
 
 /// The state of a proposer, for status pages and metrics.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,61 +56,71 @@ pub struct Current {
 }
 
 impl Proposer {
-    /// The current state, for status pages and metrics.
+    /// Returns the current state, for status pages and metrics.
     #[must_use]
     pub fn status(&self, now: Instant) -> ProposerStatus {
-        let leading = match &self.phase {
-            Phase::Leading(leading) => Some(leading),
-            Phase::Forming(_)
-            | Phase::Following { .. }
-            | Phase::Asking { .. }
-            | Phase::Preparing(_)
-            | Phase::Left => None,
-        };
+        let Self { shared, phase } = self;
+        let leading = phase.as_leading();
+        let pipeline = leading.map(Leading::pipeline);
+        let acceptors = phase.acceptors(shared);
+        let given_up = || shared.change_history.given_up().cloned();
         ProposerStatus {
             is_leader: leading.is_some(),
-            is_settled: leading.is_some_and(Leading::is_settled),
-            in_election: matches!(self.phase, Phase::Asking { .. } | Phase::Preparing(_)),
-            leader: leading.map(|leading| leading.ballot).or_else(|| self.leader(now)),
+            is_settled: pipeline.is_some_and(Pipeline::has_chosen_own_slot),
+            in_election: matches!(phase, Phase::Asking(_) | Phase::Preparing(_)),
+            leader: leading.map(Leading::ballot).or_else(|| shared.live_leader(now)),
             epoch: self.epoch(),
-            change: self.change_status(),
-            highest_round: self.highest_round,
-            first_unchosen: leading.map_or(self.chosen_through.next(), Leading::first_unchosen),
-            in_flight: leading.map_or(0, Leading::in_flight),
-            queued: self.queue.len() + self.early.len(),
-            current: leading.and_then(Leading::current),
-            format: self.formats.in_force().unwrap_or_default(),
-            acceptors: self
-                .membership
-                .as_ref()
-                .map_or(self.config.acceptors.len(), |m| m.epoch().acceptors.len()),
-            missing: self.missing(now),
+            change: leading.and_then(Leading::change_status).or_else(given_up),
+            highest_round: shared.leadership.highest_round(),
+            first_unchosen: pipeline
+                .map_or(shared.log.chosen_through().next(), Pipeline::first_unchosen),
+            in_flight: pipeline.map_or(0, Pipeline::unchosen_count),
+            queued: shared.submissions.len(),
+            current: leading
+                .and_then(|leading| leading.pipeline().newest_in_flight(leading.ballot())),
+            format: shared.log.format().unwrap_or_default(),
+            acceptors: self.formed().map_or(shared.config.acceptors.len(), |it| it.acceptors.len()),
+            missing: shared.missing_acceptors(now, &acceptors),
         }
     }
 
-    /// The acceptors that have not answered for a while, or do not vote.
-    pub(super) fn missing(&self, now: Instant) -> BTreeSet<AcceptorId> {
-        let timeout = self.config.settings.timeout * 3;
-        self.candidates()
-            .into_iter()
-            .filter(|acceptor| {
-                !self.up.contains(&acceptor.node()) || !self.voters.answers(now, *acceptor, timeout)
-            })
-            .collect()
+    /// Returns the id of the current epoch, if it is known.
+    #[must_use]
+    pub fn epoch(&self) -> Option<EpochId> {
+        self.shared.cluster.known_membership().map(Membership::id)
     }
 
-    /// The reason why this proposer cannot propose commands now.
-    pub(super) fn reject_reason(&self, now: Instant) -> RejectReason {
-        if let Some(leader) = self.leader(now) {
-            return RejectReason::NotLeader { leader: Some(leader.proposer) };
-        }
-        let acceptors = self.candidates().len();
-        let need = self.membership.as_ref().map_or(acceptors, |m| m.quorum().phase1());
-        let missing = self.missing(now);
-        let have = acceptors - missing.len();
-        if have < need {
-            return RejectReason::NoQuorum { need, have, missing };
-        }
-        RejectReason::NotLeader { leader: None }
+    /// Returns the current epoch, if it is known.
+    #[must_use]
+    pub fn formed(&self) -> Option<&Epoch> {
+        self.shared.cluster.known_membership().map(Membership::epoch)
+    }
+
+    /// Returns this proposer's configuration file together with the log's record of the file.
+    /// Returns `None` until the epoch is known and [`Proposer::set_file`] was called, and once a
+    /// table of machines has replaced the record.
+    #[must_use]
+    pub fn file(&self) -> Option<KnownFile> {
+        self.shared.known_file()
+    }
+
+    /// Returns the recent round trip to each connected acceptor.
+    #[doc(hidden)]
+    pub fn round_trips(&self) -> impl Iterator<Item = (AcceptorId, Duration)> {
+        self.shared.distance.round_trips(&self.shared.cluster)
+    }
+
+    /// Returns the round trip of each acceptor's last probe, if it is new since the last call.
+    #[doc(hidden)]
+    pub fn take_probes(&mut self) -> impl Iterator<Item = (AcceptorId, Duration)> {
+        self.shared.distance.take_probes()
+    }
+
+    /// Returns whether every quorum contains a far acceptor. As a leader, this proposer then
+    /// overlaps its slots and lets every learner count the votes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_quorum_far(&self) -> bool {
+        self.shared.distance.is_quorum_far()
     }
 }

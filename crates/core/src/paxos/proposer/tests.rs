@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::stuck::{FOUND_SLOTS_MAX, SLOW_TIMEOUTS, STUCK_TIMEOUTS};
+use super::shared::{FOUND_SLOTS_MAX, SLOW_TIMEOUTS, STUCK_TIMEOUTS};
 use super::{Effect, Input, Peers, Proposer, ProposerConfig, ProposerSettings};
 use crate::kv::{Request as KeysRequest, Tick};
 use crate::paxos::acceptor::{AcceptorConfig, EpochReply, Request};
@@ -2115,7 +2115,7 @@ fn the_first_leader_refuses_requests_to_the_keys_only_if_a_node_stays_away() {
 
 /// Lets more time pass than a new leader waits for links.
 fn wait_for_links(lab: &mut Lab) {
-    for _ in 0..=super::format::LINKS_TIMEOUT.as_millis() / u128::from(HEARTBEAT) {
+    for _ in 0..=super::phase::LINKS_TIMEOUT.as_millis() / u128::from(HEARTBEAT) {
         lab.pass_with_answers(HEARTBEAT);
     }
 }
@@ -2250,7 +2250,11 @@ fn a_format_version_begins_when_all_nodes_can_read_it() {
     for id in 1..=8 {
         lab.step(Input::Readable(node(id), newest));
     }
-    assert_eq!(lab.proposer.next_format(), None, "no learner has said which version is in force");
+    assert_eq!(
+        lab.proposer.shared.next_format(),
+        None,
+        "no learner has said which version is in force"
+    );
     let in_force = |format| ToProposer::Delivered {
         learner: learner(7),
         slot: slot(1),
@@ -2261,15 +2265,15 @@ fn a_format_version_begins_when_all_nodes_can_read_it() {
     lab.tell(in_force(first));
     for id in 2..=8 {
         lab.step(Input::Readable(node(id), first));
-        assert_eq!(lab.proposer.next_format(), None, "node {id} cannot read it");
+        assert_eq!(lab.proposer.shared.next_format(), None, "node {id} cannot read it");
         lab.step(Input::Readable(node(id), newest));
     }
-    assert_eq!(lab.proposer.next_format(), Some(newest));
+    assert_eq!(lab.proposer.shared.next_format(), Some(newest));
     lab.pass(2 * HEARTBEAT);
     let proposals = lab.proposals();
     let commands: Vec<_> = proposals.iter().flat_map(|(_, batch)| batch.commands()).collect();
     let [Ok(command)] = &commands[..] else { panic!("it is proposed once, and alone") };
     assert_eq!(command.operation, Operation::RaiseFormat { version: newest });
     lab.tell(in_force(newest));
-    assert_eq!(lab.proposer.next_format(), None);
+    assert_eq!(lab.proposer.shared.next_format(), None);
 }

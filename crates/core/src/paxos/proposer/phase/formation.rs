@@ -1,325 +1,326 @@
-//! Forms the cluster at its first start, or finds the epoch that it is in.
+//! Forms the cluster at its first start, or finds the epoch that the cluster is in.
+//!
+//! A proposer has no disk, so at each start it must find out which acceptors vote. It must not
+//! trust its configuration file for that: two proposers with different files could count quorums
+//! that do not intersect.
 //!
 //! The first epoch is in force when every acceptor in it has stored it. No proposer starts phase 1
 //! before that. Each acceptor joins one first epoch and never another one, so two proposers with
 //! different epochs cannot both get a quorum.
 //!
 //! An acceptor's first promise proves that its epoch is in force. From then on, a proposer that
-//! starts adopts the epoch when a phase-1 quorum of it has answered.
+//! starts adopts the epoch when a phase-1 quorum of that epoch has replied.
 //!
 //! Members can be replaced, so a file may list acceptors that are all empty although the cluster
-//! lives. That is why no cluster is formed before every learner has said that it knows no epoch.
+//! exists. That is why no cluster is formed before every learner has said that it knows no epoch.
 //!
-//! A learner that was restored from a backup says with what the new cluster begins. Without such
-//! a learner, one that was made to join prevents a new cluster: the old one lives elsewhere.
+//! A learner that was restored from a backup reports the state with which the new cluster begins.
+//! Without such a learner, a learner that was told to join an existing cluster prevents a new one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rand::RngExt;
-
+use super::Transition;
+use crate::paxos::epochs::{Discovery, ask};
+use crate::paxos::event::Event;
+use crate::paxos::message::{Identity, Outbound, RejectReason, ToAcceptor};
+use crate::paxos::proposer::shared::Shared;
+use crate::paxos::proposer::{Effect, ProposerConfig, ProposerSettings};
 use crate::types::{
     AcceptorId, Bug, Epoch, FormatVersion, Instant, LearnerId, Membership, Role, planted,
 };
 
-use super::{Effect, Event, Phase, Proposer};
-use crate::paxos::epochs::{Discovery, ask, tell};
-use crate::paxos::message::{Identity, Outbound, ToAcceptor};
+/// An acceptor that has replied more often than this in one round, and still has no epoch, gets no
+/// further `Form` request until the next round.
+const REPLIES_PER_ROUND_MAX: u32 = 4;
 
-/// After more answers without an epoch, an acceptor is asked to join only in the next round.
-const ANSWERS_MAX: u32 = 4;
-
-/// The other nodes' answers while the epoch is not known.
+/// A proposer that does not know the epoch yet.
+///
+/// It queries the acceptors and learners in rounds, and examines all replies whenever one arrives.
+/// The phase ends with [`Transition::Adopt`]. Until then the proposer refuses all commands, and
+/// ignores the messages that belong to an epoch.
 #[derive(Debug)]
-pub(super) struct Formation {
+pub(crate) struct Formation {
     discovery: Discovery,
-    /// The learners that know no epoch.
-    unformed: BTreeSet<LearnerId>,
-    /// What some of them have restored: an epoch without members.
+    /// The learners that have reported that they know no epoch.
+    learners_without_epoch: BTreeSet<LearnerId>,
+    /// The learners that were restored from a backup, each with an epoch that has no members and
+    /// describes that backup.
     restored: BTreeMap<LearnerId, Epoch>,
-    /// The learners that were made to join a cluster.
+    /// The learners that were told to join an existing cluster.
     joining: BTreeSet<LearnerId>,
-    /// How often each acceptor has answered in this round.
-    answers: BTreeMap<AcceptorId, u32>,
-    ask_at: Instant,
+    /// How often each acceptor has replied in this round.
+    reply_counts: BTreeMap<AcceptorId, u32>,
+    next_round_at: Instant,
     rounds: u64,
-    /// The last reported event, to avoid reporting the same one again.
-    told: Option<Event>,
+    /// The last reported event, so that the same event is not reported again.
+    last_reported: Option<Event>,
 }
 
 impl Formation {
     pub(super) fn new(now: Instant) -> Self {
         Self {
             discovery: Discovery::default(),
-            unformed: BTreeSet::new(),
+            learners_without_epoch: BTreeSet::new(),
             restored: BTreeMap::new(),
             joining: BTreeSet::new(),
-            answers: BTreeMap::new(),
-            ask_at: now,
+            reply_counts: BTreeMap::new(),
+            next_round_at: now,
             rounds: 0,
-            told: None,
+            last_reported: None,
         }
     }
 
-    /// When it asks the other nodes again.
     pub(super) const fn deadline(&self) -> Instant {
-        self.ask_at
+        self.next_round_at
     }
 
-    pub(super) fn ask_by(&mut self, latest: Instant) {
-        self.ask_at = self.ask_at.min(latest);
+    /// Returns the last identity that each acceptor has reported.
+    pub(super) fn identities(&self) -> impl Iterator<Item = &Identity> {
+        self.discovery.identities().values()
     }
 
-    /// The newest epoch that somebody says to be in.
-    pub(super) fn heard(&self, cluster: &str) -> Option<&Epoch> {
-        self.discovery.heard(cluster)
+    /// Returns the acceptors of the newest epoch that any acceptor has reported, or else the
+    /// acceptors of the configuration.
+    pub(super) fn presumed_acceptors(&self, config: &ProposerConfig) -> BTreeSet<AcceptorId> {
+        match self.discovery.heard(&config.cluster) {
+            Some(epoch) => epoch.acceptors.keys().copied().collect(),
+            None => config.acceptors.clone(),
+        }
     }
 
-    /// A learner has named its epoch, or has said that it knows none.
-    pub(super) fn on_told(&mut self, learner: LearnerId, epoch: Option<&Epoch>) {
+    /// Returns why commands are refused. Forming a cluster takes all of its acceptors.
+    pub(super) fn reject_reason(&self, shared: &Shared, now: Instant) -> RejectReason {
+        let acceptors = self.presumed_acceptors(&shared.config);
+        shared.leaderless_reason(now, &acceptors, acceptors.len())
+    }
+
+    pub(super) fn on_settings(&mut self, now: Instant, settings: &ProposerSettings) {
+        self.next_round_at = self.next_round_at.min(now + settings.resend);
+    }
+
+    /// Begins the next round of queries, if it is due.
+    pub(super) fn tick(&mut self, shared: &mut Shared, now: Instant, out: &mut Vec<Effect>) {
+        if now < self.next_round_at {
+            return;
+        }
+        self.next_round_at = now + shared.random.around(shared.config.settings.resend);
+        let known = shared.config.acceptors.iter().chain(&shared.cluster.peers().acceptors);
+        let acceptors: BTreeSet<_> = known.chain(self.discovery.hinted()).copied().collect();
+        let learners = learners_to_ask(shared);
+        for acceptor in acceptors {
+            out.extend(ask(Role::Acceptor, acceptor.node()).map(Effect::Send));
+        }
+        for learner in &learners {
+            out.extend(ask(Role::Learner, learner.node()).map(Effect::Send));
+        }
+        let to_late_members = self.discovery.tell_late_members(&shared.config.cluster);
+        out.extend(to_late_members.into_iter().map(Effect::Send));
+        self.rounds += 1;
+        self.reply_counts.clear();
+        // The first replies may still be on their way, so report missing nodes only from the third
+        // round on.
+        if self.rounds > 2 {
+            self.report_missing(&shared.config, &learners, out);
+        }
+    }
+
+    /// Queries a learner as soon as its link is up, so that a new cluster need not wait for the
+    /// next round.
+    pub(super) fn on_link_up(shared: &Shared, learner: LearnerId, out: &mut Vec<Effect>) {
+        if learners_to_ask(shared).contains(&learner) && !planted(Bug::AskLearnerLate) {
+            out.extend(ask(Role::Learner, learner.node()).map(Effect::Send));
+        }
+    }
+
+    /// Handles an acceptor's statement of its directory and its epoch.
+    pub(super) fn on_identity(
+        &mut self,
+        shared: &Shared,
+        identity: Identity,
+        out: &mut Vec<Effect>,
+    ) -> Option<Transition> {
+        *self.reply_counts.entry(identity.acceptor).or_default() += 1;
+        self.discovery.hear(identity);
+        self.advance(shared, out)
+    }
+
+    /// Handles a learner's statement of its epoch. `None` means that the learner knows no epoch.
+    pub(super) fn on_learner_epoch(
+        &mut self,
+        shared: &Shared,
+        learner: LearnerId,
+        epoch: Option<&Epoch>,
+        out: &mut Vec<Effect>,
+    ) -> Option<Transition> {
+        self.record_learner_epoch(learner, epoch);
+        self.advance(shared, out)
+    }
+
+    /// Handles a learner that knows no epoch, and was told to join an existing cluster.
+    pub(super) fn on_learner_joins(
+        &mut self,
+        shared: &Shared,
+        learner: LearnerId,
+        out: &mut Vec<Effect>,
+    ) -> Option<Transition> {
+        self.record_learner_epoch(learner, None);
+        self.joining.insert(learner);
+        self.advance(shared, out)
+    }
+
+    /// Replaces everything that `learner` has reported before.
+    fn record_learner_epoch(&mut self, learner: LearnerId, epoch: Option<&Epoch>) {
         self.restored.remove(&learner);
         self.joining.remove(&learner);
         if let Some(epoch) = epoch.filter(|epoch| epoch.has_members()) {
-            self.unformed.remove(&learner);
+            self.learners_without_epoch.remove(&learner);
             self.discovery.hint(epoch);
         } else {
-            self.unformed.insert(learner);
+            self.learners_without_epoch.insert(learner);
             self.restored.extend(epoch.map(|epoch| (learner, epoch.clone())));
         }
     }
 
-    /// What the cluster begins with, if a learner was restored. An error names a learner that has
-    /// restored something else.
-    fn beginning(&self) -> Result<Option<&Epoch>, LearnerId> {
+    /// Adopts an existing epoch if the replies prove one. Otherwise takes the next step towards a
+    /// new cluster, if the replies prove that none exists.
+    fn advance(&mut self, shared: &Shared, out: &mut Vec<Effect>) -> Option<Transition> {
+        let config = &shared.config;
+        if let Some(existing) = self.discovery.found(&config.cluster) {
+            return Some(Transition::Adopt(existing));
+        }
+        let identities = self.discovery.identities();
+        let identities: Vec<&Identity> =
+            config.acceptors.iter().filter_map(|id| identities.get(id)).collect();
+        let is_new_cluster = self.discovery.heard(&config.cluster).is_none()
+            && (learners_to_ask(shared).is_subset(&self.learners_without_epoch)
+                || planted(Bug::FormWithoutLearners));
+        if identities.len() < config.acceptors.len() || !is_new_cluster {
+            // The first epoch names the directory of every acceptor, and any node that has not
+            // replied may know that the cluster exists already.
+            return None;
+        }
+        let outcome = self
+            .first_epoch(config, &identities)
+            .and_then(|epoch| self.invite_acceptors(epoch, &identities, out));
+        match outcome {
+            Ok(membership) => membership.map(Transition::Adopt),
+            Err(obstacle) => {
+                self.report(obstacle, out);
+                None
+            }
+        }
+    }
+
+    /// Returns the first epoch of a new cluster whose acceptors have these `identities`. The error
+    /// describes why no cluster may be formed.
+    fn first_epoch(
+        &self,
+        config: &ProposerConfig,
+        identities: &[&Identity],
+    ) -> Result<Epoch, Event> {
+        let backup = self.restored_backup().map_err(|learner| Event::RestoredUnlike { learner })?;
+        // An acceptor never joins a second first epoch, so finish a formation that has begun.
+        let begun = identities
+            .iter()
+            .filter_map(|identity| identity.epoch.clone())
+            .find(|epoch| epoch.cluster == config.cluster);
+        let epoch = begun.unwrap_or_else(|| Epoch {
+            cluster: config.cluster.clone(),
+            acceptors: identities.iter().map(|it| (it.acceptor, it.storage)).collect(),
+            learners: config.learners.clone(),
+            // The same commands must have the same outcomes as in the backup.
+            limits: backup.map_or(config.limits, |epoch| epoch.limits),
+            succession: backup.and_then(|epoch| epoch.succession),
+            machines: None,
+        });
+        let begins_empty = epoch.succession.is_none() && !planted(Bug::FormWhileJoining);
+        match self.joining.first() {
+            Some(&learner) if begins_empty => Err(Event::LearnerJoins { learner }),
+            Some(_) | None => Ok(epoch),
+        }
+    }
+
+    /// Asks the acceptors that have no epoch yet to join `epoch`. Returns its membership once all
+    /// have joined. The error names an acceptor that cannot join.
+    fn invite_acceptors(
+        &self,
+        epoch: Epoch,
+        identities: &[&Identity],
+        out: &mut Vec<Effect>,
+    ) -> Result<Option<Membership>, Event> {
+        let mut joined = 0;
+        let mut conflict = None;
+        for identity in identities {
+            let acceptor = identity.acceptor;
+            match &identity.epoch {
+                Some(theirs) if *theirs == epoch => joined += 1,
+                None if epoch.names(acceptor, identity.storage) => {
+                    // An acceptor that has lost its votes refuses to join. Its reply leads here
+                    // again, so without a limit the exchange would never pause.
+                    let refuses = self.reply_counts.get(&acceptor) > Some(&REPLIES_PER_ROUND_MAX);
+                    if !refuses || planted(Bug::FormAtEachAnswer) {
+                        let form = ToAcceptor::Form { epoch: epoch.clone() };
+                        out.push(Effect::Send(Outbound::Acceptor(acceptor, form)));
+                    }
+                }
+                Some(_) | None => conflict = Some(acceptor),
+            }
+        }
+        match conflict {
+            Some(acceptor) => Err(Event::FormationConflict { acceptor }),
+            None if joined == epoch.acceptors.len() => Ok(Membership::new(epoch).ok()),
+            None => Ok(None),
+        }
+    }
+
+    /// Returns the backup with which the cluster begins, if a learner was restored. The error names
+    /// a learner that has restored a different backup.
+    fn restored_backup(&self) -> Result<Option<&Epoch>, LearnerId> {
         let Some((_, first)) = self.restored.first_key_value() else { return Ok(None) };
         match self.restored.iter().find(|(_, epoch)| *epoch != first) {
             Some((learner, _)) => Err(*learner),
             None => Ok(Some(first).filter(|_| !planted(Bug::FormBesideRestored))),
         }
     }
-}
 
-impl Proposer {
-    pub(super) fn tick_formation(&mut self, now: Instant, out: &mut Vec<Effect>) {
-        let learners = self.learners_to_ask();
-        let Phase::Forming(formation) = &mut self.phase else { return };
-        if now < formation.ask_at {
-            return;
-        }
-        let pause = self.config.settings.resend.mul_f64(self.rng.random_range(0.75..1.25));
-        formation.ask_at = now + pause;
-        let known = self.config.acceptors.iter().chain(&self.peers.acceptors);
-        let known: BTreeSet<AcceptorId> =
-            known.chain(formation.discovery.hinted()).copied().collect();
-        let acceptors = known.iter().map(|it| (Role::Acceptor, it.node()));
-        let learners = learners.iter().map(|it| (Role::Learner, it.node()));
-        out.extend(
-            acceptors.chain(learners).filter_map(|(role, it)| ask(role, it)).map(Effect::Send),
-        );
-        let late = formation.discovery.tell_late_members(&self.config.cluster);
-        out.extend(late.into_iter().map(Effect::Send));
-        formation.rounds += 1;
-        formation.answers.clear();
-        // The first answers may still be on their way, so report who is missing only from the third
-        // question on.
-        if formation.rounds > 2 {
-            self.tell_missing(out);
-        }
-    }
-
-    /// A link is up. If a new cluster waits for that learner, it need not wait for the next round.
-    pub(super) fn ask_new_learner(&self, learner: LearnerId, out: &mut Vec<Effect>) {
-        if matches!(self.phase, Phase::Forming(_))
-            && self.learners_to_ask().contains(&learner)
-            && !planted(Bug::AskLearnerLate)
-        {
-            out.extend(ask(Role::Learner, learner.node()).map(Effect::Send));
-        }
-    }
-
-    /// The learners that must say that they know no epoch before a cluster is formed. Programs that
-    /// do not understand the question know no epoch that a change of the members began.
-    fn learners_to_ask(&self) -> BTreeSet<LearnerId> {
-        let reads = |id: &LearnerId| {
-            self.formats.readable_by(id.node()).is_none_or(|it| it >= FormatVersion::MEMBERS)
-        };
-        self.config.learners.union(&self.peers.learners).copied().filter(reads).collect()
-    }
-
-    fn tell_missing(&mut self, out: &mut Vec<Effect>) {
-        let learners = self.learners_to_ask();
-        let candidates = self.candidates();
-        let Phase::Forming(formation) = &mut self.phase else { return };
-        let answered = formation.discovery.identities();
-        let acceptors =
-            candidates.iter().filter(|id| !answered.contains_key(id)).map(|id| id.node());
-        let mut missing: Vec<_> = acceptors.collect();
-        if missing.is_empty() && formation.heard(&self.config.cluster).is_none() {
-            missing = learners.difference(&formation.unformed).map(|id| id.node()).collect();
+    /// Reports the acceptors that have not replied or, if all have, the `learners` that keep a new
+    /// cluster from being formed.
+    fn report_missing(
+        &mut self,
+        config: &ProposerConfig,
+        learners: &BTreeSet<LearnerId>,
+        out: &mut Vec<Effect>,
+    ) {
+        let replied = self.discovery.identities();
+        let acceptors = self.presumed_acceptors(config);
+        let silent = acceptors.iter().filter(|id| !replied.contains_key(id));
+        let mut missing: Vec<_> = silent.map(|id| id.node()).collect();
+        if missing.is_empty() && self.discovery.heard(&config.cluster).is_none() {
+            missing =
+                learners.difference(&self.learners_without_epoch).map(|id| id.node()).collect();
         }
         if !missing.is_empty() {
-            formation.tell(Event::FormationWaits { missing }, out);
+            self.report(Event::FormationWaits { missing }, out);
         }
     }
 
-    pub(super) fn on_identity(&mut self, now: Instant, identity: Identity, out: &mut Vec<Effect>) {
-        self.voters.on_answer(now, identity.acceptor);
-        match &mut self.phase {
-            Phase::Forming(formation) => {
-                *formation.answers.entry(identity.acceptor).or_default() += 1;
-                formation.discovery.hear(identity);
-                self.try_to_form(now, out);
-            }
-            Phase::Following { .. }
-            | Phase::Asking { .. }
-            | Phase::Preparing(_)
-            | Phase::Leading(_)
-            | Phase::Left => {
-                self.on_next_acceptor(&identity);
-                self.check_identity(now, &identity, out);
-            }
-        }
-    }
-
-    /// A learner knows no epoch, and was made to join a cluster.
-    pub(super) fn on_joins(&mut self, now: Instant, learner: LearnerId, out: &mut Vec<Effect>) {
-        let Phase::Forming(formation) = &mut self.phase else { return };
-        formation.on_told(learner, None);
-        formation.joining.insert(learner);
-        self.try_to_form(now, out);
-    }
-
-    pub(super) fn try_to_form(&mut self, now: Instant, out: &mut Vec<Effect>) {
-        let learners = self.learners_to_ask();
-        let Phase::Forming(formation) = &mut self.phase else { return };
-        let cluster = &self.config.cluster;
-        if let Some(found) = formation.discovery.found(cluster) {
-            self.adopt(now, found, out);
-            return;
-        }
-        let answers = formation.discovery.identities();
-        let answers: Vec<&Identity> =
-            self.config.acceptors.iter().filter_map(|id| answers.get(id)).collect();
-        let is_unknown = formation.heard(cluster).is_none()
-            && (learners.is_subset(&formation.unformed) || planted(Bug::FormWithoutLearners));
-        if answers.len() < self.config.acceptors.len() || !is_unknown {
-            return;
-        }
-        let founded = answers
-            .iter()
-            .filter_map(|identity| identity.epoch.clone())
-            .find(|epoch| epoch.cluster == *cluster);
-        let beginning = match formation.beginning() {
-            Ok(beginning) => beginning,
-            Err(learner) => {
-                formation.tell(Event::RestoredUnlike { learner }, out);
-                return;
-            }
-        };
-        let epoch = founded.unwrap_or_else(|| Epoch {
-            cluster: cluster.clone(),
-            acceptors: answers.iter().map(|it| (it.acceptor, it.storage)).collect(),
-            learners: self.config.learners.clone(),
-            // The same commands must have the same outcomes as in the backup.
-            limits: beginning.map_or(self.config.limits, |epoch| epoch.limits),
-            succession: beginning.and_then(|epoch| epoch.succession),
-            machines: None,
-        });
-        let is_empty = epoch.succession.is_none() && !planted(Bug::FormWhileJoining);
-        if let Some(&learner) = formation.joining.first().filter(|_| is_empty) {
-            formation.tell(Event::LearnerJoins { learner }, out);
-            return;
-        }
-        let mut joined = 0;
-        let mut conflict = None;
-        for identity in answers {
-            match &identity.epoch {
-                Some(theirs) if *theirs == epoch => joined += 1,
-                None if epoch.names(identity.acceptor, identity.storage) => {
-                    // One that has lost its votes refuses, and each answer leads here again.
-                    let refuses = formation.answers.get(&identity.acceptor) > Some(&ANSWERS_MAX);
-                    if refuses && !planted(Bug::FormAtEachAnswer) {
-                        continue;
-                    }
-                    let form = ToAcceptor::Form { epoch: epoch.clone() };
-                    out.push(Effect::Send(Outbound::Acceptor(identity.acceptor, form)));
-                }
-                Some(_) | None => conflict = Some(identity.acceptor),
-            }
-        }
-        if let Some(acceptor) = conflict {
-            formation.tell(Event::FormationConflict { acceptor }, out);
-        } else if joined == epoch.acceptors.len()
-            && let Ok(membership) = Membership::new(epoch)
-        {
-            self.adopt(now, membership, out);
-        }
-    }
-
-    fn adopt(&mut self, now: Instant, membership: Membership, out: &mut Vec<Effect>) {
-        let ask_at = now + self.first_wait();
-        let Phase::Forming(formation) =
-            std::mem::replace(&mut self.phase, Phase::Following { ask_at })
-        else {
-            unreachable!("an epoch is adopted once, while forming")
-        };
-        out.push(Effect::Event(Event::EpochKnown { epoch: membership.id() }));
-        out.push(Effect::Epoch(membership.epoch().clone()));
-        self.chosen_through = self.chosen_through.max(membership.epoch().seal());
-        self.membership = Some(membership);
-        for identity in formation.discovery.identities().values() {
-            self.check_identity(now, identity, out);
-        }
-    }
-
-    /// Checks that an acceptor is in this epoch with the directory that the epoch names. If not,
-    /// tells it the epoch and does not count on its votes.
-    fn check_identity(&mut self, now: Instant, identity: &Identity, out: &mut Vec<Effect>) {
-        let Some(membership) = &self.membership else { return };
-        let theirs = identity.epoch.as_ref().filter(|_| identity.active);
-        if let Some(theirs) = theirs
-            && membership.precedes(theirs)
-        {
-            self.on_told_epoch(now, identity.acceptor.node(), Some(theirs.clone()), out);
-            return;
-        }
-        let acceptor = identity.acceptor;
-        let is_behind = theirs.is_some_and(|it| it.number() < membership.id().number);
-        if !membership.epoch().acceptors.contains_key(&acceptor) && !is_behind {
-            return;
-        }
-        let is_first = membership.id().number == 1;
-        let asks = identity.epoch.is_none() && identity.active;
-        let has_joined = theirs.is_some_and(|it| it.id() == membership.id());
-        if membership.epoch().names(acceptor, identity.storage) && (has_joined || is_first && !asks)
-        {
-            self.voters.on_voting(acceptor);
-            // It may have joined with an old copy of its directory.
-            out.extend(self.high_water.remind(acceptor).filter(|_| has_joined).map(Effect::Send));
-            return;
-        }
-        let is_wiped = !membership.epoch().names(acceptor, identity.storage);
-        // Send this once per connection, because the acceptor answers with its identity again.
-        if self.voters.on_non_voting(now, acceptor, (asks, is_wiped)) {
-            if is_first {
-                let form = ToAcceptor::Form { epoch: membership.epoch().clone() };
-                out.push(Effect::Send(Outbound::Acceptor(acceptor, form)));
-            } else {
-                let told = tell(Role::Acceptor, acceptor.node(), membership.epoch());
-                let told = told.into_iter().flat_map(|it| self.high_water.with_reminder(it));
-                out.extend(told.map(Effect::Send));
-            }
-            if asks || is_wiped {
-                out.push(Effect::Event(Event::NotMember { acceptor }));
-            }
+    /// Reports `event`, unless it equals the last reported event.
+    fn report(&mut self, event: Event, out: &mut Vec<Effect>) {
+        if self.last_reported.as_ref() != Some(&event) {
+            out.push(Effect::Event(event.clone()));
+            self.last_reported = Some(event);
         }
     }
 }
 
-impl Formation {
-    fn tell(&mut self, event: Event, out: &mut Vec<Effect>) {
-        if self.told.as_ref() != Some(&event) {
-            out.push(Effect::Event(event.clone()));
-            self.told = Some(event);
-        }
-    }
+/// Returns the learners that must report that they know no epoch before a cluster is formed. A
+/// binary that is too old to understand the query is left out: it cannot know an epoch that a
+/// change of the members has begun.
+fn learners_to_ask(shared: &Shared) -> BTreeSet<LearnerId> {
+    let understands_query = |id: &LearnerId| {
+        let readable = shared.cluster.readable_format(id.node());
+        readable.is_none_or(|format| format >= FormatVersion::MEMBERS)
+    };
+    let learners = shared.config.learners.union(&shared.cluster.peers().learners);
+    learners.copied().filter(understands_query).collect()
 }

@@ -1,149 +1,302 @@
-//! Passes each message to the part of the proposer that it is for, if it is of the same epoch.
+//! Routes each message to the handler of the current phase.
+//!
+//! Ballots and votes mean something only among the acceptors of one epoch, so most messages are
+//! valid only if sender and receiver are in the same epoch. Such a message first updates the shared
+//! state, whatever the phase is. Then one table selects its handler. The remaining messages are how
+//! nodes find the epoch in the first place, or come from nodes that need not know it.
 
-use super::{Effect, Event, Phase, Proposer, prepare};
+use super::preparing::Preparing;
+use super::promises::PromisePage;
+use super::{Phase, Transition};
 use crate::paxos::epochs::tell;
-use crate::paxos::message::{Outbound, ToLearner, ToProposer};
+use crate::paxos::event::Event;
+use crate::paxos::message::{Identity, Outbound, Refusal, Submission, ToLearner, ToProposer};
+use crate::paxos::proposer::Effect;
+use crate::paxos::proposer::shared::{MessageId, Shared};
+use crate::paxos::witness::UNASKED;
 use crate::types::{
-    AcceptorId, EpochId, Instant, LearnerId, NodeId, ProposerId, Relation, Role, Slot,
+    AcceptorId, Epoch, EpochId, Instant, LearnerId, NodeId, ProposerId, Role, SessionId, Slot,
 };
 
-impl Proposer {
-    pub(super) fn receive(
+impl Phase {
+    /// Handles a message from the node `from`, which is in `epoch`.
+    pub(crate) fn on_message(
         &mut self,
+        shared: &mut Shared,
         now: Instant,
         from: NodeId,
         epoch: Option<EpochId>,
         message: ToProposer,
         out: &mut Vec<Effect>,
     ) {
-        if let ToProposer::Identity(identity) = message {
-            return self.on_identity(now, identity, out);
-        }
-        if let ToProposer::Submit { session, number, commands } = message {
-            // A gateway does not know the epoch before it has met a leader, and serves all epochs
-            // of its cluster.
-            let is_ours = epoch
-                .is_none_or(|theirs| self.epoch().is_some_and(|ours| ours.shares_cluster(&theirs)));
-            if !is_ours || !self.is_new((from, number), session, out) {
+        let transition = match message {
+            ToProposer::Submit { session, number, commands } => {
+                // A gateway serves all epochs of its cluster, and knows none until it has heard
+                // from a leader.
+                if epoch.is_none_or(|theirs| shared.cluster.is_own_cluster(&theirs)) {
+                    self.on_submit(shared, now, (from, number), session, commands, out);
+                }
                 return;
             }
-            if session.is_by_hand() {
-                self.on_tick(now, (from, number), commands);
-            } else {
-                self.on_submit(now, (from, number), commands, out);
+            ToProposer::Space(space) => return shared.disk_space.on_report(now, from, space),
+            ToProposer::AskEpoch => return self.on_ask_epoch(shared, from, out),
+            ToProposer::Identity(identity) => self.on_identity(shared, now, identity, out),
+            ToProposer::Epoch(theirs) => self.on_epoch(shared, from, theirs, out),
+            ToProposer::Joins => {
+                // A learner that wants to join can only prevent a new cluster from being formed.
+                let Self::Forming(formation) = self else { return };
+                formation.on_learner_joins(shared, LearnerId(from), out)
             }
-            return;
+            ToProposer::Promise { .. }
+            | ToProposer::Vote(_)
+            | ToProposer::Nack { .. }
+            | ToProposer::LeaderAlive { .. }
+            | ToProposer::HeartbeatAck { .. }
+            | ToProposer::Heartbeat { .. }
+            | ToProposer::Resign { .. }
+            | ToProposer::ResolveSlots { .. }
+            | ToProposer::Delivered { .. }
+            | ToProposer::Stored { .. } => {
+                if !shared.cluster.is_current_epoch(epoch) {
+                    return on_other_epoch(shared, now, from, epoch, &message, out);
+                }
+                self.on_message_of_epoch(shared, now, from, message, out)
+            }
+        };
+        if let Some(transition) = transition {
+            self.apply(shared, now, transition, out);
         }
-        if let ToProposer::Epoch(epoch) = message {
-            return self.on_told_epoch(now, from, epoch, out);
+    }
+
+    /// Handles a message from the current epoch. The table lists all that each phase reacts to.
+    fn on_message_of_epoch(
+        &mut self,
+        shared: &mut Shared,
+        now: Instant,
+        from: NodeId,
+        message: ToProposer,
+        out: &mut Vec<Effect>,
+    ) -> Option<Transition> {
+        use ToProposer::{
+            Delivered, Heartbeat, HeartbeatAck, LeaderAlive, Nack, Promise, Resign, ResolveSlots,
+            Stored, Vote,
+        };
+
+        let format_before = shared.log.format();
+        self.observe(shared, now, from, &message, out);
+        match (self, message) {
+            // The sender has been replaced by the leader that this proposer follows.
+            (_, Heartbeat { ballot }) if Some(ballot) < shared.leadership.followed() => None,
+
+            (Self::Following(_) | Self::Asking(_), Heartbeat { ballot }) => {
+                Some(Transition::FollowLeader(ballot))
+            }
+            (Self::Following(_) | Self::Asking(_), Resign { .. }) => {
+                shared.may_lead().then_some(Transition::TakeOver)
+            }
+            (Self::Asking(asking), LeaderAlive { acceptor, nonce, led, .. }) => {
+                asking.on_reply(shared, now, acceptor, nonce, led)
+            }
+
+            (
+                Self::Preparing(preparing),
+                Promise { acceptor, ballot, from_slot, accepted, next_slot, trimmed_slot, led },
+            ) => {
+                let page = PromisePage { from_slot, accepted, next_slot, trimmed_slot, led };
+                preparing.on_promise(shared, now, acceptor, ballot, page, out)
+            }
+            (Self::Preparing(preparing), Nack { ballot, .. }) => preparing.on_nack(ballot),
+            (Self::Preparing(preparing), Heartbeat { ballot }) => preparing.on_heartbeat(ballot),
+
+            (Self::Leading(leading), Vote(vote)) => leading.on_vote(shared, now, vote, out),
+            (Self::Leading(leading), Nack { ballot, refusal, .. }) => {
+                leading.on_nack(shared, now, ballot, refusal)
+            }
+            (Self::Leading(leading), Heartbeat { ballot }) => {
+                leading.on_heartbeat(shared, now, ballot, out)
+            }
+            (
+                Self::Leading(leading),
+                LeaderAlive { nonce: UNASKED, led: true, promised: Some(promised), .. },
+            ) => leading.on_other_leader_heard(promised),
+            (Self::Leading(leading), ResolveSlots { from_slot, through }) => {
+                leading.on_resolve_slots(shared, now, LearnerId(from), from_slot, through)
+            }
+            (Self::Leading(leading), HeartbeatAck { acceptor, ballot, pressure }) => {
+                leading.on_heartbeat_ack(acceptor, ballot, pressure);
+                None
+            }
+            (Self::Leading(leading), Delivered { slot, format, .. }) => {
+                leading.on_delivered(shared, now, slot, format > format_before);
+                None
+            }
+            (Self::Leading(leading), Stored { learner, nonce }) => {
+                leading.on_stored(learner, nonce);
+                None
+            }
+
+            // A promise after the end of phase 1 is useless. It still draws a timeout, like every
+            // promise, because the simulator's known seeds depend on the sequence of draws.
+            (_, Promise { .. }) => {
+                Preparing::draw_timeout(shared);
+                None
+            }
+            // Everything else is late, or was meant for the leader.
+            _ => None,
         }
-        if matches!(message, ToProposer::Joins) {
-            return self.on_joins(now, LearnerId(from), out);
-        }
-        if let ToProposer::Space(space) = message {
-            return self.spaces.on_report(now, from, space);
-        }
-        if matches!(message, ToProposer::AskEpoch) {
-            return self.on_ask_epoch(from, out);
-        }
-        let Some(membership) = &self.membership else { return };
-        let relation = membership.relation(epoch);
-        if relation != Relation::Same {
-            let pause = self.config.settings.resend;
-            let answer = message.sender().and_then(|role| {
-                self.announcer.answer(now, pause, membership, relation, (role, from))
-            });
-            let answers = answer.into_iter().flat_map(|it| self.high_water.with_reminder(it));
-            out.extend(answers.map(Effect::Send));
-            return;
-        }
-        match message {
-            ToProposer::Identity(_)
+    }
+
+    /// Records what a message from the current epoch says about the cluster, in any phase.
+    fn observe(
+        &self,
+        shared: &mut Shared,
+        now: Instant,
+        from: NodeId,
+        message: &ToProposer,
+        out: &mut Vec<Effect>,
+    ) {
+        let settings = &shared.config.settings;
+        match *message {
+            ToProposer::Promise { acceptor, ballot, .. } => {
+                shared.voters.on_answer(now, acceptor);
+                shared.voters.on_promise(acceptor);
+                shared.high_water.note(acceptor, ballot, Slot::ZERO);
+            }
+            ToProposer::Vote(ref vote) => {
+                shared.voters.on_answer(now, vote.acceptor);
+                shared.high_water.note(vote.acceptor, vote.ballot, vote.slot);
+            }
+            ToProposer::Nack { acceptor, ballot, slot, refusal } => {
+                shared.voters.on_answer(now, acceptor);
+                out.push(Effect::Event(Event::Refused { ballot, slot, peer: acceptor.node() }));
+                if let Refusal::Promised(promised) = refusal {
+                    shared.leadership.observe(promised);
+                }
+            }
+            ToProposer::LeaderAlive { acceptor, nonce, led, promised } => {
+                shared.voters.on_answer(now, acceptor);
+                let is_busy = self.as_leading().is_some_and(|leading| leading.is_busy(shared));
+                shared.distance.on_reply(now, acceptor, nonce, is_busy, &shared.cluster);
+                if let Some(promised) = promised {
+                    shared.leadership.observe(promised);
+                    if led && nonce == UNASKED {
+                        // This replies to a heartbeat, in place of a `HeartbeatAck`.
+                        shared.stalls.on_heard_again(now, acceptor.node(), settings);
+                    }
+                }
+            }
+            ToProposer::HeartbeatAck { acceptor, ballot, .. } => {
+                shared.voters.on_answer(now, acceptor);
+                shared.stalls.on_heard(now, (acceptor.node(), ballot), settings);
+            }
+            ToProposer::Heartbeat { ballot } => {
+                shared.leadership.observe(ballot);
+                shared.stalls.on_heard(now, (ballot.proposer.node(), ballot), settings);
+            }
+            ToProposer::Resign { ballot } => {
+                shared.leadership.observe(ballot);
+                shared.leadership.on_resign(ballot);
+            }
+            ToProposer::ResolveSlots { from_slot, .. } => {
+                shared.stuck_learners.insert(now, LearnerId(from), from_slot, settings.timeout);
+            }
+            ToProposer::Delivered { slot, format, quota, file, .. } => {
+                shared.log.on_delivered(slot, format, quota, file);
+            }
+            ToProposer::Stored { .. }
+            | ToProposer::Identity(_)
             | ToProposer::Submit { .. }
             | ToProposer::Epoch(_)
             | ToProposer::Space(_)
             | ToProposer::Joins
             | ToProposer::AskEpoch => {}
-            ToProposer::Stored { learner, nonce } => self.on_stored(learner, nonce),
-            ToProposer::Promise {
-                acceptor,
-                ballot,
-                from_slot,
-                accepted,
-                next_slot,
-                trimmed_slot,
-                led,
-            } => {
-                self.voters.on_answer(now, acceptor);
-                self.high_water.note(acceptor, ballot, Slot::ZERO);
-                self.voters.on_promise(acceptor);
-                let page =
-                    prepare::PromisePage { from_slot, accepted, next_slot, trimmed_slot, led };
-                self.on_promise(now, acceptor, ballot, page, out);
-            }
-            ToProposer::Vote(vote) => {
-                self.voters.on_answer(now, vote.acceptor);
-                self.high_water.note(vote.acceptor, vote.ballot, vote.slot);
-                self.on_vote(now, vote, out);
-            }
-            ToProposer::Nack { acceptor, ballot, slot, refusal } => {
-                self.voters.on_answer(now, acceptor);
-                out.push(Effect::Event(Event::Refused { ballot, slot, peer: acceptor.node() }));
-                self.on_nack(now, ballot, refusal, out);
-            }
-            ToProposer::LeaderAlive { acceptor, nonce, led, promised } => {
-                self.voters.on_answer(now, acceptor);
-                self.on_echo(now, acceptor, nonce);
-                self.on_led(now, acceptor, nonce, led, promised, out);
-            }
-            ToProposer::HeartbeatAck { acceptor, ballot, pressure } => {
-                self.voters.on_answer(now, acceptor);
-                self.stalls.on_heard(now, (acceptor.node(), ballot), &self.config.settings);
-                if let Phase::Leading(leading) = &mut self.phase
-                    && leading.ballot == ballot
-                {
-                    leading.on_pressure(acceptor, pressure);
-                }
-            }
-            ToProposer::Heartbeat { ballot } => self.on_heartbeat(now, ballot, out),
-            ToProposer::Resign { ballot } => self.on_resign(now, ballot, out),
-            ToProposer::ResolveSlots { from_slot, through } => {
-                self.on_fill(now, LearnerId(from), from_slot, through, out);
-            }
-            ToProposer::Delivered { slot, format, quota, file, .. } => {
-                self.quotas.on_report(slot, quota);
-                self.files.on_report(slot, file);
-                self.on_format(now, format);
-                self.record_first_file();
-                self.on_delivered(slot);
-            }
         }
     }
 
-    /// Another proposer or learner asks for the epoch.
-    fn on_ask_epoch(&self, from: NodeId, out: &mut Vec<Effect>) {
-        let epoch = self.formed().cloned();
-        let acceptor = AcceptorId(from);
-        if self.peers.acceptors.contains(&acceptor) || self.candidates().contains(&acceptor) {
-            let told = epoch.and_then(|epoch| tell(Role::Acceptor, from, &epoch));
-            let told = told.into_iter().flat_map(|it| self.high_water.with_reminder(it));
-            out.extend(told.map(Effect::Send));
+    /// Handles the commands of a gateway, or of a learner.
+    fn on_submit(
+        &mut self,
+        shared: &mut Shared,
+        now: Instant,
+        source: MessageId,
+        session: SessionId,
+        commands: Vec<Submission>,
+        out: &mut Vec<Effect>,
+    ) {
+        if !shared.submissions.register_message(source, session, out) {
+            // The message is a duplicate or was overtaken. Its commands may have been refused, and
+            // must then never be proposed.
             return;
         }
-        out.push(Effect::Send(if self.peers.learners.contains(&LearnerId(from)) {
-            Outbound::Learner(LearnerId(from), ToLearner::Epoch(epoch))
-        } else {
-            Outbound::Proposer(ProposerId(from), ToProposer::Epoch(epoch))
-        }));
+        if !session.is_by_hand() {
+            let admission = self.admission(shared, now);
+            shared.submissions.admit(source, commands, &admission, out);
+        } else if let Self::Leading(leading) = self {
+            // A session that no gateway owns belongs to a learner, which expects no refusal.
+            leading.on_learner_commands(shared, now, source, commands);
+        }
     }
 
-    fn on_delivered(&mut self, slot: Slot) {
-        // Keep the slots in flight although they are chosen, until a quorum has accepted them at
-        // this ballot or an acceptor has trimmed them. The only learner that has them may be gone
-        // when another one needs them.
-        self.chosen_through = self.chosen_through.max(slot);
-        if let Phase::Leading(leading) = &mut self.phase {
-            leading.on_delivered(slot);
+    /// Handles an acceptor's statement of its directory and its epoch.
+    fn on_identity(
+        &mut self,
+        shared: &mut Shared,
+        now: Instant,
+        identity: Identity,
+        out: &mut Vec<Effect>,
+    ) -> Option<Transition> {
+        shared.voters.on_answer(now, identity.acceptor);
+        match self {
+            Self::Forming(formation) => return formation.on_identity(shared, identity, out),
+            Self::Leading(leading) => leading.on_identity(shared, &identity),
+            Self::Following(_) | Self::Asking(_) | Self::Preparing(_) | Self::Left => {}
         }
+        shared.check_identity(now, &identity, out).map(Transition::NextEpoch)
+    }
+
+    /// Handles another node's statement of its epoch. `None` means that the node knows no epoch.
+    fn on_epoch(
+        &mut self,
+        shared: &Shared,
+        from: NodeId,
+        epoch: Option<Epoch>,
+        out: &mut Vec<Effect>,
+    ) -> Option<Transition> {
+        if let Self::Forming(formation) = self {
+            return formation.on_learner_epoch(shared, LearnerId(from), epoch.as_ref(), out);
+        }
+        // Even a leader can hear of its next epoch this way, if a learner has counted the votes for
+        // the seal first.
+        shared.cluster.later_membership(epoch?).map(Transition::NextEpoch)
+    }
+
+    /// Replies to a node that asks for the epoch. The request does not name the sender's role.
+    fn on_ask_epoch(&self, shared: &Shared, from: NodeId, out: &mut Vec<Effect>) {
+        let epoch = shared.cluster.known_membership().map(|membership| membership.epoch().clone());
+        let peers = shared.cluster.peers();
+        let acceptor = AcceptorId(from);
+        if peers.acceptors.contains(&acceptor) || self.acceptors(shared).contains(&acceptor) {
+            shared.send_epoch(epoch.and_then(|epoch| tell(Role::Acceptor, from, &epoch)), out);
+        } else if peers.learners.contains(&LearnerId(from)) {
+            out.push(Effect::Send(Outbound::Learner(LearnerId(from), ToLearner::Epoch(epoch))));
+        } else {
+            out.push(Effect::Send(Outbound::Proposer(ProposerId(from), ToProposer::Epoch(epoch))));
+        }
+    }
+}
+
+/// Drops a `message` from another epoch, and helps whichever side is behind to catch up.
+fn on_other_epoch(
+    shared: &mut Shared,
+    now: Instant,
+    from: NodeId,
+    epoch: Option<EpochId>,
+    message: &ToProposer,
+    out: &mut Vec<Effect>,
+) {
+    if let Some(role) = message.sender() {
+        let interval = shared.config.settings.resend;
+        let reply = shared.cluster.reply_to_other_epoch(now, interval, role, from, epoch);
+        shared.send_epoch(reply, out);
     }
 }

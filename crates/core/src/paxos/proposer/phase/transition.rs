@@ -1,97 +1,233 @@
-//! Takes a proposer from one epoch into the next.
+//! Replaces one phase with the next.
+//!
+//! Ending a phase leaves obligations behind. A leader must tell the gateways which commands may
+//! still be chosen, and a proposer that will not lead soon must return its queue. So a handler
+//! never replaces its own phase. It returns a [`Transition`], and this module does the rest.
 
-use std::collections::BTreeSet;
+use std::time::Duration;
 
-use super::{Effect, Event, HighWaterMarks, Phase, Proposer, StepDown};
+use super::{Asking, Following, Leading, Phase, Preparing};
 use crate::paxos::epochs::tell;
-use crate::types::{
-    AcceptorId, Bug, Epoch, Instant, LearnerId, Membership, NodeId, Role, Slot, planted,
-};
+use crate::paxos::event::{Event, StepDown};
+use crate::paxos::proposer::Effect;
+use crate::paxos::proposer::shared::Shared;
+use crate::types::{Ballot, Bug, Instant, Membership, Role, planted};
 
-impl Proposer {
-    /// This leader has counted the votes for the seal: `epoch` has begun. Tells everybody, and goes
-    /// on in it at once.
-    pub(super) fn begin(&mut self, now: Instant, epoch: Epoch, out: &mut Vec<Effect>) {
-        let before = self.candidates();
-        if !self.enter(now, epoch, out) {
-            return;
-        }
-        let Some(membership) = &self.membership else { return };
-        let acceptors: BTreeSet<AcceptorId> = before.union(&self.candidates()).copied().collect();
-        let acceptors = acceptors.into_iter().map(|it| (Role::Acceptor, it.node()));
-        let learners = self.peers.learners.iter().map(|it| (Role::Learner, it.node()));
-        let others = self.peers.proposers.iter().filter(|&&it| it != self.config.me);
-        let proposers = others.map(|it| (Role::Proposer, it.node()));
-        for (role, node) in acceptors.chain(learners).chain(proposers) {
-            out.extend(tell(role, node, membership.epoch()).map(Effect::Send));
-        }
-        if self.leaving {
-            self.follow(now, out);
-        } else if let Some(seal) = membership.epoch().succession
-            && !self.counts(self.config.me.node())
-        {
-            self.call_successor(seal.ballot, out);
-            self.follow(now, out);
-        } else {
-            self.prepare(now, out);
-        }
-    }
+/// A handler's request to end its phase.
+#[derive(Debug)]
+pub(crate) enum Transition {
+    /// The formation has found the epoch. Become a follower in it.
+    Adopt(Membership),
+    /// The leader seems to be gone. Begin a pre-vote.
+    Ask,
+    /// The pre-vote has found no leader. Begin phase 1.
+    Prepare,
+    /// The leader has resigned in favour of this proposer. Begin phase 1 without a pre-vote.
+    TakeOver,
+    /// A quorum has promised. Begin phase 2.
+    Lead,
+    /// The pre-vote or phase 1 has failed. Follow, and wait `extra_wait` longer than usual before
+    /// the next pre-vote.
+    GiveUp { extra_wait: Duration },
+    /// A heartbeat shows that another proposer leads with this ballot. Follow that leader.
+    FollowLeader(Ballot),
+    /// Stop leading, and follow.
+    StepDown(StepDown),
+    /// Stop leading, and begin phase 1 with a new ballot at once. The queue is kept.
+    PrepareAgain(StepDown),
+    /// The leader has sent its resignation. Shut down, or follow the successor.
+    Resigned,
+    /// This later epoch has begun. Continue in it.
+    NextEpoch(Membership),
+    /// Shut down. Only for a proposer that does not lead.
+    Leave,
+}
 
-    /// Leaves the epoch for a later one that has begun. Returns whether `epoch` is one. Its
-    /// commands in flight may be chosen, and those in its queue go on to the next epoch.
-    pub(super) fn enter(&mut self, now: Instant, epoch: Epoch, out: &mut Vec<Effect>) -> bool {
-        let Some(next) = self
-            .membership
-            .as_ref()
-            .filter(|membership| membership.precedes(&epoch) && !matches!(self.phase, Phase::Left))
-            .and_then(|_| Membership::new(epoch).ok())
-        else {
-            return false;
-        };
-        self.step_down(now, StepDown::NewEpoch, out);
-        out.push(Effect::Event(Event::EpochKnown { epoch: next.id() }));
-        out.push(Effect::Epoch(next.epoch().clone()));
-        self.chosen_through = self.chosen_through.max(next.epoch().seal());
-        self.settle_from = None;
-        self.leadership.on_epoch();
-        self.voters.on_epoch();
-        self.high_water = HighWaterMarks::default();
-        self.changes.forget_given_up();
-        self.membership = Some(next);
-        // The leader that counted the seal goes first.
-        let wait = self.config.settings.timeout + self.jitter(self.config.settings.timeout / 2);
-        self.phase = Phase::Following { ask_at: now + wait };
-        true
-    }
-
-    /// Another node has named the epoch that it is in, or has said that it knows none.
-    pub(super) fn on_told_epoch(
+impl Phase {
+    /// Ends the current phase, and begins the phase that `transition` leads to.
+    pub(super) fn apply(
         &mut self,
+        shared: &mut Shared,
         now: Instant,
-        from: NodeId,
-        epoch: Option<Epoch>,
+        transition: Transition,
         out: &mut Vec<Effect>,
     ) {
-        if let Phase::Forming(formation) = &mut self.phase {
-            formation.on_told(LearnerId(from), epoch.as_ref());
-            self.try_to_form(now, out);
-            return;
-        }
-        let Some(epoch) = epoch else { return };
-        if matches!(self.phase, Phase::Leading(_)) {
-            // A learner has counted the votes for the seal sooner than this leader.
-            self.begin(now, epoch, out);
-        } else if self.enter(now, epoch, out) && !self.queue.is_empty() {
-            let reason = self.reject_reason(now);
-            self.return_queue(&reason, out);
+        match transition {
+            Transition::Adopt(membership) => self.adopt_epoch(shared, now, membership, out),
+            Transition::Ask => *self = Self::Asking(Asking::start(shared, now, out)),
+            Transition::Prepare => {
+                let mut preparing = Preparing::start(shared, now, out);
+                // When the leader's link breaks, the proposers ask one after the other. On slow
+                // disks, the next one would ask before the promises are written, and interrupt.
+                if shared.leadership.on_election() && !planted(Bug::SucceedInSilence) {
+                    preparing.keep_alive(shared, now, out);
+                }
+                *self = Self::Preparing(preparing);
+            }
+            Transition::TakeOver => {
+                self.prepare(shared, now, out);
+                if planted(Bug::HandOverWithoutPhase1) {
+                    self.lead(shared, now, out);
+                }
+            }
+            Transition::Lead => self.lead(shared, now, out),
+            Transition::GiveUp { extra_wait } => {
+                self.follow(shared, now, out);
+                if let Self::Following(following) = self {
+                    following.postpone(extra_wait);
+                }
+            }
+            Transition::FollowLeader(ballot) => {
+                let is_new_leader = Some(ballot) > shared.leadership.followed();
+                // Record the leader first, so that the gateways are redirected to it.
+                shared.leadership.on_heartbeat(now, ballot);
+                self.step_down(shared, now, StepDown::Deposed(ballot), out);
+                self.follow(shared, now, out);
+                if is_new_leader {
+                    out.push(Effect::Event(Event::Follows { ballot }));
+                }
+            }
+            Transition::StepDown(cause) => {
+                self.step_down(shared, now, cause, out);
+                self.follow(shared, now, out);
+            }
+            Transition::PrepareAgain(cause) => {
+                self.step_down(shared, now, cause, out);
+                self.prepare(shared, now, out);
+            }
+            Transition::Resigned => {
+                self.step_down(shared, now, StepDown::Resigned, out);
+                shared.refuse_queued(now, out);
+                if shared.is_leaving {
+                    self.leave(out);
+                } else if planted(Bug::RestAfterHandOver) {
+                    *self = Self::Left;
+                } else {
+                    *self = Self::Following(Following::awaiting_election(shared, now));
+                }
+            }
+            Transition::NextEpoch(membership) => self.enter_epoch(shared, now, membership, out),
+            Transition::Leave => {
+                shared.refuse_queued(now, out);
+                self.leave(out);
+            }
         }
     }
 
-    /// The first slot that this epoch can still decide.
-    pub(super) fn first_slot(&self) -> Slot {
-        if planted(Bug::PrepareBelowSeal) {
-            return Slot::FIRST;
+    /// If this proposer leads, reports the end of its leadership to the host and to the gateways.
+    /// The caller must then set the next phase.
+    fn step_down(&self, shared: &mut Shared, now: Instant, cause: StepDown, out: &mut Vec<Effect>) {
+        if let Self::Leading(leading) = self {
+            leading.on_step_down(shared, now, cause, out);
         }
-        self.membership.as_ref().map_or(Slot::FIRST, |it| it.epoch().seal().next())
+    }
+
+    /// Becomes a follower, and returns the commands that were queued for this proposer's own
+    /// leadership.
+    fn follow(&mut self, shared: &mut Shared, now: Instant, out: &mut Vec<Effect>) {
+        shared.refuse_queued(now, out);
+        if shared.is_leaving {
+            // The leader was replaced while it was shutting down, so there is nothing to hand over.
+            self.leave(out);
+        } else {
+            *self = Self::Following(Following::new(shared, now));
+        }
+    }
+
+    fn prepare(&mut self, shared: &mut Shared, now: Instant, out: &mut Vec<Effect>) {
+        *self = Self::Preparing(Preparing::start(shared, now, out));
+    }
+
+    fn lead(&mut self, shared: &mut Shared, now: Instant, out: &mut Vec<Effect>) {
+        let Self::Preparing(preparing) = std::mem::replace(self, Self::Left) else {
+            unreachable!("only a proposer in phase 1 becomes leader")
+        };
+        let (election, next_epoch) = preparing.finish(shared, now, out);
+        let mut leading = Leading::start(shared, now, election);
+        if next_epoch.is_none() {
+            leading.send_heartbeats(shared, now, out);
+        }
+        *self = Self::Leading(leading);
+        // Phase 1 may have found a seal that is chosen already. Then this epoch is over.
+        if let Some(next) = next_epoch.and_then(|epoch| shared.cluster.later_membership(epoch)) {
+            self.enter_epoch(shared, now, next, out);
+        }
+    }
+
+    fn leave(&mut self, out: &mut Vec<Effect>) {
+        *self = Self::Left;
+        out.push(Effect::Left);
+    }
+
+    /// Ends the formation with the first epoch that this proposer knows.
+    fn adopt_epoch(
+        &mut self,
+        shared: &mut Shared,
+        now: Instant,
+        membership: Membership,
+        out: &mut Vec<Effect>,
+    ) {
+        let following = Self::Following(Following::after_formation(shared, now));
+        let Self::Forming(formation) = std::mem::replace(self, following) else {
+            unreachable!("an epoch is adopted once, while forming")
+        };
+        shared.set_epoch(membership, out);
+        // Only now can the identities that have arrived be compared with the epoch.
+        for identity in formation.identities() {
+            if let Some(later) = shared.check_identity(now, identity, out) {
+                self.enter_epoch(shared, now, later, out);
+            }
+        }
+    }
+
+    /// Leaves the current epoch for the later epoch `next`. A leader announces that epoch, and
+    /// tries to lead in it at once with the commands in its queue. Any other proposer follows.
+    fn enter_epoch(
+        &mut self,
+        shared: &mut Shared,
+        now: Instant,
+        next: Membership,
+        out: &mut Vec<Effect>,
+    ) {
+        if matches!(self, Self::Left) {
+            // A late message must not revive a proposer that has shut down.
+            return;
+        }
+        let previous = shared.cluster.membership().clone();
+        assert!(previous.id().number < next.id().number, "epochs only advance");
+        let was_leader = matches!(self, Self::Leading(_));
+        self.step_down(shared, now, StepDown::NewEpoch, out);
+        shared.forget_epoch();
+        shared.set_epoch(next, out);
+        *self = Self::Following(Following::awaiting_election(shared, now));
+        if !was_leader {
+            return shared.refuse_queued(now, out);
+        }
+        announce_epoch(shared, &previous, out);
+        if shared.is_leaving {
+            self.follow(shared, now, out);
+        } else if let Some(succession) = shared.cluster.epoch().succession
+            && !shared.may_lead()
+        {
+            // This proposer's machine has no vote in the new epoch.
+            shared.appoint_successor(None, succession.ballot, out);
+            self.follow(shared, now, out);
+        } else {
+            self.prepare(shared, now, out);
+        }
+    }
+}
+
+/// Sends the current epoch to its acceptors, to those of the `previous` epoch, and to all learners
+/// and other proposers.
+fn announce_epoch(shared: &Shared, previous: &Membership, out: &mut Vec<Effect>) {
+    let peers = shared.cluster.peers();
+    let acceptors = previous.quorum().acceptors().union(shared.cluster.acceptors());
+    let acceptors = acceptors.map(|id| (Role::Acceptor, id.node()));
+    let learners = peers.learners.iter().map(|id| (Role::Learner, id.node()));
+    let others = peers.proposers.iter().filter(|&&id| id != shared.config.me);
+    let proposers = others.map(|id| (Role::Proposer, id.node()));
+    for (role, node) in acceptors.chain(learners).chain(proposers) {
+        out.extend(tell(role, node, shared.cluster.epoch()).map(Effect::Send));
     }
 }

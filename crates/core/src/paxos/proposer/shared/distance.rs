@@ -1,207 +1,250 @@
-//! Measures the round trips to the acceptors, and decides where saving messages costs time.
+//! Measures the round trips to the acceptors, and adapts the leader's batching to them.
 //!
-//! A probe is the question whether a leader lives, which a witness answers without its disk. Safety
-//! does not depend on any of this: it only changes when messages go, and to whom.
+//! The leader saves messages in three ways: it sends to the spare acceptors later, it lets a single
+//! learner count the votes, and it lets writes share slots. Between zones or regions, each of these
+//! savings costs up to a round trip, so the leader gives them up there (ADR 0070).
+//!
+//! A probe is an `IsLeaderAlive` request, which a pre-vote responder answers without waiting for
+//! its disk. Safety depends on none of this: it only changes when messages are sent, and to whom.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{Effect, Phase, Proposer};
+use super::{Cluster, Random};
 use crate::paxos::least::{FAR, Least};
 use crate::paxos::message::{Outbound, ToWitness};
+use crate::paxos::proposer::{Effect, ProposerSettings};
 use crate::types::{AcceptorId, Bug, Instant, planted};
 
-/// The time between two probes, unless the last one was surprisingly slow.
-const PERIOD: Duration = Duration::from_secs(5);
+/// The time between two probes of one acceptor, unless the last probe was unexpectedly slow.
+const PROBE_PERIOD: Duration = Duration::from_secs(5);
 
-/// The defaults of the settings that adapt. Any other value is the operator's choice.
-const USUAL_SPARE_DELAY: Duration = Duration::from_millis(5);
-const USUAL_BATCH_BYTES_MIN: usize = 16 << 10;
-const USUAL_WINDOW_SLOTS: usize = 8;
+// A setting adapts only while it has its default value. Any other value is the operator's choice.
+const DEFAULT_SPARE_DELAY: Duration = Duration::from_millis(5);
+const DEFAULT_BATCH_BYTES_MIN: usize = 16 << 10;
+const DEFAULT_WINDOW_SLOTS: usize = 8;
 
-/// Far from its quorum, a leader may have a slot in flight for each millisecond, up to so many.
+/// A leader that is far from its quorum may have one slot in flight for each millisecond of the
+/// round trip, up to this many slots.
 const WINDOW_SLOTS_MAX: u8 = 32;
 
-/// A round trip matters if a slot takes at most so many times as long.
+/// An acceptor is only far if choosing a slot takes at most this many of its round trips. If it
+/// takes longer, the disks dominate and the distance hardly matters.
 const SLOT_ROUND_TRIPS_MAX: u32 = 4;
 
-/// A longer round trip needs a longer timeout in the configuration.
-const ALLOWANCE_MAX: Duration = Duration::from_secs(1);
+/// The most that the round trip adds to a timeout. For a longer round trip, the operator must
+/// configure a longer timeout.
+const EXTRA_TIMEOUT_MAX: Duration = Duration::from_secs(1);
 
-/// What a proposer knows about its distance from the acceptors.
+/// The measured distance to the acceptors. The default value measures nothing, and treats every
+/// acceptor as near.
 #[derive(Debug, Default)]
-pub(super) struct Distance {
+pub(crate) struct Distance {
+    is_measuring: bool,
     paths: BTreeMap<AcceptorId, Path>,
-    /// When the next probe of any path is due.
-    probe_at: Instant,
-    /// The time from a proposal to its quorum without load: a round trip and a sync.
+    /// When to check next whether a probe is due on any path.
+    check_at: Instant,
+    /// The time from a proposal to its quorum without load: one round trip and one disk sync.
     slot_time: Least,
-    /// The round trip to the nearest quorum.
-    to_quorum: Duration,
-    /// Whether any acceptor is far, and whether each quorum has a far one.
+    /// The round trip to the nearest phase-2 quorum.
+    quorum_round_trip: Duration,
+    /// Whether any acceptor is far.
     is_any_far: bool,
+    /// Whether every quorum contains a far acceptor.
     is_quorum_far: bool,
 }
 
-impl Distance {
-    /// A lone slot `took` so long from its proposal to its quorum.
-    pub(super) fn on_lone_slot(&mut self, took: Duration) {
-        self.slot_time.add(took);
-    }
-}
-
+/// The measurements of the round trip to one acceptor.
 #[derive(Debug, Default)]
 struct Path {
     round_trip: Least,
-    /// The time of the last probe, until the metrics have it.
+    /// The round trip of the last probe, until the host has taken it for the metrics.
     unreported: Option<Duration>,
-    /// The nonce of the probe that has no answer yet, and when it was sent.
-    open: Option<(u64, Instant)>,
+    /// The nonce of the probe that awaits its reply, and when that probe was sent.
+    pending: Option<(u64, Instant)>,
     probe_at: Instant,
-    /// How many extra probes have followed a surprisingly slow one, and when they may again.
+    /// How many extra probes in a row have followed an unexpectedly slow probe.
     rechecks: u32,
+    /// No extra probe is sent before this time.
     recheck_from: Instant,
 }
 
-impl Path {
-    /// Each recheck in vain costs a period without any. So jitter at most doubles the probes.
-    fn add(&mut self, now: Instant, took: Duration) {
-        let surprises = |known: Duration| took >= FAR && (known < FAR || took >= known * 2);
-        let rechecks = std::mem::take(&mut self.rechecks);
-        if !surprises(self.round_trip.certain()) {
-            self.recheck_from = self.recheck_from.max(now + PERIOD * rechecks);
+impl Distance {
+    /// Starts to measure, and discards earlier measurements.
+    pub(crate) fn start_measuring(&mut self) {
+        *self = Self { is_measuring: true, ..Self::default() };
+    }
+
+    pub(crate) const fn is_measuring(&self) -> bool {
+        self.is_measuring
+    }
+
+    /// Returns the recent round trip to each connected acceptor.
+    pub(crate) fn round_trips(
+        &self,
+        cluster: &Cluster,
+    ) -> impl Iterator<Item = (AcceptorId, Duration)> {
+        // A few slow probes may only show that a machine was busy while it started, so a long round
+        // trip is reported only once there are enough samples.
+        self.connected_paths(cluster).filter_map(|(id, samples)| {
+            let least = samples.so_far()?;
+            (least < FAR || least == samples.certain()).then_some((id, least))
+        })
+    }
+
+    /// Returns the round trip of each acceptor's last probe, if it is new since the last call.
+    pub(crate) fn take_probes(&mut self) -> impl Iterator<Item = (AcceptorId, Duration)> {
+        self.paths.iter_mut().filter_map(|(id, path)| Some((*id, path.unreported.take()?)))
+    }
+
+    /// Returns whether every quorum contains a far acceptor.
+    pub(crate) fn is_quorum_far(&self) -> bool {
+        self.is_quorum_far && !planted(Bug::IgnoreDistance)
+    }
+
+    /// Returns how much longer than its timeout a proposer waits for the replies of a quorum.
+    pub(crate) fn extra_timeout(&self) -> Duration {
+        if planted(Bug::ElectOnlyNearby) {
+            return Duration::ZERO;
         }
-        self.round_trip.add(took);
-        if surprises(self.round_trip.certain()) && now >= self.recheck_from {
-            (self.probe_at, self.rechecks) = (now, rechecks + 1);
+        self.quorum_round_trip.min(EXTRA_TIMEOUT_MAX)
+    }
+
+    /// Returns how much later the spare acceptors get a request. If any acceptor is far, all get it
+    /// at once, so that a slot never waits for a far acceptor while a near one is a spare.
+    pub(crate) fn spare_delay(&self, settings: &ProposerSettings) -> Duration {
+        match settings.spare_delay {
+            DEFAULT_SPARE_DELAY if self.is_any_far && !planted(Bug::WaitForFarAcceptor) => {
+                Duration::ZERO
+            }
+            configured => configured,
         }
+    }
+
+    /// Returns whether any write, however small, gets a new slot while other slots are in flight.
+    pub(crate) fn overlaps_slots(&self, settings: &ProposerSettings) -> bool {
+        self.is_quorum_far() && settings.batch_bytes_min == DEFAULT_BATCH_BYTES_MIN
+    }
+
+    /// Returns how many slots may be in flight.
+    pub(crate) fn window_slots(&self, settings: &ProposerSettings) -> usize {
+        match settings.window_slots {
+            DEFAULT_WINDOW_SLOTS if self.overlaps_slots(settings) => {
+                let ms = u8::try_from(self.quorum_round_trip.as_millis()).unwrap_or(u8::MAX);
+                DEFAULT_WINDOW_SLOTS.max(ms.min(WINDOW_SLOTS_MAX).into())
+            }
+            configured => configured,
+        }
+    }
+
+    /// Records the time from the proposal of a slot to its quorum, measured without load.
+    pub(crate) fn record_slot_time(&mut self, elapsed: Duration) {
+        self.slot_time.add(elapsed);
+    }
+
+    /// Returns whether it is time to call [`Self::send_probes`]. Heartbeats wake every proposer
+    /// regularly, so probes need no deadline of their own.
+    pub(crate) fn is_check_due(&self, now: Instant) -> bool {
+        self.is_measuring && self.check_at <= now
+    }
+
+    /// Sends the probes that are due. `heartbeat` is the interval between two heartbeats.
+    pub(crate) fn send_probes(
+        &mut self,
+        now: Instant,
+        heartbeat: Duration,
+        cluster: &Cluster,
+        random: &mut Random,
+        out: &mut Vec<Effect>,
+    ) {
+        // Only the acceptors of the epoch are probed.
+        let Some(membership) = cluster.known_membership() else { return };
+        let acceptors = membership.quorum().acceptors();
+        self.paths.retain(|id, _| acceptors.contains(id));
+        self.check_at = now + heartbeat / 2;
+        for &id in acceptors {
+            // Delay the first probe on a link: a machine that starts is busy, and would seem far.
+            let probe_at = now + PROBE_PERIOD / 10;
+            let path = self.paths.entry(id).or_insert(Path { probe_at, ..Path::default() });
+            if !cluster.is_connected(id.node()) {
+                path.probe_at = probe_at;
+            } else if path.probe_at <= now {
+                let nonce = random.next_nonce();
+                // An acceptor that is still starting does not reply, so retry sooner at first.
+                let has_replied = path.round_trip.so_far().is_some();
+                path.probe_at = now + if has_replied { PROBE_PERIOD } else { PROBE_PERIOD / 4 };
+                path.pending = Some((nonce, now));
+                out.push(Effect::Send(Outbound::Witness(id, ToWitness::IsLeaderAlive { nonce })));
+            }
+        }
+    }
+
+    /// Handles the reply of a pre-vote responder, which may be the reply to a probe. `is_busy` says
+    /// whether this proposer leads under load.
+    pub(crate) fn on_reply(
+        &mut self,
+        now: Instant,
+        acceptor: AcceptorId,
+        nonce: u64,
+        is_busy: bool,
+        cluster: &Cluster,
+    ) {
+        let Some(path) = self.paths.get_mut(&acceptor) else { return };
+        // Any other nonce belongs to a pre-vote, or to a probe that has been replaced.
+        let Some((_, sent_at)) = path.pending.take_if(|(sent, _)| *sent == nonce) else { return };
+        let elapsed = now.since(sent_at);
+        path.probe_at = sent_at + PROBE_PERIOD;
+        path.unreported = Some(elapsed);
+        // Under load, a probe waits for the CPUs. That must not make a near acceptor seem far,
+        // because the additional messages would only add to the load.
+        if !is_busy || path.round_trip.so_far().is_none_or(|least| least >= FAR) {
+            path.add_sample(now, elapsed);
+        }
+        self.classify(cluster);
+    }
+
+    /// Decides from the samples whether any acceptor, and whether the nearest quorum, is far.
+    fn classify(&mut self, cluster: &Cluster) {
+        let mut round_trips: Vec<Duration> =
+            self.connected_paths(cluster).map(|(_, samples)| samples.certain()).collect();
+        round_trips.sort_unstable();
+        let slot_time = self.slot_time.certain();
+        let is_far = |was_far: bool, round_trip: Option<Duration>| {
+            // Hysteresis: once far, a round trip counts one and a half times.
+            let halves = if was_far && !planted(Bug::FlapWithDistance) { 3 } else { 2 };
+            round_trip.is_some_and(|round_trip| {
+                let weighted = round_trip * halves / 2;
+                weighted >= FAR && weighted * SLOT_ROUND_TRIPS_MAX >= slot_time
+            })
+        };
+        let to_quorum = round_trips.get(cluster.quorum().phase2() - 1).copied();
+        self.is_any_far = is_far(self.is_any_far, round_trips.last().copied());
+        self.is_quorum_far = is_far(self.is_quorum_far, to_quorum);
+        self.quorum_round_trip = to_quorum.unwrap_or_default();
+    }
+
+    fn connected_paths(&self, cluster: &Cluster) -> impl Iterator<Item = (AcceptorId, Least)> {
+        let connected = self.paths.iter().filter(|(id, _)| cluster.is_connected(id.node()));
+        connected.map(|(id, path)| (*id, path.round_trip))
     }
 }
 
-impl Proposer {
-    /// The same proposer, which measures its round trips and adapts to them.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn adapting(self) -> Self {
-        Self { distance: Some(Distance::default()), ..self }
-    }
-
-    /// The recent round trips to the acceptors that it reaches.
-    #[doc(hidden)]
-    pub fn round_trips(&self) -> impl Iterator<Item = (AcceptorId, Duration)> {
-        // A few slow probes may only show a busy start.
-        let known = |least: Least| least.so_far().filter(|it| *it < FAR || *it == least.certain());
-        self.paths().filter_map(move |(id, least)| Some((id, known(least)?)))
-    }
-
-    /// The times of the probes that were answered since the last call.
-    #[doc(hidden)]
-    pub fn take_probes(&mut self) -> impl Iterator<Item = (AcceptorId, Duration)> {
-        let paths = self.distance.iter_mut().flat_map(|it| &mut it.paths);
-        paths.filter_map(|(id, it)| Some((*id, it.unreported.take()?)))
-    }
-
-    /// Whether slots overlap, and each learner counts the votes.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_quorum_far(&self) -> bool {
-        self.distance.as_ref().is_some_and(|it| it.is_quorum_far) && !planted(Bug::IgnoreDistance)
-    }
-
-    /// How much longer than its timeout a proposer waits for the answers of a quorum.
-    pub(super) fn allowance(&self) -> Duration {
-        let distance = self.distance.as_ref().filter(|_| !planted(Bug::ElectOnlyNearby));
-        distance.map_or(Duration::ZERO, |it| it.to_quorum.min(ALLOWANCE_MAX))
-    }
-
-    /// With a far acceptor, all are asked at once. So no near one is a spare.
-    pub(super) fn spare_delay(&self) -> Duration {
-        let is_far = self.distance.as_ref().is_some_and(|it| it.is_any_far);
-        match self.config.settings.spare_delay {
-            USUAL_SPARE_DELAY if is_far && !planted(Bug::WaitForFarAcceptor) => Duration::ZERO,
-            chosen => chosen,
+impl Path {
+    /// Adds a sample. If it is unexpectedly slow, the next probe is due at once, so that a real
+    /// change of the distance is confirmed quickly. Each such recheck that was in vain costs one
+    /// period without rechecks, so jitter at most doubles the number of probes.
+    fn add_sample(&mut self, now: Instant, elapsed: Duration) {
+        let is_unexpected =
+            |known: Duration| elapsed >= FAR && (known < FAR || elapsed >= known * 2);
+        let rechecks = std::mem::take(&mut self.rechecks);
+        if !is_unexpected(self.round_trip.certain()) {
+            self.recheck_from = self.recheck_from.max(now + PROBE_PERIOD * rechecks);
         }
-    }
-
-    /// Whether any write is worth a slot of its own.
-    pub(super) fn overlaps_slots(&self) -> bool {
-        self.is_quorum_far() && self.config.settings.batch_bytes_min == USUAL_BATCH_BYTES_MIN
-    }
-
-    /// How many slots may be in flight.
-    pub(super) fn window_slots(&self) -> usize {
-        match (self.config.settings.window_slots, &self.distance) {
-            (USUAL_WINDOW_SLOTS, Some(distance)) if self.overlaps_slots() => {
-                let ms = u8::try_from(distance.to_quorum.as_millis()).unwrap_or(u8::MAX);
-                USUAL_WINDOW_SLOTS.max(ms.min(WINDOW_SLOTS_MAX).into())
-            }
-            (chosen, _) => chosen,
+        self.round_trip.add(elapsed);
+        if is_unexpected(self.round_trip.certain()) && now >= self.recheck_from {
+            self.probe_at = now;
+            self.rechecks = rechecks + 1;
         }
-    }
-
-    /// Sends the probes that are due. Heartbeats wake each proposer, so this needs no timer.
-    pub(super) fn probe(&mut self, now: Instant, out: &mut Vec<Effect>) {
-        let Some(distance) = self.distance.as_mut().filter(|it| it.probe_at <= now) else { return };
-        let Some(acceptors) = self.membership.as_ref().map(|it| it.quorum().acceptors()) else {
-            return;
-        };
-        distance.paths.retain(|id, _| acceptors.contains(id));
-        distance.probe_at = now + self.config.settings.heartbeat / 2;
-        for &id in acceptors {
-            // A machine that starts is busy, and would seem far.
-            let probe_at = now + PERIOD / 10;
-            let path = distance.paths.entry(id).or_insert(Path { probe_at, ..Path::default() });
-            if !self.up.contains(&id.node()) {
-                path.probe_at = probe_at;
-            } else if path.probe_at <= now {
-                self.nonce += 1;
-                // An acceptor that is starting answers nothing.
-                let wait = if path.round_trip.so_far().is_some() { PERIOD } else { PERIOD / 4 };
-                (path.open, path.probe_at) = (Some((self.nonce, now)), now + wait);
-                let probe = ToWitness::IsLeaderAlive { nonce: self.nonce };
-                out.push(Effect::Send(Outbound::Witness(id, probe)));
-            }
-        }
-    }
-
-    /// A witness has answered a question, which may be a probe.
-    pub(super) fn on_echo(&mut self, now: Instant, acceptor: AcceptorId, nonce: u64) {
-        let is_busy = matches!(&self.phase, Phase::Leading(it) if it.is_busy(self.queue.len()));
-        let Some(path) = self.distance.as_mut().and_then(|it| it.paths.get_mut(&acceptor)) else {
-            return;
-        };
-        let Some((_, sent_at)) = path.open.take_if(|(its, _)| *its == nonce) else { return };
-        let took = now.since(sent_at);
-        (path.probe_at, path.unreported) = (sent_at + PERIOD, Some(took));
-        // Under load, a probe waits for CPUs. Then more messages would only add to the load.
-        if !is_busy || path.round_trip.so_far().is_none_or(|it| it >= FAR) {
-            path.add(now, took);
-        }
-        self.judge_distance();
-    }
-
-    fn judge_distance(&mut self) {
-        let mut times: Vec<Duration> = self.paths().map(|(_, it)| it.certain()).collect();
-        times.sort_unstable();
-        let (Some(distance), Some(membership)) = (&mut self.distance, &self.membership) else {
-            return;
-        };
-        let slot_time = distance.slot_time.certain();
-        let judge = |is_far: &mut bool, round_trip: Option<&Duration>| {
-            // It takes a clear change to turn back.
-            let halves = if *is_far && !planted(Bug::FlapWithDistance) { 3 } else { 2 };
-            let counted = round_trip.map(|it| *it * halves / 2);
-            *is_far = counted.is_some_and(|it| it >= FAR && it * SLOT_ROUND_TRIPS_MAX >= slot_time);
-        };
-        judge(&mut distance.is_any_far, times.last());
-        let to_quorum = times.get(membership.quorum().phase2() - 1);
-        judge(&mut distance.is_quorum_far, to_quorum);
-        distance.to_quorum = to_quorum.copied().unwrap_or_default();
-    }
-
-    fn paths(&self) -> impl Iterator<Item = (AcceptorId, Least)> {
-        let paths = self.distance.iter().flat_map(|it| &it.paths);
-        paths.filter(|(id, _)| self.up.contains(&id.node())).map(|(id, it)| (*id, it.round_trip))
     }
 }
 
@@ -214,9 +257,9 @@ mod tests {
         let mut path = Path::default();
         for number in 0..1000 {
             let now = path.probe_at;
-            path.probe_at = now + PERIOD;
-            path.add(now, if number % 10 == 0 { FAR / 2 } else { FAR * 2 });
+            path.probe_at = now + PROBE_PERIOD;
+            path.add_sample(now, if number % 10 == 0 { FAR / 2 } else { FAR * 2 });
         }
-        assert!(path.probe_at >= Instant::default() + PERIOD * 490);
+        assert!(path.probe_at >= Instant::default() + PROBE_PERIOD * 490);
     }
 }

@@ -7,22 +7,22 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 
-use super::ProposerSettings;
 use crate::paxos::codec::command::{BatchBuilder, may_append};
 use crate::paxos::codec::urgent::is_urgent;
 use crate::paxos::message::Submission;
+use crate::paxos::proposer::ProposerSettings;
 use crate::paxos::window::Window;
 use crate::types::{Batch, CommandId, NodeId};
 
 /// The message that contained a command: its gateway, and the gateway's number for the message.
-pub(super) type MessageId = (NodeId, u64);
+pub(crate) type MessageId = (NodeId, u64);
 
 /// A command and the message that contained it.
-pub(super) type Owner = (MessageId, CommandId);
+pub(crate) type Owner = (MessageId, CommandId);
 
 /// A queue with a limit on the commands and on the bytes of each lane.
 #[derive(Debug)]
-pub(super) struct Queue {
+pub(crate) struct Queue {
     urgent: Lane,
     writes: Lane,
     /// Whether urgent commands have left no room for the first write in the last batch.
@@ -39,35 +39,35 @@ struct Lane {
 }
 
 /// The commands of one slot.
-pub(super) struct Taken {
-    pub(super) batch: Batch,
-    pub(super) owners: Vec<Owner>,
+pub(crate) struct Taken {
+    pub(crate) batch: Batch,
+    pub(crate) owners: Vec<Owner>,
     /// The bytes that count in the window.
-    pub(super) write_bytes: usize,
+    pub(crate) write_bytes: usize,
 }
 
 impl Queue {
-    pub(super) fn new(commands_max: usize, bytes_max: usize) -> Self {
+    pub(crate) fn new(commands_max: usize, bytes_max: usize) -> Self {
         let (urgent, writes, ids) = Default::default();
         Self { urgent, writes, is_write_due: false, ids, commands_max, bytes_max }
     }
 
-    pub(super) fn check_invariants(&self) {
+    pub(crate) fn check_invariants(&self) {
         assert!(self.ids.len() <= self.len(), "a queue knows only the ids of its commands");
         assert!(!self.is_empty() || self.bytes() == 0, "an empty queue has no bytes");
     }
 
     /// Changes the limits. Commands that are already in the queue stay.
-    pub(super) fn set_bounds(&mut self, commands_max: usize, bytes_max: usize) {
+    pub(crate) fn set_bounds(&mut self, commands_max: usize, bytes_max: usize) {
         self.commands_max = commands_max;
         self.bytes_max = bytes_max;
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.urgent.waiting.len() + self.writes.waiting.len()
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
@@ -79,7 +79,7 @@ impl Queue {
     /// the other, so a small second slot mostly waits for their disks.
     /// Holding a slot back on a timer saves CPU time too, but needs a finer timer than the runtime
     /// has, and only adds latency on a machine with CPUs to spare.
-    pub(super) fn is_worth_a_slot(
+    pub(crate) fn is_worth_a_slot(
         &self,
         settings: &ProposerSettings,
         in_flight: usize,
@@ -97,12 +97,12 @@ impl Queue {
         !self.is_empty() && (self.bytes() >= bytes_min || self.len() >= commands_max)
     }
 
-    pub(super) fn contains(&self, id: CommandId) -> bool {
+    pub(crate) fn contains(&self, id: CommandId) -> bool {
         self.ids.contains(&id)
     }
 
     /// Adds a command. Returns it if its lane is full.
-    pub(super) fn push(&mut self, owner: Owner, command: Bytes) -> Result<(), Owner> {
+    pub(crate) fn push(&mut self, owner: Owner, command: Bytes) -> Result<(), Owner> {
         let is_urgent = owner.1.session.is_by_hand() || is_urgent(&command);
         let lane = if is_urgent { &mut self.urgent } else { &mut self.writes };
         let fits = lane.waiting.len() < self.commands_max
@@ -118,7 +118,7 @@ impl Queue {
 
     /// Takes the next batch: urgent commands, and then the writes that fit into `window`. Only its
     /// first command may exceed the limits. If one batch cannot have both lanes, they take turns.
-    pub(super) fn take_batch(
+    pub(crate) fn take_batch(
         &mut self,
         (bytes_max, commands_max): (usize, usize),
         window: &Window,
@@ -153,14 +153,14 @@ impl Queue {
     }
 
     /// Takes the first command out of the queue.
-    pub(super) fn pop(&mut self) -> Option<(MessageId, Submission)> {
+    pub(crate) fn pop(&mut self) -> Option<(MessageId, Submission)> {
         let ((source, id), command) = self.urgent.pop().or_else(|| self.writes.pop())?;
         self.ids.remove(&id);
         Some((source, Submission { id, command }))
     }
 
     /// Empties the queue. Returns the commands' ids, grouped by message.
-    pub(super) fn drain(&mut self) -> BTreeMap<MessageId, Vec<CommandId>> {
+    pub(crate) fn drain(&mut self) -> BTreeMap<MessageId, Vec<CommandId>> {
         by_source(std::iter::from_fn(|| self.pop()).map(|(source, it)| (source, it.id)))
     }
 
@@ -180,7 +180,7 @@ impl Lane {
 }
 
 /// Groups the ids of the gateways' commands by message. Learners wait for no answer.
-pub(super) fn by_source(
+pub(crate) fn by_source(
     owners: impl IntoIterator<Item = Owner>,
 ) -> BTreeMap<MessageId, Vec<CommandId>> {
     let mut sorted: BTreeMap<MessageId, Vec<CommandId>> = BTreeMap::new();

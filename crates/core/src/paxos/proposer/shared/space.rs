@@ -1,80 +1,70 @@
-//! Decides which commands the leader refuses because disks or journals are full.
+//! Tracks which nodes are short of disk space, so that the leader can refuse commands in time.
 //!
-//! It first refuses those that add data. Deletions, renewals and the like go on until the reserves
-//! are used up too. Ticks stop together with renewals, so no lease expires for lack of space.
+//! The leader first refuses only commands that add data. Deletions, lease renewals and the like
+//! continue until the reserves are used up too. Ticks, which advance the time of the leases, stop
+//! together with renewals, so no lease expires for lack of space.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Phase, Proposer};
+use super::Cluster;
 use crate::kv::Request;
-use crate::paxos::message::{RejectReason, Space};
-use crate::types::{Command, FormatVersion, Instant, NodeId, Operation, Tally};
+use crate::paxos::message::Space;
+use crate::types::{Command, Instant, NodeId, Operation, Tally};
 
-/// How long a report counts. The report that ends it may be lost.
+/// How long a report of a shortage is valid. It must expire, because the report that the shortage
+/// is over may be lost.
 const REPORT_LIFETIME: Duration = Duration::from_secs(3);
 
-/// The nodes that are short of space, and when they have said so.
+/// The nodes that are short of space, each with the level and the time of its last report.
 #[derive(Debug, Default)]
-pub(super) struct Spaces(BTreeMap<NodeId, (Space, Instant)>);
+pub(crate) struct DiskSpace(BTreeMap<NodeId, (Space, Instant)>);
 
-impl Spaces {
-    pub(super) fn on_report(&mut self, now: Instant, node: NodeId, space: Space) {
+impl DiskSpace {
+    pub(crate) fn on_report(&mut self, now: Instant, node: NodeId, space: Space) {
         self.0.insert(node, (space, now));
         self.0.retain(|_, (space, at)| *space > Space::Enough && now.since(*at) < REPORT_LIFETIME);
     }
 
-    fn has_reached(&self, now: Instant, node: NodeId, level: Space) -> bool {
-        self.0.get(&node).is_some_and(|(its, at)| *its >= level && now.since(*at) < REPORT_LIFETIME)
-    }
-}
-
-impl Proposer {
-    /// The reason to refuse commands, if too many members have reached `level`.
-    pub(super) fn lacks_space(&self, now: Instant, level: Space) -> Option<RejectReason> {
-        let (Phase::Leading(leading), Some(membership)) = (&self.phase, &self.membership) else {
-            return None;
-        };
-        let lagging = leading.full_because_of(membership.quorum());
-        let journals = lagging.map(|lagging| RejectReason::JournalFull { lagging });
-        if self.are_disks_at(now, level) {
-            let is_disk = self.spaces.0.values().any(|(space, _)| *space != Space::JournalFull);
-            let journals = journals.unwrap_or(RejectReason::JournalFull { lagging: [].into() });
-            return Some(if is_disk { RejectReason::NoSpace } else { journals });
-        }
-        // Older acceptors do not say when a full journal can take nothing more.
-        let has_overflow = self.formats.in_force() >= Some(FormatVersion::REPAIRS);
-        journals.filter(|_| level == Space::Short || !has_overflow)
+    /// Returns whether any node has reported a shortage on its disk, as opposed to a full journal.
+    pub(crate) fn has_disk_shortage(&self) -> bool {
+        self.0.values().any(|(space, _)| *space != Space::JournalFull)
     }
 
-    /// Whether disks at `level` leave too few acceptors or learners. A member that is down does not
-    /// make up for a full one.
-    fn are_disks_at(&self, now: Instant, level: Space) -> bool {
-        let Some(membership) = self.membership.as_ref().filter(|_| !self.spaces.0.is_empty())
-        else {
+    /// Returns whether the members that have reached `level` leave too few acceptors or learners
+    /// for a majority. A member that is down does not make up for a full one.
+    pub(crate) fn blocks_majority(&self, now: Instant, level: Space, cluster: &Cluster) -> bool {
+        if self.0.is_empty() {
             return false;
-        };
-        let epoch = membership.epoch();
-        let is_full = |node| self.spaces.has_reached(now, node, level);
-        let is_open = |node| !is_full(node) && self.up.contains(&node);
+        }
+        let epoch = cluster.epoch();
+        let is_full = |node| self.has_reached(now, node, level);
+        let can_store = |node| !is_full(node) && cluster.is_connected(node);
         let acceptors: Tally =
-            epoch.acceptors.keys().copied().filter(|it| is_open(it.node())).collect();
-        let learners = epoch.learners.iter().filter(|it| is_open(it.node())).count();
-        epoch.acceptors.keys().any(|it| is_full(it.node()))
-            && !membership.quorum().is_phase2(&acceptors)
-            || epoch.learners.iter().any(|it| is_full(it.node()))
+            epoch.acceptors.keys().copied().filter(|id| can_store(id.node())).collect();
+        let learners = epoch.learners.iter().filter(|id| can_store(id.node())).count();
+        let lacks_acceptors = epoch.acceptors.keys().any(|id| is_full(id.node()))
+            && !cluster.quorum().is_phase2(&acceptors);
+        lacks_acceptors
+            || epoch.learners.iter().any(|id| is_full(id.node()))
                 && learners < epoch.learner_majority()
     }
+
+    fn has_reached(&self, now: Instant, node: NodeId, level: Space) -> bool {
+        let report = self.0.get(&node);
+        report.is_some_and(|(space, at)| *space >= level && now.since(*at) < REPORT_LIFETIME)
+    }
 }
 
-/// Whether an encoded command can add values, keys or leases.
+/// Returns whether an encoded command can add values, keys or leases. A command that cannot be
+/// decoded is assumed to add data.
 pub(super) fn adds_data(command: &Bytes) -> bool {
     match Command::decode(command.clone()).map(|command| command.operation.split().1) {
         Ok(Operation::Write { .. } | Operation::WithPass { .. }) | Err(_) => true,
         Ok(Operation::Keys { request }) => {
-            Request::decode(request).ok().is_none_or(|it| it.adds_data())
+            Request::decode(request).ok().is_none_or(|request| request.adds_data())
         }
         Ok(
             Operation::Open

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::ProposerSettings;
+use crate::paxos::proposer::ProposerSettings;
 use crate::types::{Ballot, Bug, Instant, NodeId, planted};
 
 /// A timer that rings so much too late shows that the process stood still.
@@ -27,7 +27,7 @@ const GROWN_FOR: Duration = Duration::from_secs(600);
 
 /// The stalls that a proposer has noticed.
 #[derive(Debug, Default)]
-pub(super) struct Stalls {
+pub(crate) struct Stalls {
     /// The last heartbeat, or answer to one, of each node whose link has not broken since.
     heard: BTreeMap<NodeId, (Ballot, Instant)>,
     grown: Duration,
@@ -38,7 +38,7 @@ pub(super) struct Stalls {
 
 impl Stalls {
     /// The election timeout at `now`.
-    pub(super) fn timeout(&self, now: Instant, settings: &ProposerSettings) -> Duration {
+    pub(crate) fn timeout(&self, now: Instant, settings: &ProposerSettings) -> Duration {
         if now >= self.grown_until || planted(Bug::KeepShortTimeout) {
             return settings.timeout;
         }
@@ -46,7 +46,7 @@ impl Stalls {
     }
 
     /// `node` has sent a heartbeat with `ballot`, or has answered one.
-    pub(super) fn on_heard(
+    pub(crate) fn on_heard(
         &mut self,
         now: Instant,
         (node, ballot): (NodeId, Ballot),
@@ -62,7 +62,7 @@ impl Stalls {
     }
 
     /// The same for an answer that does not name the ballot.
-    pub(super) fn on_heard_again(
+    pub(crate) fn on_heard_again(
         &mut self,
         now: Instant,
         node: NodeId,
@@ -74,13 +74,13 @@ impl Stalls {
     }
 
     /// The silence of `node` is no stall.
-    pub(super) fn on_link_down(&mut self, node: NodeId) {
+    pub(crate) fn on_link_down(&mut self, node: NodeId) {
         self.heard.remove(&node);
     }
 
     /// Whether a follower puts off the election that was `due`, because it stood still. Heartbeats
     /// may wait in its sockets. It does so once, or a slow process would never elect anybody.
-    pub(super) fn puts_off(&mut self, now: Instant, due: Instant) -> bool {
+    pub(crate) fn puts_off(&mut self, now: Instant, due: Instant) -> bool {
         stall(now, due).is_some()
             && !std::mem::replace(&mut self.has_put_off, true)
             && !planted(Bug::BlameLeader)
@@ -88,6 +88,6 @@ impl Stalls {
 }
 
 /// For how long the process stood still, if it handles at `now` what was `due` earlier.
-pub(super) fn stall(now: Instant, due: Instant) -> Option<Duration> {
+pub(crate) fn stall(now: Instant, due: Instant) -> Option<Duration> {
     Some(now.since(due)).filter(|late| *late >= STALL_MIN)
 }

@@ -1,164 +1,228 @@
-//! Takes the commands of gateways and learners into the leader's queue, or refuses them.
+//! Queues the commands of gateways, or refuses them.
+//!
+//! A refusal is a guarantee: the gateway may tell its caller that the command was not applied. A
+//! delayed copy of the refused message could break that guarantee if it arrived once this proposer
+//! leads. So gateways number their messages, and a proposer handles each number at most once, in
+//! every phase (ADR 0005).
+//!
+//! The phase decides which commands are welcome, and describes that in an [`Admission`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::queue::MessageId;
+use bytes::Bytes;
+
+use super::FormatSupport;
+use super::queue::{MessageId, Owner, Queue};
 use super::space::adds_data;
-use super::{Effect, Phase, Proposer};
-use crate::paxos::codec::command::{BatchBuilder, is_for_keys};
-use crate::paxos::codec::urgent::tick_after;
-use crate::paxos::message::{Outbound, RejectReason, Space, Submission, ToGateway};
-use crate::types::{Bug, CommandId, FormatVersion, Instant, NodeId, SessionId, planted};
+use crate::paxos::codec::command::is_for_keys;
+use crate::paxos::message::{Outbound, RejectReason, Submission, ToGateway};
+use crate::paxos::proposer::{Effect, ProposerSettings};
+use crate::types::{Bug, CommandId, NodeId, ProposerId, SessionId, planted};
 
-/// A gateway that is fewer messages behind its newest one gets past that by its retries.
-const RETRIES_BEHIND: u64 = 8;
+/// A gateway is notified when its message number is at least this far behind the newest number that
+/// was seen from it. A smaller gap closes by itself, because each retry has a higher number.
+const NOTIFY_GAP_MIN: u64 = 8;
 
-/// The session and the number of the newest message of each gateway.
-#[derive(Debug, Default)]
-pub(super) struct Senders(BTreeMap<NodeId, (SessionId, u64)>);
-
-impl Senders {
-    /// Takes a message that is newer than all earlier ones. The error is the newest number.
-    fn take(&mut self, (gateway, number): MessageId, session: SessionId) -> Result<(), u64> {
-        let known = self.0.get(&gateway).filter(|_| !planted(Bug::TakeMessageTwice));
-        if let Some(&(_, newest)) = known.filter(|it| it.0 == session && it.1 >= number) {
-            return Err(newest);
-        }
-        self.0.insert(gateway, (session, number));
-        Ok(())
-    }
+/// How the current phase treats new commands.
+#[derive(Debug)]
+pub(crate) enum Admission<'a> {
+    /// Refuse every command for this reason.
+    Refuse(RejectReason),
+    /// Queue the commands, with these exceptions.
+    Queue {
+        /// If set, commands that add data are refused for this reason.
+        shortage: Option<RejectReason>,
+        /// Whether requests to the key-value store are queued, held back or refused.
+        keys: FormatSupport,
+        /// The commands that the leader has proposed already. Their retries are dropped.
+        proposed: Option<&'a BTreeSet<CommandId>>,
+    },
 }
 
-impl Proposer {
-    /// Whether a gateway's message is newer than all earlier ones. A proposer never accepts a
-    /// message twice. So when it refuses commands, no copy of that message can have been proposed.
-    pub(super) fn is_new(
+/// The commands that wait for a slot. They stay here if a leader goes straight into another phase
+/// 1.
+#[derive(Debug)]
+pub(crate) struct Submissions {
+    me: ProposerId,
+    queue: Queue,
+    /// Requests to the key-value store that wait until their format version is in force.
+    held: Queue,
+    /// The size of the longest encoded command that fits into a message and into a journal.
+    command_bytes_max: usize,
+    /// The session and the number of the newest message of each gateway.
+    newest_messages: BTreeMap<NodeId, (SessionId, u64)>,
+}
+
+impl Submissions {
+    pub(super) fn new(me: ProposerId, settings: &ProposerSettings) -> Self {
+        Self {
+            me,
+            queue: Queue::new(settings.queue_commands_max, settings.queue_bytes_max),
+            held: Queue::new(settings.queue_commands_max, settings.queue_bytes_max),
+            command_bytes_max: usize::MAX,
+            newest_messages: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn check_invariants(&self) {
+        self.queue.check_invariants();
+        self.held.check_invariants();
+    }
+
+    pub(super) fn on_settings(&mut self, settings: &ProposerSettings) {
+        self.queue.set_bounds(settings.queue_commands_max, settings.queue_bytes_max);
+        self.held.set_bounds(settings.queue_commands_max, settings.queue_bytes_max);
+    }
+
+    pub(crate) const fn command_bytes_max(&self) -> usize {
+        self.command_bytes_max
+    }
+
+    pub(crate) const fn set_command_bytes_max(&mut self, bytes: usize) {
+        self.command_bytes_max = bytes;
+    }
+
+    /// Returns the commands that are ready to be proposed.
+    pub(crate) const fn queue(&self) -> &Queue {
+        &self.queue
+    }
+
+    pub(crate) const fn queue_mut(&mut self) -> &mut Queue {
+        &mut self.queue
+    }
+
+    /// Returns the number of commands that wait, including those that are held back.
+    pub(crate) fn len(&self) -> usize {
+        self.queue.len() + self.held.len()
+    }
+
+    /// Returns whether any command is held back until its format version is in force.
+    pub(crate) fn has_held(&self) -> bool {
+        !self.held.is_empty()
+    }
+
+    /// Records the number of a gateway's message. Returns `false` if the message must be dropped,
+    /// because it is not newer than all earlier messages of its `session`.
+    pub(crate) fn register_message(
         &mut self,
-        source @ (gateway, number): MessageId,
+        source: MessageId,
         session: SessionId,
         out: &mut Vec<Effect>,
     ) -> bool {
-        let Err(newest) = self.senders.take(source, session) else { return true };
-        if newest - number >= RETRIES_BEHIND && !session.is_by_hand() {
-            // The gateway may have gone back in time. It knows whether it has sent so many.
-            let (proposer, ids, reason) =
-                (self.config.me, vec![session.probe()], RejectReason::Busy);
-            let told = ToGateway::Abandoned { proposer, number: newest, ids, reason };
-            out.push(Effect::Send(Outbound::Gateway(gateway, told)));
+        let (gateway, number) = source;
+        if let Some(&(known_session, newest)) = self.newest_messages.get(&gateway)
+            && known_session == session
+            && newest >= number
+            && !planted(Bug::TakeMessageTwice)
+        {
+            if newest - number >= NOTIFY_GAP_MIN && !session.is_by_hand() {
+                // The gateway may have been rolled back to an earlier state. Only the gateway can
+                // tell whether it has sent that many messages, so send it the newest number.
+                let notice = ToGateway::Abandoned {
+                    proposer: self.me,
+                    number: newest,
+                    ids: vec![session.probe()],
+                    reason: RejectReason::Busy,
+                };
+                out.push(Effect::Send(Outbound::Gateway(gateway, notice)));
+            }
+            return false;
         }
-        false
+        self.newest_messages.insert(gateway, (session, number));
+        true
     }
 
-    /// Handles commands from a gateway. They go into the queue if this proposer leads or is in
-    /// phase 1.
-    pub(super) fn on_submit(
+    /// Queues, holds back or refuses each command of one message, according to `admission`.
+    pub(crate) fn admit(
         &mut self,
-        now: Instant,
         source: MessageId,
         commands: Vec<Submission>,
+        admission: &Admission<'_>,
         out: &mut Vec<Effect>,
     ) {
-        if let Some(reason) = self.refuses_commands(now) {
-            let ids = commands.iter().map(|it| it.id).collect();
-            self.refuse(source, ids, reason, out);
-            return;
-        }
-        let (reads_keys, is_soon) = (self.reads_keys(), self.reads_soon(now, FormatVersion::KEYS));
-        let (mut busy, mut unreadable, mut too_large) = (Vec::new(), Vec::new(), Vec::new());
-        let (shortage, mut adding) = (self.lacks_space(now, Space::Short), Vec::new());
+        let (shortage, keys, proposed) = match admission {
+            Admission::Refuse(reason) => {
+                // An empty message is refused too: that is how a gateway asks for the reason.
+                let ids = commands.iter().map(|it| it.id).collect();
+                return self.refuse(source, ids, reason.clone(), out);
+            }
+            Admission::Queue { shortage, keys, proposed } => (shortage, *keys, *proposed),
+        };
+        let mut queue_full = Vec::new();
+        let mut unreadable = Vec::new();
+        let mut too_large = Vec::new();
+        let mut adding_data = Vec::new();
         for Submission { id, command } in commands {
             if shortage.is_some() && adds_data(&command) {
-                adding.push(id);
+                adding_data.push(id);
                 continue;
             }
-            // An acceptor could not store it, and would end.
+            // An acceptor could not store such a command, and would exit.
             if command.len() > self.command_bytes_max && !planted(Bug::ProposeTooLarge) {
                 too_large.push(id);
                 continue;
             }
-            let is_early = !reads_keys && is_for_keys(&command);
-            if is_early && !is_soon {
+            let lacks_format = keys != FormatSupport::InForce && is_for_keys(&command);
+            if lacks_format && keys == FormatSupport::Unavailable {
                 unreadable.push(id);
                 continue;
             }
-            let is_in_flight = match &self.phase {
-                Phase::Leading(leading) => leading.ids.contains(&id),
-                Phase::Forming(_)
-                | Phase::Following { .. }
-                | Phase::Asking { .. }
-                | Phase::Preparing(_)
-                | Phase::Left => false,
-            };
-            let queue = if is_early { &mut self.early } else { &mut self.queue };
-            if is_in_flight || queue.contains(id) {
+            let queue = if lacks_format { &mut self.held } else { &mut self.queue };
+            if proposed.is_some_and(|ids| ids.contains(&id)) || queue.contains(id) {
+                // This is a retry, and the first attempt is still under way.
                 continue;
             }
-            if let Err((_, id)) = queue.push((source, id), command) {
-                busy.push(id);
+            if queue.push((source, id), command).is_err() {
+                queue_full.push(id);
             }
         }
         let refusals = [
-            (busy, RejectReason::Busy),
+            (queue_full, RejectReason::Busy),
             (unreadable, RejectReason::OldPrograms),
             (too_large, RejectReason::TooLarge),
         ];
-        for (ids, reason) in refusals
-            .into_iter()
-            .chain(shortage.map(|it| (adding, it)))
-            .filter(|(ids, _)| !ids.is_empty())
-        {
-            self.refuse(source, ids, reason, out);
+        for (ids, reason) in refusals {
+            if !ids.is_empty() {
+                self.refuse(source, ids, reason, out);
+            }
+        }
+        if let Some(reason) = shortage.as_ref().filter(|_| !adding_data.is_empty()) {
+            self.refuse(source, adding_data, reason.clone(), out);
         }
     }
 
-    /// A learner proposes that time has passed, or that history is old. Nobody waits for the
-    /// outcome, so a command that finds no place is dropped. The learner proposes another later.
-    pub(super) fn on_tick(&mut self, now: Instant, source: MessageId, commands: Vec<Submission>) {
-        if !self.reads_keys() || self.refuses_commands(now).is_some() {
+    /// Queues or refuses the commands that were held back, unless their format version is still
+    /// expected.
+    pub(crate) fn release_held(&mut self, admission: &Admission<'_>, out: &mut Vec<Effect>) {
+        if matches!(admission, Admission::Queue { keys: FormatSupport::Expected, .. }) {
             return;
         }
-        let Phase::Leading(leading) = &mut self.phase else { return };
-        if leading.is_draining() || leading.is_closed() {
-            return;
+        while let Some((source, command)) = self.held.pop() {
+            self.admit(source, vec![command], admission, out);
         }
-        leading.ticks.retain(|_, id| leading.ids.contains(id) || self.queue.contains(*id));
-        for Submission { id, command } in commands {
-            // Of all ticks that follow the same one, only the first counts.
-            let after = tick_after(&command);
-            if planted(Bug::TickAtOnce) {
-                let mut batch = BatchBuilder::default();
-                batch.push(&command);
-                leading.propose_alone(batch.finish());
-            } else if (!leading.ticks.contains_key(&after) || planted(Bug::KeepEveryTick))
-                && command.len() <= self.command_bytes_max
-                && self.queue.push((source, id), command).is_ok()
-            {
-                leading.ticks.insert(after, id);
-            }
+    }
+
+    /// Queues a command that needs no refusal if it does not fit. Returns whether it was queued.
+    pub(crate) fn try_queue(&mut self, owner: Owner, command: Bytes) -> bool {
+        command.len() <= self.command_bytes_max && self.queue.push(owner, command).is_ok()
+    }
+
+    /// Empties the queue, and refuses its commands for `reason`.
+    pub(super) fn refuse_queued(&mut self, reason: &RejectReason, out: &mut Vec<Effect>) {
+        for (source, ids) in self.queue.drain() {
+            self.refuse(source, ids, reason.clone(), out);
         }
     }
 
     fn refuse(
         &self,
-        (gateway, number): MessageId,
+        source: MessageId,
         ids: Vec<CommandId>,
         reason: RejectReason,
         out: &mut Vec<Effect>,
     ) {
-        let message = ToGateway::Refused { proposer: self.config.me, number, ids, reason };
-        out.push(Effect::Send(Outbound::Gateway(gateway, message)));
-    }
-
-    pub(super) fn refuses_commands(&self, now: Instant) -> Option<RejectReason> {
-        if self.leaving || self.successor.is_some() {
-            return Some(RejectReason::NotLeader { leader: None });
-        }
-        match &self.phase {
-            Phase::Preparing(_) => None,
-            Phase::Leading(_) => self.lacks_space(now, Space::JournalFull),
-            Phase::Forming(_) | Phase::Following { .. } | Phase::Asking { .. } | Phase::Left => {
-                Some(self.reject_reason(now))
-            }
-        }
+        let (gateway, number) = source;
+        let refusal = ToGateway::Refused { proposer: self.me, number, ids, reason };
+        out.push(Effect::Send(Outbound::Gateway(gateway, refusal)));
     }
 }

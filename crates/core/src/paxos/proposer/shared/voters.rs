@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::types::{AcceptorId, Instant};
 
 #[derive(Debug, Default)]
-pub(super) struct Voters {
+pub(crate) struct Voters {
     answered_at: BTreeMap<AcceptorId, Instant>,
     non_voting: BTreeMap<AcceptorId, NonVoting>,
 }
@@ -23,47 +23,47 @@ struct NonVoting {
 
 impl Voters {
     /// Whether `acceptor` votes, as far as it has said.
-    pub(super) fn votes(&self, acceptor: AcceptorId) -> bool {
+    pub(crate) fn votes(&self, acceptor: AcceptorId) -> bool {
         !self.non_voting.contains_key(&acceptor)
     }
 
     /// Whether it votes, and has answered within `timeout`.
-    pub(super) fn answers(&self, now: Instant, acceptor: AcceptorId, timeout: Duration) -> bool {
+    pub(crate) fn answers(&self, now: Instant, acceptor: AcceptorId, timeout: Duration) -> bool {
         let answered_at = self.answered_at.get(&acceptor);
         self.votes(acceptor) && answered_at.is_some_and(|&at| now.since(at) <= timeout)
     }
 
-    pub(super) fn is_wiped(&self, acceptor: AcceptorId) -> bool {
+    pub(crate) fn is_wiped(&self, acceptor: AcceptorId) -> bool {
         self.non_voting.get(&acceptor).is_some_and(|it| it.is_wiped)
     }
 
-    pub(super) fn last_answers(&self) -> impl Iterator<Item = (AcceptorId, Instant)> {
+    pub(crate) fn last_answers(&self) -> impl Iterator<Item = (AcceptorId, Instant)> {
         self.answered_at.iter().map(|(&acceptor, &at)| (acceptor, at))
     }
 
     /// The acceptors that have asked to vote again for so long.
-    pub(super) fn asking(&self, now: Instant, span: Duration) -> impl Iterator<Item = AcceptorId> {
+    pub(crate) fn asking(&self, now: Instant, span: Duration) -> impl Iterator<Item = AcceptorId> {
         let is_due = move |it: &NonVoting| it.asks && now.since(it.since) >= span;
         self.non_voting.iter().filter(move |(_, it)| is_due(it)).map(|(&acceptor, _)| acceptor)
     }
 
-    pub(super) fn on_answer(&mut self, now: Instant, acceptor: AcceptorId) {
+    pub(crate) fn on_answer(&mut self, now: Instant, acceptor: AcceptorId) {
         self.answered_at.insert(acceptor, now);
     }
 
     /// Only a member promises, so one that seemed wiped has read its journal after all.
-    pub(super) fn on_promise(&mut self, acceptor: AcceptorId) {
+    pub(crate) fn on_promise(&mut self, acceptor: AcceptorId) {
         if self.is_wiped(acceptor) {
             self.on_voting(acceptor);
         }
     }
 
-    pub(super) fn on_voting(&mut self, acceptor: AcceptorId) {
+    pub(crate) fn on_voting(&mut self, acceptor: AcceptorId) {
         self.non_voting.remove(&acceptor);
     }
 
     /// Returns whether it is news that `acceptor` does not vote.
-    pub(super) fn on_non_voting(
+    pub(crate) fn on_non_voting(
         &mut self,
         now: Instant,
         acceptor: AcceptorId,
@@ -74,21 +74,21 @@ impl Voters {
     }
 
     /// A change begins that lets `acceptor` vote again. If it fails, the next one waits as long.
-    pub(super) fn on_readmission(&mut self, now: Instant, acceptor: AcceptorId) {
+    pub(crate) fn on_readmission(&mut self, now: Instant, acceptor: AcceptorId) {
         self.non_voting.insert(acceptor, NonVoting { since: now, asks: true, is_wiped: true });
     }
 
-    pub(super) fn on_link_down(&mut self, acceptor: AcceptorId) {
+    pub(crate) fn on_link_down(&mut self, acceptor: AcceptorId) {
         self.answered_at.remove(&acceptor);
         self.non_voting.remove(&acceptor);
     }
 
-    pub(super) fn on_epoch(&mut self) {
+    pub(crate) fn on_epoch(&mut self) {
         self.non_voting.clear();
     }
 
     /// Lets `renew` change the time of each last answer.
-    pub(super) fn renew(&mut self, renew: impl Fn(&mut Instant)) {
+    pub(crate) fn renew(&mut self, renew: impl Fn(&mut Instant)) {
         self.answered_at.values_mut().for_each(renew);
     }
 }

@@ -1,616 +1,233 @@
-//! Phase 2: the leader writes values. It proposes one batch for each slot, with many in flight.
+//! The write path: the leader proposes one batch in each slot, and counts the votes.
+//!
+//! This is phase 2 of Paxos Made Simple §2.2, with two savings. Accept requests go at once to just
+//! one quorum, and later to the `spares`. And the acceptors send their votes only to the leader and
+//! to one learner, so the leader must send the other learners what is chosen.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::types::{
-    AcceptorId, Backoff, Ballot, Batch, BatchDigest, Bug, CommandId, Instant, LearnerId, NodeId,
-    Quorum, Slot, Tally, planted,
-};
-
-use super::change::Change;
-use super::queue::{MessageId, Owner, Taken, by_source};
-use super::spares::{CHOSEN_DELAYS, Delays, Spares};
-use super::{Current, Effect, Event, Phase, Proposer, StepDown};
-use crate::paxos::message::{
-    Accepted, JournalPressure, Outbound, ToAcceptor, ToGateway, ToLearner, ToWitness, Vote,
-};
-use crate::paxos::window::{self, Share, Window};
-
-/// With so much on its way, a leader is busy.
-const BUSY_COMMANDS: usize = 32;
-const BUSY_BYTES: usize = 64 << 10;
-
-#[derive(Debug)]
-struct InFlight {
-    batch: Batch,
-    digest: BatchDigest,
-    votes: Tally,
-    voters: usize,
-    owners: Vec<Owner>,
-    /// The only learner that counts the votes. See [`ToAcceptor::Accept`].
-    learner: Option<LearnerId>,
-    sent_at: Instant,
-    share: Share,
-    /// Acceptors write every copy, so many copies would make slow disks even slower.
-    resends: Backoff<4>,
-}
-
-/// The state of phase 2.
-#[derive(Debug)]
-pub(super) struct Leading {
-    pub(super) ballot: Ballot,
-    pub(super) elected_at: Instant,
-    /// Until then, a higher ballot is probably that of a rival who is being elected.
-    pub(super) contested_until: Instant,
-    /// Until then, no learner makes it repeat phase 1.
-    pub(super) settled_until: Instant,
-    /// The change of the members that is under way.
-    pub(super) change: Option<Box<Change>>,
-    /// Whether the last slot contains a seal, which ends the epoch. Nothing may follow it.
-    pub(super) is_sealed: bool,
-    /// Slots with values that phase 1 found. They are proposed first.
-    open: BTreeMap<Slot, Batch>,
-    next_slot: Slot,
-    /// The first slot in which no earlier leader had proposed anything, as far as this one knows.
-    first_own: Slot,
-    in_flight: BTreeMap<Slot, InFlight>,
-    window: Window,
-    /// The slot that was chosen last, and when. Later ones have waited behind it until then.
-    last_chosen: (Slot, Instant),
-    /// The highest slot for which this leader has counted a quorum itself.
-    pub(super) confirmed: Slot,
-    /// Commands that are in flight, or chosen but not delivered yet. If a gateway repeats one of
-    /// them, it is not proposed again. Otherwise slow learners would fall behind more and more.
-    pub(super) ids: BTreeSet<CommandId>,
-    /// The learners' commands on their way: one tick for each `after`, and one other command.
-    pub(super) ticks: BTreeMap<Option<u64>, CommandId>,
-    /// Commands that are chosen, but not known to be delivered.
-    undelivered: BTreeMap<Slot, Vec<CommandId>>,
-    /// The last slot that a learner has delivered.
-    delivered: Slot,
-    acceptors: BTreeSet<AcceptorId>,
-    /// Those that have promised its ballot in phase 1.
-    promised: Tally,
-    spares: Spares,
-    heard: BTreeMap<AcceptorId, Instant>,
-    pressure: BTreeMap<AcceptorId, JournalPressure>,
-    heartbeat_at: Instant,
-    draining_until: Option<Instant>,
-}
+use super::spares::{CHOSEN_DELAYS, Delays};
+use super::{Leading, Transition};
+use crate::paxos::event::{Event, StepDown};
+use crate::paxos::message::{Outbound, ToLearner, Vote};
+use crate::paxos::proposer::Effect;
+use crate::paxos::proposer::shared::{Shared, Taken};
+use crate::types::{AcceptorId, Batch, Bug, FormatVersion, Instant, LearnerId, Slot, planted};
 
 impl Leading {
-    pub(super) fn new(
-        now: Instant,
-        ballot: Ballot,
-        open: BTreeMap<Slot, Batch>,
-        next_slot: Slot,
-        quorum: &Quorum,
-        promised: &Tally,
-        near: &BTreeSet<NodeId>,
-    ) -> Self {
-        let acceptors = quorum.acceptors().clone();
-        Self {
-            ballot,
-            elected_at: now,
-            contested_until: now,
-            settled_until: now,
-            change: None,
-            is_sealed: false,
-            open,
-            next_slot,
-            first_own: next_slot,
-            in_flight: BTreeMap::new(),
-            window: Window::default(),
-            last_chosen: (Slot::ZERO, now),
-            confirmed: Slot::ZERO,
-            ids: BTreeSet::new(),
-            ticks: BTreeMap::new(),
-            undelivered: BTreeMap::new(),
-            delivered: Slot::ZERO,
-            // A quorum has just answered in phase 1. The other acceptors get one timeout too.
-            heard: acceptors.iter().map(|&acceptor| (acceptor, now)).collect(),
-            acceptors,
-            promised: *promised,
-            spares: Spares::new(quorum, promised, |acceptor| near.contains(&acceptor.node())),
-            pressure: BTreeMap::new(),
-            heartbeat_at: now,
-            draining_until: None,
+    /// Proposes batches until the window is full: first the reserved slots, and then commands from
+    /// the queue.
+    pub(super) fn propose(&mut self, shared: &mut Shared, now: Instant, out: &mut Vec<Effect>) {
+        let slots_max = shared.distance.window_slots(&shared.config.settings);
+        while self.pipeline.in_flight_count() < slots_max {
+            let next = if self.pipeline.has_reserved() {
+                self.pipeline.take_reserved()
+            } else {
+                self.take_from_queue(shared, now)
+            };
+            let Some((slot, taken)) = next else { return };
+            self.send_proposal(shared, now, slot, taken, out);
         }
     }
 
-    pub(super) fn check_invariants(&self, quorum: &Quorum) {
-        assert!(quorum.is_phase1(&self.promised), "a quorum has promised a leader's ballot");
-        let is_used = |slot: &Slot| *slot < self.next_slot;
-        assert!(self.open.keys().next_back().is_none_or(is_used), "the next slot is not open");
-        for (slot, proposal) in &self.in_flight {
-            assert!(is_used(slot) && !self.open.contains_key(slot), "a slot is proposed once");
-            assert_eq!(proposal.votes.answers(), proposal.voters, "each vote counts once");
-            assert!(!quorum.is_phase2(&proposal.votes), "a chosen slot is not in flight");
-            let is_seal = self.is_sealed && proposal.batch.sealed().is_some();
-            assert!(!is_seal || slot.next() == self.next_slot, "nothing follows a seal");
-        }
-        let bytes: usize = self.in_flight.values().map(|it| it.share.bytes()).sum();
-        assert_eq!(bytes, self.window.bytes(), "the window has the slots in flight");
-    }
-
-    pub(super) fn deadline(&self, delays: Delays) -> Instant {
-        let change = self.change.as_ref().map(|change| change.deadline());
-        let dues = [self.draining_until, self.spares_due_at(delays), change];
-        dues.into_iter().flatten().fold(self.heartbeat_at, Instant::min)
-    }
-
-    fn spares_due_at(&self, delays: Delays) -> Option<Instant> {
-        self.spares.due_at(delays, |first| Some(self.in_flight.range(first..).next()?.1.sent_at))
-    }
-
-    /// Sends the next heartbeat no later than `heartbeat_at`. `renew` updates the time of each
-    /// acceptor's last answer.
-    pub(super) fn shorten_waits(&mut self, heartbeat_at: Instant, renew: impl Fn(&mut Instant)) {
-        self.heartbeat_at = self.heartbeat_at.min(heartbeat_at);
-        self.heard.values_mut().for_each(renew);
-    }
-
-    /// For how long this leader stood still, if its heartbeat is overdue.
-    pub(super) fn stall(&self, now: Instant) -> Option<Duration> {
-        super::stalls::stall(now, self.heartbeat_at)
-    }
-
-    /// Proposes a no-op in the next slot.
-    pub(super) fn propose_noop(&mut self) {
-        self.open.insert(self.next_slot, Batch::noop());
-        self.next_slot = self.next_slot.next();
-    }
-
-    /// Whether a slot is chosen in which this leader was the first to propose something.
-    pub(super) fn is_settled(&self) -> bool {
-        self.first_unchosen() > self.first_own
-    }
-
-    /// Whether a learner has reported every slot that an earlier leader may have chosen.
-    pub(super) fn are_earlier_slots_delivered(&self) -> bool {
-        self.delivered.next() >= self.first_own
-    }
-
-    /// The first slot in which nothing is proposed yet.
-    pub(super) const fn next_slot(&self) -> Slot {
-        self.next_slot
-    }
-
-    /// Whether no further slot may open: the epoch is about to end.
-    pub(super) fn is_closed(&self) -> bool {
-        self.is_sealed || self.change.as_ref().is_some_and(|change| change.is_draining())
-    }
-
-    pub(super) fn in_flight(&self) -> usize {
-        self.in_flight.len() + self.open.len()
-    }
-
-    /// Whether the load may keep the CPUs busy, with so many commands `queued`.
-    pub(super) fn is_busy(&self, queued: usize) -> bool {
-        let commands: usize = self.in_flight.values().map(|it| it.owners.len()).sum();
-        commands + queued >= BUSY_COMMANDS || self.window.bytes() >= BUSY_BYTES
-    }
-
-    /// The lowest slot that is not known to be chosen.
-    pub(super) fn first_unchosen(&self) -> Slot {
-        let in_flight = self.in_flight.keys().next().copied().unwrap_or(self.next_slot);
-        let open = self.open.keys().next().copied().unwrap_or(self.next_slot);
-        in_flight.min(open)
-    }
-
-    pub(super) fn current(&self) -> Option<Current> {
-        let (&slot, newest) = self.in_flight.iter().next_back()?;
-        Some(Current {
-            slot,
-            ballot: self.ballot,
-            batch: newest.batch.clone(),
-            votes: newest.voters,
-        })
-    }
-
-    pub(super) fn is_draining(&self) -> bool {
-        self.draining_until.is_some()
-    }
-
-    pub(super) fn drain_until(&mut self, until: Instant) {
-        self.draining_until = Some(until);
-    }
-
-    pub(super) fn drain_is_over(&self, now: Instant) -> bool {
-        self.draining_until.is_some_and(|until| now >= until)
-    }
-
-    pub(super) fn on_pressure(&mut self, acceptor: AcceptorId, pressure: JournalPressure) {
-        self.pressure.insert(acceptor, pressure);
-    }
-
-    /// Another node says that every slot through `slot` is chosen.
-    pub(super) fn settle_through(&mut self, slot: Slot) {
-        let rest = self.in_flight.split_off(&slot.next());
-        let settled = std::mem::replace(&mut self.in_flight, rest);
-        for proposal in settled.into_values() {
-            self.window.leave(proposal.share);
-            for id in proposal.into_names() {
-                self.ids.remove(&id);
-            }
-        }
-        self.open = self.open.split_off(&slot.next());
-    }
-
-    /// A learner has delivered every slot through `slot`, and has notified the gateways. If a
-    /// gateway still repeats a command, it has missed the notice. Then the command is proposed
-    /// again, so that the learners send the outcome again.
-    pub(super) fn on_delivered(&mut self, slot: Slot) {
-        self.delivered = self.delivered.max(slot);
-        let rest = self.undelivered.split_off(&slot.next());
-        for id in std::mem::replace(&mut self.undelivered, rest).into_values().flatten() {
-            self.ids.remove(&id);
-        }
-    }
-
-    fn await_delivery(&mut self, slot: Slot, chosen: InFlight) {
-        let ids = chosen.into_names();
-        if slot > self.delivered {
-            self.undelivered.insert(slot, ids.collect());
-        } else {
-            ids.for_each(|id| {
-                self.ids.remove(&id);
-            });
-        }
-    }
-
-    /// Puts `batch` into a slot of its own, which is proposed next. Returns that slot.
-    pub(super) fn propose_alone(&mut self, batch: Batch) -> Slot {
-        self.open.insert(self.next_slot, batch);
-        self.next_slot = self.next_slot.next();
-        self.next_slot.previous()
-    }
-
-    /// Sends `acceptor` every proposal in flight that it has not voted for.
-    pub(super) fn resend_to(&self, acceptor: AcceptorId, out: &mut Vec<Effect>) {
-        let first_unchosen = self.first_unchosen();
-        for (&slot, proposal) in &self.in_flight {
-            proposal.resend_to(acceptor, self.ballot, slot, first_unchosen, out);
-        }
-    }
-
-    /// Sends proposals again that were not chosen within `timeout`. The wait then doubles each
-    /// time.
-    fn resend_overdue(&mut self, now: Instant, timeout: Duration, out: &mut Vec<Effect>) {
-        let first_unchosen = self.first_unchosen();
-        let (chosen, chosen_at) = self.last_chosen;
-        let backlog = self.window.timeout();
-        for (&slot, proposal) in &mut self.in_flight {
-            let has_waited = slot > chosen && !planted(Bug::ResendBehindBacklog);
-            let since = if has_waited { chosen_at.max(proposal.sent_at) } else { proposal.sent_at };
-            if now.since(since) < backlog.max(proposal.resends.wait(timeout)) {
-                continue;
-            }
-            proposal.sent_at = now;
-            proposal.resends.grow();
-            for &acceptor in &self.acceptors {
-                proposal.resend_to(acceptor, self.ballot, slot, first_unchosen, out);
-            }
-        }
-    }
-
-    /// The ids of the commands in flight, grouped by message.
-    pub(super) fn into_owners(self) -> BTreeMap<MessageId, Vec<CommandId>> {
-        by_source(self.in_flight.into_values().flat_map(|proposal| proposal.owners))
-    }
-
-    /// If too many acceptors have full journals for a quorum, returns the learners that prevent
-    /// them from being trimmed.
-    pub(super) fn full_because_of(&self, quorum: &Quorum) -> Option<BTreeSet<LearnerId>> {
-        let open: Tally = self
-            .acceptors
-            .iter()
-            .copied()
-            .filter(|acceptor| !self.pressure.get(acceptor).is_some_and(|it| it.full))
-            .collect();
-        if quorum.is_phase2(&open) {
+    /// Takes the next batch from the queue and gives it a slot, unless the commands should wait.
+    fn take_from_queue(&mut self, shared: &mut Shared, now: Instant) -> Option<(Slot, Taken)> {
+        if self.is_epoch_ending() {
+            // The commands wait for the next epoch, or until the change is postponed.
             return None;
         }
-        Some(self.pressure.values().flat_map(|it| it.lagging.iter().copied()).collect())
-    }
-}
-
-impl InFlight {
-    fn into_names(self) -> impl Iterator<Item = CommandId> {
-        self.owners.into_iter().map(|(_, id)| id)
-    }
-
-    fn accept(&self, ballot: Ballot, slot: Slot, first_unchosen: Slot) -> ToAcceptor {
-        let (learner, batch) = (self.learner, self.batch.clone());
-        ToAcceptor::Accept { ballot, slot, first_unchosen, learner, batch }
-    }
-
-    /// Whether `learner` counts the votes itself.
-    fn counts(&self, learner: LearnerId) -> bool {
-        self.learner.is_none_or(|it| it == learner)
-    }
-
-    /// Sends the value to `learners`.
-    fn tell(
-        &self,
-        learners: impl Iterator<Item = LearnerId>,
-        message: fn(Accepted) -> ToLearner,
-        ballot: Ballot,
-        slot: Slot,
-        out: &mut Vec<Effect>,
-    ) {
-        for learner in learners {
-            let accepted = Accepted { slot, ballot, batch: self.batch.clone() };
-            out.push(Effect::Send(Outbound::Learner(learner, message(accepted))));
+        let settings = &shared.config.settings;
+        let overlaps = shared.distance.overlaps_slots(settings);
+        let slots_ahead = if overlaps { 0 } else { self.pipeline.in_flight_count() };
+        let window = self.pipeline.window();
+        if !shared.submissions.queue().is_worth_a_slot(settings, slots_ahead, window) {
+            return None;
         }
-    }
-
-    fn resend_to(
-        &self,
-        acceptor: AcceptorId,
-        ballot: Ballot,
-        slot: Slot,
-        first_unchosen: Slot,
-        out: &mut Vec<Effect>,
-    ) {
-        if !self.votes.contains(acceptor) {
-            let accept = self.accept(ballot, slot, first_unchosen);
-            out.push(Effect::Send(Outbound::Acceptor(acceptor, accept)));
-        }
-    }
-}
-
-impl Proposer {
-    /// Proposes batches until the window is full: first the values that phase 1 found, then
-    /// commands from the queue.
-    pub(super) fn propose(&mut self, now: Instant, out: &mut Vec<Effect>) {
-        let (is_far, overlaps, stamps) =
-            (self.is_quorum_far(), self.overlaps_slots(), self.stamps());
-        let (spare_delay, slots_max) = (self.spare_delays().open, self.window_slots());
-        let Some(membership) = &self.membership else { return };
-        let Phase::Leading(leading) = &mut self.phase else { return };
-        let fits = if planted(Bug::OverfillBatch) { usize::MAX } else { self.command_bytes_max };
-        let bytes_max = self.config.settings.batch_bytes_max.min(fits);
-        let (settings, limits) =
-            (&self.config.settings, (bytes_max, self.config.settings.batch_commands_max));
-        while leading.in_flight.len() < slots_max {
-            let ahead = if overlaps { 0 } else { leading.in_flight.len() };
-            let (slot, taken) = if let Some(open) = leading.open.first_entry() {
-                if leading.window.bytes() >= window::BYTES_MAX {
-                    return;
-                }
-                let (slot, batch) = open.remove_entry();
-                (slot, Taken { write_bytes: batch.len(), batch, owners: Vec::new() })
-            } else if leading.is_closed()
-                || !self.queue.is_worth_a_slot(settings, ahead, &leading.window)
-            {
-                return;
-            } else {
-                let slot = leading.next_slot;
-                leading.next_slot = slot.next();
-                let stamp_ms = || {
-                    stamps.then(|| {
-                        self.config.clock_ms(now).saturating_add_signed(self.clock_step_ms)
-                    })
-                };
-                (slot, self.queue.take_batch(limits, &leading.window, stamp_ms))
-            };
-            let Taken { batch, owners, write_bytes } = taken;
-            leading.ids.extend(owners.iter().map(|&(_, id)| id));
-            let ballot = leading.ballot;
-            let learner = self.peers.counting_learner(membership.epoch(), &self.up);
-            let proposal = InFlight {
-                digest: batch.digest(),
-                batch,
-                votes: Tally::default(),
-                voters: 0,
-                owners,
-                learner: learner.filter(|_| !is_far),
-                sent_at: now,
-                share: leading.window.enter(now, write_bytes),
-                resends: Backoff::default(),
-            };
-            out.push(Effect::Event(Event::Proposed { ballot, slot, bytes: proposal.batch.len() }));
-            let first_unchosen = leading.first_unchosen().min(slot);
-            let is_thrifty = !spare_delay.is_zero() && leading.spares.exist(membership.quorum());
-            for &acceptor in &leading.acceptors {
-                if !is_thrifty || !leading.spares.contains(acceptor) {
-                    let accept = proposal.accept(ballot, slot, first_unchosen);
-                    out.push(Effect::Send(Outbound::Acceptor(acceptor, accept)));
-                }
-            }
-            if is_thrifty {
-                let accept = proposal.accept(ballot, slot, first_unchosen);
-                leading.spares.owe(slot, accept, proposal.batch.len(), now);
-            }
-            let counting = self.peers.learners.iter().copied().filter(|&it| proposal.counts(it));
-            proposal.tell(counting, ToLearner::Proposed, ballot, slot, out);
-            let displaced = leading.in_flight.insert(slot, proposal);
-            assert!(displaced.is_none(), "one batch per slot and ballot");
-        }
-    }
-
-    /// Sends the waiting requests to the spares when they are due. Does it at once if an acceptor
-    /// of the front cannot vote, or if this leader is about to stop.
-    pub(super) fn tell_spares(&mut self, now: Instant, out: &mut Vec<Effect>) {
-        let delays = self.spare_delays();
-        let Some(membership) = &self.membership else { return };
-        let Phase::Leading(leading) = &mut self.phase else { return };
-        let can_vote = |acceptor: AcceptorId| {
-            self.up.contains(&acceptor.node()) && self.voters.votes(acceptor)
+        let bytes_max = if planted(Bug::OverfillBatch) {
+            settings.batch_bytes_max
+        } else {
+            settings.batch_bytes_max.min(shared.submissions.command_bytes_max())
         };
-        let is_due = leading.spares_due_at(delays).is_some_and(|at| at <= now);
-        let mut front = leading.acceptors.iter().filter(|&&it| !leading.spares.contains(it));
-        if is_due || leading.is_draining() || leading.is_closed() || !front.all(|&it| can_vote(it))
-        {
-            leading.spares.tell(membership.quorum(), out);
-        }
-        leading.spares.choose(membership.quorum(), can_vote);
+        let has_timestamp = self.stamps_batches(shared);
+        let timestamp_ms = || {
+            has_timestamp
+                .then(|| shared.config.clock_ms(now).saturating_add_signed(shared.clock_step_ms))
+        };
+        let queue = shared.submissions.queue_mut();
+        let taken =
+            queue.take_batch((bytes_max, settings.batch_commands_max), window, timestamp_ms);
+        Some((self.pipeline.allocate_slot(), taken))
     }
 
-    /// How much later the spares get a request. It is never more than a heartbeat.
-    pub(super) fn spare_delays(&self) -> Delays {
-        let heartbeat = self.config.settings.heartbeat;
-        let open = self.spare_delay().min(heartbeat);
-        Delays { open, chosen: heartbeat.min(open * CHOSEN_DELAYS) }
+    /// Returns whether new batches carry the leader's time. Until a learner has reported the format
+    /// version in force, it is enough that all nodes can read the time. Older binaries would only
+    /// ignore it.
+    fn stamps_batches(&self, shared: &Shared) -> bool {
+        let readable = || shared.cluster.common_format(&shared.config, FormatVersion::FIRST);
+        let known = shared.log.format().or_else(readable).unwrap_or_default();
+        known.max(self.control.proposed_format()) >= FormatVersion::EVENTS
     }
 
-    pub(super) fn on_vote(&mut self, now: Instant, vote: Vote, out: &mut Vec<Effect>) {
-        let spare_delay = self.spare_delays().open;
-        let Some(membership) = &self.membership else { return };
-        let Phase::Leading(leading) = &mut self.phase else { return };
-        if vote.ballot != leading.ballot {
-            return;
+    /// Sends the accept requests for a new slot (phase 2a).
+    fn send_proposal(
+        &mut self,
+        shared: &Shared,
+        now: Instant,
+        slot: Slot,
+        taken: Taken,
+        out: &mut Vec<Effect>,
+    ) {
+        let ballot = self.ballot;
+        let quorum = shared.cluster.quorum();
+        // Far from the quorum, forwarding the result would cost too much time, so all learners
+        // count.
+        let counting =
+            shared.cluster.counting_learner().filter(|_| !shared.distance.is_quorum_far());
+        let first_unchosen = self.pipeline.first_unchosen().min(slot);
+        let proposal = self.pipeline.launch(now, slot, taken, counting);
+        out.push(Effect::Event(Event::Proposed { ballot, slot, bytes: proposal.bytes() }));
+        let defers_spares = !spare_delay(shared).is_zero() && self.spares.exist(quorum);
+        for &acceptor in quorum.acceptors() {
+            if !defers_spares || !self.spares.contains(acceptor) {
+                let accept = proposal.accept_request(ballot, slot, first_unchosen);
+                out.push(Effect::Send(Outbound::Acceptor(acceptor, accept)));
+            }
         }
-        let Some(proposal) = leading.in_flight.get_mut(&vote.slot) else { return };
-        if proposal.digest != vote.digest || !proposal.votes.insert(vote.acceptor) {
-            return;
+        if defers_spares {
+            let accept = proposal.accept_request(ballot, slot, first_unchosen);
+            self.spares.owe(slot, accept, proposal.bytes(), now);
         }
-        proposal.voters += 1;
-        let is_chosen = membership.quorum().is_phase2(&proposal.votes);
+        // Votes carry only a digest, so a learner that counts them needs the value from the leader.
+        let learners = shared.cluster.peers().learners.iter().copied();
+        let counters = learners.filter(|&learner| proposal.is_counted_by(learner));
+        proposal.send_to_learners(counters, ToLearner::Proposed, ballot, slot, out);
+    }
+
+    /// Counts an acceptor's vote (phase 2b). The vote that completes a quorum chooses the slot.
+    pub(crate) fn on_vote(
+        &mut self,
+        shared: &mut Shared,
+        now: Instant,
+        vote: Vote,
+        out: &mut Vec<Effect>,
+    ) -> Option<Transition> {
+        let Vote { ballot, slot, .. } = vote;
+        if ballot != self.ballot {
+            // A value is chosen only by a quorum of votes at one ballot. This vote is for an
+            // earlier leadership of this proposer.
+            return None;
+        }
+        let proposal = self.pipeline.count_vote(&vote)?;
+        let quorum = shared.cluster.quorum();
+        let votes = proposal.votes();
+        let is_chosen = quorum.is_phase2(&votes);
         if is_chosen || planted(Bug::TellBeforeChosen) {
-            let must_hear = |&it: &LearnerId| !proposal.counts(it) || self.stuck.contains(now, it);
-            let others = self.peers.learners.iter().copied().filter(must_hear);
-            proposal.tell(others, ToLearner::Chosen, vote.ballot, vote.slot, out);
+            let needs_value = |&learner: &LearnerId| {
+                !proposal.is_counted_by(learner) || shared.stuck_learners.contains(now, learner)
+            };
+            let learners = shared.cluster.peers().learners.iter().copied().filter(needs_value);
+            proposal.send_to_learners(learners, ToLearner::Chosen, ballot, slot, out);
         }
         if !is_chosen {
-            return;
+            // The slot stays in flight until more votes arrive.
+            return None;
         }
-        leading.last_chosen = (vote.slot, now);
-        leading.confirmed = leading.confirmed.max(vote.slot);
-        let (votes, since) = (proposal.votes, proposal.sent_at);
-        if let Some(distance) = self.distance.as_mut().filter(|_| !leading.is_busy(0)) {
-            distance.on_lone_slot(now.since(since));
+        let sent_at = proposal.sent_at();
+        if shared.distance.is_measuring() && !self.pipeline.is_busy(0) {
+            shared.distance.record_slot_time(now.since(sent_at));
         }
-        if !spare_delay.is_zero() && leading.spares.is_front_late(&votes, since, now, spare_delay) {
-            leading.spares.tell(membership.quorum(), out);
-            leading.spares.choose(membership.quorum(), |acceptor| votes.contains(acceptor));
+        let delay = spare_delay(shared);
+        if !delay.is_zero() && self.spares.is_front_late(&votes, sent_at, now, delay) {
+            // A spare has been faster for a while, so this slot's voters become the front.
+            self.spares.tell(quorum, out);
+            self.spares.choose(quorum, |acceptor| votes.contains(acceptor));
         }
-        let mut begins = None;
-        if let Some(chosen) = leading.in_flight.remove(&vote.slot) {
-            leading.window.measure(now, chosen.share);
-            leading.window.leave(chosen.share);
-            begins = Some(&chosen.batch).filter(|_| leading.is_sealed).and_then(Batch::sealed);
-            leading.await_delivery(vote.slot, chosen);
-        }
-        out.push(Effect::Event(Event::Chosen { ballot: vote.ballot, slot: vote.slot }));
-        let chosen_through = leading.first_unchosen().previous();
-        self.chosen_through = self.chosen_through.max(chosen_through);
-        if let Some(epoch) = begins {
-            self.begin(now, epoch, out);
-        }
+        let next_epoch = self.pipeline.on_chosen(now, slot);
+        out.push(Effect::Event(Event::Chosen { ballot, slot }));
+        shared.log.on_chosen_through(self.pipeline.first_unchosen().previous());
+        // Only a chosen seal ends the leadership.
+        shared.cluster.later_membership(next_epoch?).map(Transition::NextEpoch)
     }
 
-    /// A learner could not find out what was chosen in some slots, and asks the leader to decide
-    /// them.
-    pub(super) fn on_fill(
+    /// Handles a learner that cannot determine what was chosen in the slots `from_slot` to
+    /// `through`, and asks the leader to decide them.
+    pub(crate) fn on_resolve_slots(
         &mut self,
+        shared: &mut Shared,
         now: Instant,
         learner: LearnerId,
         from_slot: Slot,
         through: Slot,
-        out: &mut Vec<Effect>,
-    ) {
-        let may_be_slow = self.stuck.insert(now, learner, from_slot, self.config.settings.timeout);
-        let from_slot = from_slot.max(self.first_slot());
-        let Phase::Leading(leading) = &mut self.phase else { return };
-        // Votes above the last proposal can be left over from an earlier leader. Decide these slots
-        // with no-ops. Above a seal there are none to decide.
-        let through = if leading.is_sealed && !planted(Bug::FillAboveSeal) {
-            through.min(leading.next_slot.previous())
-        } else {
-            through
-        };
-        let limit = leading.next_slot.plus(self.config.settings.fill_slots_max);
-        while leading.next_slot <= through && leading.next_slot < limit {
-            leading.propose_noop();
-        }
+    ) -> Option<Transition> {
+        self.fill_with_noops(through, shared.config.settings.fill_slots_max);
         // The leader no longer has the values below its first unchosen slot, and the acceptors that
-        // voted for them may be gone. Only a new phase 1 can find them. Later slots are in flight,
-        // and are sent again anyway.
-        let is_below = from_slot < leading.first_unchosen() && !leading.is_draining();
-        let is_settled = now < leading.settled_until
-            || self.leadership.was_deposed_within(now, self.config.settings.timeout);
-        // While all acceptors can vote, a quorum still has the slot, and the learner can fetch it.
-        // On a busy machine that takes a while, and a new phase 1 would only add to the load.
-        let timeout = self.config.settings.timeout;
-        let can_vote = |acceptor: &AcceptorId| {
-            self.up.contains(&acceptor.node()) && self.voters.answers(now, *acceptor, timeout)
+        // voted for them may be gone. Only a new phase 1 can find those values.
+        let from_slot = from_slot.max(shared.cluster.first_slot());
+        if from_slot >= self.pipeline.first_unchosen() {
+            // These slots are still in the pipeline, and are sent again until they are chosen.
+            return None;
+        }
+        if self.is_resigning() {
+            // The learner will repeat its request to the successor.
+            return None;
+        }
+        let timeout = shared.config.settings.timeout;
+        if now < self.keep_ballot_until || shared.leadership.was_deposed_within(now, timeout) {
+            // Phase 1 interrupts the writes, so it must not run back to back.
+            return None;
+        }
+        let is_responsive = |&acceptor: &AcceptorId| shared.is_responsive(now, acceptor, timeout);
+        if shared.stuck_learners.may_be_slow(now, learner, timeout)
+            && shared.cluster.acceptors().iter().all(is_responsive)
+        {
+            // While all acceptors can vote, a quorum still has the slot, and the learner can fetch
+            // it. On a busy machine that takes a while, and phase 1 would only add to the load.
+            return None;
+        }
+        shared.log.mark_unresolved(from_slot);
+        shared.leadership.on_deposed(now);
+        Some(Transition::PrepareAgain(StepDown::Fill))
+    }
+
+    /// Reserves no-ops in the unused slots through `through`, but in at most `slots_max` slots. An
+    /// earlier leader may have left votes there, for which a learner is waiting.
+    fn fill_with_noops(&mut self, through: Slot, slots_max: u64) {
+        if self.pipeline.is_sealed() && !planted(Bug::FillAboveSeal) {
+            // The slots above a seal belong to the next epoch.
+            return;
+        }
+        let limit = self.pipeline.next_slot().plus(slots_max);
+        while self.pipeline.next_slot() <= through && self.pipeline.next_slot() < limit {
+            self.pipeline.append(Batch::noop());
+        }
+    }
+
+    /// Sends the deferred requests to the spares if they are due. Sends them at once if an acceptor
+    /// of the front cannot vote, or if the leader is winding down. Then replaces such an acceptor.
+    pub(super) fn send_to_spares(&mut self, shared: &Shared, now: Instant, out: &mut Vec<Effect>) {
+        let quorum = shared.cluster.quorum();
+        let can_vote = |acceptor: AcceptorId| {
+            shared.cluster.is_connected(acceptor.node()) && shared.voters.votes(acceptor)
         };
-        let can_fetch = may_be_slow && leading.acceptors.iter().all(can_vote);
-        if is_below && !is_settled && !can_fetch {
-            self.settle_from = Some(from_slot);
-            self.leadership.on_deposed(now);
-            self.step_down(now, StepDown::Fill, out);
-            self.prepare(now, out);
+        let is_due = self.spares_due_at(shared).is_some_and(|due_at| due_at <= now);
+        let mut front = quorum.acceptors().iter().copied().filter(|&id| !self.spares.contains(id));
+        if is_due || self.is_winding_down() || !front.all(can_vote) {
+            self.spares.tell(quorum, out);
         }
+        self.spares.choose(quorum, can_vote);
     }
 
-    pub(super) fn tick_leading(&mut self, now: Instant, out: &mut Vec<Effect>) {
-        self.finish_draining(now, out);
-        let timeout = self.election_timeout(now) + self.allowance();
-        let Some(membership) = &self.membership else { return };
-        let Phase::Leading(leading) = &mut self.phase else { return };
-        if now < leading.heartbeat_at {
-            return;
-        }
-        for (acceptor, at) in self.voters.last_answers() {
-            let heard = leading.heard.entry(acceptor).or_insert(at);
-            *heard = at.max(*heard);
-        }
-        if let Some(stall) = leading.stall(now).filter(|_| !planted(Bug::BlameAcceptors)) {
-            // The acceptors had nothing to answer meanwhile.
-            leading.heard.values_mut().for_each(|at| *at = now.min(*at + stall));
-            if stall > self.config.settings.timeout / 2 {
-                leading.contested_until = now + timeout;
-            }
-        }
-        let answering: Tally = leading
-            .heard
-            .iter()
-            .filter(|&(_, &at)| now.since(at) <= timeout)
-            .map(|(&acceptor, _)| acceptor)
-            // It tells who it is, but never votes. Another proposer may reach a true quorum.
-            .filter(|acceptor| !self.voters.is_wiped(*acceptor))
-            .collect();
-        if !membership.quorum().is_phase2(&answering) {
-            self.step_down(now, StepDown::NoQuorum, out);
-            self.follow(now, out);
-            return;
-        }
-        leading.resend_overdue(now, self.config.settings.resend, out);
-        self.raise_format();
-        self.begin_term(now);
-        self.resize();
-        self.readmit(now, out);
-        self.promote(now);
-        self.send_heartbeats(now, out);
+    /// Returns when the deferred requests must be sent to the spares, or `None` if there are none.
+    pub(super) fn spares_due_at(&self, shared: &Shared) -> Option<Instant> {
+        let open = spare_delay(shared);
+        let chosen = shared.config.settings.heartbeat.min(open * CHOSEN_DELAYS);
+        self.spares.due_at(Delays { open, chosen }, |slot| self.pipeline.first_sent_at(slot))
     }
+}
 
-    pub(super) fn send_heartbeats(&mut self, now: Instant, out: &mut Vec<Effect>) {
-        let Phase::Leading(leading) = &mut self.phase else { return };
-        leading.heartbeat_at = now + self.config.settings.heartbeat;
-        let ballot = leading.ballot;
-        let first_unchosen = leading.first_unchosen();
-        for &acceptor in &leading.acceptors {
-            // An acceptor that does not answer may have lost its directory. Earlier questions may
-            // be lost too.
-            let heard = leading.heard.get(&acceptor);
-            if heard.is_none_or(|&at| now.since(at) > self.config.settings.timeout) {
-                let identify = ToAcceptor::Identify { nonce: 0 };
-                out.push(Effect::Send(Outbound::Acceptor(acceptor, identify)));
-            }
-            let heartbeat = ToWitness::Heartbeat { ballot };
-            out.push(Effect::Send(Outbound::Witness(acceptor, heartbeat)));
-        }
-        out.extend(self.peers.heartbeats(ballot));
-        for &learner in &self.peers.learners {
-            let heartbeat = ToLearner::Heartbeat { ballot, first_unchosen };
-            out.push(Effect::Send(Outbound::Learner(learner, heartbeat)));
-        }
-        for &gateway in &self.peers.gateways {
-            out.push(Effect::Send(Outbound::Gateway(gateway, ToGateway::Leading { ballot })));
-        }
-    }
+/// Returns how much later the spares get the request for a slot that is not chosen. This is never
+/// more than one heartbeat interval.
+fn spare_delay(shared: &Shared) -> Duration {
+    let settings = &shared.config.settings;
+    shared.distance.spare_delay(settings).min(settings.heartbeat)
 }

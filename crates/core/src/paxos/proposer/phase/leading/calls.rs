@@ -1,204 +1,216 @@
 //! Carries out the calls that change the table of machines, and promotes new machines.
 //!
-//! A call goes round one loop: a quorum confirms the leader, the call is applied to the table, and
-//! a seal makes the result the next epoch. It ends when there is nothing left to change. So every
-//! response, a refusal too, comes from an epoch that a quorum of its own acceptors has joined. The
-//! caller may then wipe a removed machine at once.
+//! A caller acts on the response at once, for example by wiping a removed machine. So the response
+//! must not come from a replaced leader with an old table, nor from an epoch that still needs the
+//! removed machine. A call therefore runs in a loop: a quorum confirms the leader, the call is
+//! applied to the table, and a seal makes the result the next epoch. The loop ends when there is
+//! nothing left to change. So every response, a refusal too, comes from an epoch that a quorum of
+//! its own acceptors has joined.
 
+use std::collections::BTreeSet;
 use std::task::Poll;
 
-use super::{ChangeMembers, Members, Phase, Proposer};
+use super::Leading;
 use crate::paxos::machines::{CallRefusal, Draft, MemberCall};
+use crate::paxos::proposer::shared::{FormatSupport, Shared};
+use crate::paxos::proposer::{ChangeMembers, Members};
 use crate::types::machines::{Machine, SealedTable, Table};
-use crate::types::{
-    Ballot, Batch, Bug, Epoch, FormatVersion, Instant, Membership, NodeId, ProposerId, Slot,
-    planted,
-};
+use crate::types::{Ballot, Batch, Bug, Epoch, FormatVersion, Instant, Slot, planted};
 
-/// A call on its way.
+/// A call that is in progress. The host keeps it, and passes it to `Proposer::poll_call`.
 #[doc(hidden)]
 #[derive(Debug, Clone)]
 #[doc(alias = "pending change")]
 pub struct Calling {
     call: MemberCall,
     deadline: Instant,
-    /// Whether a leader may have proposed its seal. A retry at the next leader must pass this on.
+    /// Whether a leader may have proposed the seal for this call. A retry at the next leader must
+    /// pass this on.
     pub has_begun: bool,
-    /// The [first table](crate::paxos::machines::first_table), for an epoch that has none.
+    /// The [first table](crate::paxos::machines::first_table), for an epoch that has no table.
     pub first: Option<Table>,
-    /// A fingerprint of the nodes' key, if somebody outside the cluster has it after this call.
+    /// A fingerprint of the nodes' key, if a party outside the cluster has that key after this
+    /// call.
     pub exposed_key: Option<u32>,
-    /// How far it is with the leader of this ballot.
-    step: Option<(Ballot, Step)>,
+    /// How far the call has come, and under which ballot. A new ballot starts the call over.
+    progress: Option<(Ballot, Stage)>,
 }
 
+/// What a call is waiting for.
 #[derive(Debug, Clone)]
-enum Step {
-    /// A quorum must vote in this slot, or in a later one.
+enum Stage {
+    /// A quorum must confirm the leader, by voting in this slot or in a later one.
     Confirm(Slot),
-    /// The leader is on its way to a seal with this table.
+    /// The leader is preparing a seal with this table.
     Seal(SealedTable),
 }
 
 impl Calling {
-    /// A call that ends at `deadline`.
+    /// Creates a call that times out at `deadline`.
     #[must_use]
     pub const fn new(call: MemberCall, deadline: Instant) -> Self {
-        Self { call, deadline, has_begun: false, first: None, exposed_key: None, step: None }
+        Self { call, deadline, has_begun: false, first: None, exposed_key: None, progress: None }
     }
-}
 
-impl Proposer {
-    /// Takes the next step of a call. Repeat this, with [`Proposer::flush`], until it is ready.
-    #[doc(hidden)]
-    pub fn poll_call(
-        &mut self,
+    /// Turns the `outcome` of one step into the result for the host, and applies the deadline.
+    pub(crate) fn to_poll(
+        &self,
         now: Instant,
-        calling: &mut Calling,
+        outcome: Result<Option<Epoch>, CallRefusal>,
     ) -> Poll<Result<Epoch, CallRefusal>> {
-        match self.step_call(now, calling) {
-            // Gossip may not have brought the reports of the files yet.
-            Ok(None) | Err(CallRefusal::FilesDiffer) if now < calling.deadline => Poll::Pending,
+        match outcome {
+            // Files may only seem to differ, because gossip has not delivered their reports yet.
+            Ok(None) | Err(CallRefusal::FilesDiffer) if now < self.deadline => Poll::Pending,
             ended => Poll::Ready(ended.and_then(|epoch| epoch.ok_or(CallRefusal::Timeout))),
         }
     }
 
-    fn step_call(
+    /// Returns whether `epoch` has the table that this call has begun to seal.
+    pub(crate) fn is_sealed_in(&self, epoch: &Epoch) -> bool {
+        let Some((_, Stage::Seal(table))) = &self.progress else { return false };
+        epoch.machines.as_ref() == Some(table)
+    }
+}
+
+impl Leading {
+    /// Takes the next step of a call. Returns `Ok(None)` while the call is still under way.
+    pub(crate) fn step_call(
         &mut self,
+        shared: &mut Shared,
         now: Instant,
         calling: &mut Calling,
     ) -> Result<Option<Epoch>, CallRefusal> {
-        if let (Some((_, Step::Seal(table))), Some(epoch)) = (&calling.step, self.formed())
-            && planted(Bug::AnswerRemoveAtSeal)
-            && epoch.machines.as_ref() == Some(table)
-        {
-            return Ok(Some(epoch.clone()));
+        if self.is_winding_down() {
+            // The call continues in the next epoch, or is refused once this leader has resigned.
+            return Ok(None);
         }
-        let leading = match &mut self.phase {
-            Phase::Leading(leading) if !leading.is_draining() && !leading.is_closed() => leading,
-            Phase::Leading(_) | Phase::Preparing(_) => return Ok(None),
-            Phase::Forming(_) | Phase::Following { .. } | Phase::Asking { .. } | Phase::Left => {
-                return Err(CallRefusal::NotLeader);
-            }
-        };
-        let (ballot, changing) =
-            (leading.ballot, leading.change.as_ref().and_then(|it| it.table()));
-        match calling.step.as_ref().filter(|(its, _)| *its == ballot).map(|(_, step)| step) {
-            Some(Step::Seal(table)) if changing == Some(table) => {}
-            Some(Step::Seal(_)) if matches!(calling.call, MemberCall::Promote(_)) => {
+        let progress = calling.progress.as_ref().filter(|(ballot, _)| *ballot == self.ballot);
+        let pending_table = self.change.as_ref().and_then(|change| change.table());
+        match progress.map(|(_, stage)| stage) {
+            Some(Stage::Seal(table)) if pending_table == Some(table) => {}
+            // The change was dropped. For a promotion, that means that the machine is too slow.
+            Some(Stage::Seal(_)) if matches!(calling.call, MemberCall::Promote(_)) => {
                 return Err(CallRefusal::Behind);
             }
-            Some(Step::Seal(_)) | None => {
-                calling.step = Some((ballot, Step::Confirm(leading.propose_alone(Batch::noop()))));
+            Some(Stage::Seal(_)) | None => {
+                let slot = self.pipeline.append(Batch::noop());
+                calling.progress = Some((self.ballot, Stage::Confirm(slot)));
             }
-            Some(Step::Confirm(slot))
-                if leading.confirmed < *slot && !planted(Bug::JoinFromOldTable) => {}
-            Some(Step::Confirm(_)) => return self.decide_call(now, ballot, calling),
+            Some(Stage::Confirm(slot))
+                if !self.pipeline.has_confirmed(*slot) && !planted(Bug::JoinFromOldTable) => {}
+            Some(Stage::Confirm(_)) => return self.decide_call(shared, now, calling),
         }
         Ok(None)
     }
 
-    /// Returns the epoch if it has what the call asks for. Otherwise tries to begin the change.
+    /// Returns the current epoch if it satisfies the call. Otherwise tries to begin the change.
     fn decide_call(
         &mut self,
+        shared: &mut Shared,
         now: Instant,
-        ballot: Ballot,
         calling: &mut Calling,
     ) -> Result<Option<Epoch>, CallRefusal> {
-        let Some(epoch) = self.formed() else { return Ok(None) };
-        if self.formats.in_force() < Some(FormatVersion::MACHINES) {
-            let may_come =
-                epoch.machines.is_some() || self.reads_soon(now, FormatVersion::MACHINES);
-            return if may_come { Ok(None) } else { Err(CallRefusal::Format) };
-        }
-        let first = calling.first.as_ref().filter(|it| Members::of(epoch).are_in(it));
-        let present =
-            Draft::of(epoch, epoch.machines.as_deref().or(first).ok_or(CallRefusal::FilesDiffer)?);
-        let mut next = present.clone();
-        next.apply(&calling.call, calling.has_begun)?;
-        if next == present {
-            return Ok(Some(epoch.clone()));
-        }
-        // Only format 10 has made a table with an old address.
-        if present.table.entries.iter().all(|it| it.former.is_none()) {
-            next.limit_to(self.formats.in_force());
-        }
-        // An edit that waits for new machines goes on in the first table.
-        if let Some(record) = self.file().and_then(|it| it.record) {
-            for entry in next.table.entries.iter_mut().filter(|it| !it.id.is_from_call()) {
-                let acceptor = entry.machine.acceptor();
-                entry.is_automatic = !next.members.acceptors.contains(&acceptor)
-                    && record.listing.role_of(acceptor.node()).is_none();
+        let cluster = &shared.cluster;
+        let epoch = cluster.epoch();
+        match self.format_support(shared, now, FormatVersion::MACHINES) {
+            FormatSupport::InForce => {}
+            FormatSupport::Unavailable if epoch.machines.is_none() => {
+                return Err(CallRefusal::Format);
             }
+            // A table proves that the version is in force, and that only the reports lag behind.
+            FormatSupport::Expected | FormatSupport::Unavailable => return Ok(None),
         }
-        next.table.exposed_key = calling.exposed_key.or(next.table.exposed_key);
-        if next.promoted.as_ref().is_some_and(|it| !self.is_ready(it)) {
+        let Some(next) = draft_for_call(shared, calling)? else { return Ok(Some(epoch.clone())) };
+        if next.promoted.as_ref().is_some_and(|machine| !is_ready(shared, machine)) {
             return Err(CallRefusal::Behind);
         }
-        let is_there = |node| self.up.contains(&node);
-        let there = next.members.acceptors.iter().filter(|it| is_there(it.node())).count();
-        if 2 * there <= next.members.acceptors.len() {
+        let acceptors = &next.members.acceptors;
+        let connected = acceptors.iter().filter(|id| cluster.is_connected(id.node())).count();
+        if 2 * connected <= acceptors.len() {
+            // The next epoch could not choose anything.
             return Err(CallRefusal::NoQuorum);
         }
-        if next.table.of_node(self.config.me.node()).is_none() {
-            let mut staying = next.table.entries.iter().map(|it| it.machine.proposer());
-            if let Some(successor) = staying.find(|it| self.can_succeed(*it)) {
+        if next.table.of_node(shared.config.me.node()).is_none() {
+            // The call removes the leader's own machine, so another leader should carry it out.
+            let mut remaining = next.table.entries.iter().map(|entry| entry.machine.proposer());
+            if let Some(successor) = remaining.find(|&other| cluster.can_take_over(other)) {
                 // If the leader is busy, the next poll tries again.
-                self.hand_over(now, successor).ok();
+                self.hand_over(shared, now, successor).ok();
                 return Ok(None);
             }
         }
-        if let Some(table) = self.begin_draft(now, next, Some(calling.deadline)) {
-            (calling.has_begun, calling.step) = (true, Some((ballot, Step::Seal(table))));
+        if let Some(table) = self.begin_table_change(shared, now, next, Some(calling.deadline)) {
+            calling.has_begun = true;
+            calling.progress = Some((self.ballot, Stage::Seal(table)));
         }
         Ok(None)
     }
 
-    /// Begins to promote a machine that needs no call for that, unless a change is under way.
-    pub(super) fn promote(&mut self, now: Instant) {
-        let epoch = self.membership.as_ref().map(Membership::epoch);
-        let (Phase::Leading(leading), Some(epoch)) = (&self.phase, epoch) else { return };
-        let Some(table) = epoch.machines.as_ref().filter(|_| leading.change.is_none()) else {
-            return;
-        };
-        let due = table.entries.iter().filter(|it| it.is_automatic && self.is_ready(&it.machine));
-        let due: Vec<_> = due.map(|it| it.id).collect();
-        let Some(id) = self.changes.next_to_promote(&due) else { return };
+    /// Begins to give a vote to a machine that is marked for automatic promotion, unless a change
+    /// is under way.
+    pub(super) fn promote_machine(&mut self, shared: &mut Shared, now: Instant) {
+        let epoch = shared.cluster.epoch();
+        let Some(table) = epoch.machines.as_ref().filter(|_| self.change.is_none()) else { return };
+        let automatic = table.entries.iter().filter(|entry| entry.is_automatic);
+        let ready = automatic.filter(|entry| is_ready(shared, &entry.machine));
+        let ready: Vec<_> = ready.map(|entry| entry.id).collect();
+        let Some(id) = shared.change_history.next_to_promote(&ready) else { return };
         let mut next = Draft::of(epoch, table);
         if next.promote(*id).is_ok() {
-            self.begin_draft(now, next, None);
+            self.begin_table_change(shared, now, next, None);
         }
     }
 
-    /// Returns the next table, unless the leader is busy.
-    fn begin_draft(
+    /// Begins the change to `next`, and returns its table. Returns `None` if no change can begin
+    /// now. `deadline` is that of the call that waits for the change, if there is one.
+    fn begin_table_change(
         &mut self,
+        shared: &mut Shared,
         now: Instant,
         next: Draft,
         deadline: Option<Instant>,
     ) -> Option<SealedTable> {
-        let (epoch, table) = (self.epoch()?.number, SealedTable::from(next.table));
-        let request = ChangeMembers { epoch, members: next.members, renewed: [].into() };
-        let change = self.begin_change(now, request).ok()?;
-        change.set_table(table.clone(), next.promoted.map(|it| it.learner()), deadline);
+        let epoch = shared.cluster.membership().id().number;
+        let table = SealedTable::from(next.table);
+        let request = ChangeMembers { epoch, members: next.members, renewed: BTreeSet::new() };
+        let change = self.begin_change(shared, now, request).ok()?;
+        change.set_table(table.clone(), next.promoted.map(|machine| machine.learner()), deadline);
         Some(table)
     }
+}
 
-    /// Whether `machine` has links, and reads the format in force.
-    fn is_ready(&self, machine: &Machine) -> bool {
-        let needed = self.formats.in_force().max(Some(FormatVersion::MACHINES));
-        let nodes = [machine.acceptor().node(), machine.learner().node()];
-        nodes.iter().all(|node| self.formats.readable_by(*node) >= needed)
+/// Applies a call to the current members and table. Returns `None` if that changes nothing.
+fn draft_for_call(shared: &Shared, calling: &Calling) -> Result<Option<Draft>, CallRefusal> {
+    let epoch = shared.cluster.epoch();
+    let first_table = calling.first.as_ref().filter(|table| Members::of(epoch).are_in(table));
+    let table = epoch.machines.as_deref().or(first_table).ok_or(CallRefusal::FilesDiffer)?;
+    let current = Draft::of(epoch, table);
+    let mut next = current.clone();
+    next.apply(&calling.call, calling.has_begun)?;
+    if next == current {
+        return Ok(None);
     }
+    // A table that has a former address proves format version 10, whatever the learners report.
+    if current.table.entries.iter().all(|entry| entry.former.is_none()) {
+        next.limit_to(shared.log.format());
+    }
+    // An edit of the configuration file may still wait for its new machines. The first table takes
+    // that edit over, by marking those machines for automatic promotion.
+    if let Some(record) = shared.known_file().and_then(|file| file.record) {
+        for entry in next.table.entries.iter_mut().filter(|entry| !entry.id.is_from_call()) {
+            let acceptor = entry.machine.acceptor();
+            entry.is_automatic = !next.members.acceptors.contains(&acceptor)
+                && record.listing.role_of(acceptor.node()).is_none();
+        }
+    }
+    next.table.exposed_key = calling.exposed_key.or(next.table.exposed_key);
+    Ok(Some(next))
+}
 
-    /// Whether `node` may lead, and may hold the format back. With a table, its machine must vote.
-    pub(super) fn counts(&self, node: NodeId) -> bool {
-        let Some(epoch @ Epoch { machines: Some(table), .. }) = self.formed() else { return true };
-        table.of_node(node).is_some_and(|it| it.machine.votes_in(epoch))
-            || planted(Bug::LeadWithoutVote)
-    }
-
-    pub(super) fn can_succeed(&self, other: ProposerId) -> bool {
-        self.up.contains(&other.node()) && self.counts(other.node())
-    }
+/// Returns whether the acceptor and the learner of `machine` are connected, and can read both the
+/// format version in force and a table of machines.
+fn is_ready(shared: &Shared, machine: &Machine) -> bool {
+    let needed = shared.log.format().max(Some(FormatVersion::MACHINES));
+    let nodes = [machine.acceptor().node(), machine.learner().node()];
+    nodes.iter().all(|node| shared.cluster.readable_format(*node) >= needed)
 }

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::{ChangeStatus, Members};
 use crate::paxos::machines::Draft;
 use crate::paxos::message::Identity;
+use crate::paxos::proposer::{ChangeStatus, Members};
 use crate::types::machines::SealedTable;
 use crate::types::{
     AcceptorId, Backoff, Ballot, Bug, Epoch, FormatVersion, Instant, LearnerId, Listing,
@@ -28,7 +28,7 @@ const PROMOTION_MAX: Duration = Duration::from_secs(30);
 
 /// A change of the members on its way to the seal.
 #[derive(Debug)]
-pub(super) struct Change {
+pub(crate) struct Change {
     members: Members,
     renewed: BTreeSet<AcceptorId>,
     /// The configuration file that the seal records.

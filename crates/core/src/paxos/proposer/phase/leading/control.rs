@@ -1,176 +1,150 @@
-//! Raises the format version of the cluster when all its nodes can read a later one.
+//! The commands that the leader proposes by itself, each in a slot of its own.
+//!
+//! All learners must apply a change of the rules at the same point of the log. So the format
+//! version, the number of the term, the quota of the keys and the record of the configuration file
+//! are set by commands. The leader compares what the learners report with what it should be, and
+//! proposes the difference. Reports lag behind the log, so the leader remembers what it has
+//! proposed already. The next leader starts afresh, because those proposals may have been lost.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
-
+use super::Leading;
+use crate::kv::{Quota, Request};
+use crate::paxos::edits::KnownFile;
+use crate::paxos::proposer::shared::Shared;
+use crate::paxos::state_machine::Term;
 use crate::types::{
-    Batch, Bug, Command, CommandId, FormatVersion, Instant, LearnerId, NodeId, Operation, Sequence,
-    SessionId, planted,
+    Batch, Bug, Command, CommandId, FileRecord, FormatVersion, Instant, Listing, Operation, Role,
+    Sequence, SessionId, Slot, planted,
 };
 
-use super::{Effect, Phase, Proposer};
-use crate::paxos::state_machine::Term;
+// The sessions of these commands are derived from a number. `RaiseFormat` uses its version, and
+// these two numbers differ from every version.
+const QUOTA_SESSION: u128 = 0x7369_7a65 << 96;
+const FILE_SESSION: u128 = 0x6669_6c65 << 96;
 
-/// How long a new leader expects nodes without a link to appear. Links are dialled more often.
-pub(super) const LINKS_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Which format versions there are.
-#[derive(Debug, Default)]
-pub(super) struct Formats {
-    /// The highest version that each connected node can read.
-    readable: BTreeMap<NodeId, FormatVersion>,
-    /// The version in force; absent until a learner says it.
-    in_force: Option<FormatVersion>,
-    /// The version that this leader has proposed since it was elected.
-    proposed: FormatVersion,
-    /// Whether this leader has proposed its term.
-    has_term: bool,
+/// The control commands that this leader has proposed since its election.
+#[derive(Debug)]
+pub(super) struct ControlCommands {
+    /// The highest format version that was proposed.
+    format: FormatVersion,
+    has_begun_term: bool,
+    /// The slot of the last proposed quota. A report of an earlier slot cannot show its effect.
+    quota_slot: Slot,
+    /// No slot after this one holds a record of the configuration file.
+    last_record_slot: Slot,
+    /// Whether the cluster's first record of the configuration file was proposed.
+    has_proposed_first_record: bool,
 }
 
-impl Formats {
-    pub(super) const fn in_force(&self) -> Option<FormatVersion> {
-        self.in_force
-    }
-
-    pub(super) fn readable_by(&self, node: NodeId) -> Option<FormatVersion> {
-        self.readable.get(&node).copied()
-    }
-
-    pub(super) fn on_readable(&mut self, node: NodeId, format: FormatVersion) {
-        self.readable.insert(node, format);
-    }
-
-    /// The node may come back with another binary.
-    pub(super) fn forget(&mut self, node: NodeId) {
-        self.readable.remove(&node);
-    }
-
-    /// The proposer leads from now on. What it proposed as an earlier leader may not be chosen.
-    pub(super) fn on_elected(&mut self) {
-        self.proposed = FormatVersion::default();
-        self.has_term = false;
-    }
-}
-
-impl Proposer {
-    /// A learner has said which version is in force. The first requests to the keys of a new
-    /// cluster wait for the next one, so it is proposed at once.
-    pub(super) fn on_format(&mut self, now: Instant, format: Option<FormatVersion>) {
-        if format > self.formats.in_force {
-            self.formats.in_force = format;
-            self.raise_format();
-            self.begin_term(now);
+impl ControlCommands {
+    /// Creates the state of a leader whose predecessors had nothing chosen after `last_slot`.
+    pub(super) fn new(last_slot: Slot) -> Self {
+        Self {
+            format: FormatVersion::default(),
+            has_begun_term: false,
+            quota_slot: Slot::ZERO,
+            last_record_slot: last_slot,
+            has_proposed_first_record: false,
         }
     }
 
-    /// A leader proposes its term as soon as it knows that the log counts terms. Returns whether
-    /// it has done so now.
-    pub(super) fn begin_term(&mut self, now: Instant) -> bool {
-        if self.formats.has_term || self.formats.in_force < Some(FormatVersion::TERMS) {
+    pub(super) const fn proposed_format(&self) -> FormatVersion {
+        self.format
+    }
+}
+
+impl Leading {
+    /// Proposes the highest format version that all voting members, proposers and learners can
+    /// read. Nodes send each other nothing that the receiver cannot read, so an older binary that
+    /// comes back later waits instead of misreading anything.
+    pub(super) fn raise_format(&mut self, shared: &Shared) {
+        let Some(version) = shared.next_format() else { return };
+        if self.is_winding_down() || self.control.format >= version {
+            return;
+        }
+        self.control.format = version;
+        self.propose_control(shared, version.get().into(), Operation::RaiseFormat { version });
+    }
+
+    /// Proposes the command that begins this leader's term, as soon as the log is known to count
+    /// terms. Returns whether this call has proposed it.
+    pub(super) fn begin_term(&mut self, shared: &Shared, now: Instant) -> bool {
+        if self.control.has_begun_term || shared.log.format() < Some(FormatVersion::TERMS) {
             return false;
         }
-        let clock_ms = self.config.clock_ms(now);
-        let (Phase::Leading(leading), Some(membership)) = (&mut self.phase, &self.membership)
-        else {
-            return false;
-        };
-        let epoch = membership.epoch();
-        // The first term is that of the leader that has put the format in force.
-        let has_first = self.formats.proposed >= FormatVersion::TERMS
+        let epoch = shared.cluster.epoch();
+        // The leader that has put this format version in force has the first term already.
+        let has_first_term = self.control.format >= FormatVersion::TERMS
             && Term::first_slot_after_restore(epoch).is_none();
         let is_silent = planted(Bug::KeepTerm) || planted(Bug::LeadInSilence);
-        if has_first || leading.is_draining() || leading.is_closed() || is_silent {
+        if has_first_term || self.is_winding_down() || is_silent {
             return false;
         }
-        leading.propose_alone(Term::batch(self.config.me.node(), epoch, clock_ms));
-        self.formats.has_term = true;
+        let clock_ms = shared.config.clock_ms(now);
+        self.pipeline.append(Term::batch(shared.config.me.node(), epoch, clock_ms));
+        self.control.has_begun_term = true;
         true
     }
 
-    /// Whether new batches get the leader's time. Until a learner names the version in force, it is
-    /// enough that all nodes can read the time. Older programs would only ignore it.
-    pub(super) fn stamps(&self) -> bool {
-        let known = self.formats.in_force.or_else(|| self.readable_with(FormatVersion::FIRST));
-        known.unwrap_or_default().max(self.formats.proposed) >= FormatVersion::EVENTS
+    /// Proposes the quota of this proposer's configuration file, if another quota is in force.
+    /// Learners report no quota before format version 7, so all of them can read the request.
+    pub(super) fn apply_quota(&mut self, shared: &Shared) {
+        // Wait for a report that includes the last proposal.
+        let Some(from) = shared.log.quota_since(self.control.quota_slot) else { return };
+        let base = if planted(Bug::ProposeUnnamedQuota) { Quota::NEW } else { from };
+        let to = shared.file.quota().over(base);
+        if to == from || self.is_winding_down() {
+            return;
+        }
+        let operation = Operation::Keys { request: Request::Resize { from, to }.to_bytes() };
+        self.control.quota_slot = self.propose_control(shared, QUOTA_SESSION, operation);
     }
 
-    /// Whether requests to the keys may be proposed.
-    pub(super) fn reads_keys(&self) -> bool {
-        self.formats.in_force >= Some(FormatVersion::KEYS)
+    /// Records this proposer's configuration file if the cluster has no record yet. That changes no
+    /// member. The leader waits for no other proposer, so that the record precedes the first write
+    /// to the keys.
+    pub(super) fn record_first_file(&mut self, shared: &Shared) {
+        let Some(KnownFile { me, listed, record: None, .. }) = shared.known_file() else { return };
+        let is_due = shared.log.format() >= Some(FormatVersion::RECORDS)
+            && (!self.control.has_proposed_first_record || self.is_file_record_current(shared));
+        // The file of a proposer that has joined by gossip may list only a part of the cluster. So
+        // may a wrong file, whose proposers would then decide alone on all later edits.
+        let acceptors = shared.cluster.acceptors();
+        let listed_count =
+            acceptors.iter().filter(|id| listed.role_of(id.node()).is_some()).count();
+        let covers_cluster =
+            listed.role_of(me) == Some(Role::Proposer) && 2 * listed_count > acceptors.len();
+        if is_due && covers_cluster && self.record_file(shared, listed) {
+            self.control.has_proposed_first_record = true;
+        }
     }
 
-    /// Whether `version` may be in force in a moment. Callers get the refusal as an error, so a
-    /// leader gives it only when it knows the version in force, and cannot raise it.
-    pub(super) fn reads_soon(&self, now: Instant, version: FormatVersion) -> bool {
-        if self.formats.in_force >= Some(version) {
+    /// Proposes `listing` as the next record of the configuration file. Returns `false` if the
+    /// leader may not use a further slot.
+    pub(super) fn record_file(&mut self, shared: &Shared, listing: Listing) -> bool {
+        if self.is_winding_down() {
             return false;
         }
-        let is_readable = |absent| self.readable_with(absent) >= Some(version);
-        if planted(Bug::RefuseUnknownFormat) {
-            return is_readable(FormatVersion::FIRST);
-        }
-        let Phase::Leading(leading) = &self.phase else { return true };
-        let expects_links = now.since(leading.elected_at) < LINKS_TIMEOUT;
-        // A learner that is behind reports an earlier version than the one in force.
-        !leading.are_earlier_slots_delivered()
-            || self.formats.proposed >= version
-            || is_readable(if expects_links { FormatVersion::NEWEST } else { FormatVersion::FIRST })
+        let founded = shared.cluster.membership().id().founded;
+        let record = FileRecord::after(shared.log.file_record(), founded, listing);
+        self.control.last_record_slot =
+            self.propose_control(shared, FILE_SESSION, Operation::RecordFile { record });
+        true
     }
 
-    /// Queues or refuses the requests that have waited for their format version, unless it is still
-    /// about to come.
-    pub(super) fn admit_early(&mut self, now: Instant, out: &mut Vec<Effect>) {
-        if self.early.is_empty()
-            || self.reads_soon(now, FormatVersion::KEYS) && self.refuses_commands(now).is_none()
-        {
-            return;
-        }
-        while let Some((source, command)) = self.early.pop() {
-            self.on_submit(now, source, vec![command], out);
-        }
+    /// Returns whether the learners have reported every slot that could hold a record of the
+    /// configuration file, so that the known record is the newest.
+    pub(super) fn is_file_record_current(&self, shared: &Shared) -> bool {
+        shared.log.reported_through() >= self.control.last_record_slot
     }
 
-    /// A leader proposes the highest version that all voting members, proposers and learners can
-    /// read. Nodes send each other nothing that the receiver cannot read, so an older program that
-    /// comes back later waits; it does not misread anything.
-    pub(super) fn raise_format(&mut self) {
-        let Some(version) = self.next_format() else { return };
-        let Phase::Leading(leading) = &mut self.phase else { return };
-        if leading.is_draining() || leading.is_closed() || self.formats.proposed >= version {
-            return;
-        }
-        self.formats.proposed = version;
-        let command = Command {
-            id: CommandId {
-                session: SessionId::by_hand(u128::from(version.get())),
-                sequence: Sequence(0),
-            },
+    /// Reserves the next slot for `operation` alone, and returns that slot. The command's session
+    /// is derived from `session`, and belongs to no gateway.
+    fn propose_control(&mut self, shared: &Shared, session: u128, operation: Operation) -> Slot {
+        self.pipeline.append(Batch::of(&[Command {
+            id: CommandId { session: SessionId::by_hand(session), sequence: Sequence(0) },
             lowest_open: Sequence(0),
-            origin: self.config.me.node(),
-            operation: Operation::RaiseFormat { version },
-        };
-        leading.propose_alone(Batch::of(&[command]));
-    }
-
-    /// The version to put in force, if it is higher than today's.
-    pub(super) fn next_format(&self) -> Option<FormatVersion> {
-        let in_force = self.formats.in_force?;
-        self.readable_with(FormatVersion::FIRST).filter(|version| *version > in_force)
-    }
-
-    /// The highest version that all voting members, proposers and learners can read, if the
-    /// configuration allows it. A node without a link counts as one that reads `absent`.
-    fn readable_with(&self, absent: FormatVersion) -> Option<FormatVersion> {
-        let epoch = self.membership.as_ref()?.epoch();
-        let acceptors = epoch.acceptors.keys().map(|id| id.node());
-        let learners = epoch.learners.union(&self.peers.learners).map(|id| id.node());
-        let proposers = self.peers.proposers.iter().map(|id| id.node());
-        let learners = learners.filter(|_| !planted(Bug::RaiseFormatTooEarly));
-        let others =
-            acceptors.chain(learners).chain(proposers).filter(|&id| id != self.config.me.node());
-        let others =
-            others.filter(|&id| self.counts(id) || epoch.learners.contains(&LearnerId(id)));
-        let readable = |id| self.formats.readable_by(id).unwrap_or(absent);
-        Some(others.map(readable).min()?.min(self.config.settings.format_max))
+            origin: shared.config.me.node(),
+            operation,
+        }]))
     }
 }

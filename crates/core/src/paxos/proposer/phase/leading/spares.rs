@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::Effect;
 use crate::paxos::message::{Outbound, ToAcceptor};
+use crate::paxos::proposer::Effect;
 use crate::types::{AcceptorId, Instant, Quorum, Slot, Tally};
 
 /// When this many requests wait, they are sent to the spares.

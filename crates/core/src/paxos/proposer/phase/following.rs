@@ -1,0 +1,87 @@
+//! Decides how long a proposer waits before it suspects that there is no leader.
+//!
+//! Two proposers that run phase 1 at the same time can refuse each other's ballots for ever (Paxos
+//! Made Simple §2.4). So followers must not time out together. After an event that all of them see
+//! at once, they go in the order of their ids. Otherwise each adds a random time to its wait.
+
+use std::time::Duration;
+
+use super::Transition;
+use crate::paxos::proposer::ProposerSettings;
+use crate::paxos::proposer::shared::Shared;
+use crate::types::{Bug, Instant, planted};
+
+/// A proposer that waits, either for the next heartbeat of the leader or for its turn to start an
+/// election.
+///
+/// A follower refuses all commands. Each heartbeat replaces this value, and so restarts the wait.
+/// When the wait is over, [`Self::tick`] begins a pre-vote.
+#[derive(Debug)]
+pub(crate) struct Following {
+    /// When to ask the acceptors whether there is a leader.
+    ask_at: Instant,
+}
+
+impl Following {
+    /// Waits for a random time, plus the election timeout if a leader is alive.
+    pub(super) fn new(shared: &mut Shared, now: Instant) -> Self {
+        let jitter = shared.random.jitter(shared.config.settings.timeout / 2);
+        let wait = match shared.live_leader(now) {
+            Some(_) => shared.election_timeout(now) + jitter,
+            None => jitter,
+        };
+        Self { ask_at: now + wait }
+    }
+
+    /// Waits after the start. Proposers that start together ask in the order of their ids.
+    pub(super) fn after_formation(shared: &Shared, now: Instant) -> Self {
+        let earlier = shared.cluster.proposers_before(shared.config.me);
+        let earlier = earlier.filter(|_| !planted(Bug::StartTogether));
+        let wait: Duration = earlier.map(|_| shared.config.settings.timeout / 3).sum();
+        Self { ask_at: now + wait }
+    }
+
+    /// Waits after the link to the leader has broken. The proposer with the lowest id asks at once,
+    /// and each further proposer one heartbeat interval later.
+    pub(super) fn after_leader_loss(shared: &Shared, now: Instant) -> Self {
+        let earlier = shared.cluster.proposers_before(shared.config.me).filter(|&node| {
+            shared.cluster.is_on_voting_machine(node) && !planted(Bug::SucceedTogether)
+        });
+        let wait: Duration = earlier.map(|_| shared.config.settings.heartbeat).sum();
+        Self { ask_at: now + wait }
+    }
+
+    /// Waits at least a full timeout, because another proposer is expected to run phase 1 now: the
+    /// successor after a handover, or the leader that has begun a new epoch.
+    pub(super) fn awaiting_election(shared: &mut Shared, now: Instant) -> Self {
+        let timeout = shared.config.settings.timeout;
+        Self { ask_at: now + timeout + shared.random.jitter(timeout / 2) }
+    }
+
+    pub(super) const fn deadline(&self) -> Instant {
+        self.ask_at
+    }
+
+    pub(super) fn postpone(&mut self, delay: Duration) {
+        self.ask_at = self.ask_at + delay;
+    }
+
+    /// Shortens the wait to the longest that the new `settings` could have produced.
+    pub(super) fn on_settings(&mut self, now: Instant, settings: &ProposerSettings) {
+        self.ask_at = self.ask_at.min(now + settings.timeout * 3 / 2);
+    }
+
+    pub(super) fn tick(&mut self, shared: &mut Shared, now: Instant) -> Option<Transition> {
+        if now < self.ask_at {
+            return None;
+        }
+        // If this process was stalled, the leader's heartbeats may be waiting in its sockets.
+        let has_stalled =
+            shared.leadership.followed().is_some() && shared.stalls.puts_off(now, self.ask_at);
+        if has_stalled || !shared.may_lead() {
+            self.ask_at = now + shared.config.settings.timeout / 2;
+            return None;
+        }
+        Some(Transition::Ask)
+    }
+}

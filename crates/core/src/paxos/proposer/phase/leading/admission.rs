@@ -1,0 +1,112 @@
+//! Decides which commands the leader takes into its queue.
+//!
+//! Once a command is proposed, its outcome is uncertain until it is delivered, and every node must
+//! be able to store and read it. A refusal is certain and immediate. So the leader refuses up front
+//! what it could not finish: because it is about to resign, because disks are full, or because the
+//! format version in force is too old.
+
+use std::time::Duration;
+
+use super::Leading;
+use crate::paxos::codec::command::BatchBuilder;
+use crate::paxos::codec::urgent::tick_after;
+use crate::paxos::message::{RejectReason, Space, Submission};
+use crate::paxos::proposer::shared::{Admission, FormatSupport, MessageId, Shared};
+use crate::types::{Bug, FormatVersion, Instant, planted};
+
+/// For this long after its election, a leader expects that nodes without a link will still connect.
+/// Links are dialled at shorter intervals than this.
+pub(crate) const LINKS_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Leading {
+    /// Returns how the leader treats the commands of gateways now.
+    pub(crate) fn admission(&self, shared: &Shared, now: Instant) -> Admission<'_> {
+        if let Some(reason) = self.reason_to_refuse_all(shared, now) {
+            return Admission::Refuse(reason);
+        }
+        Admission::Queue {
+            shortage: self.space_shortage(shared, now, Space::Short),
+            keys: self.format_support(shared, now, FormatVersion::KEYS),
+            proposed: Some(self.pipeline.command_ids()),
+        }
+    }
+
+    /// Queues a learner's commands, which say that time has passed or that history has expired. No
+    /// caller waits for their outcome, so a command that cannot be queued is dropped. The learner
+    /// sends another one later.
+    pub(crate) fn on_learner_commands(
+        &mut self,
+        shared: &mut Shared,
+        now: Instant,
+        source: MessageId,
+        commands: Vec<Submission>,
+    ) {
+        if shared.log.format() < Some(FormatVersion::KEYS) {
+            // These commands are requests to the keys, which some nodes may be unable to read.
+            return;
+        }
+        if self.reason_to_refuse_all(shared, now).is_some() || self.is_winding_down() {
+            // Time must not pass for the leases while their renewals cannot be proposed.
+            return;
+        }
+        self.learner_commands.retain(|_, id| {
+            self.pipeline.command_ids().contains(id) || shared.submissions.queue().contains(*id)
+        });
+        for Submission { id, command } in commands {
+            // Of all ticks that follow the same tick, only the first has any effect.
+            let previous_tick = tick_after(&command);
+            let is_redundant = self.learner_commands.contains_key(&previous_tick);
+            if planted(Bug::TickAtOnce) {
+                let mut batch = BatchBuilder::default();
+                batch.push(&command);
+                self.pipeline.append(batch.finish());
+            } else if (!is_redundant || planted(Bug::KeepEveryTick))
+                && shared.submissions.try_queue((source, id), command)
+            {
+                self.learner_commands.insert(previous_tick, id);
+            }
+        }
+    }
+
+    /// Returns whether commands that need `version` can be proposed. Callers get a refusal as an
+    /// error, so the leader refuses only if it knows the version in force and cannot raise it.
+    pub(super) fn format_support(
+        &self,
+        shared: &Shared,
+        now: Instant,
+        version: FormatVersion,
+    ) -> FormatSupport {
+        shared.format_support(version, || {
+            let expects_links = now.since(self.elected_at) < LINKS_TIMEOUT;
+            let assumed = if expects_links { FormatVersion::NEWEST } else { FormatVersion::FIRST };
+            // A learner that is behind reports an earlier version than the one in force.
+            !self.pipeline.are_earlier_slots_delivered()
+                || self.control.proposed_format() >= version
+                || shared.cluster.common_format(&shared.config, assumed) >= Some(version)
+        })
+    }
+
+    fn reason_to_refuse_all(&self, shared: &Shared, now: Instant) -> Option<RejectReason> {
+        if self.is_resigning() {
+            return Some(RejectReason::NotLeader { leader: None });
+        }
+        self.space_shortage(shared, now, Space::JournalFull)
+    }
+
+    /// Returns the reason to refuse commands, if too many members have reached `level`. At
+    /// `Space::Short` the reason applies to commands that add data, and above it to all commands.
+    fn space_shortage(&self, shared: &Shared, now: Instant, level: Space) -> Option<RejectReason> {
+        let lagging = self.heartbeats.learners_blocking_journals(shared.cluster.quorum());
+        if shared.disk_space.blocks_majority(now, level, &shared.cluster) {
+            if shared.disk_space.has_disk_shortage() {
+                return Some(RejectReason::NoSpace);
+            }
+            return Some(RejectReason::JournalFull { lagging: lagging.unwrap_or_default() });
+        }
+        // A full journal still takes commands that add no data, and its acceptor reports when even
+        // those no longer fit. Older acceptors do not report that, so then all commands must stop.
+        let reports_overflow = shared.log.format() >= Some(FormatVersion::REPAIRS);
+        let lagging = lagging.filter(|_| level == Space::Short || !reports_overflow)?;
+        Some(RejectReason::JournalFull { lagging })
+    }
+}

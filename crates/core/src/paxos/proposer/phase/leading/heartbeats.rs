@@ -1,0 +1,123 @@
+//! Sends the leader's heartbeats, and keeps track of the acceptors that still reply.
+//!
+//! Heartbeats keep the other proposers from starting an election, and tell gateways and learners
+//! who leads. So a leader that has lost its quorum must notice that and stop sending them, even if
+//! it has no command to propose.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::paxos::message::{
+    JournalPressure, Outbound, ToAcceptor, ToGateway, ToLearner, ToWitness,
+};
+use crate::paxos::proposer::Effect;
+use crate::paxos::proposer::shared::{Shared, Voters, stall};
+use crate::types::{AcceptorId, Ballot, Instant, LearnerId, Quorum, Slot, Tally};
+
+/// The leader's heartbeat timer, and the replies of the acceptors.
+#[derive(Debug)]
+pub(super) struct Heartbeats {
+    due_at: Instant,
+    /// When each acceptor last replied, moved forward by any stalls of the leader since.
+    heard_at: BTreeMap<AcceptorId, Instant>,
+    /// How full each acceptor's journal was at its last reply to a heartbeat.
+    pressure: BTreeMap<AcceptorId, JournalPressure>,
+}
+
+impl Heartbeats {
+    pub(super) fn new(now: Instant, acceptors: &BTreeSet<AcceptorId>) -> Self {
+        // A quorum has just replied in phase 1. The other acceptors get one timeout too.
+        let heard_at = acceptors.iter().map(|&acceptor| (acceptor, now)).collect();
+        Self { due_at: now, heard_at, pressure: BTreeMap::new() }
+    }
+
+    /// Returns when the next heartbeat is due.
+    pub(super) const fn due_at(&self) -> Instant {
+        self.due_at
+    }
+
+    /// Makes the next heartbeat due no later than `latest`, and applies `renew` to the time of each
+    /// acceptor's last reply.
+    pub(super) fn on_settings(&mut self, latest: Instant, renew: impl Fn(&mut Instant)) {
+        self.due_at = self.due_at.min(latest);
+        self.heard_at.values_mut().for_each(renew);
+    }
+
+    pub(super) fn on_pressure(&mut self, acceptor: AcceptorId, pressure: JournalPressure) {
+        self.pressure.insert(acceptor, pressure);
+    }
+
+    /// Takes over the time of each acceptor's last reply, whatever kind of reply that was.
+    pub(super) fn include_other_replies(&mut self, voters: &Voters) {
+        for (acceptor, replied_at) in voters.last_answers() {
+            let heard_at = self.heard_at.entry(acceptor).or_insert(replied_at);
+            *heard_at = replied_at.max(*heard_at);
+        }
+    }
+
+    /// Returns for how long this process was stalled, if the heartbeat is clearly overdue.
+    pub(super) fn stall(&self, now: Instant) -> Option<Duration> {
+        stall(now, self.due_at)
+    }
+
+    /// Does not count a `stall` of the leader as silence of the acceptors, which had nothing to
+    /// reply to meanwhile.
+    pub(super) fn discount_stall(&mut self, now: Instant, stall: Duration) {
+        for heard_at in self.heard_at.values_mut() {
+            *heard_at = now.min(*heard_at + stall);
+        }
+    }
+
+    /// Returns the acceptors that have replied within `timeout`. An acceptor that has lost its
+    /// directory is left out: it replies with its identity, but never votes.
+    pub(super) fn responsive(&self, now: Instant, timeout: Duration, voters: &Voters) -> Tally {
+        let recent = self.heard_at.iter().filter(|&(_, &heard_at)| now.since(heard_at) <= timeout);
+        recent.map(|(&acceptor, _)| acceptor).filter(|&id| !voters.is_wiped(id)).collect()
+    }
+
+    /// If full journals leave no phase-2 quorum, returns the learners that keep those journals from
+    /// being trimmed.
+    pub(super) fn learners_blocking_journals(
+        &self,
+        quorum: &Quorum,
+    ) -> Option<BTreeSet<LearnerId>> {
+        let has_space = |id: &AcceptorId| !self.pressure.get(id).is_some_and(|it| it.full);
+        let with_space: Tally = quorum.acceptors().iter().copied().filter(has_space).collect();
+        if quorum.is_phase2(&with_space) {
+            return None;
+        }
+        Some(self.pressure.values().flat_map(|pressure| pressure.lagging.iter().copied()).collect())
+    }
+
+    /// Sends a heartbeat to every other node, and schedules the next one.
+    pub(super) fn send(
+        &mut self,
+        shared: &Shared,
+        now: Instant,
+        ballot: Ballot,
+        first_unchosen: Slot,
+        out: &mut Vec<Effect>,
+    ) {
+        let settings = &shared.config.settings;
+        self.due_at = now + settings.heartbeat;
+        for &acceptor in shared.cluster.acceptors() {
+            // A silent acceptor may have lost its directory. Keep asking for its identity, because
+            // earlier requests may have been lost too.
+            let heard_at = self.heard_at.get(&acceptor);
+            if heard_at.is_none_or(|&heard_at| now.since(heard_at) > settings.timeout) {
+                let identify = ToAcceptor::Identify { nonce: 0 };
+                out.push(Effect::Send(Outbound::Acceptor(acceptor, identify)));
+            }
+            out.push(Effect::Send(Outbound::Witness(acceptor, ToWitness::Heartbeat { ballot })));
+        }
+        let peers = shared.cluster.peers();
+        out.extend(peers.heartbeats(ballot));
+        for &learner in &peers.learners {
+            let heartbeat = ToLearner::Heartbeat { ballot, first_unchosen };
+            out.push(Effect::Send(Outbound::Learner(learner, heartbeat)));
+        }
+        for &gateway in &peers.gateways {
+            out.push(Effect::Send(Outbound::Gateway(gateway, ToGateway::Leading { ballot })));
+        }
+    }
+}

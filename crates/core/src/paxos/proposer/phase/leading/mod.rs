@@ -1,0 +1,465 @@
+//! Phase 2 of Paxos: the leader proposes values until it is replaced or hands over.
+//!
+//! A leader can never be sure that it still leads, and safety does not need it to: the acceptors
+//! refuse an outdated ballot. But a leader that stays on without a quorum keeps the other proposers
+//! from taking over, and a leader that gives up too easily interrupts all writes. This file
+//! contains the life of a leader: how it starts, what it does in each round, and when it stops.
+//!
+//! The leader's jobs have a file each:
+//!
+//! - `admission` decides which commands enter the queue.
+//! - `accept` proposes batches and counts the votes.
+//! - `control` proposes the leader's own commands, such as a higher format version.
+//! - `reconfiguration` changes the members, and `calls` changes the table of machines.
+//!
+//! They work on four types: the `pipeline` of slots, the `spares` among the acceptors, the
+//! `heartbeats`, and the `change` of the members that is under way.
+
+mod accept;
+mod admission;
+mod calls;
+mod change;
+mod control;
+mod heartbeats;
+mod pipeline;
+mod reconfiguration;
+mod spares;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+#[cfg(test)]
+pub(crate) use self::admission::LINKS_TIMEOUT;
+pub use self::calls::Calling;
+use self::change::Change;
+use self::control::ControlCommands;
+use self::heartbeats::Heartbeats;
+pub(crate) use self::pipeline::Pipeline;
+use self::spares::Spares;
+use super::Transition;
+use crate::paxos::event::{Event, StepDown};
+use crate::paxos::message::{JournalPressure, Outbound, Refusal, ToGateway, ToWitness};
+use crate::paxos::proposer::shared::{SLOW_TIMEOUTS, Shared};
+use crate::paxos::proposer::{Effect, ProposerSettings};
+use crate::types::{
+    AcceptorId, Ballot, Batch, Bug, CommandId, FormatVersion, Instant, NodeId, ProposerId, Slot,
+    Tally, planted,
+};
+
+/// The reason why a proposer does not hand over leadership.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum HandOverRefusal {
+    /// This proposer is not the leader.
+    NotLeader,
+    /// The leader is changing the members, or is handing over already.
+    Busy,
+    /// The leader has no link to the successor, or the successor's machine has no vote.
+    Unreachable,
+}
+
+/// The outcome of a successful phase 1.
+#[derive(Debug)]
+pub(super) struct Election {
+    pub(super) ballot: Ballot,
+    /// The acceptors that have promised `ballot`.
+    pub(super) promised: Tally,
+    /// How long phase 1 took.
+    pub(super) duration: Duration,
+    /// The values that the value rule prescribes for the slots of earlier leaders.
+    pub(super) to_propose: BTreeMap<Slot, Batch>,
+    /// The first slot for new commands.
+    pub(super) next_slot: Slot,
+    /// Whether the slot before `next_slot` holds a seal.
+    pub(super) is_sealed: bool,
+}
+
+/// A leader: one ballot, within one epoch.
+///
+/// Handlers only queue commands and reserve slots. [`Self::flush`] sends the proposals, so it must
+/// follow each round of inputs. [`Self::tick`] sends the heartbeats, and checks that a quorum still
+/// replies.
+///
+/// The leadership ends when a handler returns a [`Transition`], and [`Self::on_step_down`] is then
+/// the last call. A new ballot or epoch gets a new `Leading`. So nothing that this leader has
+/// proposed is taken for granted later, when it may have been lost.
+#[derive(Debug)]
+pub(crate) struct Leading {
+    ballot: Ballot,
+    /// The acceptors that have promised `ballot` in phase 1.
+    promised: Tally,
+    elected_at: Instant,
+    /// Until this time, a higher ballot probably belongs to a rival that is just being elected.
+    contested_until: Instant,
+    /// Until this time, no request of a learner makes the leader repeat phase 1.
+    keep_ballot_until: Instant,
+    pipeline: Pipeline,
+    spares: Spares,
+    heartbeats: Heartbeats,
+    control: ControlCommands,
+    /// The learners' commands that are queued or proposed. A tick is filed under the number of the
+    /// tick that it follows, and any other command under `None`.
+    learner_commands: BTreeMap<Option<u64>, CommandId>,
+    /// The change of the members that is under way.
+    change: Option<Box<Change>>,
+    /// Set while the leader finishes its slots in order to resign: when it resigns at the latest.
+    resign_by: Option<Instant>,
+    /// The proposer that the host has asked this leader to hand over to.
+    successor: Option<ProposerId>,
+}
+
+impl Leading {
+    /// Begins to lead, and reserves slots for the commands with which every leadership starts.
+    pub(super) fn start(shared: &mut Shared, now: Instant, election: Election) -> Self {
+        let Election { ballot, promised, duration, to_propose, next_slot, is_sealed } = election;
+        let settings = &shared.config.settings;
+        // If a learner caused this phase 1, its requests that arrive now are older than the result.
+        // Writes need their share of the time too.
+        let keep_ballot_for = if shared.log.has_unresolved() && !planted(Bug::RepeatPhase1AtOnce) {
+            (duration * 2).min(settings.timeout * SLOW_TIMEOUTS)
+        } else {
+            Duration::ZERO
+        };
+        let is_near = |acceptor: AcceptorId| shared.cluster.peers().near.contains(&acceptor.node());
+        let mut leading = Self {
+            ballot,
+            promised,
+            elected_at: now,
+            // A refusal crosses the same links and disks as the promises did.
+            contested_until: now + settings.heartbeat + duration * 2,
+            keep_ballot_until: now + keep_ballot_for,
+            pipeline: Pipeline::new(now, to_propose, next_slot, is_sealed),
+            spares: Spares::new(shared.cluster.quorum(), &promised, is_near),
+            heartbeats: Heartbeats::new(now, shared.cluster.acceptors()),
+            control: ControlCommands::new(next_slot.previous()),
+            learner_commands: BTreeMap::new(),
+            change: None,
+            resign_by: None,
+            successor: None,
+        };
+        // An earlier leader may have proposed a seal that no acceptor of this quorum has seen. Once
+        // a slot of this leader is chosen, that seal is void, and the nodes that it would have
+        // added are not needed. So propose something at once.
+        if !is_sealed
+            && shared.log.format() >= Some(FormatVersion::MEMBERS)
+            && !planted(Bug::LeadInSilence)
+            && !leading.begin_term(shared, now)
+        {
+            leading.pipeline.append(Batch::noop());
+        }
+        leading.record_first_file(shared);
+        shared.leadership.on_elected();
+        shared.log.clear_unresolved();
+        leading
+    }
+
+    pub(crate) const fn ballot(&self) -> Ballot {
+        self.ballot
+    }
+
+    pub(crate) const fn pipeline(&self) -> &Pipeline {
+        &self.pipeline
+    }
+
+    /// Returns whether the load is high enough to keep the CPUs busy.
+    pub(super) fn is_busy(&self, shared: &Shared) -> bool {
+        self.pipeline.is_busy(shared.submissions.queue().len())
+    }
+
+    pub(super) fn check_invariants(&self, shared: &Shared) {
+        let quorum = shared.cluster.quorum();
+        assert!(self.ballot.proposer == shared.config.me, "a leader has a ballot of its own");
+        assert!(
+            self.ballot.round <= shared.leadership.highest_round(),
+            "its next ballot is higher"
+        );
+        assert!(quorum.is_phase1(&self.promised), "a quorum has promised a leader's ballot");
+        self.pipeline.check_invariants(quorum);
+    }
+
+    pub(super) fn deadline(&self, shared: &Shared) -> Instant {
+        let change = self.change.as_ref().map(|change| change.deadline());
+        let others = [self.resign_by, self.spares_due_at(shared), change];
+        others.into_iter().flatten().fold(self.heartbeats.due_at(), Instant::min)
+    }
+
+    /// Ends a round of inputs, and sends the proposals that it has produced.
+    pub(super) fn flush(
+        &mut self,
+        shared: &mut Shared,
+        now: Instant,
+        out: &mut Vec<Effect>,
+    ) -> Option<Transition> {
+        // The change goes first, because it may forbid further slots.
+        self.advance_change(shared, now, out);
+        if shared.submissions.has_held() {
+            let admission = self.admission(shared, now);
+            shared.submissions.release_held(&admission, out);
+        }
+        self.propose(shared, now, out);
+        self.send_to_spares(shared, now, out);
+        self.resign_if_drained(shared, now, out)
+    }
+
+    /// Does the periodic work, once in each heartbeat interval.
+    pub(super) fn tick(
+        &mut self,
+        shared: &mut Shared,
+        now: Instant,
+        out: &mut Vec<Effect>,
+    ) -> Option<Transition> {
+        if let Some(resigned) = self.resign_if_drained(shared, now, out) {
+            return Some(resigned);
+        }
+        if now < self.heartbeats.due_at() {
+            // The deadline was that of the spares or of a change, and `flush` handles those.
+            return None;
+        }
+        let timeout = shared.election_timeout(now) + shared.distance.extra_timeout();
+        self.heartbeats.include_other_replies(&shared.voters);
+        if let Some(stall) = self.heartbeats.stall(now).filter(|_| !planted(Bug::BlameAcceptors)) {
+            self.heartbeats.discount_stall(now, stall);
+            if stall > shared.config.settings.timeout / 2 {
+                // The other proposers may have begun an election meanwhile.
+                self.contested_until = now + timeout;
+            }
+        }
+        let responsive = self.heartbeats.responsive(now, timeout, &shared.voters);
+        if !shared.cluster.quorum().is_phase2(&responsive) {
+            // Make way for a proposer that may still reach a quorum.
+            return Some(Transition::StepDown(StepDown::NoQuorum));
+        }
+        let resend = shared.config.settings.resend;
+        self.pipeline.resend_overdue(now, resend, self.ballot, shared.cluster.acceptors(), out);
+        self.raise_format(shared);
+        self.begin_term(shared, now);
+        self.apply_quota(shared);
+        self.readmit_acceptors(shared, now, out);
+        self.promote_machine(shared, now);
+        self.send_heartbeats(shared, now, out);
+        None
+    }
+
+    pub(super) fn send_heartbeats(&mut self, shared: &Shared, now: Instant, out: &mut Vec<Effect>) {
+        self.heartbeats.send(shared, now, self.ballot, self.pipeline.first_unchosen(), out);
+    }
+
+    /// Applies new settings. `renew` is applied to the time of each acceptor's last reply.
+    pub(super) fn on_settings(
+        &mut self,
+        now: Instant,
+        settings: &ProposerSettings,
+        renew: impl Fn(&mut Instant),
+    ) {
+        self.heartbeats.on_settings(now + settings.heartbeat, renew);
+    }
+
+    /// Sends `node` what it may have missed while its link was down.
+    pub(super) fn on_link_up(&self, shared: &Shared, node: NodeId, out: &mut Vec<Effect>) {
+        let ballot = self.ballot;
+        let acceptor = AcceptorId(node);
+        if shared.cluster.acceptors().contains(&acceptor) {
+            self.pipeline.resend_to(acceptor, ballot, out);
+            out.push(Effect::Send(Outbound::Witness(acceptor, ToWitness::Heartbeat { ballot })));
+        }
+        if shared.cluster.peers().gateways.contains(&node) {
+            out.push(Effect::Send(Outbound::Gateway(node, ToGateway::Leading { ballot })));
+        }
+    }
+
+    /// Records how full an acceptor's journal is, unless the reply is for an earlier ballot.
+    pub(super) fn on_heartbeat_ack(
+        &mut self,
+        acceptor: AcceptorId,
+        ballot: Ballot,
+        pressure: JournalPressure,
+    ) {
+        if ballot == self.ballot {
+            self.heartbeats.on_pressure(acceptor, pressure);
+        }
+    }
+
+    /// Handles a learner's report that it has delivered every slot through `slot`. `is_new_format`
+    /// says whether the report has named a higher format version than was known.
+    pub(super) fn on_delivered(
+        &mut self,
+        shared: &Shared,
+        now: Instant,
+        slot: Slot,
+        is_new_format: bool,
+    ) {
+        if is_new_format {
+            // The first requests to the keys of a new cluster wait for the next version, so do not
+            // leave this to the next tick.
+            self.raise_format(shared);
+            self.begin_term(shared, now);
+        }
+        self.record_first_file(shared);
+        self.pipeline.on_delivered(slot);
+    }
+
+    /// Handles an acceptor's refusal of `ballot`.
+    pub(super) fn on_nack(
+        &mut self,
+        shared: &mut Shared,
+        now: Instant,
+        ballot: Ballot,
+        refusal: Refusal,
+    ) -> Option<Transition> {
+        if ballot != self.ballot {
+            // The refusal is late, and concerns an earlier ballot.
+            return None;
+        }
+        match refusal {
+            Refusal::Promised(higher) => Some(self.on_outbid(shared, now, higher)),
+            Refusal::Trimmed(slot) => {
+                self.pipeline.discard_through(slot);
+                None
+            }
+            // These say nothing against the ballot. The slot stays in flight, and is sent again.
+            Refusal::BeyondWindow(_) | Refusal::OtherValue | Refusal::NotPromised => None,
+        }
+    }
+
+    /// Decides what to do after an acceptor has promised the `higher` ballot.
+    ///
+    /// Normally the leader begins phase 1 again at once. But if it is outbid twice within a
+    /// timeout, or right after its election or a long stall, it has a rival. Then it follows for a
+    /// random time, so that the two proposers do not keep replacing each other.
+    fn on_outbid(&self, shared: &mut Shared, now: Instant, higher: Ballot) -> Transition {
+        let is_repeated = shared.leadership.was_deposed_within(now, shared.config.settings.timeout);
+        let has_rival =
+            now < self.contested_until && !higher.is_manual() && !planted(Bug::FightRival);
+        shared.leadership.on_deposed(now);
+        if is_repeated || has_rival || shared.is_leaving || shared.live_leader(now).is_some() {
+            Transition::StepDown(StepDown::Deposed(higher))
+        } else {
+            Transition::PrepareAgain(StepDown::Deposed(higher))
+        }
+    }
+
+    /// Handles the heartbeat of another leader.
+    pub(super) fn on_heartbeat(
+        &self,
+        shared: &Shared,
+        now: Instant,
+        ballot: Ballot,
+        out: &mut Vec<Effect>,
+    ) -> Option<Transition> {
+        if ballot < self.ballot {
+            // The sender has been replaced, and will learn that from this leader's heartbeats.
+            return None;
+        }
+        if self.heartbeats.stall(now).is_some() {
+            // This leader was replaced while its process was stalled. The overdue heartbeat shows
+            // the other proposers that their election was needless, so they lengthen their timeout.
+            out.extend(shared.cluster.peers().heartbeats(self.ballot));
+        }
+        Some(Transition::FollowLeader(ballot))
+    }
+
+    /// Handles a pre-vote responder's report that it hears another leader, and that its acceptor
+    /// has `promised` this ballot.
+    ///
+    /// A replaced leader must stop its heartbeats, because the nodes that still hear them do not
+    /// look for a relay to the new leader.
+    pub(super) fn on_other_leader_heard(&self, promised: Ballot) -> Option<Transition> {
+        let is_replaced = self.ballot < promised && !planted(Bug::LeadBesideSuccessor);
+        is_replaced.then_some(Transition::StepDown(StepDown::Deposed(promised)))
+    }
+
+    /// Begins to hand over to `successor`. [`Self::flush`] resigns once the slots are finished.
+    pub(crate) fn hand_over(
+        &mut self,
+        shared: &Shared,
+        now: Instant,
+        successor: ProposerId,
+    ) -> Result<(), HandOverRefusal> {
+        if successor == shared.config.me {
+            return Ok(());
+        }
+        let is_changing = self.change.as_ref().is_some_and(|change| !change.yields());
+        if self.is_resigning() || self.pipeline.is_sealed() || is_changing {
+            return Err(HandOverRefusal::Busy);
+        }
+        let is_known = shared.cluster.peers().proposers.contains(&successor);
+        if !is_known || !shared.cluster.can_take_over(successor) {
+            return Err(HandOverRefusal::Unreachable);
+        }
+        self.resign_by = Some(now + shared.config.settings.drain);
+        self.change = None;
+        self.successor = Some(successor);
+        Ok(())
+    }
+
+    /// Begins to shut down. An idle leader resigns at once.
+    pub(super) fn on_leave(
+        &mut self,
+        shared: &Shared,
+        now: Instant,
+        out: &mut Vec<Effect>,
+    ) -> Option<Transition> {
+        self.resign_by = Some(now + shared.config.settings.drain);
+        self.resign_if_drained(shared, now, out)
+    }
+
+    /// If the leader is to resign, does so once no command is left or the time is up.
+    fn resign_if_drained(
+        &mut self,
+        shared: &Shared,
+        now: Instant,
+        out: &mut Vec<Effect>,
+    ) -> Option<Transition> {
+        let resign_by = self.resign_by?;
+        let is_drained = self.pipeline.is_idle() && shared.submissions.queue().is_empty();
+        if !is_drained && now < resign_by {
+            return None;
+        }
+        self.send_to_spares(shared, now, out);
+        let ballot = self.ballot;
+        for &acceptor in shared.cluster.acceptors() {
+            out.push(Effect::Send(Outbound::Witness(acceptor, ToWitness::Resign { ballot })));
+        }
+        shared.appoint_successor(self.successor, ballot, out);
+        Some(Transition::Resigned)
+    }
+
+    /// Reports the end of this leadership, and returns the commands in flight to their gateways.
+    /// They are abandoned rather than refused, because the next leader may still get them chosen.
+    pub(super) fn on_step_down(
+        &self,
+        shared: &mut Shared,
+        now: Instant,
+        cause: StepDown,
+        out: &mut Vec<Effect>,
+    ) {
+        shared.leadership.on_stepped_down(self.ballot);
+        out.push(Effect::Event(Event::SteppedDown { ballot: self.ballot, cause }));
+        let proposer = shared.config.me;
+        let reason = shared.reject_reason(now);
+        for ((gateway, number), ids) in self.pipeline.commands_by_message() {
+            let reason = reason.clone();
+            let message = if planted(Bug::RefuseInFlight) {
+                ToGateway::Refused { proposer, number, ids, reason }
+            } else {
+                ToGateway::Abandoned { proposer, number, ids, reason }
+            };
+            out.push(Effect::Send(Outbound::Gateway(gateway, message)));
+        }
+    }
+
+    /// Returns whether the leader only finishes its queue and its slots, in order to resign.
+    const fn is_resigning(&self) -> bool {
+        self.resign_by.is_some()
+    }
+
+    /// Returns whether the epoch is about to end, so that not even queued commands get a slot.
+    fn is_epoch_ending(&self) -> bool {
+        self.pipeline.is_sealed() || self.change.as_ref().is_some_and(|change| change.is_draining())
+    }
+
+    /// Returns whether the leader must not begin anything new.
+    fn is_winding_down(&self) -> bool {
+        self.is_resigning() || self.is_epoch_ending()
+    }
+}

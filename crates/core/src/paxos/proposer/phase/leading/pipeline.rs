@@ -1,0 +1,417 @@
+//! The leader's slots, from their reservation to their delivery.
+//!
+//! A leader does not wait for one slot to be chosen before it proposes the next, so slots are
+//! chosen out of order. It must never propose two values in one slot under its ballot, and it
+//! should not propose a command again while an earlier attempt can still succeed. The pipeline
+//! keeps the books for both. A slot passes through three stages:
+//!
+//! 1. *Reserved*: its value is fixed, but not sent yet. Batches from the queue skip this stage.
+//! 2. *In flight*: the accept requests are sent, and the votes are being counted.
+//! 3. *Undelivered*: it is chosen, but no learner has reported it yet.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::paxos::message::{Accepted, Outbound, ToAcceptor, ToLearner, Vote};
+use crate::paxos::proposer::shared::{MessageId, Owner, Taken, by_source};
+use crate::paxos::proposer::{Current, Effect};
+use crate::paxos::window::{self, Share, Window};
+use crate::types::{
+    AcceptorId, Backoff, Ballot, Batch, BatchDigest, Bug, CommandId, Epoch, Instant, LearnerId,
+    Quorum, Slot, Tally, planted,
+};
+
+/// A leader is busy if at least this many commands are queued or in flight.
+const BUSY_COMMANDS: usize = 32;
+
+/// A leader is busy if at least this many bytes are in flight.
+const BUSY_BYTES: usize = 64 << 10;
+
+/// The slots of one leader. Each slot below `next_slot` is reserved, in flight or chosen.
+#[derive(Debug)]
+pub(crate) struct Pipeline {
+    /// The slots whose values phase 1 has found, or that hold the leader's own commands. They are
+    /// sent before any batch from the queue.
+    reserved: BTreeMap<Slot, Batch>,
+    in_flight: BTreeMap<Slot, Proposal>,
+    /// The commands of the slots that are chosen, but not known to be delivered.
+    undelivered: BTreeMap<Slot, Vec<CommandId>>,
+    /// The commands that are in flight or undelivered. If a gateway retries one of them, it is not
+    /// proposed again. Otherwise slow learners would fall further and further behind.
+    command_ids: BTreeSet<CommandId>,
+    /// Limits the bytes in flight.
+    window: Window,
+    /// The first slot that has no value yet.
+    next_slot: Slot,
+    /// The first slot in which phase 1 found no proposal of an earlier leader, nor any above it.
+    first_own_slot: Slot,
+    /// Whether the last slot holds a seal, which ends the epoch. Nothing may follow a seal.
+    is_sealed: bool,
+    /// The slot that was chosen most recently, and when.
+    last_chosen: (Slot, Instant),
+    /// The highest slot for which this leader has counted a quorum itself.
+    highest_confirmed: Slot,
+    /// The highest slot that a learner has reported to this leader as delivered.
+    delivered_through: Slot,
+}
+
+/// A batch in flight, with the votes for it.
+#[derive(Debug)]
+pub(super) struct Proposal {
+    batch: Batch,
+    digest: BatchDigest,
+    votes: Tally,
+    /// The number of distinct voters, counted apart from `votes`. Comparing the two is how the
+    /// simulator notices a tally that counts a repeated vote twice.
+    voter_count: usize,
+    owners: Vec<Owner>,
+    /// The only learner that the acceptors send their votes to, or `None` for all learners.
+    counting_learner: Option<LearnerId>,
+    sent_at: Instant,
+    window_share: Share,
+    /// Acceptors write every copy to disk, so frequent copies would make slow disks even slower.
+    resends: Backoff<4>,
+}
+
+impl Pipeline {
+    /// Creates the pipeline of a new leader from the results of its phase 1.
+    pub(super) fn new(
+        now: Instant,
+        reserved: BTreeMap<Slot, Batch>,
+        next_slot: Slot,
+        is_sealed: bool,
+    ) -> Self {
+        Self {
+            reserved,
+            in_flight: BTreeMap::new(),
+            undelivered: BTreeMap::new(),
+            command_ids: BTreeSet::new(),
+            window: Window::default(),
+            next_slot,
+            first_own_slot: next_slot,
+            is_sealed,
+            last_chosen: (Slot::ZERO, now),
+            highest_confirmed: Slot::ZERO,
+            delivered_through: Slot::ZERO,
+        }
+    }
+
+    pub(super) fn check_invariants(&self, quorum: &Quorum) {
+        let is_used = |slot: &Slot| *slot < self.next_slot;
+        assert!(self.reserved.keys().next_back().is_none_or(is_used), "the next slot is not open");
+        for (slot, proposal) in &self.in_flight {
+            assert!(is_used(slot) && !self.reserved.contains_key(slot), "a slot is proposed once");
+            assert_eq!(proposal.votes.answers(), proposal.voter_count, "each vote counts once");
+            assert!(!quorum.is_phase2(&proposal.votes), "a chosen slot is not in flight");
+            let is_seal = self.is_sealed && proposal.batch.sealed().is_some();
+            assert!(!is_seal || slot.next() == self.next_slot, "nothing follows a seal");
+        }
+        let bytes: usize = self.in_flight.values().map(|it| it.window_share.bytes()).sum();
+        assert_eq!(bytes, self.window.bytes(), "the window has the slots in flight");
+    }
+
+    pub(super) const fn next_slot(&self) -> Slot {
+        self.next_slot
+    }
+
+    /// Returns the lowest slot that is not known to be chosen.
+    pub(crate) fn first_unchosen(&self) -> Slot {
+        let in_flight = self.in_flight.keys().next().copied().unwrap_or(self.next_slot);
+        let reserved = self.reserved.keys().next().copied().unwrap_or(self.next_slot);
+        in_flight.min(reserved)
+    }
+
+    pub(super) fn in_flight_count(&self) -> usize {
+        self.in_flight.len()
+    }
+
+    /// Returns the number of slots that are reserved or in flight.
+    pub(crate) fn unchosen_count(&self) -> usize {
+        self.in_flight.len() + self.reserved.len()
+    }
+
+    /// Returns whether every slot that has a value is chosen.
+    pub(super) fn is_idle(&self) -> bool {
+        self.unchosen_count() == 0
+    }
+
+    pub(super) const fn is_sealed(&self) -> bool {
+        self.is_sealed
+    }
+
+    /// Returns whether the slots in flight and `queued` further commands may keep the CPUs busy.
+    pub(super) fn is_busy(&self, queued: usize) -> bool {
+        let commands: usize = self.in_flight.values().map(|it| it.owners.len()).sum();
+        commands + queued >= BUSY_COMMANDS || self.window.bytes() >= BUSY_BYTES
+    }
+
+    /// Returns whether all slots of earlier leaders are chosen, and one slot of this leader too.
+    pub(crate) fn has_chosen_own_slot(&self) -> bool {
+        self.first_unchosen() > self.first_own_slot
+    }
+
+    /// Returns whether this leader has counted a quorum for `slot`, or for a later slot.
+    pub(super) fn has_confirmed(&self, slot: Slot) -> bool {
+        self.highest_confirmed >= slot
+    }
+
+    /// Returns whether a learner has reported every slot that an earlier leader may have chosen.
+    pub(super) fn are_earlier_slots_delivered(&self) -> bool {
+        self.delivered_through.next() >= self.first_own_slot
+    }
+
+    /// Returns the commands that are in flight, or chosen but not known to be delivered.
+    pub(super) const fn command_ids(&self) -> &BTreeSet<CommandId> {
+        &self.command_ids
+    }
+
+    /// Returns the commands in flight, grouped by the gateway's message that contained them.
+    pub(super) fn commands_by_message(&self) -> BTreeMap<MessageId, Vec<CommandId>> {
+        by_source(self.in_flight.values().flat_map(|proposal| proposal.owners.iter().copied()))
+    }
+
+    pub(super) const fn window(&self) -> &Window {
+        &self.window
+    }
+
+    /// Describes the highest slot in flight, which was proposed with `ballot`.
+    pub(crate) fn newest_in_flight(&self, ballot: Ballot) -> Option<Current> {
+        let (&slot, newest) = self.in_flight.iter().next_back()?;
+        Some(Current { slot, ballot, batch: newest.batch.clone(), votes: newest.voter_count })
+    }
+
+    /// Returns when the first slot in flight from `slot` on was last sent.
+    pub(super) fn first_sent_at(&self, slot: Slot) -> Option<Instant> {
+        self.in_flight.range(slot..).next().map(|(_, proposal)| proposal.sent_at)
+    }
+
+    /// Reserves the next slot for `batch` alone, and returns that slot.
+    pub(super) fn append(&mut self, batch: Batch) -> Slot {
+        let slot = self.allocate_slot();
+        self.reserved.insert(slot, batch);
+        slot
+    }
+
+    /// Reserves the next slot for the seal that begins `next_epoch`.
+    pub(super) fn append_seal(&mut self, next_epoch: &Epoch) {
+        assert!(!self.is_sealed, "a leader proposes at most one seal");
+        assert!(self.is_idle(), "every slot before a new seal is chosen");
+        self.append(Batch::seal(next_epoch));
+        self.is_sealed = true;
+    }
+
+    /// Returns the next slot. The caller must give it a value at once.
+    pub(super) fn allocate_slot(&mut self) -> Slot {
+        let slot = self.next_slot;
+        self.next_slot = slot.next();
+        slot
+    }
+
+    pub(super) fn has_reserved(&self) -> bool {
+        !self.reserved.is_empty()
+    }
+
+    /// Removes the lowest reserved slot so that it can be sent, unless the bytes in flight have
+    /// reached the hard limit.
+    pub(super) fn take_reserved(&mut self) -> Option<(Slot, Taken)> {
+        if self.window.bytes() >= window::BYTES_MAX {
+            return None;
+        }
+        let (slot, batch) = self.reserved.pop_first()?;
+        Some((slot, Taken { write_bytes: batch.len(), batch, owners: Vec::new() }))
+    }
+
+    /// Puts a batch in flight in `slot`. The caller must send the returned proposal.
+    pub(super) fn launch(
+        &mut self,
+        now: Instant,
+        slot: Slot,
+        taken: Taken,
+        counting_learner: Option<LearnerId>,
+    ) -> &Proposal {
+        let Taken { batch, owners, write_bytes } = taken;
+        self.command_ids.extend(owners.iter().map(|&(_, id)| id));
+        let Entry::Vacant(entry) = self.in_flight.entry(slot) else {
+            panic!("one batch per slot and ballot")
+        };
+        entry.insert(Proposal {
+            digest: batch.digest(),
+            batch,
+            votes: Tally::default(),
+            voter_count: 0,
+            owners,
+            counting_learner,
+            sent_at: now,
+            window_share: self.window.enter(now, write_bytes),
+            resends: Backoff::default(),
+        })
+    }
+
+    /// Counts a vote for this leader's ballot. Returns the proposal, unless the vote was ignored.
+    pub(super) fn count_vote(&mut self, vote: &Vote) -> Option<&Proposal> {
+        // A slot that is not in flight is chosen already, so the vote is one more than was needed.
+        let proposal = self.in_flight.get_mut(&vote.slot)?;
+        if proposal.digest != vote.digest {
+            // Votes add up to a quorum only if they are for the same value.
+            return None;
+        }
+        if !proposal.votes.insert(vote.acceptor) {
+            // An acceptor votes again for each copy of the request that it receives.
+            return None;
+        }
+        proposal.voter_count += 1;
+        Some(proposal)
+    }
+
+    /// Takes `slot` out of flight, because a quorum has voted for it. Returns the next epoch if the
+    /// slot holds the seal.
+    pub(super) fn on_chosen(&mut self, now: Instant, slot: Slot) -> Option<Epoch> {
+        let Some(chosen) = self.in_flight.remove(&slot) else {
+            unreachable!("only a slot in flight gets votes")
+        };
+        self.last_chosen = (slot, now);
+        self.highest_confirmed = self.highest_confirmed.max(slot);
+        self.window.measure(now, chosen.window_share);
+        self.window.leave(chosen.window_share);
+        let next_epoch = if self.is_sealed { chosen.batch.sealed() } else { None };
+        if slot > self.delivered_through {
+            self.undelivered.insert(slot, chosen.into_command_ids().collect());
+        } else {
+            for id in chosen.into_command_ids() {
+                self.command_ids.remove(&id);
+            }
+        }
+        next_epoch
+    }
+
+    /// Records that a learner has delivered every slot through `slot`, and has notified the
+    /// gateways. A gateway that still retries a command has missed that notice. Such a command is
+    /// proposed again, so that the learners send its outcome again.
+    ///
+    /// Slots in flight stay in flight although they are chosen, until a quorum has accepted them at
+    /// this ballot or an acceptor has trimmed them. The only learner that has them may be gone when
+    /// another learner needs them.
+    pub(super) fn on_delivered(&mut self, slot: Slot) {
+        self.delivered_through = self.delivered_through.max(slot);
+        let later = self.undelivered.split_off(&slot.next());
+        for id in std::mem::replace(&mut self.undelivered, later).into_values().flatten() {
+            self.command_ids.remove(&id);
+        }
+    }
+
+    /// Drops the slots through `slot`, which an acceptor has trimmed. They are chosen, and a
+    /// majority of the learners has them on disk.
+    pub(super) fn discard_through(&mut self, slot: Slot) {
+        let later = self.in_flight.split_off(&slot.next());
+        for proposal in std::mem::replace(&mut self.in_flight, later).into_values() {
+            self.window.leave(proposal.window_share);
+            for id in proposal.into_command_ids() {
+                self.command_ids.remove(&id);
+            }
+        }
+        self.reserved = self.reserved.split_off(&slot.next());
+    }
+
+    /// Sends `acceptor` every proposal in flight that it has not voted for.
+    pub(super) fn resend_to(&self, acceptor: AcceptorId, ballot: Ballot, out: &mut Vec<Effect>) {
+        let first_unchosen = self.first_unchosen();
+        for (&slot, proposal) in &self.in_flight {
+            proposal.resend_to(acceptor, ballot, slot, first_unchosen, out);
+        }
+    }
+
+    /// Sends the proposals again that were not chosen within `timeout`, or within the time that the
+    /// bytes in flight need if that is longer. A proposal's timeout doubles with each resend.
+    pub(super) fn resend_overdue(
+        &mut self,
+        now: Instant,
+        timeout: Duration,
+        ballot: Ballot,
+        acceptors: &BTreeSet<AcceptorId>,
+        out: &mut Vec<Effect>,
+    ) {
+        let first_unchosen = self.first_unchosen();
+        let (last_chosen, chosen_at) = self.last_chosen;
+        let backlog_timeout = self.window.timeout();
+        for (&slot, proposal) in &mut self.in_flight {
+            // A later slot has waited behind the last chosen slot, so its time counts from then.
+            let was_behind = slot > last_chosen && !planted(Bug::ResendBehindBacklog);
+            let since = if was_behind { chosen_at.max(proposal.sent_at) } else { proposal.sent_at };
+            if now.since(since) < backlog_timeout.max(proposal.resends.wait(timeout)) {
+                continue;
+            }
+            proposal.sent_at = now;
+            proposal.resends.grow();
+            for &acceptor in acceptors {
+                proposal.resend_to(acceptor, ballot, slot, first_unchosen, out);
+            }
+        }
+    }
+}
+
+impl Proposal {
+    /// Returns the size of the batch in bytes.
+    pub(super) fn bytes(&self) -> usize {
+        self.batch.len()
+    }
+
+    pub(super) const fn votes(&self) -> Tally {
+        self.votes
+    }
+
+    /// Returns when the accept requests were last sent.
+    pub(super) const fn sent_at(&self) -> Instant {
+        self.sent_at
+    }
+
+    /// Returns whether `learner` receives the votes, and so finds out by itself what is chosen.
+    pub(super) fn is_counted_by(&self, learner: LearnerId) -> bool {
+        self.counting_learner.is_none_or(|counting| counting == learner)
+    }
+
+    /// Returns the phase-2a request for this proposal.
+    pub(super) fn accept_request(
+        &self,
+        ballot: Ballot,
+        slot: Slot,
+        first_unchosen: Slot,
+    ) -> ToAcceptor {
+        let learner = self.counting_learner;
+        ToAcceptor::Accept { ballot, slot, first_unchosen, learner, batch: self.batch.clone() }
+    }
+
+    /// Sends the batch to `learners`, wrapped by `message`.
+    pub(super) fn send_to_learners(
+        &self,
+        learners: impl Iterator<Item = LearnerId>,
+        message: fn(Accepted) -> ToLearner,
+        ballot: Ballot,
+        slot: Slot,
+        out: &mut Vec<Effect>,
+    ) {
+        for learner in learners {
+            let accepted = Accepted { slot, ballot, batch: self.batch.clone() };
+            out.push(Effect::Send(Outbound::Learner(learner, message(accepted))));
+        }
+    }
+
+    /// Sends the accept request to `acceptor` again, unless that acceptor has voted.
+    fn resend_to(
+        &self,
+        acceptor: AcceptorId,
+        ballot: Ballot,
+        slot: Slot,
+        first_unchosen: Slot,
+        out: &mut Vec<Effect>,
+    ) {
+        if !self.votes.contains(acceptor) {
+            let accept = self.accept_request(ballot, slot, first_unchosen);
+            out.push(Effect::Send(Outbound::Acceptor(acceptor, accept)));
+        }
+    }
+
+    fn into_command_ids(self) -> impl Iterator<Item = CommandId> {
+        self.owners.into_iter().map(|(_, id)| id)
+    }
+}

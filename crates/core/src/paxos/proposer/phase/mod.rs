@@ -1,0 +1,242 @@
+//! The phases of a proposer, and the dispatch of each input to the current phase.
+//!
+//! The same input means different things in different phases: a `Nack` ends a phase 1, makes a
+//! leader take a new ballot, and means nothing to a follower. So the code that looks at the phase
+//! is gathered in three files, and the handlers themselves never need to check it:
+//!
+//! - This file dispatches timers, link changes and the host's other inputs.
+//! - `messages` dispatches messages.
+//! - `transition` replaces one phase with the next.
+//!
+//! A handler is a method of its phase. It borrows the [`Shared`] state, appends its effects to
+//! `out`, and returns a [`Transition`] if the phase is over.
+
+mod asking;
+mod following;
+mod formation;
+mod leading;
+mod messages;
+mod preparing;
+mod promises;
+mod transition;
+
+use std::collections::BTreeSet;
+
+use self::asking::Asking;
+use self::following::Following;
+use self::formation::Formation;
+#[cfg(test)]
+pub(super) use self::leading::LINKS_TIMEOUT;
+pub use self::leading::{Calling, HandOverRefusal};
+pub(super) use self::leading::{Leading, Pipeline};
+use self::preparing::Preparing;
+use self::transition::Transition;
+use super::shared::{Admission, Shared};
+use super::{Effect, ProposerSettings};
+use crate::paxos::machines::CallRefusal;
+use crate::paxos::message::{Outbound, RejectReason, ToAcceptor};
+use crate::types::{AcceptorId, Bug, Epoch, Instant, LearnerId, NodeId, planted};
+
+/// The phase that a proposer is in. The epoch is known in every phase but `Forming` and `Left`.
+#[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "a proposer has only one")]
+pub(super) enum Phase {
+    /// The epoch is not known yet.
+    Forming(Formation),
+    /// Another proposer leads, or this proposer waits for its turn to start an election.
+    Following(Following),
+    /// The pre-vote: this proposer has asked the acceptors whether there is a leader.
+    Asking(Asking),
+    /// Phase 1 of Paxos.
+    Preparing(Preparing),
+    /// Phase 2 of Paxos.
+    Leading(Leading),
+    /// The proposer has shut down. No transition leads out of this phase.
+    Left,
+}
+
+impl Phase {
+    pub(super) fn initial(now: Instant) -> Self {
+        Self::Forming(Formation::new(now))
+    }
+
+    pub(super) const fn as_leading(&self) -> Option<&Leading> {
+        if let Self::Leading(leading) = self { Some(leading) } else { None }
+    }
+
+    pub(super) const fn as_leading_mut(&mut self) -> Option<&mut Leading> {
+        if let Self::Leading(leading) = self { Some(leading) } else { None }
+    }
+
+    /// Returns the acceptors of the epoch or, while no epoch is known, the best guess at them.
+    pub(super) fn acceptors(&self, shared: &Shared) -> BTreeSet<AcceptorId> {
+        match (self, shared.cluster.known_membership()) {
+            (_, Some(membership)) => membership.quorum().acceptors().clone(),
+            (Self::Forming(formation), None) => formation.presumed_acceptors(&shared.config),
+            (_, None) => shared.config.acceptors.clone(),
+        }
+    }
+
+    pub(super) fn deadline(&self, shared: &Shared) -> Option<Instant> {
+        match self {
+            Self::Forming(formation) => Some(formation.deadline()),
+            Self::Following(following) => Some(following.deadline()),
+            Self::Asking(asking) => Some(asking.deadline()),
+            Self::Preparing(preparing) => Some(preparing.deadline()),
+            Self::Leading(leading) => Some(leading.deadline(shared)),
+            Self::Left => None,
+        }
+    }
+
+    pub(super) fn tick(&mut self, shared: &mut Shared, now: Instant, out: &mut Vec<Effect>) {
+        let transition = match self {
+            Self::Forming(formation) => return formation.tick(shared, now, out),
+            Self::Following(following) => following.tick(shared, now),
+            Self::Asking(asking) => asking.tick(shared, now, out),
+            Self::Preparing(preparing) => preparing.tick(shared, now, out),
+            Self::Leading(leading) => leading.tick(shared, now, out),
+            Self::Left => None,
+        };
+        if let Some(transition) = transition {
+            self.apply(shared, now, transition, out);
+        }
+    }
+
+    pub(super) fn flush(&mut self, shared: &mut Shared, now: Instant, out: &mut Vec<Effect>) {
+        if shared.distance.is_check_due(now) {
+            let Shared { distance, config, cluster, random, .. } = shared;
+            distance.send_probes(now, config.settings.heartbeat, cluster, random, out);
+        }
+        if let Self::Leading(leading) = self {
+            if let Some(transition) = leading.flush(shared, now, out) {
+                self.apply(shared, now, transition, out);
+            }
+        } else if shared.submissions.has_held() {
+            let admission = self.admission(shared, now);
+            shared.submissions.release_held(&admission, out);
+        }
+    }
+
+    /// Repeats the requests that `node` may have missed while its link was down.
+    pub(super) fn on_link_up(&self, shared: &mut Shared, node: NodeId, out: &mut Vec<Effect>) {
+        shared.cluster.on_link_up(node);
+        let acceptor = AcceptorId(node);
+        if self.acceptors(shared).contains(&acceptor) {
+            // The acceptor may have restarted with an old or empty directory. The reminder goes
+            // first, so that the acceptor finds that out before it replies to anything.
+            out.extend(shared.high_water.remind(acceptor).map(Effect::Send));
+            out.push(Effect::Send(Outbound::Acceptor(acceptor, ToAcceptor::Identify { nonce: 0 })));
+        }
+        match self {
+            Self::Forming(_) => Formation::on_link_up(shared, LearnerId(node), out),
+            Self::Preparing(preparing) => preparing.request_next_page(acceptor, out),
+            Self::Leading(leading) => leading.on_link_up(shared, node, out),
+            Self::Following(_) | Self::Asking(_) | Self::Left => {}
+        }
+    }
+
+    pub(super) fn on_link_down(&mut self, shared: &mut Shared, now: Instant, node: NodeId) {
+        shared.on_link_down(node);
+        let was_leader = shared.leadership.on_link_down(now, node);
+        if was_leader && let Self::Following(following) = self {
+            *following = Following::after_leader_loss(shared, now);
+        }
+    }
+
+    /// Applies new settings, and shortens the waits that would be too long under them.
+    pub(super) fn on_settings(
+        &mut self,
+        shared: &mut Shared,
+        now: Instant,
+        settings: ProposerSettings,
+    ) {
+        // A shorter timeout must not depose a healthy leader, so replies that arrived within the
+        // old timeout count as if they had arrived now. Doing this for every change of the settings
+        // would let repeated changes keep a leader in office that no acceptor replies to.
+        let old_timeout = shared.config.settings.timeout;
+        let is_shorter = settings.timeout < old_timeout;
+        let renew = |heard_at: &mut Instant| {
+            if is_shorter && now.since(*heard_at) <= old_timeout {
+                *heard_at = now;
+            }
+        };
+        shared.on_settings(settings, renew);
+        let settings = &shared.config.settings;
+        match self {
+            Self::Forming(formation) => formation.on_settings(now, settings),
+            Self::Following(following) => following.on_settings(now, settings),
+            Self::Asking(asking) => asking.on_settings(now, settings),
+            Self::Preparing(preparing) => preparing.on_settings(now, settings),
+            Self::Leading(leading) => leading.on_settings(now, settings, renew),
+            Self::Left => {}
+        }
+    }
+
+    /// Shuts the proposer down. Only a leader has work to finish first.
+    pub(super) fn on_leave(&mut self, shared: &mut Shared, now: Instant, out: &mut Vec<Effect>) {
+        shared.is_leaving = true;
+        let transition = match self.as_leading_mut() {
+            Some(leading) => leading.on_leave(shared, now, out),
+            None => Some(Transition::Leave),
+        };
+        if let Some(transition) = transition {
+            self.apply(shared, now, transition, out);
+        }
+    }
+
+    /// Takes the next step of a call. Returns `Ok(None)` while the call is still under way.
+    pub(super) fn step_call(
+        &mut self,
+        shared: &mut Shared,
+        now: Instant,
+        calling: &mut Calling,
+    ) -> Result<Option<Epoch>, CallRefusal> {
+        if planted(Bug::AnswerRemoveAtSeal)
+            && let Some(membership) = shared.cluster.known_membership()
+            && calling.is_sealed_in(membership.epoch())
+        {
+            return Ok(Some(membership.epoch().clone()));
+        }
+        match self {
+            Self::Leading(leading) => leading.step_call(shared, now, calling),
+            // A leader runs phase 1 again after each seal, and the call continues afterwards.
+            Self::Preparing(_) => Ok(None),
+            Self::Forming(_) | Self::Following(_) | Self::Asking(_) | Self::Left => {
+                Err(CallRefusal::NotLeader)
+            }
+        }
+    }
+
+    pub(super) fn check_invariants(&self, shared: &Shared) {
+        let Some(membership) = shared.cluster.known_membership() else {
+            let needs_no_epoch = matches!(self, Self::Forming(_) | Self::Left);
+            return assert!(
+                needs_no_epoch,
+                "a proposer without an epoch takes no part in elections"
+            );
+        };
+        let quorum = membership.quorum();
+        let seal = membership.epoch().seal();
+        let intersect = quorum.phase1() + quorum.phase2() > quorum.acceptors().len();
+        assert!(intersect, "the quorums of both phases intersect");
+        assert!(shared.log.chosen_through() >= seal, "the last seal is chosen");
+        match self {
+            Self::Preparing(preparing) => preparing.check_invariants(seal),
+            Self::Leading(leading) => leading.check_invariants(shared),
+            Self::Forming(_) | Self::Following(_) | Self::Asking(_) | Self::Left => {}
+        }
+    }
+
+    /// Returns how the current phase treats new commands.
+    fn admission(&self, shared: &Shared, now: Instant) -> Admission<'_> {
+        match self {
+            Self::Leading(leading) => leading.admission(shared, now),
+            _ if shared.is_leaving => Admission::Refuse(RejectReason::NotLeader { leader: None }),
+            Self::Preparing(_) => Preparing::admission(shared),
+            Self::Forming(formation) => Admission::Refuse(formation.reject_reason(shared, now)),
+            Self::Following(_) | Self::Asking(_) | Self::Left => {
+                Admission::Refuse(shared.reject_reason(now))
+            }
+        }
+    }
+}

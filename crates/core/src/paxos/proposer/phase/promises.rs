@@ -1,0 +1,144 @@
+//! The value rule: what a new leader must propose in the slots of earlier leaders.
+//!
+//! An earlier leader may have had a value chosen without any node knowing it. Every phase-1 quorum
+//! contains an acceptor that voted for such a value. So the new leader proposes, in each slot, the
+//! value with the highest ballot that its quorum reports (Paxos Made Simple §2.2, P2c). This module
+//! merges those reports and applies the rule. It sends nothing and has no timers.
+
+use std::collections::BTreeMap;
+
+use crate::paxos::message::Accepted;
+use crate::types::{AcceptorId, Ballot, Batch, Bug, Epoch, Quorum, Slot, Tally, planted};
+
+/// One page of a promise. The fields are those of `ToProposer::Promise`.
+#[derive(Debug)]
+pub(super) struct PromisePage {
+    pub(super) from_slot: Slot,
+    pub(super) accepted: Vec<Accepted>,
+    pub(super) next_slot: Option<Slot>,
+    pub(super) trimmed_slot: Slot,
+    pub(super) led: Vec<(Slot, Ballot)>,
+}
+
+/// The votes that the acceptors have reported in their promises for one ballot.
+#[derive(Debug, Default)]
+pub(super) struct Promises {
+    /// For each slot, the accepted proposal with the highest ballot, and the acceptors that have
+    /// reported that proposal.
+    highest: BTreeMap<Slot, (Accepted, Tally)>,
+    /// For each slot, the highest ballot of a real leader that any acceptor has accepted there.
+    /// Ballots that an operator has written by hand are left out.
+    leader_ballots: BTreeMap<Slot, Ballot>,
+    /// The highest slot that any acceptor has trimmed. Every slot through it is chosen.
+    trimmed_through: Slot,
+}
+
+/// The result of the value rule.
+#[derive(Debug)]
+pub(super) struct Recovered {
+    /// The values that the new leader must propose again, and no-ops for the gaps between them.
+    pub(super) to_propose: BTreeMap<Slot, Batch>,
+    /// The proposals that a full quorum has accepted already, in the order of their slots.
+    pub(super) chosen: Vec<Accepted>,
+    /// The first slot for new commands.
+    pub(super) next_slot: Slot,
+    /// Whether the slot before `next_slot` holds a seal, so that no new command may follow.
+    pub(super) is_sealed: bool,
+    /// The next epoch, if its seal is chosen already.
+    pub(super) next_epoch: Option<Epoch>,
+}
+
+impl Promises {
+    /// Adds one page of the promise of `acceptor`.
+    pub(super) fn merge(&mut self, acceptor: AcceptorId, page: PromisePage) {
+        if !planted(Bug::ProposeBelowTrimmed) {
+            self.trimmed_through = self.trimmed_through.max(page.trimmed_slot);
+        }
+        let ballots = page.accepted.iter().map(|accepted| (accepted.slot, accepted.ballot));
+        for (slot, ballot) in ballots.filter(|(_, ballot)| !ballot.is_manual()).chain(page.led) {
+            let highest = self.leader_ballots.entry(slot).or_insert(ballot);
+            *highest = ballot.max(*highest);
+        }
+        for accepted in page.accepted {
+            match self.highest.get_mut(&accepted.slot) {
+                Some((highest, voters)) if highest.ballot == accepted.ballot => {
+                    // An operator can give acceptors different values under one ballot. Those votes
+                    // must not add up to a quorum.
+                    if highest.batch == accepted.batch {
+                        voters.insert(acceptor);
+                    }
+                }
+                Some((highest, _)) if highest.ballot > accepted.ballot => {}
+                Some(_) if planted(Bug::SkipHighestAccepted) => {}
+                Some(_) | None => {
+                    let voters = Tally::from_iter([acceptor]);
+                    self.highest.insert(accepted.slot, (accepted, voters));
+                }
+            }
+        }
+    }
+
+    /// Makes `proposal` the value of its slot, unless an acceptor has reported a vote there.
+    pub(super) fn insert_if_vacant(&mut self, proposal: Accepted) {
+        self.highest.entry(proposal.slot).or_insert((proposal, Tally::default()));
+    }
+
+    /// Returns the first slot that no reporting acceptor has trimmed. A leader must propose nothing
+    /// below it, because the votes that the value rule needs may be gone there.
+    pub(super) fn first_untrimmed(&self) -> Slot {
+        self.trimmed_through.next()
+    }
+
+    /// Applies the value rule to the slots from `first` on. Each slot gets the accepted value with
+    /// the highest ballot, or a no-op if there is none. A slot that a full quorum has accepted at
+    /// that ballot is chosen already, and needs no new proposal.
+    ///
+    /// A seal that may be chosen is proposed again, and nothing above it. A void seal is replaced
+    /// by a no-op.
+    pub(super) fn recover(mut self, first: Slot, quorum: &Quorum) -> Recovered {
+        let seal = self.standing_seal(first);
+        let last_voted =
+            self.highest.keys().next_back().filter(|_| !planted(Bug::StartInOpenSlots));
+        let last = seal.as_ref().map(|(slot, _)| slot).or(last_voted);
+        let next_slot = last.map_or(first, |&last| first.max(last.next()));
+        let mut to_propose = BTreeMap::new();
+        let mut chosen = Vec::new();
+        let mut next_epoch = None;
+        let mut slot = first;
+        while slot < next_slot {
+            let is_seal = seal.as_ref().is_some_and(|(seal_slot, _)| *seal_slot == slot);
+            match self.highest.remove(&slot) {
+                Some((accepted, voters)) if quorum.is_phase2(&voters) => {
+                    next_epoch = seal.as_ref().filter(|_| is_seal).map(|(_, epoch)| epoch.clone());
+                    chosen.push(accepted);
+                }
+                Some((accepted, _))
+                    if (is_seal || accepted.batch.sealed().is_none())
+                        && !planted(Bug::NoopOverAccepted) =>
+                {
+                    to_propose.insert(slot, accepted.batch);
+                }
+                Some(_) | None => {
+                    to_propose.insert(slot, Batch::noop());
+                }
+            }
+            slot = slot.next();
+        }
+        Recovered { to_propose, chosen, next_slot, is_sealed: seal.is_some(), next_epoch }
+    }
+
+    /// Returns the slot and the epoch of the first seal from `first` on that may be chosen.
+    ///
+    /// A seal is void if a later leader had something accepted above it. That leader would have
+    /// stopped at the seal, had its own phase 1 not shown that the seal was not chosen.
+    fn standing_seal(&self, first: Slot) -> Option<(Slot, Epoch)> {
+        let first = if planted(Bug::ProposeTrimmedSeal) { Slot::ZERO } else { first };
+        self.highest.range(first..).find_map(|(&slot, (accepted, _))| {
+            let epoch = accepted.batch.sealed()?;
+            let mut above = self.leader_ballots.range(slot.next()..);
+            let is_void = above.any(|(_, &ballot)| ballot > accepted.ballot)
+                && !planted(Bug::ProposeVoidSeal);
+            (!is_void).then_some((slot, epoch))
+        })
+    }
+}

@@ -1,0 +1,94 @@
+//! Tracks how far the log is chosen, and which settings the log has put in force.
+//!
+//! A proposer has no disk and applies no commands, so it depends on the learners for these facts.
+//! Their reports can arrive late or out of order, and a learner can be far behind. So a report
+//! never replaces the report of a later slot.
+
+use crate::kv::Quota;
+use crate::types::{FileRecord, FormatVersion, Slot};
+
+/// The proposer's knowledge of the replicated log.
+#[derive(Debug, Default)]
+pub(crate) struct LogState {
+    /// Every slot through this one is known to be chosen.
+    chosen_through: Slot,
+    /// The first slot whose value a learner could not determine. The next phase 1 must cover it,
+    /// even though it is chosen.
+    first_unresolved: Option<Slot>,
+    /// The format version in force. `None` until a learner has reported it.
+    format: Option<FormatVersion>,
+    /// The newest reported quota of the keys, with the slot of that report.
+    quota: Option<(Slot, Quota)>,
+    /// The highest slot that a learner has reported as delivered.
+    reported_through: Slot,
+    /// The last record of the configuration file in the slots through `reported_through`.
+    file_record: Option<FileRecord>,
+}
+
+impl LogState {
+    pub(crate) const fn chosen_through(&self) -> Slot {
+        self.chosen_through
+    }
+
+    pub(crate) const fn format(&self) -> Option<FormatVersion> {
+        self.format
+    }
+
+    /// Returns the quota in force, if a learner has reported it for `slot` or a later slot.
+    pub(crate) fn quota_since(&self, slot: Slot) -> Option<Quota> {
+        let (reported_at, quota) = self.quota?;
+        (reported_at >= slot).then_some(quota)
+    }
+
+    pub(crate) const fn reported_through(&self) -> Slot {
+        self.reported_through
+    }
+
+    pub(crate) const fn file_record(&self) -> Option<FileRecord> {
+        self.file_record
+    }
+
+    pub(crate) fn on_chosen_through(&mut self, slot: Slot) {
+        self.chosen_through = self.chosen_through.max(slot);
+    }
+
+    /// Records that a learner has delivered every slot through `slot`, and what is in force there.
+    pub(crate) fn on_delivered(
+        &mut self,
+        slot: Slot,
+        format: Option<FormatVersion>,
+        quota: Option<Quota>,
+        file_record: Option<FileRecord>,
+    ) {
+        self.on_chosen_through(slot);
+        self.format = self.format.max(format);
+        if let Some(quota) = quota
+            && self.quota.is_none_or(|(reported_at, _)| slot > reported_at)
+        {
+            self.quota = Some((slot, quota));
+        }
+        if slot >= self.reported_through {
+            self.reported_through = slot;
+            self.file_record = file_record;
+        }
+    }
+
+    /// Returns the first slot that the next phase 1 must cover.
+    pub(crate) fn first_slot_to_prepare(&self) -> Slot {
+        let first_unchosen = self.chosen_through.next();
+        self.first_unresolved.map_or(first_unchosen, |slot| slot.min(first_unchosen))
+    }
+
+    /// Makes every phase 1 cover the slots from `slot` on, until [`Self::clear_unresolved`].
+    pub(crate) const fn mark_unresolved(&mut self, slot: Slot) {
+        self.first_unresolved = Some(slot);
+    }
+
+    pub(crate) const fn has_unresolved(&self) -> bool {
+        self.first_unresolved.is_some()
+    }
+
+    pub(crate) const fn clear_unresolved(&mut self) {
+        self.first_unresolved = None;
+    }
+}

@@ -1,0 +1,329 @@
+//! The state that a proposer keeps in every phase.
+//!
+//! Messages do not wait for the right phase. Learners report their progress, acceptors reply late,
+//! and links come and go while a proposer follows, and the proposer needs all of that as soon as it
+//! leads. So these facts outlive the phases. Each submodule keeps one kind of fact behind private
+//! fields, and [`Shared`] answers the queries that combine several. Nothing here knows the phase.
+
+mod cluster;
+mod distance;
+mod file;
+mod leadership;
+mod log;
+mod queue;
+mod random;
+mod space;
+mod stalls;
+mod stuck;
+mod submissions;
+mod voters;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+pub(crate) use self::cluster::Cluster;
+use self::distance::Distance;
+use self::file::ConfigFile;
+use self::leadership::Leadership;
+use self::log::LogState;
+pub(crate) use self::queue::{MessageId, Owner, Taken, by_source};
+use self::random::Random;
+use self::space::DiskSpace;
+use self::stalls::Stalls;
+pub(crate) use self::stalls::stall;
+pub(crate) use self::stuck::SLOW_TIMEOUTS;
+use self::stuck::StuckLearners;
+#[cfg(test)]
+pub(crate) use self::stuck::{FOUND_SLOTS_MAX, STUCK_TIMEOUTS};
+pub(crate) use self::submissions::Admission;
+use self::submissions::Submissions;
+pub(crate) use self::voters::Voters;
+use super::members::ChangeHistory;
+use super::{Effect, ProposerConfig, ProposerSettings};
+use crate::paxos::edits::KnownFile;
+use crate::paxos::epochs::tell;
+use crate::paxos::event::Event;
+use crate::paxos::message::{Identity, Outbound, RejectReason, ToAcceptor, ToProposer};
+use crate::paxos::reminders::HighWaterMarks;
+use crate::types::{
+    AcceptorId, Ballot, Bug, FormatVersion, Instant, Membership, NodeId, ProposerId, Role, planted,
+};
+
+/// An acceptor counts as missing when it has not replied for this many election timeouts.
+const MISSING_AFTER_TIMEOUTS: u32 = 3;
+
+/// The state that outlives the phases. Every handler of a phase borrows it.
+#[derive(Debug)]
+pub(crate) struct Shared {
+    pub(crate) config: ProposerConfig,
+    pub(crate) file: ConfigFile,
+    /// By how much the system clock has been adjusted since the start. The timestamps of batches
+    /// follow the adjustment, and ballots do not.
+    pub(crate) clock_step_ms: i64,
+    /// Whether the host has told this proposer to shut down.
+    pub(crate) is_leaving: bool,
+    pub(crate) random: Random,
+    pub(crate) cluster: Cluster,
+    // The model checker compares proposers by their `Debug` output, from which it cuts everything
+    // between `high_water` and `voters`. Keep the names and the order of these two fields.
+    /// The highest ballot and slot that each acceptor has replied with in this epoch.
+    pub(crate) high_water: HighWaterMarks,
+    pub(crate) voters: Voters,
+    pub(crate) distance: Distance,
+    pub(crate) disk_space: DiskSpace,
+    pub(crate) leadership: Leadership,
+    pub(crate) stalls: Stalls,
+    pub(crate) log: LogState,
+    pub(crate) stuck_learners: StuckLearners,
+    pub(crate) submissions: Submissions,
+    pub(crate) change_history: ChangeHistory,
+}
+
+/// Whether commands that need a certain format version can be proposed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum FormatSupport {
+    /// The version is in force.
+    InForce,
+    /// The version may be in force in a moment, so the commands should wait.
+    Expected,
+    /// The version is not in force, and the leader cannot put it in force.
+    Unavailable,
+}
+
+impl Shared {
+    pub(crate) fn new(config: ProposerConfig, seed: [u8; 32]) -> Self {
+        Self {
+            submissions: Submissions::new(config.me, &config.settings),
+            config,
+            file: ConfigFile::default(),
+            clock_step_ms: 0,
+            is_leaving: false,
+            random: Random::new(seed),
+            cluster: Cluster::default(),
+            high_water: HighWaterMarks::default(),
+            voters: Voters::default(),
+            distance: Distance::default(),
+            disk_space: DiskSpace::default(),
+            leadership: Leadership::default(),
+            stalls: Stalls::default(),
+            log: LogState::default(),
+            stuck_learners: StuckLearners::default(),
+            change_history: ChangeHistory::default(),
+        }
+    }
+
+    /// Applies new settings. `renew` is applied to the time of every last reply and heartbeat.
+    pub(crate) fn on_settings(&mut self, settings: ProposerSettings, renew: impl Fn(&mut Instant)) {
+        self.voters.renew(&renew);
+        self.leadership.renew(&renew);
+        self.submissions.on_settings(&settings);
+        self.config.settings = settings;
+    }
+
+    pub(crate) fn on_link_down(&mut self, node: NodeId) {
+        self.cluster.on_link_down(node);
+        self.voters.on_link_down(AcceptorId(node));
+        self.stalls.on_link_down(node);
+    }
+
+    /// Makes `membership` the current epoch, and reports it to the host.
+    pub(crate) fn set_epoch(&mut self, membership: Membership, out: &mut Vec<Effect>) {
+        out.push(Effect::Event(Event::EpochKnown { epoch: membership.id() }));
+        out.push(Effect::Epoch(membership.epoch().clone()));
+        self.log.on_chosen_through(membership.epoch().seal());
+        self.cluster.set_membership(membership);
+    }
+
+    /// Forgets everything that was valid only within the epoch that has ended.
+    pub(crate) fn forget_epoch(&mut self) {
+        self.log.clear_unresolved();
+        self.leadership.on_epoch();
+        self.voters.on_epoch();
+        self.high_water = HighWaterMarks::default();
+        self.change_history.forget_given_up();
+    }
+
+    /// Returns how long the leader, or its quorum, may be silent.
+    pub(crate) fn election_timeout(&self, now: Instant) -> Duration {
+        self.stalls.timeout(now, &self.config.settings)
+    }
+
+    /// Returns the ballot of another leader, if its last heartbeat arrived within the timeout.
+    pub(crate) fn live_leader(&self, now: Instant) -> Option<Ballot> {
+        self.leadership.heard_within(now, self.election_timeout(now))
+    }
+
+    /// Returns whether this proposer may start phase 1. Only a machine that votes may lead.
+    pub(crate) fn may_lead(&self) -> bool {
+        self.cluster.is_on_voting_machine(self.config.me.node())
+    }
+
+    /// Asks one reachable proposer to take over from `ballot` at once: `preferred` if possible,
+    /// and otherwise the proposer with the lowest id.
+    pub(crate) fn appoint_successor(
+        &self,
+        preferred: Option<ProposerId>,
+        ballot: Ballot,
+        out: &mut Vec<Effect>,
+    ) {
+        let proposers = self.cluster.peers().proposers.iter().copied();
+        let mut candidates = preferred.into_iter().chain(proposers);
+        if let Some(successor) = candidates.find(|&other| self.cluster.can_take_over(other)) {
+            out.push(Effect::Send(Outbound::Proposer(successor, ToProposer::Resign { ballot })));
+        }
+    }
+
+    /// Returns those of `acceptors` that are disconnected, silent or unable to vote.
+    pub(crate) fn missing_acceptors(
+        &self,
+        now: Instant,
+        acceptors: &BTreeSet<AcceptorId>,
+    ) -> BTreeSet<AcceptorId> {
+        let timeout = self.config.settings.timeout * MISSING_AFTER_TIMEOUTS;
+        let is_missing = |acceptor: &AcceptorId| !self.is_responsive(now, *acceptor, timeout);
+        acceptors.iter().copied().filter(is_missing).collect()
+    }
+
+    /// Returns whether `acceptor` is connected, can vote, and has replied within `timeout`.
+    pub(crate) fn is_responsive(
+        &self,
+        now: Instant,
+        acceptor: AcceptorId,
+        timeout: Duration,
+    ) -> bool {
+        self.cluster.is_connected(acceptor.node()) && self.voters.answers(now, acceptor, timeout)
+    }
+
+    /// Returns why a proposer that knows the epoch, but does not lead, refuses commands.
+    pub(crate) fn reject_reason(&self, now: Instant) -> RejectReason {
+        if let Some(leader) = self.live_leader(now) {
+            return RejectReason::NotLeader { leader: Some(leader.proposer) };
+        }
+        let quorum = self.cluster.quorum();
+        self.leaderless_reason(now, quorum.acceptors(), quorum.phase1())
+    }
+
+    /// Returns why there is no leader, given that an election takes `need` of `acceptors`.
+    pub(crate) fn leaderless_reason(
+        &self,
+        now: Instant,
+        acceptors: &BTreeSet<AcceptorId>,
+        need: usize,
+    ) -> RejectReason {
+        let missing = self.missing_acceptors(now, acceptors);
+        let have = acceptors.len() - missing.len();
+        if have < need {
+            return RejectReason::NoQuorum { need, have, missing };
+        }
+        RejectReason::NotLeader { leader: None }
+    }
+
+    /// Returns the queued commands to their gateways, because this proposer will not propose them.
+    pub(crate) fn refuse_queued(&mut self, now: Instant, out: &mut Vec<Effect>) {
+        if !self.submissions.queue().is_empty() {
+            let reason = self.reject_reason(now);
+            self.submissions.refuse_queued(&reason, out);
+        }
+    }
+
+    /// Returns the highest format version that all nodes can read, if it is not in force yet.
+    pub(crate) fn next_format(&self) -> Option<FormatVersion> {
+        let in_force = self.log.format()?;
+        let readable = self.cluster.common_format(&self.config, FormatVersion::FIRST);
+        readable.filter(|version| *version > in_force)
+    }
+
+    /// Returns whether commands that need `version` can be proposed. While the version is not in
+    /// force, `is_expected` says whether it may be soon.
+    pub(crate) fn format_support(
+        &self,
+        version: FormatVersion,
+        is_expected: impl FnOnce() -> bool,
+    ) -> FormatSupport {
+        if self.log.format() >= Some(version) {
+            return FormatSupport::InForce;
+        }
+        let is_expected = if planted(Bug::RefuseUnknownFormat) {
+            self.cluster.common_format(&self.config, FormatVersion::FIRST) >= Some(version)
+        } else {
+            is_expected()
+        };
+        if is_expected { FormatSupport::Expected } else { FormatSupport::Unavailable }
+    }
+
+    /// Returns this proposer's configuration file together with the log's record of the file.
+    /// Returns `None` without an epoch or a file, and once a table of machines has replaced the
+    /// record.
+    pub(crate) fn known_file(&self) -> Option<KnownFile> {
+        let membership = self.cluster.known_membership()?;
+        if membership.epoch().machines.is_some() {
+            return None;
+        }
+        let founded = membership.id().founded;
+        Some(KnownFile {
+            me: self.config.me.node(),
+            listed: self.file.listing()?,
+            record: self.log.file_record().filter(|record| record.founded == founded),
+            first: self.file.initial_listing_if_proposers_differ(),
+        })
+    }
+
+    /// Checks that an acceptor is in the current epoch, with the directory that the epoch names.
+    /// If it is not, sends it the epoch and stops counting on its votes.
+    ///
+    /// Returns the acceptor's epoch if that is later than the current one. The caller must enter
+    /// it.
+    #[must_use]
+    pub(crate) fn check_identity(
+        &mut self,
+        now: Instant,
+        identity: &Identity,
+        out: &mut Vec<Effect>,
+    ) -> Option<Membership> {
+        // A proposer that has left before it found the epoch has nothing to compare with.
+        let membership = self.cluster.known_membership()?;
+        let their_epoch = identity.epoch.as_ref().filter(|_| identity.active);
+        if let Some(later) = their_epoch.filter(|theirs| membership.precedes(theirs)) {
+            return self.cluster.later_membership(later.clone());
+        }
+        let acceptor = identity.acceptor;
+        let is_behind = their_epoch.is_some_and(|theirs| theirs.number() < membership.id().number);
+        if !membership.epoch().acceptors.contains_key(&acceptor) && !is_behind {
+            // The acceptor is no member, and does not take itself for one in an earlier epoch.
+            return None;
+        }
+        let is_first_epoch = membership.id().number == 1;
+        let asks_to_rejoin = identity.epoch.is_none() && identity.active;
+        let has_joined = their_epoch.is_some_and(|theirs| theirs.id() == membership.id());
+        let is_wiped = !membership.epoch().names(acceptor, identity.storage);
+        if !is_wiped && (has_joined || is_first_epoch && !asks_to_rejoin) {
+            self.voters.on_voting(acceptor);
+            // The acceptor may have joined with an old copy of its directory. The reminder lets it
+            // notice that it has forgotten votes.
+            out.extend(self.high_water.remind(acceptor).filter(|_| has_joined).map(Effect::Send));
+            return None;
+        }
+        // Send the epoch only once per connection. The acceptor replies with its identity again,
+        // so the exchange would never end.
+        if self.voters.on_non_voting(now, acceptor, (asks_to_rejoin, is_wiped)) {
+            if is_first_epoch {
+                let form = ToAcceptor::Form { epoch: membership.epoch().clone() };
+                out.push(Effect::Send(Outbound::Acceptor(acceptor, form)));
+            } else {
+                self.send_epoch(tell(Role::Acceptor, acceptor.node(), membership.epoch()), out);
+            }
+            if asks_to_rejoin || is_wiped {
+                out.push(Effect::Event(Event::NotMember { acceptor }));
+            }
+        }
+        None
+    }
+
+    /// Sends a `message` about the epoch, if there is one. A message that lets an acceptor join the
+    /// epoch is followed by a reminder of that acceptor's earlier replies.
+    pub(crate) fn send_epoch(&self, message: Option<Outbound>, out: &mut Vec<Effect>) {
+        if let Some(message) = message {
+            out.extend(self.high_water.with_reminder(message).map(Effect::Send));
+        }
+    }
+}
