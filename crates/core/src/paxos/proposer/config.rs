@@ -1,4 +1,4 @@
-//! What the host tells a proposer about itself and the other nodes.
+//! The configuration that the host gives a proposer: its identity, its settings and its peers.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,12 +10,13 @@ use crate::types::{
     ProposerId,
 };
 
-/// Settings of a proposer.
+/// The configuration with which a proposer starts.
 #[derive(Debug, Clone)]
 pub struct ProposerConfig {
     /// The proposer's id.
     pub me: ProposerId,
-    /// A random number drawn at this start. Never 0.
+    /// A random number that the host draws at each start. It keeps this process's ballots apart
+    /// from those before a restart, and must not be 0.
     pub incarnation: Incarnation,
     /// The cluster's name.
     pub cluster: String,
@@ -23,17 +24,17 @@ pub struct ProposerConfig {
     pub acceptors: BTreeSet<AcceptorId>,
     /// The learners to form the cluster with.
     pub learners: BTreeSet<LearnerId>,
-    /// The limits of the learners' memory to form the cluster with.
+    /// How much the learners remember about sessions and commands. Used only to form the cluster.
     pub limits: LogLimits,
-    /// Milliseconds since 1970 when `Instant` is zero. The first ballot's round comes from the
-    /// clock.
+    /// The time of day at which `Instant` is zero, in milliseconds since 1970. The rounds of
+    /// ballots are taken from the time of day.
     pub clock_ms_at_zero: u64,
     /// Settings that can change while the proposer runs.
     pub settings: ProposerSettings,
 }
 
 impl ProposerConfig {
-    /// The time of day, in milliseconds since 1970.
+    /// Returns the time of day at `now`, in milliseconds since 1970.
     pub(super) fn clock_ms(&self, now: Instant) -> u64 {
         let passed_ms = u64::try_from(now.since(Instant::default()).as_millis()).unwrap_or(0);
         self.clock_ms_at_zero.saturating_add(passed_ms)
@@ -48,19 +49,20 @@ pub struct ProposerSettings {
     pub heartbeat: Duration,
     /// How long to wait for a heartbeat before asking whether there is still a leader.
     pub timeout: Duration,
-    /// How long to wait for an answer before a message is sent again.
+    /// How long to wait for a reply before a request is sent again.
     pub resend: Duration,
     /// How long a leader that must stop may take to finish its slots in flight.
     pub drain: Duration,
     /// Maximum number of slots in flight.
     pub window_slots: usize,
-    /// How much later the acceptors beyond a phase-2 quorum get a request, at most. Zero means at
-    /// the same time. It is never longer than a heartbeat interval.
+    /// The longest delay of a request to the spare acceptors, which are those beyond a phase-2
+    /// quorum. With zero, all acceptors get it at once. The delay is capped at one heartbeat
+    /// interval.
     pub spare_delay: Duration,
-    /// How many bytes must be queued before another slot opens while one is in flight. For two
-    /// slots in flight it is twice as many, and so on.
+    /// How many bytes must be queued before a second slot opens while one is in flight. With two
+    /// slots in flight it takes twice as many bytes, and so on.
     pub batch_bytes_min: usize,
-    /// Maximum size of a batch, in bytes. A batch always has room for one command.
+    /// Maximum size of a batch, in bytes. A single larger command still gets a batch of its own.
     pub batch_bytes_max: usize,
     /// Maximum number of commands in a batch.
     pub batch_commands_max: usize,
@@ -68,16 +70,17 @@ pub struct ProposerSettings {
     pub queue_commands_max: usize,
     /// Maximum number of bytes in the queue.
     pub queue_bytes_max: usize,
-    /// How many empty slots a leader fills with no-ops for one request of a learner, at most.
+    /// Maximum number of empty slots that a leader fills with no-ops for one request of a learner.
     pub fill_slots_max: u64,
     /// The highest format version to put in force.
     pub format_max: FormatVersion,
-    /// When an acceptor that came back with an empty directory, and asks for it, is a member again.
-    /// `None` means never.
+    /// How long an acceptor that has come back with an empty directory must ask to vote again
+    /// before the leader readmits it. `None` means that it is never readmitted automatically.
     pub replace_after: Option<Duration>,
 }
 
-/// The nodes that a leader sends messages to, besides the acceptors.
+/// The other nodes of the cluster, according to the configuration and gossip. They receive the
+/// proposer's messages, but only the epoch decides who votes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Peers {
     /// All acceptors, including those that are not in the epoch.
@@ -86,16 +89,17 @@ pub struct Peers {
     pub proposers: BTreeSet<ProposerId>,
     /// All learners, including those that are not in the epoch.
     pub learners: BTreeSet<LearnerId>,
-    /// All gateways, in clients and proposers.
+    /// All nodes that run a gateway: client nodes and proposers.
     pub gateways: BTreeSet<NodeId>,
-    /// Nodes that messages reach without a network. They are preferred where several would do.
+    /// The nodes that messages reach without crossing a network. The leader prefers them for its
+    /// quorum and for counting the votes.
     pub near: BTreeSet<NodeId>,
 }
 
 impl Peers {
-    /// The heartbeats of the leader with `ballot` to the other proposers.
+    /// Returns the heartbeats that the leader with `ballot` sends to the other proposers.
     pub(super) fn heartbeats(&self, ballot: Ballot) -> impl Iterator<Item = Effect> {
-        let others = self.proposers.iter().filter(move |it| **it != ballot.proposer);
+        let others = self.proposers.iter().filter(move |id| **id != ballot.proposer);
         others
             .map(move |&to| Effect::Send(Outbound::Proposer(to, ToProposer::Heartbeat { ballot })))
     }

@@ -5,17 +5,18 @@ use std::collections::BTreeSet;
 use crate::types::machines::Table;
 use crate::types::{AcceptorId, Epoch, FormatVersion, LearnerId};
 
-/// Who votes, and whose copies count.
+/// The members of an epoch: the acceptors that vote, and the learners whose copies of the log
+/// count.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Members {
-    /// The acceptors.
+    /// The acceptors that vote.
     pub acceptors: BTreeSet<AcceptorId>,
-    /// The learners that count for trimming.
+    /// The learners of which a majority must have a slot on disk before the acceptors may trim it.
     pub learners: BTreeSet<LearnerId>,
 }
 
 impl Members {
-    /// The members of `epoch`.
+    /// Returns the members of `epoch`.
     #[must_use]
     pub fn of(epoch: &Epoch) -> Self {
         Self {
@@ -24,8 +25,8 @@ impl Members {
         }
     }
 
-    /// Whether each of them runs on a machine of `table` that has joined.
-    pub(crate) fn are_in(&self, table: &Table) -> bool {
+    /// Returns whether every member runs on a machine that is listed in `table` and has joined.
+    pub(super) fn are_in(&self, table: &Table) -> bool {
         let acceptors = self.acceptors.iter().map(|it| it.node());
         let mut nodes = acceptors.chain(self.learners.iter().map(|it| it.node()));
         nodes.all(|node| table.of_node(node).is_some_and(|it| it.has_started))
@@ -35,29 +36,30 @@ impl Members {
 /// A request to change the members.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChangeMembers {
-    /// The number of the epoch that it changes. If another one has begun, the request is refused,
-    /// because its sender does not know the present members.
+    /// The number of the epoch that the request changes. If another epoch has begun, the request is
+    /// refused, because its sender does not know the current members.
     pub epoch: u64,
     /// The members of the next epoch.
     pub members: Members,
-    /// The acceptors among them that vote now, but have a new directory. They must answer, as new
-    /// acceptors must. The directories of the others can stay as they are.
+    /// The acceptors in `members` that vote now, but have a new directory. They must reply before
+    /// the change proceeds, like new acceptors. The other acceptors may keep their directories
+    /// without replying.
     pub renewed: BTreeSet<AcceptorId>,
 }
 
 /// The reason why a proposer does not begin a change.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeRefusal {
-    /// Another proposer leads, or nobody.
+    /// This proposer is not the leader.
     #[error("this proposer is not the leader")]
     NotLeader,
-    /// The request is for another epoch.
+    /// The request is not for the current epoch, which has this number.
     #[error("the members have changed meanwhile: the epoch is {0}")]
     OtherEpoch(u64),
-    /// Another change is under way.
+    /// Another change is under way, or the leader cannot begin a change at the moment.
     #[error("another change of the members is under way")]
     Busy,
-    /// Some nodes run a program that does not know such changes.
+    /// This format version is in force, and it is too old for changes of the members.
     #[error(
         "format version {0} is in force, but {needed} is needed",
         needed = FormatVersion::MEMBERS
@@ -68,25 +70,25 @@ pub enum ChangeRefusal {
     Nobody,
 }
 
-/// How far a change is.
+/// The progress of a change of the members.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChangeStatus {
     /// The members of the next epoch.
     pub members: Members,
-    /// The acceptors that have not answered yet.
+    /// The next acceptors that have not replied in the current round.
     pub silent: BTreeSet<AcceptorId>,
-    /// The learners that do not have everything on disk yet.
+    /// The next learners that do not have everything on disk yet.
     pub behind: BTreeSet<LearnerId>,
-    /// Whether the leader has given it up. No other change can be under way then.
+    /// Whether the leader has given the change up. If so, no other change is under way.
     pub is_over: bool,
 }
 
-/// What a proposer remembers of earlier changes.
+/// What a proposer remembers of earlier changes of the members. It outlives a leadership.
 #[derive(Debug, Default)]
 pub(crate) struct ChangeHistory {
-    /// The last one that it gave up.
+    /// The last change that this proposer gave up, until another change or epoch begins.
     given_up: Option<ChangeStatus>,
-    /// How many automatic promotions it has tried.
+    /// How many automatic promotions this proposer has attempted.
     promotions: usize,
 }
 
@@ -104,7 +106,8 @@ impl ChangeHistory {
         self.given_up = None;
     }
 
-    /// The machines that are `due` take turns, because one may never catch up.
+    /// Picks one of the machines that are `due` for promotion. The machines take turns, because one
+    /// of them may never catch up.
     pub(crate) fn next_to_promote<'d, T>(&mut self, due: &'d [T]) -> Option<&'d T> {
         let next = due.get(self.promotions.checked_rem(due.len())?);
         self.promotions += 1;

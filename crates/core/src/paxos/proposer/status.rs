@@ -13,10 +13,10 @@ use crate::types::{AcceptorId, Ballot, Epoch, EpochId, FormatVersion, Instant, M
 pub struct ProposerStatus {
     /// Whether this proposer is the leader.
     pub is_leader: bool,
-    /// Whether this leader has a slot of its own chosen. Then no change of the members that an
-    /// earlier leader began can take effect any more.
+    /// Whether this leader has had a slot of its own chosen. From then on, no change of the members
+    /// that an earlier leader began can take effect.
     pub is_settled: bool,
-    /// Whether it is trying to become the leader.
+    /// Whether this proposer is trying to become the leader, in a pre-vote or in phase 1.
     pub in_election: bool,
     /// The ballot of the current leader, if known. This may be the proposer itself.
     pub leader: Option<Ballot>,
@@ -28,30 +28,31 @@ pub struct ProposerStatus {
     pub highest_round: u64,
     /// The lowest slot that is not known to be chosen.
     pub first_unchosen: Slot,
-    /// Number of slots in flight.
+    /// Number of slots that have a value but are not chosen yet.
     pub in_flight: usize,
     /// Number of commands in the queue.
     pub queued: usize,
     /// The newest slot in flight.
     pub current: Option<Current>,
-    /// The format version in force, as far as learners have said.
+    /// The format version in force, as far as learners have reported it.
     pub format: FormatVersion,
     /// Number of voting acceptors.
     pub acceptors: usize,
-    /// The voting acceptors that cannot be reached or do not vote.
+    /// The acceptors of the epoch that are disconnected, have not replied for a while, or cannot
+    /// vote.
     pub missing: BTreeSet<AcceptorId>,
 }
 
 /// The newest proposal in flight.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Current {
-    /// Its slot.
+    /// The slot of the proposal.
     pub slot: Slot,
-    /// Its ballot.
+    /// The leader's ballot.
     pub ballot: Ballot,
     /// The proposed batch.
     pub batch: crate::types::Batch,
-    /// Number of acceptors that have voted for it.
+    /// Number of acceptors that have voted for the proposal.
     pub votes: usize,
 }
 

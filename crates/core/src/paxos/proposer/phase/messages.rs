@@ -187,11 +187,11 @@ impl Phase {
             }
             ToProposer::HeartbeatAck { acceptor, ballot, .. } => {
                 shared.voters.on_answer(now, acceptor);
-                shared.stalls.on_heard(now, (acceptor.node(), ballot), settings);
+                shared.stalls.on_heard(now, acceptor.node(), ballot, settings);
             }
             ToProposer::Heartbeat { ballot } => {
                 shared.leadership.observe(ballot);
-                shared.stalls.on_heard(now, (ballot.proposer.node(), ballot), settings);
+                shared.stalls.on_heard(now, ballot.proposer.node(), ballot, settings);
             }
             ToProposer::Resign { ballot } => {
                 shared.leadership.observe(ballot);

@@ -1,19 +1,24 @@
-//! What a proposer knows of other leaders, and of the end of its own leadership.
+//! Remembers the ballots and leaders that a proposer has seen.
+//!
+//! A new ballot must be higher than every known ballot, or the acceptors refuse it. And whether to
+//! start an election at all depends on recent history: when another leader was last heard, whether
+//! its link broke, and whether this proposer was deposed a moment ago.
 
 use std::time::Duration;
 
 use crate::paxos::proposer::ProposerConfig;
 use crate::types::{Ballot, Bug, Instant, NodeId, planted};
 
+/// The recent history of leadership, as this proposer has seen it.
 #[derive(Debug, Default)]
 pub(crate) struct Leadership {
     /// The highest round of any ballot that this proposer has seen or used.
     highest_round: u64,
     /// The highest ballot of another leader, and the time of its last heartbeat.
     followed: Option<(Ballot, Instant)>,
-    /// When the link to the leader broke, until a leader is heard or an election begins.
+    /// When the link to the leader broke. Cleared when a leader is heard or a pre-vote succeeds.
     lost_at: Option<Instant>,
-    /// When this proposer last had to leave phase 2 for another phase 1.
+    /// When this proposer last gave up its leadership because of a refusal or a learner's request.
     deposed_at: Option<Instant>,
 }
 
@@ -43,17 +48,19 @@ impl Leadership {
         }
     }
 
-    /// The ballot of the leader that it follows, however long that one has been silent.
+    /// Returns the ballot of the leader that this proposer follows, however long that leader has
+    /// been silent.
     pub(crate) fn followed(&self) -> Option<Ballot> {
         self.followed.map(|(ballot, _)| ballot)
     }
 
-    /// The same, if its last heartbeat came within `timeout`.
+    /// Returns the ballot of the followed leader, if its last heartbeat arrived within `timeout`.
     pub(crate) fn heard_within(&self, now: Instant, timeout: Duration) -> Option<Ballot> {
         let (ballot, at) = self.followed?;
         (now.since(at) <= timeout).then_some(ballot)
     }
 
+    /// Returns when the link to the leader broke, if no leader has been heard since.
     pub(crate) const fn lost_at(&self) -> Option<Instant> {
         self.lost_at
     }
@@ -62,26 +69,31 @@ impl Leadership {
         self.deposed_at.is_some_and(|at| now.since(at) < span)
     }
 
+    /// Follows the leader with `ballot`, whose heartbeat has just arrived.
     pub(crate) const fn on_heartbeat(&mut self, now: Instant, ballot: Ballot) {
-        (self.followed, self.lost_at) = (Some((ballot, now)), None);
+        self.followed = Some((ballot, now));
+        self.lost_at = None;
     }
 
+    /// Stops following the leader with `ballot`, or any earlier leader.
     pub(crate) fn on_resign(&mut self, ballot: Ballot) {
         self.followed.take_if(|(followed, _)| *followed <= ballot);
     }
 
-    /// Returns whether `node` was the leader.
+    /// Stops following the leader if it runs on `node`. Returns whether it does.
     pub(crate) fn on_link_down(&mut self, now: Instant, node: NodeId) -> bool {
-        let is_lost = self.followed.take_if(|(it, _)| it.proposer.node() == node).is_some();
+        let is_lost = self.followed.take_if(|(ballot, _)| ballot.proposer.node() == node).is_some();
         self.lost_at = is_lost.then_some(now).or(self.lost_at);
         is_lost
     }
 
-    /// Returns whether a broken link is the reason for this election.
+    /// Records that a pre-vote has succeeded. Returns whether a broken link to the leader caused
+    /// it.
     pub(crate) const fn on_election(&mut self) -> bool {
         self.lost_at.take().is_some()
     }
 
+    /// Records that this proposer has become the leader.
     pub(crate) const fn on_elected(&mut self) {
         self.followed = None;
     }
@@ -90,11 +102,13 @@ impl Leadership {
         self.deposed_at = Some(now);
     }
 
+    /// Forgets the leaders of the epoch that has ended.
     pub(crate) const fn on_epoch(&mut self) {
-        (self.followed, self.deposed_at) = (None, None);
+        self.followed = None;
+        self.deposed_at = None;
     }
 
-    /// Lets `renew` change the time of the last heartbeat.
+    /// Applies `renew` to the time of the leader's last heartbeat.
     pub(crate) fn renew(&mut self, renew: impl Fn(&mut Instant)) {
         if let Some((_, at)) = &mut self.followed {
             renew(at);

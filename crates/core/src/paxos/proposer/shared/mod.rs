@@ -305,7 +305,7 @@ impl Shared {
         }
         // Send the epoch only once per connection. The acceptor replies with its identity again,
         // so the exchange would never end.
-        if self.voters.on_non_voting(now, acceptor, (asks_to_rejoin, is_wiped)) {
+        if self.voters.on_non_voting(now, acceptor, asks_to_rejoin, is_wiped) {
             if is_first_epoch {
                 let form = ToAcceptor::Form { epoch: membership.epoch().clone() };
                 out.push(Effect::Send(Outbound::Acceptor(acceptor, form)));

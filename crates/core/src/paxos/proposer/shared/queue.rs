@@ -1,7 +1,9 @@
-//! The leader's queue: commands that wait for a slot. Each command is in it only once.
+//! The commands that wait for a slot, and how they are packed into batches.
 //!
-//! Ticks and renewals share a lane, first in, first out, which passes the writes. So the time of
-//! the leases never runs ahead of a renewal that has arrived.
+//! A backlog of writes must not make leases expire. So the queue has two lanes: lease renewals and
+//! the learners' ticks, which advance the time of the leases, overtake the writes. Renewals and
+//! ticks share one lane, first in, first out, so the time of the leases never runs ahead of a
+//! renewal that has arrived.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -14,42 +16,56 @@ use crate::paxos::proposer::ProposerSettings;
 use crate::paxos::window::Window;
 use crate::types::{Batch, CommandId, NodeId};
 
-/// The message that contained a command: its gateway, and the gateway's number for the message.
+/// Identifies the message that contained a command: its sender, and the sender's number for it.
 pub(crate) type MessageId = (NodeId, u64);
 
-/// A command and the message that contained it.
+/// The id of a command, with the message that contained it. A refusal must name that message.
 pub(crate) type Owner = (MessageId, CommandId);
 
-/// A queue with a limit on the commands and on the bytes of each lane.
+/// A queue with two lanes. The limits on commands and bytes apply to each lane separately.
+///
+/// Callers check [`Self::contains`] before they push, so that a gateway's retry is not queued
+/// twice.
 #[derive(Debug)]
 pub(crate) struct Queue {
+    /// Lease renewals and the commands of learners.
     urgent: Lane,
+    /// All other commands.
     writes: Lane,
-    /// Whether urgent commands have left no room for the first write in the last batch.
+    /// Whether urgent commands left no space for any write in the last batch. The next batch then
+    /// skips the urgent lane.
     is_write_due: bool,
+    /// The ids of the commands in both lanes.
     ids: BTreeSet<CommandId>,
     commands_max: usize,
     bytes_max: usize,
 }
 
+/// Encoded commands in the order of their arrival, and their total size.
 #[derive(Debug, Default)]
 struct Lane {
     waiting: VecDeque<(Owner, Bytes)>,
     bytes: usize,
 }
 
-/// The commands of one slot.
+/// A batch that is ready to be proposed, with the origin of its commands.
 pub(crate) struct Taken {
     pub(crate) batch: Batch,
     pub(crate) owners: Vec<Owner>,
-    /// The bytes that count in the window.
+    /// The bytes that count against the leader's window. Urgent commands do not count.
     pub(crate) write_bytes: usize,
 }
 
 impl Queue {
     pub(crate) fn new(commands_max: usize, bytes_max: usize) -> Self {
-        let (urgent, writes, ids) = Default::default();
-        Self { urgent, writes, is_write_due: false, ids, commands_max, bytes_max }
+        Self {
+            urgent: Lane::default(),
+            writes: Lane::default(),
+            is_write_due: false,
+            ids: BTreeSet::new(),
+            commands_max,
+            bytes_max,
+        }
     }
 
     pub(crate) fn check_invariants(&self) {
@@ -71,14 +87,14 @@ impl Queue {
         self.len() == 0
     }
 
-    /// Whether another slot should open now, although `in_flight` slots are in flight. This needs
-    /// enough bytes for each of them, a full batch, or a full queue. While the `window` holds the
-    /// writes back, an urgent command is enough.
+    /// Returns whether the queued commands justify a new slot, although `in_flight` slots are in
+    /// flight. That takes `batch_bytes_min` for each slot in flight, a full batch, or a full queue.
+    /// While the `window` holds the writes back, one urgent command is enough.
     ///
     /// A slot costs about the same for one command as for forty, and acceptors sync one slot after
-    /// the other, so a small second slot mostly waits for their disks.
-    /// Holding a slot back on a timer saves CPU time too, but needs a finer timer than the runtime
-    /// has, and only adds latency on a machine with CPUs to spare.
+    /// the other, so a small second slot mostly waits for their disks. Holding a slot back on a
+    /// timer would save CPU time too, but needs a finer timer than the runtime has, and only adds
+    /// latency on a machine with CPUs to spare.
     pub(crate) fn is_worth_a_slot(
         &self,
         settings: &ProposerSettings,
@@ -101,7 +117,8 @@ impl Queue {
         self.ids.contains(&id)
     }
 
-    /// Adds a command. Returns it if its lane is full.
+    /// Adds a command. Returns `owner` as the error if the command's lane is full. An empty lane
+    /// takes a command of any size.
     pub(crate) fn push(&mut self, owner: Owner, command: Bytes) -> Result<(), Owner> {
         let is_urgent = owner.1.session.is_by_hand() || is_urgent(&command);
         let lane = if is_urgent { &mut self.urgent } else { &mut self.writes };
@@ -116,18 +133,27 @@ impl Queue {
         Ok(())
     }
 
-    /// Takes the next batch: urgent commands, and then the writes that fit into `window`. Only its
-    /// first command may exceed the limits. If one batch cannot have both lanes, they take turns.
+    /// Removes the next batch from the queue: urgent commands, and then the writes that fit into
+    /// `window`. Only the first command of a batch may exceed `bytes_max`. If a batch has no space
+    /// for both lanes, the lanes take turns.
+    ///
+    /// `stamp_ms` supplies the batch's timestamp, and is called only if a command may append
+    /// values.
     pub(crate) fn take_batch(
         &mut self,
-        (bytes_max, commands_max): (usize, usize),
+        bytes_max: usize,
+        commands_max: usize,
         window: &Window,
         stamp_ms: impl FnOnce() -> Option<u64>,
     ) -> Taken {
+        // Preallocate only if the size of the batch is known in advance.
         let takes_all = self.len() <= commands_max && self.bytes() <= bytes_max.min(window.room());
-        let (commands, bytes) = if takes_all { (self.len(), self.bytes()) } else { (0, 0) };
+        let commands = if takes_all { self.len() } else { 0 };
+        let bytes = if takes_all { self.bytes() } else { 0 };
         let mut builder = BatchBuilder::with_capacity(commands, bytes);
-        let (mut owners, mut appends) = (Vec::with_capacity(commands), false);
+        let mut owners = Vec::with_capacity(commands);
+        let mut appends = false;
+        // Moves at most `room` bytes from a lane into the batch, and returns how many it has moved.
         let mut take = |lane: &mut Lane, room: usize| {
             let mut taken = 0;
             while let Some(next) = lane.next_bytes().filter(|next| taken + next <= room)
@@ -152,7 +178,7 @@ impl Queue {
         Taken { batch: builder.finish_at(appends.then(stamp_ms).flatten()), owners, write_bytes }
     }
 
-    /// Takes the first command out of the queue.
+    /// Removes the first command from the queue. Urgent commands come first.
     pub(crate) fn pop(&mut self) -> Option<(MessageId, Submission)> {
         let ((source, id), command) = self.urgent.pop().or_else(|| self.writes.pop())?;
         self.ids.remove(&id);
@@ -161,7 +187,7 @@ impl Queue {
 
     /// Empties the queue. Returns the commands' ids, grouped by message.
     pub(crate) fn drain(&mut self) -> BTreeMap<MessageId, Vec<CommandId>> {
-        by_source(std::iter::from_fn(|| self.pop()).map(|(source, it)| (source, it.id)))
+        by_source(std::iter::from_fn(|| self.pop()).map(|(source, command)| (source, command.id)))
     }
 
     const fn bytes(&self) -> usize {
@@ -170,6 +196,7 @@ impl Queue {
 }
 
 impl Lane {
+    /// Returns the size of the first command, or `None` if the lane is empty.
     fn next_bytes(&self) -> Option<usize> {
         self.waiting.front().map(|(_, command)| command.len())
     }
@@ -179,15 +206,16 @@ impl Lane {
     }
 }
 
-/// Groups the ids of the gateways' commands by message. Learners wait for no answer.
+/// Groups the ids of the gateways' commands by message. The commands of learners are left out,
+/// because learners expect no reply.
 pub(crate) fn by_source(
     owners: impl IntoIterator<Item = Owner>,
 ) -> BTreeMap<MessageId, Vec<CommandId>> {
-    let mut sorted: BTreeMap<MessageId, Vec<CommandId>> = BTreeMap::new();
+    let mut groups: BTreeMap<MessageId, Vec<CommandId>> = BTreeMap::new();
     for (source, id) in owners.into_iter().filter(|(_, id)| !id.session.is_by_hand()) {
-        sorted.entry(source).or_default().push(id);
+        groups.entry(source).or_default().push(id);
     }
-    sorted
+    groups
 }
 
 #[cfg(test)]
@@ -198,12 +226,14 @@ mod tests {
 
     #[test]
     fn urgent_commands_do_not_starve_a_write_that_fills_a_batch() {
-        let owner = |session, it| ((node(1), it), CommandId { session, sequence: Sequence(it) });
+        let owner = |session, number| {
+            ((node(1), number), CommandId { session, sequence: Sequence(number) })
+        };
         let mut queue = Queue::new(10, 1000);
         queue.push(owner(SessionId::first_of([1; 16]), 1), vec![0; 100].into()).unwrap();
         let written = [1, 2, 3].map(|number| {
             queue.push(owner(SessionId::by_hand(1), number), vec![0].into()).unwrap();
-            queue.take_batch((100, 10), &Window::default(), || None).write_bytes
+            queue.take_batch(100, 10, &Window::default(), || None).write_bytes
         });
         assert_eq!((written, queue.len()), ([0, 100, 0], 0));
     }

@@ -1,8 +1,9 @@
-//! Keeps the leader on a busy computer, where processes stand still for a moment.
+//! Avoids needless elections on a busy computer, where a process can stall for a moment.
 //!
-//! A proposer blames nobody for the time in which it stood still itself. And when a node is heard
-//! again after a silence that caused an election, or nearly did, the timeout grows for a while. A
-//! process that dies breaks its links, so no timeout delays that failover.
+//! To a timeout, a stalled process looks like a failed one. So a proposer does not count its own
+//! stalls as silence of other nodes. And when a node is heard again after a silence that caused an
+//! election, or nearly did, the election timeout grows for a while. The longer timeout does not
+//! delay the failover from a process that has died, because its links break.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,34 +11,37 @@ use std::time::Duration;
 use crate::paxos::proposer::ProposerSettings;
 use crate::types::{Ballot, Bug, Instant, NodeId, planted};
 
-/// A timer that rings so much too late shows that the process stood still.
+/// A timer that fires at least this late shows that the process was stalled.
 const STALL_MIN: Duration = Duration::from_millis(20);
 
-/// After a longer silence, an election was not needless.
+/// A longer silence than this is a real outage, and does not make the timeout grow.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 
 /// The timeout grows at most by this factor, and at most to [`GROWN_MAX`].
 const GROWTH_MAX: u32 = 4;
 
-/// A failover must still end before the gateways consider themselves cut off.
+/// The limit of a grown timeout. A failover must still finish before the gateways consider
+/// themselves cut off.
 const GROWN_MAX: Duration = Duration::from_secs(1);
 
-/// The configured timeout holds again after so long without a long silence.
+/// The configured timeout applies again after this much time without a long silence.
 const GROWN_FOR: Duration = Duration::from_secs(600);
 
-/// The stalls that a proposer has noticed.
+/// The stalls that a proposer has noticed, and the election timeout that follows from them.
 #[derive(Debug, Default)]
 pub(crate) struct Stalls {
-    /// The last heartbeat, or answer to one, of each node whose link has not broken since.
+    /// For each node whose link has not broken since: the ballot and the time of its last
+    /// heartbeat, or of its last reply to a heartbeat.
     heard: BTreeMap<NodeId, (Ballot, Instant)>,
+    /// The election timeout that applies until `grown_until`.
     grown: Duration,
     grown_until: Instant,
-    /// Whether this follower has put off an election since the last heartbeat.
+    /// Whether this follower has postponed an election since the last heartbeat.
     has_put_off: bool,
 }
 
 impl Stalls {
-    /// The election timeout at `now`.
+    /// Returns the election timeout at `now`.
     pub(crate) fn timeout(&self, now: Instant, settings: &ProposerSettings) -> Duration {
         if now >= self.grown_until || planted(Bug::KeepShortTimeout) {
             return settings.timeout;
@@ -45,23 +49,26 @@ impl Stalls {
         self.grown.clamp(settings.timeout, settings.timeout * GROWTH_MAX)
     }
 
-    /// `node` has sent a heartbeat with `ballot`, or has answered one.
+    /// Records that `node` has sent a heartbeat with `ballot`, or has replied to one. If that ends
+    /// a long silence under the same ballot, the timeout grows to twice that silence.
     pub(crate) fn on_heard(
         &mut self,
         now: Instant,
-        (node, ballot): (NodeId, Ballot),
+        node: NodeId,
+        ballot: Ballot,
         settings: &ProposerSettings,
     ) {
         self.has_put_off = false;
-        let before = self.heard.insert(node, (ballot, now)).filter(|(same, _)| *same == ballot);
-        let silence = before.map_or(Duration::ZERO, |(_, at)| now.since(at));
+        let previous =
+            self.heard.insert(node, (ballot, now)).filter(|(earlier, _)| *earlier == ballot);
+        let silence = previous.map_or(Duration::ZERO, |(_, at)| now.since(at));
         if silence > settings.timeout * 2 / 3 && silence <= SILENCE_MAX {
             self.grown = self.timeout(now, settings).max(silence * 2).min(GROWN_MAX);
             self.grown_until = now + GROWN_FOR;
         }
     }
 
-    /// The same for an answer that does not name the ballot.
+    /// Like [`Self::on_heard`], for a reply that does not name the ballot of the heartbeat.
     pub(crate) fn on_heard_again(
         &mut self,
         now: Instant,
@@ -69,17 +76,18 @@ impl Stalls {
         settings: &ProposerSettings,
     ) {
         if let Some(&(ballot, _)) = self.heard.get(&node) {
-            self.on_heard(now, (node, ballot), settings);
+            self.on_heard(now, node, ballot, settings);
         }
     }
 
-    /// The silence of `node` is no stall.
+    /// Forgets `node`, because silence on a broken link is not a stall.
     pub(crate) fn on_link_down(&mut self, node: NodeId) {
         self.heard.remove(&node);
     }
 
-    /// Whether a follower puts off the election that was `due`, because it stood still. Heartbeats
-    /// may wait in its sockets. It does so once, or a slow process would never elect anybody.
+    /// Returns whether a follower should postpone the election that was `due`, because its own
+    /// process was stalled and heartbeats may be waiting in its sockets. Returns `true` only once
+    /// after each heartbeat, or a slow process would never start an election.
     pub(crate) fn puts_off(&mut self, now: Instant, due: Instant) -> bool {
         stall(now, due).is_some()
             && !std::mem::replace(&mut self.has_put_off, true)
@@ -87,7 +95,8 @@ impl Stalls {
     }
 }
 
-/// For how long the process stood still, if it handles at `now` what was `due` earlier.
+/// Returns for how long the process was stalled, given that it handles at `now` a timer that was
+/// `due` earlier. Returns `None` for an ordinary delay.
 pub(crate) fn stall(now: Instant, due: Instant) -> Option<Duration> {
     Some(now.since(due)).filter(|late| *late >= STALL_MIN)
 }

@@ -1,6 +1,7 @@
-//! Remembers the learners that could not find out what was chosen, and tells them.
+//! Remembers the learners that could not determine what was chosen, so that the leader can send
+//! them the chosen values directly.
 //!
-//! A learner and the leader may each reach a quorum of the acceptors, but not the same one. Then
+//! A learner and the leader may each reach a quorum of the acceptors, but not the same quorum. Then
 //! the learner never sees enough votes, however often the leader proposes a slot again.
 
 use std::collections::BTreeMap;
@@ -12,32 +13,35 @@ use crate::paxos::message::{Accepted, Outbound, ToLearner};
 use crate::paxos::proposer::Effect;
 use crate::paxos::window;
 
-/// A learner counts as stuck for this many election timeouts after it has asked. Meanwhile it may
-/// get each value twice. If its links are still cut after that, it asks again.
+/// A learner is considered stuck for this many election timeouts after its request. Meanwhile it
+/// may receive each value twice. If its links are still cut after that, it sends another request.
 pub(crate) const STUCK_TIMEOUTS: u32 = 100;
 
-/// While all acceptors are up, a learner must ask for the same slot for this many election timeouts
-/// before the leader repeats phase 1. A learner that is only slow has the slot by then.
+/// While all acceptors are up, a learner must keep asking for the same slot for this many election
+/// timeouts before the leader repeats phase 1. A learner that is only slow has the slot by then.
 pub(crate) const SLOW_TIMEOUTS: u32 = 4;
 
-/// How many chosen slots a learner gets after one phase 1, so that they fit into the queue of its
-/// link. It asks again for the rest.
+/// After one phase 1, a stuck learner is sent at most this many chosen slots, so that they fit into
+/// the queue of its link. The learner requests the rest again.
 pub(crate) const FOUND_SLOTS_MAX: usize = 256;
 
-/// The learners that have asked to decide a slot, each with its last request.
+/// The learners that have sent `ResolveSlots`, each with its last request.
 #[derive(Debug, Default)]
 pub(crate) struct StuckLearners(BTreeMap<LearnerId, Asked>);
 
 #[derive(Debug)]
 struct Asked {
+    /// The first slot that the learner could not determine.
     slot: Slot,
     /// When the learner first asked for this slot.
     since: Instant,
+    /// When the learner stops being considered stuck.
     expires: Instant,
 }
 
 impl StuckLearners {
-    /// `learner` has asked to decide `slot`. `timeout` is the election timeout.
+    /// Records that `learner` has asked the leader to decide `slot`. `timeout` is the election
+    /// timeout.
     pub(crate) fn insert(
         &mut self,
         now: Instant,
@@ -45,7 +49,11 @@ impl StuckLearners {
         slot: Slot,
         timeout: Duration,
     ) {
-        let since = self.0.get(&learner).filter(|it| it.slot == slot).map_or(now, |it| it.since);
+        let since = self
+            .0
+            .get(&learner)
+            .filter(|request| request.slot == slot)
+            .map_or(now, |request| request.since);
         let expires =
             if planted(Bug::LeaveLearnerStuck) { now } else { now + timeout * STUCK_TIMEOUTS };
         self.0.insert(learner, Asked { slot, since, expires });
@@ -54,18 +62,22 @@ impl StuckLearners {
     /// Returns whether `learner` may only be slow, because it has not been asking for the same slot
     /// for long. `timeout` is the election timeout.
     pub(crate) fn may_be_slow(&self, now: Instant, learner: LearnerId, timeout: Duration) -> bool {
-        self.0.get(&learner).is_some_and(|asked| now.since(asked.since) < timeout * SLOW_TIMEOUTS)
+        self.0
+            .get(&learner)
+            .is_some_and(|request| now.since(request.since) < timeout * SLOW_TIMEOUTS)
     }
 
+    /// Returns whether `learner` is still considered stuck.
     pub(crate) fn contains(&self, now: Instant, learner: LearnerId) -> bool {
-        self.0.get(&learner).is_some_and(|asked| now < asked.expires)
+        self.0.get(&learner).is_some_and(|request| now < request.expires)
     }
 
-    /// Sends them the first of the slots that phase 1 has found to be `chosen`.
+    /// Sends the stuck learners the slots that phase 1 has found to be `chosen`, up to a limit on
+    /// slots and bytes.
     pub(crate) fn tell(&self, now: Instant, chosen: Vec<Accepted>, out: &mut Vec<Effect>) {
         let mut bytes = 0;
         for accepted in chosen.into_iter().take(FOUND_SLOTS_MAX) {
-            for &learner in self.0.keys().filter(|&&it| self.contains(now, it)) {
+            for &learner in self.0.keys().filter(|&&learner| self.contains(now, learner)) {
                 let message = ToLearner::Chosen(accepted.clone());
                 out.push(Effect::Send(Outbound::Learner(learner, message)));
             }

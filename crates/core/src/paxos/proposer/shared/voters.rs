@@ -1,79 +1,96 @@
-//! What a proposer has heard from the acceptors: when each answered last, and which cannot vote.
+//! Tracks which acceptors reply, and which of them cannot vote.
+//!
+//! A reply alone does not show that an acceptor can contribute to a quorum. An acceptor that has
+//! lost its data directory still replies, but must not vote until a change of the members admits
+//! its new directory.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::types::{AcceptorId, Instant};
 
+/// What the acceptors' replies have shown. An acceptor's entries are dropped when its link breaks.
 #[derive(Debug, Default)]
 pub(crate) struct Voters {
+    /// When each acceptor last replied, to any request.
     answered_at: BTreeMap<AcceptorId, Instant>,
     non_voting: BTreeMap<AcceptorId, NonVoting>,
 }
 
-/// An acceptor with another directory than the epoch's, or without the epoch.
+/// An acceptor that has not joined the epoch, or has a different directory than the epoch names.
 #[derive(Debug, Clone, Copy)]
 struct NonVoting {
+    /// When this was first noticed, or when the last attempt to readmit the acceptor began.
     since: Instant,
-    /// Whether it has an empty directory, and asks to vote again.
+    /// Whether the acceptor has lost its votes, and asks to become a voter again.
     asks: bool,
-    /// Whether it has lost the directory that the epoch names, and so cannot vote in this epoch.
+    /// Whether the acceptor has lost the directory that the epoch names, and so cannot vote in this
+    /// epoch.
     is_wiped: bool,
 }
 
 impl Voters {
-    /// Whether `acceptor` votes, as far as it has said.
+    /// Returns whether `acceptor` can vote. That is assumed until its identity shows otherwise.
     pub(crate) fn votes(&self, acceptor: AcceptorId) -> bool {
         !self.non_voting.contains_key(&acceptor)
     }
 
-    /// Whether it votes, and has answered within `timeout`.
+    /// Returns whether `acceptor` can vote, and has replied within `timeout`.
     pub(crate) fn answers(&self, now: Instant, acceptor: AcceptorId, timeout: Duration) -> bool {
         let answered_at = self.answered_at.get(&acceptor);
         self.votes(acceptor) && answered_at.is_some_and(|&at| now.since(at) <= timeout)
     }
 
+    /// Returns whether `acceptor` has lost the directory that the epoch names.
     pub(crate) fn is_wiped(&self, acceptor: AcceptorId) -> bool {
         self.non_voting.get(&acceptor).is_some_and(|it| it.is_wiped)
     }
 
+    /// Returns the time of each acceptor's last reply.
     pub(crate) fn last_answers(&self) -> impl Iterator<Item = (AcceptorId, Instant)> {
         self.answered_at.iter().map(|(&acceptor, &at)| (acceptor, at))
     }
 
-    /// The acceptors that have asked to vote again for so long.
+    /// Returns the acceptors that have been asking to vote again for at least `span`.
     pub(crate) fn asking(&self, now: Instant, span: Duration) -> impl Iterator<Item = AcceptorId> {
-        let is_due = move |it: &NonVoting| it.asks && now.since(it.since) >= span;
-        self.non_voting.iter().filter(move |(_, it)| is_due(it)).map(|(&acceptor, _)| acceptor)
+        let is_due = move |state: &NonVoting| state.asks && now.since(state.since) >= span;
+        self.non_voting
+            .iter()
+            .filter(move |(_, state)| is_due(state))
+            .map(|(&acceptor, _)| acceptor)
     }
 
     pub(crate) fn on_answer(&mut self, now: Instant, acceptor: AcceptorId) {
         self.answered_at.insert(acceptor, now);
     }
 
-    /// Only a member promises, so one that seemed wiped has read its journal after all.
+    /// Records a promise. Only a member promises, so an acceptor that seemed to be wiped has been
+    /// able to read its journal after all.
     pub(crate) fn on_promise(&mut self, acceptor: AcceptorId) {
         if self.is_wiped(acceptor) {
             self.on_voting(acceptor);
         }
     }
 
+    /// Records that `acceptor` can vote.
     pub(crate) fn on_voting(&mut self, acceptor: AcceptorId) {
         self.non_voting.remove(&acceptor);
     }
 
-    /// Returns whether it is news that `acceptor` does not vote.
+    /// Records that `acceptor` cannot vote. Returns `true` if that was not known before.
     pub(crate) fn on_non_voting(
         &mut self,
         now: Instant,
         acceptor: AcceptorId,
-        (asks, is_wiped): (bool, bool),
+        asks: bool,
+        is_wiped: bool,
     ) -> bool {
         let since = self.non_voting.get(&acceptor).map_or(now, |it| it.since);
         self.non_voting.insert(acceptor, NonVoting { since, asks, is_wiped }).is_none()
     }
 
-    /// A change begins that lets `acceptor` vote again. If it fails, the next one waits as long.
+    /// Records that a change has begun that lets `acceptor` vote again. If that change fails, the
+    /// next attempt waits as long as the first one did.
     pub(crate) fn on_readmission(&mut self, now: Instant, acceptor: AcceptorId) {
         self.non_voting.insert(acceptor, NonVoting { since: now, asks: true, is_wiped: true });
     }
@@ -83,11 +100,12 @@ impl Voters {
         self.non_voting.remove(&acceptor);
     }
 
+    /// Forgets who could not vote in the epoch that has ended.
     pub(crate) fn on_epoch(&mut self) {
         self.non_voting.clear();
     }
 
-    /// Lets `renew` change the time of each last answer.
+    /// Applies `renew` to the time of each acceptor's last reply.
     pub(crate) fn renew(&mut self, renew: impl Fn(&mut Instant)) {
         self.answered_at.values_mut().for_each(renew);
     }

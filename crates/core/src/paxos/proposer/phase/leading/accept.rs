@@ -54,8 +54,7 @@ impl Leading {
                 .then(|| shared.config.clock_ms(now).saturating_add_signed(shared.clock_step_ms))
         };
         let queue = shared.submissions.queue_mut();
-        let taken =
-            queue.take_batch((bytes_max, settings.batch_commands_max), window, timestamp_ms);
+        let taken = queue.take_batch(bytes_max, settings.batch_commands_max, window, timestamp_ms);
         Some((self.pipeline.allocate_slot(), taken))
     }
 

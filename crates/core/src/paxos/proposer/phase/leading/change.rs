@@ -1,4 +1,9 @@
-//! One change of the members, from its first round of questions to its seal.
+//! Schedules one change of the members, from its first round of requests to its seal.
+//!
+//! The seal may only be proposed when the next learners have every slot before it on disk. Under a
+//! steady load they never do, so the leader must stop opening slots for a moment, which is called a
+//! *drain*. Callers wait during a drain. So a drain is short, begins only when the next members
+//! have just replied quickly, and is retried later if it was too short.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,12 +17,13 @@ use crate::types::{
     Membership, Quorum, Slot, StorageId, Succession, planted,
 };
 
-/// For how long no slot opens. Then the leader goes on writing, and tries again later. The time
-/// doubles whenever it was too short, because disks and links may be slow.
+/// The duration of the first drain, during which no slot opens. After that time, the leader resumes
+/// writing and tries again later. The duration doubles whenever it was too short, because disks and
+/// links may be slow.
 const DRAIN_MIN: Duration = Duration::from_millis(100);
 
-/// How long new acceptors may take to answer before the change is given up, and how long a change
-/// keeps others waiting.
+/// How long new acceptors may take to reply before the change is given up. A change also blocks
+/// other changes for at most this long.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 
 /// How long a call waits for the first sign that the machine to promote has caught up.
@@ -26,46 +32,61 @@ const PROMOTED_ANSWER_MAX: Duration = Duration::from_secs(2);
 /// How long one attempt at an automatic promotion lasts.
 const PROMOTION_MAX: Duration = Duration::from_secs(30);
 
-/// A change of the members on its way to the seal.
+/// A change of the members that is on its way to the seal.
+///
+/// The leader calls [`Self::advance`] after each round of inputs and carries out the [`Step`] that
+/// it returns. Replies go to [`Self::on_acceptor`] and [`Self::on_stored`]. A change sends nothing
+/// itself, so it can be dropped at any time before its seal.
 #[derive(Debug)]
 pub(crate) struct Change {
+    /// The members of the next epoch.
     members: Members,
+    /// The current acceptors that have a new directory. They must reply, like new acceptors.
     renewed: BTreeSet<AcceptorId>,
     /// The configuration file that the seal records.
     file: Option<Listing>,
     /// The next table of machines, if it changes.
     table: Option<SealedTable>,
-    /// The learner of the machine that gets its vote, and whether it has answered in any round.
+    /// For a promotion: the learner of the machine that gets a vote, and whether that learner has
+    /// replied in any round.
     promoted: Option<(LearnerId, bool)>,
-    /// When the call ends that waits for it.
+    /// The deadline of the call that waits for this change, if there is such a call.
     deadline: Option<Instant>,
     began: Instant,
-    /// The number of the round of questions. Answers to earlier rounds do not count.
+    /// The nonce of the current round of requests, or 0 before the first round. Replies to earlier
+    /// rounds are ignored.
     nonce: u64,
+    /// When the current round began.
     asked_at: Instant,
-    /// When the next step is due, whatever answers arrive.
+    /// When the next step is due at the latest, whether or not replies arrive.
     due_at: Instant,
+    /// The next acceptors that have replied in this round, with their directories.
     acceptors: BTreeMap<AcceptorId, StorageId>,
+    /// The next learners that have stored every slot that this round asked for.
     learners: BTreeSet<LearnerId>,
-    /// While this is set, no further slot opens.
+    /// The end of the current drain. While this is set, no further slot opens.
     draining_until: Option<Instant>,
-    /// When it may drain next, and how often it did so in vain.
+    /// The earliest time for the next drain.
     drain_at: Instant,
+    /// Lengthens the pause between drains with each drain that has failed.
     drains: Backoff<6>,
-    /// How long the next drain may take.
+    /// Determines how long the next drain may take.
     drain: Backoff<5>,
-    /// How many rounds have ended without enough answers. A new round discards them.
+    /// Lengthens the rounds while they end without enough replies. Each new round discards the
+    /// replies so far, so slow members need longer rounds.
     silent_rounds: Backoff<3>,
 }
 
-/// What the leader does next for a change.
+/// The leader's next action for a change.
 #[derive(Debug)]
 pub(super) enum Step {
+    /// Nothing is due.
     Wait,
-    /// Begin another round of questions.
+    /// Begin another round of requests.
     Ask,
     /// Propose the seal, with these acceptors and their directories.
     Seal(BTreeMap<AcceptorId, StorageId>),
+    /// Drop the change, because too few acceptors have replied in time.
     GiveUp,
 }
 
@@ -97,6 +118,7 @@ impl Change {
         }
     }
 
+    /// Returns whether the leader must not open further slots at the moment.
     pub(super) const fn is_draining(&self) -> bool {
         self.draining_until.is_some()
     }
@@ -113,27 +135,35 @@ impl Change {
         self.file = file;
     }
 
+    /// Makes this a change of the table of machines, which replaces any record of the configuration
+    /// file. `promoted` is the learner of a machine that gets a vote.
     pub(super) fn set_table(
         &mut self,
         table: SealedTable,
         promoted: Option<LearnerId>,
         deadline: Option<Instant>,
     ) {
-        (self.file, self.table, self.deadline) = (None, Some(table), deadline);
-        self.promoted = promoted.filter(|_| !planted(Bug::PromoteBehind)).map(|it| (it, false));
+        self.file = None;
+        self.table = Some(table);
+        self.deadline = deadline;
+        self.promoted =
+            promoted.filter(|_| !planted(Bug::PromoteBehind)).map(|learner| (learner, false));
     }
 
-    /// Whether any other change may take its place: it only waits for a new machine to catch up.
+    /// Returns whether any other change may replace this one. That is so for an automatic promotion
+    /// that is still waiting for its machine to catch up.
     pub(super) const fn yields(&self) -> bool {
         matches!(self.promoted, Some((_, false))) && self.deadline.is_none()
     }
 
-    /// A change that waits in vain must not block all others.
+    /// Returns whether other changes must be refused. That ends after a while, because a change
+    /// that waits in vain must not block all others.
     pub(super) fn blocks_others(&self, now: Instant) -> bool {
         now.since(self.began) <= ANSWER_MAX && !self.yields()
     }
 
-    /// Whether nobody waits for it any more.
+    /// Returns whether the change should be dropped, because its call has timed out or its
+    /// promotion takes too long.
     pub(super) fn has_lapsed(&self, now: Instant) -> bool {
         let age = now.since(self.began);
         match self.deadline {
@@ -145,9 +175,10 @@ impl Change {
         }
     }
 
-    /// Discards the answers of the last round.
+    /// Begins a round of requests with `nonce`, and discards the replies of the last round.
     pub(super) fn begin_round(&mut self, now: Instant, nonce: u64, resend: Duration) {
-        (self.nonce, self.asked_at) = (nonce, now);
+        self.nonce = nonce;
+        self.asked_at = now;
         self.due_at = now + self.silent_rounds.wait(resend);
         self.acceptors.clear();
         if !planted(Bug::CountOldReports) {
@@ -155,30 +186,32 @@ impl Change {
         }
     }
 
-    /// An acceptor whose program reads `format` has said who it is.
+    /// Handles an acceptor's identity. `format` is the highest version that its binary can read, if
+    /// known. The reply counts only if that acceptor could join the next epoch.
     pub(super) fn on_acceptor(
         &mut self,
         identity: &Identity,
         format: Option<FormatVersion>,
         present: &Membership,
     ) {
-        // One that has joined another cluster cannot join this one.
-        let is_free =
+        // An acceptor that has joined another cluster cannot join this cluster.
+        let is_own_cluster =
             identity.epoch.as_ref().is_none_or(|epoch| epoch.id().shares_cluster(&present.id()));
-        // Nor can an older program join an epoch that it cannot read.
+        // An older binary cannot join an epoch that it cannot read.
         let needed = if self.table.is_some() || present.epoch().machines.is_some() {
             Some(FormatVersion::MACHINES)
         } else {
             self.file.map(|_| FormatVersion::RECORDS)
         };
         let is_too_old = format.is_some() && format < needed;
-        // One that has missed its readmission is about to give up the identity that it names.
+        // An acceptor that has missed its readmission is about to switch to the directory that the
+        // current epoch names. The next epoch must not name its old one.
         let named = present.epoch().acceptors.get(&identity.acceptor);
-        let is_replaced = named.is_some_and(|it| *it != identity.storage)
-            && identity.epoch.as_ref().is_some_and(|it| it.number() < present.id().number);
+        let is_replaced = named.is_some_and(|storage| *storage != identity.storage)
+            && identity.epoch.as_ref().is_some_and(|theirs| theirs.number() < present.id().number);
         if identity.nonce == self.nonce
             && !is_replaced
-            && is_free
+            && is_own_cluster
             && !is_too_old
             && self.members.acceptors.contains(&identity.acceptor)
         {
@@ -186,6 +219,8 @@ impl Change {
         }
     }
 
+    /// Handles a learner's reply that it has stored the slots that the round with `nonce` asked
+    /// for.
     pub(super) fn on_stored(&mut self, learner: LearnerId, nonce: u64) {
         if self.nonce == nonce && self.members.learners.contains(&learner) {
             self.learners.insert(learner);
@@ -195,17 +230,18 @@ impl Change {
         }
     }
 
-    /// Decides the next step. The leader `is_idle` if it has no slot in flight.
+    /// Decides the next step. `is_idle` says whether all slots of the leader are chosen.
     pub(super) fn advance(&mut self, now: Instant, epoch: &Epoch, is_idle: bool) -> Step {
         let next = self.next_acceptors(epoch).filter(|_| self.is_stored());
         match (self.draining_until, next) {
-            // This round has asked for every slot, so the next learners have all before the seal.
+            // A round during a drain asks for every slot, so the next learners have all slots
+            // before the seal.
             (Some(_), Some(acceptors)) if is_idle => Step::Seal(acceptors),
             (Some(until), _) if now < until => Step::Wait,
             (Some(_), _) => self.end_drain(now),
             (None, Some(_)) => self.try_to_drain(now),
             (None, None) if now < self.due_at => Step::Wait,
-            // Learners may take any time to catch up. An acceptor only has to answer.
+            // Learners may take any time to catch up, but an acceptor only has to reply.
             (None, None)
                 if now.since(self.began) > ANSWER_MAX && self.next_acceptors(epoch).is_none() =>
             {
@@ -220,7 +256,8 @@ impl Change {
         }
     }
 
-    /// Callers wait during a drain. So it begins only if the last round was quick enough for one.
+    /// Begins a drain if that is promising. Callers wait during a drain, so it begins only if the
+    /// last round would have fitted into it.
     fn try_to_drain(&mut self, now: Instant) -> Step {
         if now < self.drain_at {
             self.due_at = self.drain_at;
@@ -230,13 +267,15 @@ impl Change {
         if now.since(self.asked_at) <= drain {
             self.draining_until = Some(now + drain);
         } else if self.asked_at >= self.drain_at {
-            // No pause has delayed this round, so the disks or links are that slow.
+            // No pause between drains has delayed this round, so the disks or links really are that
+            // slow.
             self.lengthen_drain();
         }
         Step::Ask
     }
 
-    /// The drain was too short. Callers get at least as much time as the next one may take.
+    /// Ends a drain that was too short. Before the next drain, callers get at least as much time as
+    /// that drain may take.
     fn end_drain(&mut self, now: Instant) -> Step {
         self.draining_until = None;
         self.drains.grow();
@@ -245,23 +284,27 @@ impl Change {
         Step::Ask
     }
 
-    /// The epoch that follows the `present` one, if a leader proposes its `seal` with `ballot`.
+    /// Returns the epoch that follows `present`, given that the leader with `ballot` proposes the
+    /// seal in the slot `seal`.
     pub(super) fn into_epoch(
         self,
         present: &Membership,
         acceptors: BTreeMap<AcceptorId, StorageId>,
-        (seal, ballot): (Slot, Ballot),
+        seal: Slot,
+        ballot: Ballot,
     ) -> Epoch {
-        let (id, present) = (present.id(), present.epoch());
-        let (number, founded) = (id.number + 1, id.founded);
-        let kept = || Some(Draft::of(present, present.machines.as_ref()?).table.into());
+        let id = present.id();
+        let present = present.epoch();
+        let number = id.number + 1;
+        let founded = id.founded;
+        let updated_table = || Some(Draft::of(present, present.machines.as_ref()?).table.into());
         Epoch {
             cluster: present.cluster.clone(),
             acceptors,
             learners: self.members.learners,
             limits: present.limits,
             succession: Some(Succession { number, founded, seal, ballot, file: self.file }),
-            machines: self.table.or_else(kept),
+            machines: self.table.or_else(updated_table),
         }
     }
 
@@ -271,15 +314,17 @@ impl Change {
         }
     }
 
+    /// Returns when [`Self::advance`] must be called at the latest.
     pub(super) fn deadline(&self) -> Instant {
         self.draining_until.unwrap_or(self.due_at)
     }
 
-    /// The acceptors of the next epoch with their directories, once enough of them have answered:
-    /// every new one, and a phase-2 quorum. The others are in `epoch` already.
+    /// Returns the acceptors of the next epoch with their directories, once enough of them have
+    /// replied: every new or renewed acceptor, and a phase-2 quorum. The others keep the
+    /// directories that `epoch` names.
     fn next_acceptors(&self, epoch: &Epoch) -> Option<BTreeMap<AcceptorId, StorageId>> {
-        let present = |id| epoch.acceptors.get(id).filter(|_| !self.renewed.contains(id));
-        let directory = |id| self.acceptors.get(id).or_else(|| present(id));
+        let unchanged = |id| epoch.acceptors.get(id).filter(|_| !self.renewed.contains(id));
+        let directory = |id| self.acceptors.get(id).or_else(|| unchanged(id));
         let next = self.members.acceptors.iter().map(|id| Some((*id, *directory(id)?)));
         let next: BTreeMap<AcceptorId, StorageId> = next.collect::<Option<_>>()?;
         let answered = self.acceptors.keys().copied().collect();
@@ -287,11 +332,11 @@ impl Change {
         quorum.is_phase2(&answered).then_some(next)
     }
 
-    /// Whether a majority of the next learners has everything on disk that this round asked for.
-    /// That of a promoted machine must be among them.
+    /// Returns whether a majority of the next learners has everything on disk that this round asked
+    /// for. The learner of a promoted machine must be among them.
     fn is_stored(&self) -> bool {
         self.learners.len() > self.members.learners.len() / 2
-            && self.promoted.is_none_or(|(it, _)| self.learners.contains(&it))
+            && self.promoted.is_none_or(|(learner, _)| self.learners.contains(&learner))
             || planted(Bug::SealBeforeStored)
     }
 

@@ -178,8 +178,9 @@ impl Leading {
                 self.change = Some(change);
             }
             Step::Seal(acceptors) => {
-                let seal = (self.pipeline.next_slot(), self.ballot);
-                let next_epoch = change.into_epoch(shared.cluster.membership(), acceptors, seal);
+                let slot = self.pipeline.next_slot();
+                let current = shared.cluster.membership();
+                let next_epoch = change.into_epoch(current, acceptors, slot, self.ballot);
                 self.pipeline.append_seal(&next_epoch);
             }
             Step::GiveUp => shared.change_history.on_given_up(change.status()),

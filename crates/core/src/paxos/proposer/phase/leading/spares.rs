@@ -1,8 +1,10 @@
-//! Sends each write at once to just enough acceptors, and a little later to the others, the spares.
+//! Sends each write at once to just enough acceptors, and a little later to the others, the
+//! *spares*.
 //!
-//! Any phase-2 quorum can choose a value (Paxos Made Simple §2.2), so the leader sends each request
-//! at once only to one such quorum, the *front*. The spares get the requests of many slots
-//! together.
+//! Every accept request costs an acceptor a message and a disk sync. Any phase-2 quorum can choose
+//! a value (Paxos Made Simple §2.2), so the leader sends each request at once only to one such
+//! quorum, the *front*. The spares get the requests of many slots together. A spare moves to the
+//! front if an acceptor there is unreachable or slow.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,43 +13,51 @@ use crate::paxos::message::{Outbound, ToAcceptor};
 use crate::paxos::proposer::Effect;
 use crate::types::{AcceptorId, Instant, Quorum, Slot, Tally};
 
-/// When this many requests wait, they are sent to the spares.
+/// The deferred requests are sent to the spares as soon as there are this many.
 const OWED_SLOTS_MAX: usize = 64;
 
-/// When this many bytes wait, they are sent to the spares. Up to this size, one write costs an
-/// acceptor the same. Larger ones would only make the load on its disk uneven.
+/// The deferred requests are sent to the spares as soon as they have this many bytes. Up to this
+/// size, a write costs an acceptor the same. Larger writes would only make the load on its disk
+/// uneven.
 const OWED_BYTES_MAX: usize = 64 << 10;
 
-/// Requests for slots that are chosen already may wait this many times as long. Only a learner that
-/// is cut from the front waits for them. At a few hundred slots a second, the spares would
-/// otherwise get each one by itself.
+/// A request for a slot that is chosen already may be deferred this many times as long as other
+/// requests. Only a learner that cannot reach the front waits for it. At a few hundred slots a
+/// second, the spares would otherwise get each request by itself.
 pub(super) const CHOSEN_DELAYS: u32 = 4;
 
-/// How long requests may wait for the spares.
+/// How long the requests to the spares may be deferred.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Delays {
-    /// While their slot is not chosen. If the front cannot choose it, the slot waits this long.
+    /// The delay for a slot that is not chosen. If the front cannot choose the slot, callers wait
+    /// this long.
     pub(super) open: Duration,
+    /// The delay for a slot that the front has chosen.
     pub(super) chosen: Duration,
 }
 
-/// The acceptors that get requests at once, and the requests that wait for the others.
+/// The acceptors that get requests at once, and the requests that are deferred for the others.
 #[derive(Debug)]
 pub(super) struct Spares {
-    /// A phase-2 quorum. If no quorum can vote, all acceptors.
+    /// The acceptors that get requests at once: a phase-2 quorum, or all acceptors if no quorum can
+    /// vote.
     front: BTreeSet<AcceptorId>,
+    /// The accept requests that the spares have not been sent yet.
     owed: Vec<ToAcceptor>,
+    /// The total size of the batches in those requests.
     bytes: usize,
-    /// The slot of the oldest waiting request, and when it was proposed.
+    /// The slot of the oldest deferred request.
     first: Slot,
+    /// When the oldest deferred request was proposed.
     since: Instant,
-    /// Set while the front alone chooses no slot: when the first of these slots was proposed.
+    /// Set while slots are chosen only with the help of a spare: when the first such slot was
+    /// proposed.
     late_since: Option<Instant>,
 }
 
 impl Spares {
-    /// Starts with a front of acceptors that have `promised`, because they answered first. One that
-    /// is `near` comes before them, even if a slow disk has delayed its promise.
+    /// Starts with a front of the acceptors that have `promised`, because those replied first. An
+    /// acceptor that is `near` is preferred, even if a slow disk has delayed its promise.
     pub(super) fn new(
         quorum: &Quorum,
         promised: &Tally,
@@ -67,28 +77,29 @@ impl Spares {
         spares
     }
 
-    /// Chooses a front of acceptors that `can` vote, and keeps current members if possible.
-    pub(super) fn choose(&mut self, quorum: &Quorum, can: impl Fn(AcceptorId) -> bool) {
+    /// Chooses a front among the acceptors that are `eligible`, and keeps its current members if
+    /// possible.
+    pub(super) fn choose(&mut self, quorum: &Quorum, eligible: impl Fn(AcceptorId) -> bool) {
         let all = quorum.acceptors();
-        if self.front.len() == quorum.phase2() && self.front.iter().all(|&it| can(it)) {
+        if self.front.len() == quorum.phase2() && self.front.iter().all(|&id| eligible(id)) {
             return;
         }
         let (stay, join): (Vec<_>, Vec<_>) =
-            all.iter().filter(|&&it| can(it)).partition(|it| self.front.contains(it));
+            all.iter().filter(|&&id| eligible(id)).partition(|id| self.front.contains(id));
         let front: BTreeSet<_> =
             stay.into_iter().chain(join).copied().take(quorum.phase2()).collect();
         self.late_since = None;
         self.front = if front.len() == quorum.phase2() { front } else { all.clone() };
     }
 
-    /// Whether there are any spares.
+    /// Returns whether any acceptor is a spare.
     pub(super) fn exist(&self, quorum: &Quorum) -> bool {
         self.front.len() < quorum.acceptors().len()
     }
 
-    /// Notes that a slot was chosen, which was proposed at `since`. Returns whether an acceptor of
-    /// the front has been late for longer than `timeout`. A single late vote does not matter: a
-    /// spare can get a new request early, together with older ones, and be faster by chance.
+    /// Records that a slot, proposed at `since`, was chosen by `votes`. Returns whether an acceptor
+    /// of the front has been late for longer than `timeout`. A single late vote does not matter: a
+    /// spare can get a new request early, together with older requests, and be faster by chance.
     pub(super) fn is_front_late(
         &mut self,
         votes: &Tally,
@@ -103,22 +114,23 @@ impl Spares {
         now.since(*self.late_since.get_or_insert(since)) > timeout
     }
 
-    /// Whether `acceptor` gets its requests later.
+    /// Returns whether `acceptor` is a spare.
     pub(super) fn contains(&self, acceptor: AcceptorId) -> bool {
         !self.front.contains(&acceptor)
     }
 
-    /// Stores the request `accept` for `slot`. It has this many `bytes`.
+    /// Keeps the request `accept` for the spares. `bytes` is the size of its batch.
     pub(super) fn owe(&mut self, slot: Slot, accept: ToAcceptor, bytes: usize, now: Instant) {
         if self.owed.is_empty() {
-            (self.first, self.since) = (slot, now);
+            self.first = slot;
+            self.since = now;
         }
         self.bytes += bytes;
         self.owed.push(accept);
     }
 
-    /// When to send the waiting requests, if there are any. `open_since` tells when the first slot
-    /// from a given one on that is not chosen was proposed.
+    /// Returns when to send the deferred requests, or `None` if there are none. Given a slot,
+    /// `open_since` returns when the first unchosen slot from there on was proposed.
     pub(super) fn due_at(
         &self,
         delays: Delays,
@@ -134,11 +146,11 @@ impl Spares {
         Some(open_since(self.first).map_or(latest, |since| latest.min(since + delays.open)))
     }
 
-    /// Sends all waiting requests to the spares.
+    /// Sends all deferred requests to the spares.
     pub(super) fn tell(&mut self, quorum: &Quorum, out: &mut Vec<Effect>) {
         self.bytes = 0;
         for accept in self.owed.drain(..) {
-            let spares = quorum.acceptors().iter().filter(|it| !self.front.contains(it));
+            let spares = quorum.acceptors().iter().filter(|id| !self.front.contains(id));
             for &spare in spares {
                 out.push(Effect::Send(Outbound::Acceptor(spare, accept.clone())));
             }
