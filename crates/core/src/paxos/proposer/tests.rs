@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::shared::{FOUND_SLOTS_MAX, SLOW_TIMEOUTS, STUCK_TIMEOUTS};
+use super::shared::{RECOVERED_SLOTS_MAX, SLOW_TIMEOUTS, STUCK_TIMEOUTS};
 use super::{Effect, Input, Peers, Proposer, ProposerConfig, ProposerSettings};
 use crate::kv::{Request as KeysRequest, Tick};
 use crate::paxos::acceptor::{AcceptorConfig, EpochReply, Request};
@@ -1272,7 +1272,7 @@ fn without_an_acceptor_a_learner_gets_a_new_phase_1_at_once() {
 #[test]
 fn a_learner_that_sees_too_few_votes_is_told_what_phase_1_finds_chosen() {
     let large = "x".repeat(window::BYTES_MAX / 2);
-    let many = u64::try_from(FOUND_SLOTS_MAX).unwrap();
+    let many = u64::try_from(RECOVERED_SLOTS_MAX).unwrap();
     for (value, found, told) in [("x", 2, 2), ("x", many + 1, many), (large.as_str(), 3, 2)] {
         let mut lab = Lab::following();
         lab.tell(ToProposer::Delivered {

@@ -76,8 +76,8 @@ impl Following {
             return None;
         }
         // If this process was stalled, the leader's heartbeats may be waiting in its sockets.
-        let has_stalled =
-            shared.leadership.followed().is_some() && shared.stalls.puts_off(now, self.ask_at);
+        let has_stalled = shared.leadership.followed().is_some()
+            && shared.stalls.should_postpone_election(now, self.ask_at);
         if has_stalled || !shared.may_lead() {
             self.ask_at = now + shared.config.settings.timeout / 2;
             return None;

@@ -158,35 +158,35 @@ impl Phase {
         let settings = &shared.config.settings;
         match *message {
             ToProposer::Promise { acceptor, ballot, .. } => {
-                shared.voters.on_answer(now, acceptor);
+                shared.voters.on_reply(now, acceptor);
                 shared.voters.on_promise(acceptor);
                 shared.high_water.note(acceptor, ballot, Slot::ZERO);
             }
             ToProposer::Vote(ref vote) => {
-                shared.voters.on_answer(now, vote.acceptor);
+                shared.voters.on_reply(now, vote.acceptor);
                 shared.high_water.note(vote.acceptor, vote.ballot, vote.slot);
             }
             ToProposer::Nack { acceptor, ballot, slot, refusal } => {
-                shared.voters.on_answer(now, acceptor);
+                shared.voters.on_reply(now, acceptor);
                 out.push(Effect::Event(Event::Refused { ballot, slot, peer: acceptor.node() }));
                 if let Refusal::Promised(promised) = refusal {
                     shared.leadership.observe(promised);
                 }
             }
             ToProposer::LeaderAlive { acceptor, nonce, led, promised } => {
-                shared.voters.on_answer(now, acceptor);
+                shared.voters.on_reply(now, acceptor);
                 let is_busy = self.as_leading().is_some_and(|leading| leading.is_busy(shared));
                 shared.distance.on_reply(now, acceptor, nonce, is_busy, &shared.cluster);
                 if let Some(promised) = promised {
                     shared.leadership.observe(promised);
                     if led && nonce == UNASKED {
                         // This replies to a heartbeat, in place of a `HeartbeatAck`.
-                        shared.stalls.on_heard_again(now, acceptor.node(), settings);
+                        shared.stalls.on_heard_without_ballot(now, acceptor.node(), settings);
                     }
                 }
             }
             ToProposer::HeartbeatAck { acceptor, ballot, .. } => {
-                shared.voters.on_answer(now, acceptor);
+                shared.voters.on_reply(now, acceptor);
                 shared.stalls.on_heard(now, acceptor.node(), ballot, settings);
             }
             ToProposer::Heartbeat { ballot } => {
@@ -198,7 +198,7 @@ impl Phase {
                 shared.leadership.on_resign(ballot);
             }
             ToProposer::ResolveSlots { from_slot, .. } => {
-                shared.stuck_learners.insert(now, LearnerId(from), from_slot, settings.timeout);
+                shared.stuck_learners.on_request(now, LearnerId(from), from_slot, settings.timeout);
             }
             ToProposer::Delivered { slot, format, quota, file, .. } => {
                 shared.log.on_delivered(slot, format, quota, file);
@@ -245,7 +245,7 @@ impl Phase {
         identity: Identity,
         out: &mut Vec<Effect>,
     ) -> Option<Transition> {
-        shared.voters.on_answer(now, identity.acceptor);
+        shared.voters.on_reply(now, identity.acceptor);
         match self {
             Self::Forming(formation) => return formation.on_identity(shared, identity, out),
             Self::Leading(leading) => leading.on_identity(shared, &identity),

@@ -239,7 +239,7 @@ impl Preparing {
         let Recovered { to_propose, chosen, next_slot, is_sealed, next_epoch } =
             self.promises.recover(first, shared.cluster.quorum());
         out.push(Effect::Event(Event::Elected { ballot, next_slot }));
-        shared.stuck_learners.tell(now, chosen, out);
+        shared.stuck_learners.send_recovered(now, chosen, out);
         let duration =
             if planted(Bug::FightFarRival) { Duration::ZERO } else { now.since(self.began_at) };
         let promised = self.promised;

@@ -59,7 +59,7 @@ impl Phase {
                 let mut preparing = Preparing::start(shared, now, out);
                 // When the leader's link breaks, the proposers ask one after the other. On slow
                 // disks, the next one would ask before the promises are written, and interrupt.
-                if shared.leadership.on_election() && !planted(Bug::SucceedInSilence) {
+                if shared.leadership.on_pre_vote_won() && !planted(Bug::SucceedInSilence) {
                     preparing.keep_alive(shared, now, out);
                 }
                 *self = Self::Preparing(preparing);

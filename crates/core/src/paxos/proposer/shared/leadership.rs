@@ -89,7 +89,7 @@ impl Leadership {
 
     /// Records that a pre-vote has succeeded. Returns whether a broken link to the leader caused
     /// it.
-    pub(crate) const fn on_election(&mut self) -> bool {
+    pub(crate) const fn on_pre_vote_won(&mut self) -> bool {
         self.lost_at.take().is_some()
     }
 

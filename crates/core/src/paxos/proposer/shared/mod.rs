@@ -26,7 +26,7 @@ use self::distance::Distance;
 use self::file::ConfigFile;
 use self::leadership::Leadership;
 use self::log::LogState;
-pub(crate) use self::queue::{MessageId, Owner, Taken, by_source};
+pub(crate) use self::queue::{MessageId, PackedBatch, SubmissionId, group_by_message};
 use self::random::Random;
 use self::space::DiskSpace;
 use self::stalls::Stalls;
@@ -34,7 +34,7 @@ pub(crate) use self::stalls::stall;
 pub(crate) use self::stuck::SLOW_TIMEOUTS;
 use self::stuck::StuckLearners;
 #[cfg(test)]
-pub(crate) use self::stuck::{FOUND_SLOTS_MAX, STUCK_TIMEOUTS};
+pub(crate) use self::stuck::{RECOVERED_SLOTS_MAX, STUCK_TIMEOUTS};
 pub(crate) use self::submissions::Admission;
 use self::submissions::Submissions;
 pub(crate) use self::voters::Voters;
@@ -191,7 +191,8 @@ impl Shared {
         acceptor: AcceptorId,
         timeout: Duration,
     ) -> bool {
-        self.cluster.is_connected(acceptor.node()) && self.voters.answers(now, acceptor, timeout)
+        self.cluster.is_connected(acceptor.node())
+            && self.voters.is_responsive(now, acceptor, timeout)
     }
 
     /// Returns why a proposer that knows the epoch, but does not lead, refuses commands.

@@ -20,7 +20,7 @@ use crate::types::{Batch, CommandId, NodeId};
 pub(crate) type MessageId = (NodeId, u64);
 
 /// The id of a command, with the message that contained it. A refusal must name that message.
-pub(crate) type Owner = (MessageId, CommandId);
+pub(crate) type SubmissionId = (MessageId, CommandId);
 
 /// A queue with two lanes. The limits on commands and bytes apply to each lane separately.
 ///
@@ -44,14 +44,14 @@ pub(crate) struct Queue {
 /// Encoded commands in the order of their arrival, and their total size.
 #[derive(Debug, Default)]
 struct Lane {
-    waiting: VecDeque<(Owner, Bytes)>,
+    waiting: VecDeque<(SubmissionId, Bytes)>,
     bytes: usize,
 }
 
 /// A batch that is ready to be proposed, with the origin of its commands.
-pub(crate) struct Taken {
+pub(crate) struct PackedBatch {
     pub(crate) batch: Batch,
-    pub(crate) owners: Vec<Owner>,
+    pub(crate) submission_ids: Vec<SubmissionId>,
     /// The bytes that count against the leader's window. Urgent commands do not count.
     pub(crate) write_bytes: usize,
 }
@@ -95,13 +95,13 @@ impl Queue {
     /// the other, so a small second slot mostly waits for their disks. Holding a slot back on a
     /// timer would save CPU time too, but needs a finer timer than the runtime has, and only adds
     /// latency on a machine with CPUs to spare.
-    pub(crate) fn is_worth_a_slot(
+    pub(crate) fn justifies_slot(
         &self,
         settings: &ProposerSettings,
         in_flight: usize,
         window: &Window,
     ) -> bool {
-        if self.writes.next_bytes().is_some_and(|bytes| !window.has_room_for(bytes)) {
+        if self.writes.first_command_bytes().is_some_and(|bytes| !window.has_room_for(bytes)) {
             return !self.urgent.waiting.is_empty();
         }
         let bytes_min = settings
@@ -117,19 +117,23 @@ impl Queue {
         self.ids.contains(&id)
     }
 
-    /// Adds a command. Returns `owner` as the error if the command's lane is full. An empty lane
+    /// Adds a command. Returns `submission_id` as the error if the command's lane is full. An empty lane
     /// takes a command of any size.
-    pub(crate) fn push(&mut self, owner: Owner, command: Bytes) -> Result<(), Owner> {
-        let is_urgent = owner.1.session.is_by_hand() || is_urgent(&command);
+    pub(crate) fn push(
+        &mut self,
+        submission_id: SubmissionId,
+        command: Bytes,
+    ) -> Result<(), SubmissionId> {
+        let is_urgent = submission_id.1.session.is_by_hand() || is_urgent(&command);
         let lane = if is_urgent { &mut self.urgent } else { &mut self.writes };
         let fits = lane.waiting.len() < self.commands_max
             && (lane.bytes + command.len() <= self.bytes_max || lane.waiting.is_empty());
         if !fits {
-            return Err(owner);
+            return Err(submission_id);
         }
         lane.bytes += command.len();
-        self.ids.insert(owner.1);
-        lane.waiting.push_back((owner, command));
+        self.ids.insert(submission_id.1);
+        lane.waiting.push_back((submission_id, command));
         Ok(())
     }
 
@@ -137,45 +141,49 @@ impl Queue {
     /// `window`. Only the first command of a batch may exceed `bytes_max`. If a batch has no space
     /// for both lanes, the lanes take turns.
     ///
-    /// `stamp_ms` supplies the batch's timestamp, and is called only if a command may append
+    /// `timestamp_ms` supplies the batch's timestamp, and is called only if a command may append
     /// values.
     pub(crate) fn take_batch(
         &mut self,
         bytes_max: usize,
         commands_max: usize,
         window: &Window,
-        stamp_ms: impl FnOnce() -> Option<u64>,
-    ) -> Taken {
+        timestamp_ms: impl FnOnce() -> Option<u64>,
+    ) -> PackedBatch {
         // Preallocate only if the size of the batch is known in advance.
         let takes_all = self.len() <= commands_max && self.bytes() <= bytes_max.min(window.room());
         let commands = if takes_all { self.len() } else { 0 };
         let bytes = if takes_all { self.bytes() } else { 0 };
         let mut builder = BatchBuilder::with_capacity(commands, bytes);
-        let mut owners = Vec::with_capacity(commands);
+        let mut submission_ids = Vec::with_capacity(commands);
         let mut appends = false;
         // Moves at most `room` bytes from a lane into the batch, and returns how many it has moved.
         let mut take = |lane: &mut Lane, room: usize| {
             let mut taken = 0;
-            while let Some(next) = lane.next_bytes().filter(|next| taken + next <= room)
-                && (owners.is_empty()
-                    || builder.len() + next <= bytes_max && owners.len() < commands_max)
-                && let Some((owner, command)) = lane.pop()
+            while let Some(next) = lane.first_command_bytes().filter(|next| taken + next <= room)
+                && (submission_ids.is_empty()
+                    || builder.len() + next <= bytes_max && submission_ids.len() < commands_max)
+                && let Some((submission_id, command)) = lane.pop()
             {
                 builder.push(&command);
                 appends = appends || may_append(&command);
-                self.ids.remove(&owner.1);
-                owners.push(owner);
+                self.ids.remove(&submission_id.1);
+                submission_ids.push(submission_id);
                 taken += next;
             }
             taken
         };
-        let first = self.writes.next_bytes().filter(|bytes| window.has_room_for(*bytes));
+        let first = self.writes.first_command_bytes().filter(|bytes| window.has_room_for(*bytes));
         if first.is_none() || !self.is_write_due {
             take(&mut self.urgent, usize::MAX);
         }
         let write_bytes = take(&mut self.writes, window.room().max(first.unwrap_or(0)));
         self.is_write_due = first.is_some() && write_bytes == 0;
-        Taken { batch: builder.finish_at(appends.then(stamp_ms).flatten()), owners, write_bytes }
+        PackedBatch {
+            batch: builder.finish_at(appends.then(timestamp_ms).flatten()),
+            submission_ids,
+            write_bytes,
+        }
     }
 
     /// Removes the first command from the queue. Urgent commands come first.
@@ -187,7 +195,9 @@ impl Queue {
 
     /// Empties the queue. Returns the commands' ids, grouped by message.
     pub(crate) fn drain(&mut self) -> BTreeMap<MessageId, Vec<CommandId>> {
-        by_source(std::iter::from_fn(|| self.pop()).map(|(source, command)| (source, command.id)))
+        group_by_message(
+            std::iter::from_fn(|| self.pop()).map(|(source, command)| (source, command.id)),
+        )
     }
 
     const fn bytes(&self) -> usize {
@@ -197,22 +207,22 @@ impl Queue {
 
 impl Lane {
     /// Returns the size of the first command, or `None` if the lane is empty.
-    fn next_bytes(&self) -> Option<usize> {
+    fn first_command_bytes(&self) -> Option<usize> {
         self.waiting.front().map(|(_, command)| command.len())
     }
 
-    fn pop(&mut self) -> Option<(Owner, Bytes)> {
+    fn pop(&mut self) -> Option<(SubmissionId, Bytes)> {
         self.waiting.pop_front().inspect(|(_, command)| self.bytes -= command.len())
     }
 }
 
 /// Groups the ids of the gateways' commands by message. The commands of learners are left out,
 /// because learners expect no reply.
-pub(crate) fn by_source(
-    owners: impl IntoIterator<Item = Owner>,
+pub(crate) fn group_by_message(
+    submission_ids: impl IntoIterator<Item = SubmissionId>,
 ) -> BTreeMap<MessageId, Vec<CommandId>> {
     let mut groups: BTreeMap<MessageId, Vec<CommandId>> = BTreeMap::new();
-    for (source, id) in owners.into_iter().filter(|(_, id)| !id.session.is_by_hand()) {
+    for (source, id) in submission_ids.into_iter().filter(|(_, id)| !id.session.is_by_hand()) {
         groups.entry(source).or_default().push(id);
     }
     groups
@@ -226,13 +236,13 @@ mod tests {
 
     #[test]
     fn urgent_commands_do_not_starve_a_write_that_fills_a_batch() {
-        let owner = |session, number| {
+        let submission_id = |session, number| {
             ((node(1), number), CommandId { session, sequence: Sequence(number) })
         };
         let mut queue = Queue::new(10, 1000);
-        queue.push(owner(SessionId::first_of([1; 16]), 1), vec![0; 100].into()).unwrap();
+        queue.push(submission_id(SessionId::first_of([1; 16]), 1), vec![0; 100].into()).unwrap();
         let written = [1, 2, 3].map(|number| {
-            queue.push(owner(SessionId::by_hand(1), number), vec![0].into()).unwrap();
+            queue.push(submission_id(SessionId::by_hand(1), number), vec![0].into()).unwrap();
             queue.take_batch(100, 10, &Window::default(), || None).write_bytes
         });
         assert_eq!((written, queue.len()), ([0, 100, 0], 0));

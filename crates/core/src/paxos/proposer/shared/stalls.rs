@@ -17,15 +17,15 @@ const STALL_MIN: Duration = Duration::from_millis(20);
 /// A longer silence than this is a real outage, and does not make the timeout grow.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 
-/// The timeout grows at most by this factor, and at most to [`GROWN_MAX`].
-const GROWTH_MAX: u32 = 4;
+/// The timeout grows at most by this factor, and at most to [`GROWN_TIMEOUT_MAX`].
+const GROWTH_FACTOR_MAX: u32 = 4;
 
 /// The limit of a grown timeout. A failover must still finish before the gateways consider
 /// themselves cut off.
-const GROWN_MAX: Duration = Duration::from_secs(1);
+const GROWN_TIMEOUT_MAX: Duration = Duration::from_secs(1);
 
 /// The configured timeout applies again after this much time without a long silence.
-const GROWN_FOR: Duration = Duration::from_secs(600);
+const GROWN_TIMEOUT_LIFETIME: Duration = Duration::from_secs(600);
 
 /// The stalls that a proposer has noticed, and the election timeout that follows from them.
 #[derive(Debug, Default)]
@@ -34,10 +34,10 @@ pub(crate) struct Stalls {
     /// heartbeat, or of its last reply to a heartbeat.
     heard: BTreeMap<NodeId, (Ballot, Instant)>,
     /// The election timeout that applies until `grown_until`.
-    grown: Duration,
+    grown_timeout: Duration,
     grown_until: Instant,
     /// Whether this follower has postponed an election since the last heartbeat.
-    has_put_off: bool,
+    has_postponed: bool,
 }
 
 impl Stalls {
@@ -46,7 +46,7 @@ impl Stalls {
         if now >= self.grown_until || planted(Bug::KeepShortTimeout) {
             return settings.timeout;
         }
-        self.grown.clamp(settings.timeout, settings.timeout * GROWTH_MAX)
+        self.grown_timeout.clamp(settings.timeout, settings.timeout * GROWTH_FACTOR_MAX)
     }
 
     /// Records that `node` has sent a heartbeat with `ballot`, or has replied to one. If that ends
@@ -58,18 +58,19 @@ impl Stalls {
         ballot: Ballot,
         settings: &ProposerSettings,
     ) {
-        self.has_put_off = false;
+        self.has_postponed = false;
         let previous =
             self.heard.insert(node, (ballot, now)).filter(|(earlier, _)| *earlier == ballot);
         let silence = previous.map_or(Duration::ZERO, |(_, at)| now.since(at));
         if silence > settings.timeout * 2 / 3 && silence <= SILENCE_MAX {
-            self.grown = self.timeout(now, settings).max(silence * 2).min(GROWN_MAX);
-            self.grown_until = now + GROWN_FOR;
+            self.grown_timeout =
+                self.timeout(now, settings).max(silence * 2).min(GROWN_TIMEOUT_MAX);
+            self.grown_until = now + GROWN_TIMEOUT_LIFETIME;
         }
     }
 
     /// Like [`Self::on_heard`], for a reply that does not name the ballot of the heartbeat.
-    pub(crate) fn on_heard_again(
+    pub(crate) fn on_heard_without_ballot(
         &mut self,
         now: Instant,
         node: NodeId,
@@ -88,9 +89,9 @@ impl Stalls {
     /// Returns whether a follower should postpone the election that was `due`, because its own
     /// process was stalled and heartbeats may be waiting in its sockets. Returns `true` only once
     /// after each heartbeat, or a slow process would never start an election.
-    pub(crate) fn puts_off(&mut self, now: Instant, due: Instant) -> bool {
+    pub(crate) fn should_postpone_election(&mut self, now: Instant, due: Instant) -> bool {
         stall(now, due).is_some()
-            && !std::mem::replace(&mut self.has_put_off, true)
+            && !std::mem::replace(&mut self.has_postponed, true)
             && !planted(Bug::BlameLeader)
     }
 }

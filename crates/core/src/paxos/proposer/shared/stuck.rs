@@ -23,14 +23,14 @@ pub(crate) const SLOW_TIMEOUTS: u32 = 4;
 
 /// After one phase 1, a stuck learner is sent at most this many chosen slots, so that they fit into
 /// the queue of its link. The learner requests the rest again.
-pub(crate) const FOUND_SLOTS_MAX: usize = 256;
+pub(crate) const RECOVERED_SLOTS_MAX: usize = 256;
 
 /// The learners that have sent `ResolveSlots`, each with its last request.
 #[derive(Debug, Default)]
-pub(crate) struct StuckLearners(BTreeMap<LearnerId, Asked>);
+pub(crate) struct StuckLearners(BTreeMap<LearnerId, ResolveRequest>);
 
 #[derive(Debug)]
-struct Asked {
+struct ResolveRequest {
     /// The first slot that the learner could not determine.
     slot: Slot,
     /// When the learner first asked for this slot.
@@ -42,7 +42,7 @@ struct Asked {
 impl StuckLearners {
     /// Records that `learner` has asked the leader to decide `slot`. `timeout` is the election
     /// timeout.
-    pub(crate) fn insert(
+    pub(crate) fn on_request(
         &mut self,
         now: Instant,
         learner: LearnerId,
@@ -56,7 +56,7 @@ impl StuckLearners {
             .map_or(now, |request| request.since);
         let expires =
             if planted(Bug::LeaveLearnerStuck) { now } else { now + timeout * STUCK_TIMEOUTS };
-        self.0.insert(learner, Asked { slot, since, expires });
+        self.0.insert(learner, ResolveRequest { slot, since, expires });
     }
 
     /// Returns whether `learner` may only be slow, because it has not been asking for the same slot
@@ -68,16 +68,21 @@ impl StuckLearners {
     }
 
     /// Returns whether `learner` is still considered stuck.
-    pub(crate) fn contains(&self, now: Instant, learner: LearnerId) -> bool {
+    pub(crate) fn is_stuck(&self, now: Instant, learner: LearnerId) -> bool {
         self.0.get(&learner).is_some_and(|request| now < request.expires)
     }
 
     /// Sends the stuck learners the slots that phase 1 has found to be `chosen`, up to a limit on
     /// slots and bytes.
-    pub(crate) fn tell(&self, now: Instant, chosen: Vec<Accepted>, out: &mut Vec<Effect>) {
+    pub(crate) fn send_recovered(
+        &self,
+        now: Instant,
+        chosen: Vec<Accepted>,
+        out: &mut Vec<Effect>,
+    ) {
         let mut bytes = 0;
-        for accepted in chosen.into_iter().take(FOUND_SLOTS_MAX) {
-            for &learner in self.0.keys().filter(|&&learner| self.contains(now, learner)) {
+        for accepted in chosen.into_iter().take(RECOVERED_SLOTS_MAX) {
+            for &learner in self.0.keys().filter(|&&learner| self.is_stuck(now, learner)) {
                 let message = ToLearner::Chosen(accepted.clone());
                 out.push(Effect::Send(Outbound::Learner(learner, message)));
             }

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use super::FormatSupport;
-use super::queue::{MessageId, Owner, Queue};
+use super::queue::{MessageId, Queue, SubmissionId};
 use super::space::adds_data;
 use crate::paxos::codec::command::is_for_keys;
 use crate::paxos::message::{Outbound, RejectReason, Submission, ToGateway};
@@ -203,8 +203,8 @@ impl Submissions {
     }
 
     /// Queues a command that needs no refusal if it does not fit. Returns whether it was queued.
-    pub(crate) fn try_queue(&mut self, owner: Owner, command: Bytes) -> bool {
-        command.len() <= self.command_bytes_max && self.queue.push(owner, command).is_ok()
+    pub(crate) fn try_queue(&mut self, submission_id: SubmissionId, command: Bytes) -> bool {
+        command.len() <= self.command_bytes_max && self.queue.push(submission_id, command).is_ok()
     }
 
     /// Empties the queue, and refuses its commands for `reason`.

@@ -13,7 +13,7 @@ use crate::types::{AcceptorId, Instant};
 #[derive(Debug, Default)]
 pub(crate) struct Voters {
     /// When each acceptor last replied, to any request.
-    answered_at: BTreeMap<AcceptorId, Instant>,
+    replied_at: BTreeMap<AcceptorId, Instant>,
     non_voting: BTreeMap<AcceptorId, NonVoting>,
 }
 
@@ -23,7 +23,7 @@ struct NonVoting {
     /// When this was first noticed, or when the last attempt to readmit the acceptor began.
     since: Instant,
     /// Whether the acceptor has lost its votes, and asks to become a voter again.
-    asks: bool,
+    asks_to_rejoin: bool,
     /// Whether the acceptor has lost the directory that the epoch names, and so cannot vote in this
     /// epoch.
     is_wiped: bool,
@@ -31,14 +31,19 @@ struct NonVoting {
 
 impl Voters {
     /// Returns whether `acceptor` can vote. That is assumed until its identity shows otherwise.
-    pub(crate) fn votes(&self, acceptor: AcceptorId) -> bool {
+    pub(crate) fn can_vote(&self, acceptor: AcceptorId) -> bool {
         !self.non_voting.contains_key(&acceptor)
     }
 
     /// Returns whether `acceptor` can vote, and has replied within `timeout`.
-    pub(crate) fn answers(&self, now: Instant, acceptor: AcceptorId, timeout: Duration) -> bool {
-        let answered_at = self.answered_at.get(&acceptor);
-        self.votes(acceptor) && answered_at.is_some_and(|&at| now.since(at) <= timeout)
+    pub(crate) fn is_responsive(
+        &self,
+        now: Instant,
+        acceptor: AcceptorId,
+        timeout: Duration,
+    ) -> bool {
+        let replied_at = self.replied_at.get(&acceptor);
+        self.can_vote(acceptor) && replied_at.is_some_and(|&at| now.since(at) <= timeout)
     }
 
     /// Returns whether `acceptor` has lost the directory that the epoch names.
@@ -47,21 +52,26 @@ impl Voters {
     }
 
     /// Returns the time of each acceptor's last reply.
-    pub(crate) fn last_answers(&self) -> impl Iterator<Item = (AcceptorId, Instant)> {
-        self.answered_at.iter().map(|(&acceptor, &at)| (acceptor, at))
+    pub(crate) fn last_replies(&self) -> impl Iterator<Item = (AcceptorId, Instant)> {
+        self.replied_at.iter().map(|(&acceptor, &at)| (acceptor, at))
     }
 
     /// Returns the acceptors that have been asking to vote again for at least `span`.
-    pub(crate) fn asking(&self, now: Instant, span: Duration) -> impl Iterator<Item = AcceptorId> {
-        let is_due = move |state: &NonVoting| state.asks && now.since(state.since) >= span;
+    pub(crate) fn asking_to_rejoin(
+        &self,
+        now: Instant,
+        span: Duration,
+    ) -> impl Iterator<Item = AcceptorId> {
+        let is_due =
+            move |state: &NonVoting| state.asks_to_rejoin && now.since(state.since) >= span;
         self.non_voting
             .iter()
             .filter(move |(_, state)| is_due(state))
             .map(|(&acceptor, _)| acceptor)
     }
 
-    pub(crate) fn on_answer(&mut self, now: Instant, acceptor: AcceptorId) {
-        self.answered_at.insert(acceptor, now);
+    pub(crate) fn on_reply(&mut self, now: Instant, acceptor: AcceptorId) {
+        self.replied_at.insert(acceptor, now);
     }
 
     /// Records a promise. Only a member promises, so an acceptor that seemed to be wiped has been
@@ -82,21 +92,22 @@ impl Voters {
         &mut self,
         now: Instant,
         acceptor: AcceptorId,
-        asks: bool,
+        asks_to_rejoin: bool,
         is_wiped: bool,
     ) -> bool {
         let since = self.non_voting.get(&acceptor).map_or(now, |it| it.since);
-        self.non_voting.insert(acceptor, NonVoting { since, asks, is_wiped }).is_none()
+        self.non_voting.insert(acceptor, NonVoting { since, asks_to_rejoin, is_wiped }).is_none()
     }
 
     /// Records that a change has begun that lets `acceptor` vote again. If that change fails, the
     /// next attempt waits as long as the first one did.
     pub(crate) fn on_readmission(&mut self, now: Instant, acceptor: AcceptorId) {
-        self.non_voting.insert(acceptor, NonVoting { since: now, asks: true, is_wiped: true });
+        self.non_voting
+            .insert(acceptor, NonVoting { since: now, asks_to_rejoin: true, is_wiped: true });
     }
 
     pub(crate) fn on_link_down(&mut self, acceptor: AcceptorId) {
-        self.answered_at.remove(&acceptor);
+        self.replied_at.remove(&acceptor);
         self.non_voting.remove(&acceptor);
     }
 
@@ -107,6 +118,6 @@ impl Voters {
 
     /// Applies `renew` to the time of each acceptor's last reply.
     pub(crate) fn renew(&mut self, renew: impl Fn(&mut Instant)) {
-        self.answered_at.values_mut().for_each(renew);
+        self.replied_at.values_mut().for_each(renew);
     }
 }

@@ -6,12 +6,12 @@
 
 use std::time::Duration;
 
-use super::spares::{CHOSEN_DELAYS, Delays};
+use super::spares::{CHOSEN_DELAY_FACTOR, Delays};
 use super::{Leading, Transition};
 use crate::paxos::event::{Event, StepDown};
 use crate::paxos::message::{Outbound, ToLearner, Vote};
 use crate::paxos::proposer::Effect;
-use crate::paxos::proposer::shared::{Shared, Taken};
+use crate::paxos::proposer::shared::{PackedBatch, Shared};
 use crate::types::{AcceptorId, Batch, Bug, FormatVersion, Instant, LearnerId, Slot, planted};
 
 impl Leading {
@@ -31,7 +31,11 @@ impl Leading {
     }
 
     /// Takes the next batch from the queue and gives it a slot, unless the commands should wait.
-    fn take_from_queue(&mut self, shared: &mut Shared, now: Instant) -> Option<(Slot, Taken)> {
+    fn take_from_queue(
+        &mut self,
+        shared: &mut Shared,
+        now: Instant,
+    ) -> Option<(Slot, PackedBatch)> {
         if self.is_epoch_ending() {
             // The commands wait for the next epoch, or until the change is postponed.
             return None;
@@ -40,7 +44,7 @@ impl Leading {
         let overlaps = shared.distance.overlaps_slots(settings);
         let slots_ahead = if overlaps { 0 } else { self.pipeline.in_flight_count() };
         let window = self.pipeline.window();
-        if !shared.submissions.queue().is_worth_a_slot(settings, slots_ahead, window) {
+        if !shared.submissions.queue().justifies_slot(settings, slots_ahead, window) {
             return None;
         }
         let bytes_max = if planted(Bug::OverfillBatch) {
@@ -73,7 +77,7 @@ impl Leading {
         shared: &Shared,
         now: Instant,
         slot: Slot,
-        taken: Taken,
+        taken: PackedBatch,
         out: &mut Vec<Effect>,
     ) {
         let ballot = self.ballot;
@@ -85,16 +89,16 @@ impl Leading {
         let first_unchosen = self.pipeline.first_unchosen().min(slot);
         let proposal = self.pipeline.launch(now, slot, taken, counting);
         out.push(Effect::Event(Event::Proposed { ballot, slot, bytes: proposal.bytes() }));
-        let defers_spares = !spare_delay(shared).is_zero() && self.spares.exist(quorum);
+        let defers_spares = !spare_delay(shared).is_zero() && self.spares.has_spares(quorum);
         for &acceptor in quorum.acceptors() {
-            if !defers_spares || !self.spares.contains(acceptor) {
+            if !defers_spares || !self.spares.is_spare(acceptor) {
                 let accept = proposal.accept_request(ballot, slot, first_unchosen);
                 out.push(Effect::Send(Outbound::Acceptor(acceptor, accept)));
             }
         }
         if defers_spares {
             let accept = proposal.accept_request(ballot, slot, first_unchosen);
-            self.spares.owe(slot, accept, proposal.bytes(), now);
+            self.spares.defer(slot, accept, proposal.bytes(), now);
         }
         // Votes carry only a digest, so a learner that counts them needs the value from the leader.
         let learners = shared.cluster.peers().learners.iter().copied();
@@ -122,7 +126,7 @@ impl Leading {
         let is_chosen = quorum.is_phase2(&votes);
         if is_chosen || planted(Bug::TellBeforeChosen) {
             let needs_value = |&learner: &LearnerId| {
-                !proposal.is_counted_by(learner) || shared.stuck_learners.contains(now, learner)
+                !proposal.is_counted_by(learner) || shared.stuck_learners.is_stuck(now, learner)
             };
             let learners = shared.cluster.peers().learners.iter().copied().filter(needs_value);
             proposal.send_to_learners(learners, ToLearner::Chosen, ballot, slot, out);
@@ -138,8 +142,8 @@ impl Leading {
         let delay = spare_delay(shared);
         if !delay.is_zero() && self.spares.is_front_late(&votes, sent_at, now, delay) {
             // A spare has been faster for a while, so this slot's voters become the front.
-            self.spares.tell(quorum, out);
-            self.spares.choose(quorum, |acceptor| votes.contains(acceptor));
+            self.spares.send_deferred(quorum, out);
+            self.spares.choose_front(quorum, |acceptor| votes.contains(acceptor));
         }
         let next_epoch = self.pipeline.on_chosen(now, slot);
         out.push(Effect::Event(Event::Chosen { ballot, slot }));
@@ -206,21 +210,21 @@ impl Leading {
     pub(super) fn send_to_spares(&mut self, shared: &Shared, now: Instant, out: &mut Vec<Effect>) {
         let quorum = shared.cluster.quorum();
         let can_vote = |acceptor: AcceptorId| {
-            shared.cluster.is_connected(acceptor.node()) && shared.voters.votes(acceptor)
+            shared.cluster.is_connected(acceptor.node()) && shared.voters.can_vote(acceptor)
         };
         let is_due = self.spares_due_at(shared).is_some_and(|due_at| due_at <= now);
-        let mut front = quorum.acceptors().iter().copied().filter(|&id| !self.spares.contains(id));
+        let mut front = quorum.acceptors().iter().copied().filter(|&id| !self.spares.is_spare(id));
         if is_due || self.is_winding_down() || !front.all(can_vote) {
-            self.spares.tell(quorum, out);
+            self.spares.send_deferred(quorum, out);
         }
-        self.spares.choose(quorum, can_vote);
+        self.spares.choose_front(quorum, can_vote);
     }
 
     /// Returns when the deferred requests must be sent to the spares, or `None` if there are none.
     pub(super) fn spares_due_at(&self, shared: &Shared) -> Option<Instant> {
-        let open = spare_delay(shared);
-        let chosen = shared.config.settings.heartbeat.min(open * CHOSEN_DELAYS);
-        self.spares.due_at(Delays { open, chosen }, |slot| self.pipeline.first_sent_at(slot))
+        let unchosen = spare_delay(shared);
+        let chosen = shared.config.settings.heartbeat.min(unchosen * CHOSEN_DELAY_FACTOR);
+        self.spares.due_at(Delays { unchosen, chosen }, |slot| self.pipeline.first_sent_at(slot))
     }
 }
 

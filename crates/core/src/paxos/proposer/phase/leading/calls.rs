@@ -182,7 +182,8 @@ impl Leading {
 /// Applies a call to the current members and table. Returns `None` if that changes nothing.
 fn draft_for_call(shared: &Shared, calling: &Calling) -> Result<Option<Draft>, CallRefusal> {
     let epoch = shared.cluster.epoch();
-    let first_table = calling.first.as_ref().filter(|table| Members::of(epoch).are_in(table));
+    let first_table =
+        calling.first.as_ref().filter(|table| Members::of(epoch).are_on_joined_machines(table));
     let table = epoch.machines.as_deref().or(first_table).ok_or(CallRefusal::FilesDiffer)?;
     let current = Draft::of(epoch, table);
     let mut next = current.clone();

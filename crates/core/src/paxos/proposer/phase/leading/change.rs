@@ -24,13 +24,13 @@ const DRAIN_MIN: Duration = Duration::from_millis(100);
 
 /// How long new acceptors may take to reply before the change is given up. A change also blocks
 /// other changes for at most this long.
-const ANSWER_MAX: Duration = Duration::from_secs(10);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a call waits for the first sign that the machine to promote has caught up.
-const PROMOTED_ANSWER_MAX: Duration = Duration::from_secs(2);
+const PROMOTED_REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long one attempt at an automatic promotion lasts.
-const PROMOTION_MAX: Duration = Duration::from_secs(30);
+const PROMOTION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A change of the members that is on its way to the seal.
 ///
@@ -51,30 +51,30 @@ pub(crate) struct Change {
     /// replied in any round.
     promoted: Option<(LearnerId, bool)>,
     /// The deadline of the call that waits for this change, if there is such a call.
-    deadline: Option<Instant>,
-    began: Instant,
+    call_deadline: Option<Instant>,
+    began_at: Instant,
     /// The nonce of the current round of requests, or 0 before the first round. Replies to earlier
     /// rounds are ignored.
     nonce: u64,
     /// When the current round began.
-    asked_at: Instant,
+    round_began_at: Instant,
     /// When the next step is due at the latest, whether or not replies arrive.
     due_at: Instant,
     /// The next acceptors that have replied in this round, with their directories.
-    acceptors: BTreeMap<AcceptorId, StorageId>,
+    replied_acceptors: BTreeMap<AcceptorId, StorageId>,
     /// The next learners that have stored every slot that this round asked for.
-    learners: BTreeSet<LearnerId>,
+    ready_learners: BTreeSet<LearnerId>,
     /// The end of the current drain. While this is set, no further slot opens.
     draining_until: Option<Instant>,
     /// The earliest time for the next drain.
-    drain_at: Instant,
+    next_drain_at: Instant,
     /// Lengthens the pause between drains with each drain that has failed.
-    drains: Backoff<6>,
+    drain_pauses: Backoff<6>,
     /// Determines how long the next drain may take.
-    drain: Backoff<5>,
+    drain_length: Backoff<5>,
     /// Lengthens the rounds while they end without enough replies. Each new round discards the
     /// replies so far, so slow members need longer rounds.
-    silent_rounds: Backoff<3>,
+    round_length: Backoff<3>,
 }
 
 /// The leader's next action for a change.
@@ -103,18 +103,18 @@ impl Change {
             file,
             table: None,
             promoted: None,
-            deadline: None,
-            began: now,
+            call_deadline: None,
+            began_at: now,
             nonce: 0,
-            asked_at: now,
+            round_began_at: now,
             due_at: now,
-            acceptors: BTreeMap::new(),
-            learners: BTreeSet::new(),
+            replied_acceptors: BTreeMap::new(),
+            ready_learners: BTreeSet::new(),
             draining_until: None,
-            drain_at: now,
-            drains: Backoff::default(),
-            drain: Backoff::default(),
-            silent_rounds: Backoff::default(),
+            next_drain_at: now,
+            drain_pauses: Backoff::default(),
+            drain_length: Backoff::default(),
+            round_length: Backoff::default(),
         }
     }
 
@@ -145,44 +145,44 @@ impl Change {
     ) {
         self.file = None;
         self.table = Some(table);
-        self.deadline = deadline;
+        self.call_deadline = deadline;
         self.promoted =
             promoted.filter(|_| !planted(Bug::PromoteBehind)).map(|learner| (learner, false));
     }
 
     /// Returns whether any other change may replace this one. That is so for an automatic promotion
     /// that is still waiting for its machine to catch up.
-    pub(super) const fn yields(&self) -> bool {
-        matches!(self.promoted, Some((_, false))) && self.deadline.is_none()
+    pub(super) const fn is_replaceable(&self) -> bool {
+        matches!(self.promoted, Some((_, false))) && self.call_deadline.is_none()
     }
 
     /// Returns whether other changes must be refused. That ends after a while, because a change
     /// that waits in vain must not block all others.
     pub(super) fn blocks_others(&self, now: Instant) -> bool {
-        now.since(self.began) <= ANSWER_MAX && !self.yields()
+        now.since(self.began_at) <= REPLY_TIMEOUT && !self.is_replaceable()
     }
 
     /// Returns whether the change should be dropped, because its call has timed out or its
     /// promotion takes too long.
-    pub(super) fn has_lapsed(&self, now: Instant) -> bool {
-        let age = now.since(self.began);
-        match self.deadline {
+    pub(super) fn has_expired(&self, now: Instant) -> bool {
+        let age = now.since(self.began_at);
+        match self.call_deadline {
             Some(deadline) => {
                 now >= deadline
-                    || matches!(self.promoted, Some((_, false))) && age > PROMOTED_ANSWER_MAX
+                    || matches!(self.promoted, Some((_, false))) && age > PROMOTED_REPLY_TIMEOUT
             }
-            None => self.promoted.is_some() && age > PROMOTION_MAX,
+            None => self.promoted.is_some() && age > PROMOTION_TIMEOUT,
         }
     }
 
     /// Begins a round of requests with `nonce`, and discards the replies of the last round.
     pub(super) fn begin_round(&mut self, now: Instant, nonce: u64, resend: Duration) {
         self.nonce = nonce;
-        self.asked_at = now;
-        self.due_at = now + self.silent_rounds.wait(resend);
-        self.acceptors.clear();
+        self.round_began_at = now;
+        self.due_at = now + self.round_length.wait(resend);
+        self.replied_acceptors.clear();
         if !planted(Bug::CountOldReports) {
-            self.learners.clear();
+            self.ready_learners.clear();
         }
     }
 
@@ -192,13 +192,13 @@ impl Change {
         &mut self,
         identity: &Identity,
         format: Option<FormatVersion>,
-        present: &Membership,
+        current: &Membership,
     ) {
         // An acceptor that has joined another cluster cannot join this cluster.
         let is_own_cluster =
-            identity.epoch.as_ref().is_none_or(|epoch| epoch.id().shares_cluster(&present.id()));
+            identity.epoch.as_ref().is_none_or(|epoch| epoch.id().shares_cluster(&current.id()));
         // An older binary cannot join an epoch that it cannot read.
-        let needed = if self.table.is_some() || present.epoch().machines.is_some() {
+        let needed = if self.table.is_some() || current.epoch().machines.is_some() {
             Some(FormatVersion::MACHINES)
         } else {
             self.file.map(|_| FormatVersion::RECORDS)
@@ -206,16 +206,16 @@ impl Change {
         let is_too_old = format.is_some() && format < needed;
         // An acceptor that has missed its readmission is about to switch to the directory that the
         // current epoch names. The next epoch must not name its old one.
-        let named = present.epoch().acceptors.get(&identity.acceptor);
+        let named = current.epoch().acceptors.get(&identity.acceptor);
         let is_replaced = named.is_some_and(|storage| *storage != identity.storage)
-            && identity.epoch.as_ref().is_some_and(|theirs| theirs.number() < present.id().number);
+            && identity.epoch.as_ref().is_some_and(|theirs| theirs.number() < current.id().number);
         if identity.nonce == self.nonce
             && !is_replaced
             && is_own_cluster
             && !is_too_old
             && self.members.acceptors.contains(&identity.acceptor)
         {
-            self.acceptors.insert(identity.acceptor, identity.storage);
+            self.replied_acceptors.insert(identity.acceptor, identity.storage);
         }
     }
 
@@ -223,16 +223,16 @@ impl Change {
     /// for.
     pub(super) fn on_stored(&mut self, learner: LearnerId, nonce: u64) {
         if self.nonce == nonce && self.members.learners.contains(&learner) {
-            self.learners.insert(learner);
-            if let Some((promoted, has_answered)) = &mut self.promoted {
-                *has_answered |= *promoted == learner;
+            self.ready_learners.insert(learner);
+            if let Some((promoted, has_replied)) = &mut self.promoted {
+                *has_replied |= *promoted == learner;
             }
         }
     }
 
     /// Decides the next step. `is_idle` says whether all slots of the leader are chosen.
     pub(super) fn advance(&mut self, now: Instant, epoch: &Epoch, is_idle: bool) -> Step {
-        let next = self.next_acceptors(epoch).filter(|_| self.is_stored());
+        let next = self.next_acceptors(epoch).filter(|_| self.are_learners_ready());
         match (self.draining_until, next) {
             // A round during a drain asks for every slot, so the next learners have all slots
             // before the seal.
@@ -243,13 +243,14 @@ impl Change {
             (None, None) if now < self.due_at => Step::Wait,
             // Learners may take any time to catch up, but an acceptor only has to reply.
             (None, None)
-                if now.since(self.began) > ANSWER_MAX && self.next_acceptors(epoch).is_none() =>
+                if now.since(self.began_at) > REPLY_TIMEOUT
+                    && self.next_acceptors(epoch).is_none() =>
             {
                 Step::GiveUp
             }
             (None, None) => {
                 if self.nonce > 0 {
-                    self.silent_rounds.grow();
+                    self.round_length.grow();
                 }
                 Step::Ask
             }
@@ -259,14 +260,14 @@ impl Change {
     /// Begins a drain if that is promising. Callers wait during a drain, so it begins only if the
     /// last round would have fitted into it.
     fn try_to_drain(&mut self, now: Instant) -> Step {
-        if now < self.drain_at {
-            self.due_at = self.drain_at;
+        if now < self.next_drain_at {
+            self.due_at = self.next_drain_at;
             return Step::Wait;
         }
-        let drain = self.drain.wait(DRAIN_MIN);
-        if now.since(self.asked_at) <= drain {
+        let drain = self.drain_length.wait(DRAIN_MIN);
+        if now.since(self.round_began_at) <= drain {
             self.draining_until = Some(now + drain);
-        } else if self.asked_at >= self.drain_at {
+        } else if self.round_began_at >= self.next_drain_at {
             // No pause between drains has delayed this round, so the disks or links really are that
             // slow.
             self.lengthen_drain();
@@ -278,31 +279,32 @@ impl Change {
     /// that drain may take.
     fn end_drain(&mut self, now: Instant) -> Step {
         self.draining_until = None;
-        self.drains.grow();
+        self.drain_pauses.grow();
         self.lengthen_drain();
-        self.drain_at = now + self.drain.wait(DRAIN_MIN).max(self.drains.wait(DRAIN_MIN));
+        self.next_drain_at =
+            now + self.drain_length.wait(DRAIN_MIN).max(self.drain_pauses.wait(DRAIN_MIN));
         Step::Ask
     }
 
-    /// Returns the epoch that follows `present`, given that the leader with `ballot` proposes the
+    /// Returns the epoch that follows `current`, given that the leader with `ballot` proposes the
     /// seal in the slot `seal`.
     pub(super) fn into_epoch(
         self,
-        present: &Membership,
+        current: &Membership,
         acceptors: BTreeMap<AcceptorId, StorageId>,
         seal: Slot,
         ballot: Ballot,
     ) -> Epoch {
-        let id = present.id();
-        let present = present.epoch();
+        let id = current.id();
+        let current = current.epoch();
         let number = id.number + 1;
         let founded = id.founded;
-        let updated_table = || Some(Draft::of(present, present.machines.as_ref()?).table.into());
+        let updated_table = || Some(Draft::of(current, current.machines.as_ref()?).table.into());
         Epoch {
-            cluster: present.cluster.clone(),
+            cluster: current.cluster.clone(),
             acceptors,
             learners: self.members.learners,
-            limits: present.limits,
+            limits: current.limits,
             succession: Some(Succession { number, founded, seal, ballot, file: self.file }),
             machines: self.table.or_else(updated_table),
         }
@@ -310,7 +312,7 @@ impl Change {
 
     fn lengthen_drain(&mut self) {
         if !planted(Bug::KeepShortDrain) {
-            self.drain.grow();
+            self.drain_length.grow();
         }
     }
 
@@ -324,28 +326,28 @@ impl Change {
     /// directories that `epoch` names.
     fn next_acceptors(&self, epoch: &Epoch) -> Option<BTreeMap<AcceptorId, StorageId>> {
         let unchanged = |id| epoch.acceptors.get(id).filter(|_| !self.renewed.contains(id));
-        let directory = |id| self.acceptors.get(id).or_else(|| unchanged(id));
+        let directory = |id| self.replied_acceptors.get(id).or_else(|| unchanged(id));
         let next = self.members.acceptors.iter().map(|id| Some((*id, *directory(id)?)));
         let next: BTreeMap<AcceptorId, StorageId> = next.collect::<Option<_>>()?;
-        let answered = self.acceptors.keys().copied().collect();
+        let replied = self.replied_acceptors.keys().copied().collect();
         let quorum = Quorum::majority(next.keys().copied().collect()).ok()?;
-        quorum.is_phase2(&answered).then_some(next)
+        quorum.is_phase2(&replied).then_some(next)
     }
 
     /// Returns whether a majority of the next learners has everything on disk that this round asked
     /// for. The learner of a promoted machine must be among them.
-    fn is_stored(&self) -> bool {
-        self.learners.len() > self.members.learners.len() / 2
-            && self.promoted.is_none_or(|(learner, _)| self.learners.contains(&learner))
+    fn are_learners_ready(&self) -> bool {
+        self.ready_learners.len() > self.members.learners.len() / 2
+            && self.promoted.is_none_or(|(learner, _)| self.ready_learners.contains(&learner))
             || planted(Bug::SealBeforeStored)
     }
 
     pub(super) fn status(&self) -> ChangeStatus {
-        let answered = |id: &AcceptorId| self.acceptors.contains_key(id);
+        let replied = |id: &AcceptorId| self.replied_acceptors.contains_key(id);
         ChangeStatus {
             members: self.members.clone(),
-            silent: self.members.acceptors.iter().copied().filter(|id| !answered(id)).collect(),
-            behind: self.members.learners.difference(&self.learners).copied().collect(),
+            silent: self.members.acceptors.iter().copied().filter(|id| !replied(id)).collect(),
+            behind: self.members.learners.difference(&self.ready_learners).copied().collect(),
             is_over: false,
         }
     }

@@ -49,7 +49,7 @@ impl Heartbeats {
 
     /// Takes over the time of each acceptor's last reply, whatever kind of reply that was.
     pub(super) fn include_other_replies(&mut self, voters: &Voters) {
-        for (acceptor, replied_at) in voters.last_answers() {
+        for (acceptor, replied_at) in voters.last_replies() {
             let heard_at = self.heard_at.entry(acceptor).or_insert(replied_at);
             *heard_at = replied_at.max(*heard_at);
         }

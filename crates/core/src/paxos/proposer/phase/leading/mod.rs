@@ -378,7 +378,7 @@ impl Leading {
         if successor == shared.config.me {
             return Ok(());
         }
-        let is_changing = self.change.as_ref().is_some_and(|change| !change.yields());
+        let is_changing = self.change.as_ref().is_some_and(|change| !change.is_replaceable());
         if self.is_resigning() || self.pipeline.is_sealed() || is_changing {
             return Err(HandOverRefusal::Busy);
         }

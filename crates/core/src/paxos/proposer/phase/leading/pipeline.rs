@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::paxos::message::{Accepted, Outbound, ToAcceptor, ToLearner, Vote};
-use crate::paxos::proposer::shared::{MessageId, Owner, Taken, by_source};
+use crate::paxos::proposer::shared::{MessageId, PackedBatch, SubmissionId, group_by_message};
 use crate::paxos::proposer::{Current, Effect};
 use crate::paxos::window::{self, Share, Window};
 use crate::types::{
@@ -65,7 +65,7 @@ pub(super) struct Proposal {
     /// The number of distinct voters, counted apart from `votes`. Comparing the two is how the
     /// simulator notices a tally that counts a repeated vote twice.
     voter_count: usize,
-    owners: Vec<Owner>,
+    submission_ids: Vec<SubmissionId>,
     /// The only learner that the acceptors send their votes to, or `None` for all learners.
     counting_learner: Option<LearnerId>,
     sent_at: Instant,
@@ -142,7 +142,7 @@ impl Pipeline {
 
     /// Returns whether the slots in flight and `queued` further commands may keep the CPUs busy.
     pub(super) fn is_busy(&self, queued: usize) -> bool {
-        let commands: usize = self.in_flight.values().map(|it| it.owners.len()).sum();
+        let commands: usize = self.in_flight.values().map(|it| it.submission_ids.len()).sum();
         commands + queued >= BUSY_COMMANDS || self.window.bytes() >= BUSY_BYTES
     }
 
@@ -168,7 +168,9 @@ impl Pipeline {
 
     /// Returns the commands in flight, grouped by the gateway's message that contained them.
     pub(super) fn commands_by_message(&self) -> BTreeMap<MessageId, Vec<CommandId>> {
-        by_source(self.in_flight.values().flat_map(|proposal| proposal.owners.iter().copied()))
+        group_by_message(
+            self.in_flight.values().flat_map(|proposal| proposal.submission_ids.iter().copied()),
+        )
     }
 
     pub(super) const fn window(&self) -> &Window {
@@ -214,12 +216,12 @@ impl Pipeline {
 
     /// Removes the lowest reserved slot so that it can be sent, unless the bytes in flight have
     /// reached the hard limit.
-    pub(super) fn take_reserved(&mut self) -> Option<(Slot, Taken)> {
+    pub(super) fn take_reserved(&mut self) -> Option<(Slot, PackedBatch)> {
         if self.window.bytes() >= window::BYTES_MAX {
             return None;
         }
         let (slot, batch) = self.reserved.pop_first()?;
-        Some((slot, Taken { write_bytes: batch.len(), batch, owners: Vec::new() }))
+        Some((slot, PackedBatch { write_bytes: batch.len(), batch, submission_ids: Vec::new() }))
     }
 
     /// Puts a batch in flight in `slot`. The caller must send the returned proposal.
@@ -227,11 +229,11 @@ impl Pipeline {
         &mut self,
         now: Instant,
         slot: Slot,
-        taken: Taken,
+        taken: PackedBatch,
         counting_learner: Option<LearnerId>,
     ) -> &Proposal {
-        let Taken { batch, owners, write_bytes } = taken;
-        self.command_ids.extend(owners.iter().map(|&(_, id)| id));
+        let PackedBatch { batch, submission_ids, write_bytes } = taken;
+        self.command_ids.extend(submission_ids.iter().map(|&(_, id)| id));
         let Entry::Vacant(entry) = self.in_flight.entry(slot) else {
             panic!("one batch per slot and ballot")
         };
@@ -240,7 +242,7 @@ impl Pipeline {
             batch,
             votes: Tally::default(),
             voter_count: 0,
-            owners,
+            submission_ids,
             counting_learner,
             sent_at: now,
             window_share: self.window.enter(now, write_bytes),
@@ -412,6 +414,6 @@ impl Proposal {
     }
 
     fn into_command_ids(self) -> impl Iterator<Item = CommandId> {
-        self.owners.into_iter().map(|(_, id)| id)
+        self.submission_ids.into_iter().map(|(_, id)| id)
     }
 }

@@ -37,7 +37,7 @@ impl Leading {
         request: ChangeMembers,
     ) -> Result<&mut Change, ChangeRefusal> {
         let table = shared.cluster.epoch().machines.as_ref();
-        if table.is_some_and(|table| !request.members.are_in(table)) {
+        if table.is_some_and(|table| !request.members.are_on_joined_machines(table)) {
             // A machine that was added to the configuration file must reach the table first.
             return Err(ChangeRefusal::Busy);
         }
@@ -121,7 +121,7 @@ impl Leading {
     ) {
         let Some(wait) = shared.config.settings.replace_after else { return };
         let epoch = shared.cluster.epoch();
-        let due = shared.voters.asking(now, wait);
+        let due = shared.voters.asking_to_rejoin(now, wait);
         let renewed: BTreeSet<_> = due.filter(|id| epoch.acceptors.contains_key(id)).collect();
         if renewed.is_empty() {
             return;
@@ -161,7 +161,7 @@ impl Leading {
     ) {
         // The change is put back below if it continues.
         let Some(mut change) = self.change.take() else { return };
-        if change.has_lapsed(now) {
+        if change.has_expired(now) {
             return;
         }
         match change.advance(now, shared.cluster.epoch(), self.pipeline.is_idle()) {

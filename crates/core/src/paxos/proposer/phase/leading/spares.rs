@@ -14,24 +14,24 @@ use crate::paxos::proposer::Effect;
 use crate::types::{AcceptorId, Instant, Quorum, Slot, Tally};
 
 /// The deferred requests are sent to the spares as soon as there are this many.
-const OWED_SLOTS_MAX: usize = 64;
+const DEFERRED_SLOTS_MAX: usize = 64;
 
 /// The deferred requests are sent to the spares as soon as they have this many bytes. Up to this
 /// size, a write costs an acceptor the same. Larger writes would only make the load on its disk
 /// uneven.
-const OWED_BYTES_MAX: usize = 64 << 10;
+const DEFERRED_BYTES_MAX: usize = 64 << 10;
 
 /// A request for a slot that is chosen already may be deferred this many times as long as other
 /// requests. Only a learner that cannot reach the front waits for it. At a few hundred slots a
 /// second, the spares would otherwise get each request by itself.
-pub(super) const CHOSEN_DELAYS: u32 = 4;
+pub(super) const CHOSEN_DELAY_FACTOR: u32 = 4;
 
 /// How long the requests to the spares may be deferred.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Delays {
     /// The delay for a slot that is not chosen. If the front cannot choose the slot, callers wait
     /// this long.
-    pub(super) open: Duration,
+    pub(super) unchosen: Duration,
     /// The delay for a slot that the front has chosen.
     pub(super) chosen: Duration,
 }
@@ -43,13 +43,13 @@ pub(super) struct Spares {
     /// vote.
     front: BTreeSet<AcceptorId>,
     /// The accept requests that the spares have not been sent yet.
-    owed: Vec<ToAcceptor>,
+    deferred: Vec<ToAcceptor>,
     /// The total size of the batches in those requests.
-    bytes: usize,
+    deferred_bytes: usize,
     /// The slot of the oldest deferred request.
-    first: Slot,
+    oldest_slot: Slot,
     /// When the oldest deferred request was proposed.
-    since: Instant,
+    oldest_proposed_at: Instant,
     /// Set while slots are chosen only with the help of a spare: when the first such slot was
     /// proposed.
     late_since: Option<Instant>,
@@ -65,21 +65,21 @@ impl Spares {
     ) -> Self {
         let mut spares = Self {
             front: BTreeSet::new(),
-            owed: Vec::new(),
-            bytes: 0,
-            first: Slot::ZERO,
-            since: Instant::default(),
+            deferred: Vec::new(),
+            deferred_bytes: 0,
+            oldest_slot: Slot::ZERO,
+            oldest_proposed_at: Instant::default(),
             late_since: None,
         };
         let all = quorum.acceptors().iter().copied();
         spares.front = all.filter(|&acceptor| near(acceptor)).take(quorum.phase2()).collect();
-        spares.choose(quorum, |acceptor| near(acceptor) || promised.contains(acceptor));
+        spares.choose_front(quorum, |acceptor| near(acceptor) || promised.contains(acceptor));
         spares
     }
 
     /// Chooses a front among the acceptors that are `eligible`, and keeps its current members if
     /// possible.
-    pub(super) fn choose(&mut self, quorum: &Quorum, eligible: impl Fn(AcceptorId) -> bool) {
+    pub(super) fn choose_front(&mut self, quorum: &Quorum, eligible: impl Fn(AcceptorId) -> bool) {
         let all = quorum.acceptors();
         if self.front.len() == quorum.phase2() && self.front.iter().all(|&id| eligible(id)) {
             return;
@@ -93,7 +93,7 @@ impl Spares {
     }
 
     /// Returns whether any acceptor is a spare.
-    pub(super) fn exist(&self, quorum: &Quorum) -> bool {
+    pub(super) fn has_spares(&self, quorum: &Quorum) -> bool {
         self.front.len() < quorum.acceptors().len()
     }
 
@@ -115,41 +115,44 @@ impl Spares {
     }
 
     /// Returns whether `acceptor` is a spare.
-    pub(super) fn contains(&self, acceptor: AcceptorId) -> bool {
+    pub(super) fn is_spare(&self, acceptor: AcceptorId) -> bool {
         !self.front.contains(&acceptor)
     }
 
     /// Keeps the request `accept` for the spares. `bytes` is the size of its batch.
-    pub(super) fn owe(&mut self, slot: Slot, accept: ToAcceptor, bytes: usize, now: Instant) {
-        if self.owed.is_empty() {
-            self.first = slot;
-            self.since = now;
+    pub(super) fn defer(&mut self, slot: Slot, accept: ToAcceptor, bytes: usize, now: Instant) {
+        if self.deferred.is_empty() {
+            self.oldest_slot = slot;
+            self.oldest_proposed_at = now;
         }
-        self.bytes += bytes;
-        self.owed.push(accept);
+        self.deferred_bytes += bytes;
+        self.deferred.push(accept);
     }
 
     /// Returns when to send the deferred requests, or `None` if there are none. Given a slot,
-    /// `open_since` returns when the first unchosen slot from there on was proposed.
+    /// `first_unchosen_sent_at` returns when the first unchosen slot from there on was proposed.
     pub(super) fn due_at(
         &self,
         delays: Delays,
-        open_since: impl FnOnce(Slot) -> Option<Instant>,
+        first_unchosen_sent_at: impl FnOnce(Slot) -> Option<Instant>,
     ) -> Option<Instant> {
-        if self.owed.is_empty() {
+        if self.deferred.is_empty() {
             return None;
         }
-        if self.owed.len() >= OWED_SLOTS_MAX || self.bytes >= OWED_BYTES_MAX {
-            return Some(self.since);
+        if self.deferred.len() >= DEFERRED_SLOTS_MAX || self.deferred_bytes >= DEFERRED_BYTES_MAX {
+            return Some(self.oldest_proposed_at);
         }
-        let latest = self.since + delays.chosen;
-        Some(open_since(self.first).map_or(latest, |since| latest.min(since + delays.open)))
+        let latest = self.oldest_proposed_at + delays.chosen;
+        Some(
+            first_unchosen_sent_at(self.oldest_slot)
+                .map_or(latest, |since| latest.min(since + delays.unchosen)),
+        )
     }
 
     /// Sends all deferred requests to the spares.
-    pub(super) fn tell(&mut self, quorum: &Quorum, out: &mut Vec<Effect>) {
-        self.bytes = 0;
-        for accept in self.owed.drain(..) {
+    pub(super) fn send_deferred(&mut self, quorum: &Quorum, out: &mut Vec<Effect>) {
+        self.deferred_bytes = 0;
+        for accept in self.deferred.drain(..) {
             let spares = quorum.acceptors().iter().filter(|id| !self.front.contains(id));
             for &spare in spares {
                 out.push(Effect::Send(Outbound::Acceptor(spare, accept.clone())));
