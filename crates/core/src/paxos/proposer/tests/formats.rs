@@ -1,0 +1,205 @@
+//! Tests of format versions, and of the commands that depend on them.
+
+use super::*;
+
+#[test]
+fn requests_to_the_keys_wait_until_all_nodes_can_read_them() {
+    let mut lab = Lab::leading();
+    lab.step(Input::Readable(node(7), FormatVersion::FIRST));
+    let command = put(1, 11, "a", "1");
+    let told = lab.submit(6, std::slice::from_ref(&command));
+    assert_eq!(to_client(&told), [refused(6, vec![command.id], RejectReason::OldPrograms)]);
+    for id in 1..=8 {
+        lab.step(Input::Readable(node(id), FormatVersion::KEYS));
+    }
+    assert_eq!(to_client(&lab.submit(7, &[command])), []);
+    assert_eq!(lab.proposals(), []);
+}
+
+#[test]
+fn a_new_leader_lets_requests_to_the_keys_wait_until_it_knows_the_format_version() {
+    let mut lab = Lab::preparing();
+    let command = put(1, 11, "a", "1");
+    lab.submit(6, std::slice::from_ref(&command));
+    for id in ACCEPTORS {
+        lab.tell(trimmed_promise(id, lab.ballot(), 5));
+    }
+    // The first learner has lost its newest slots in a crash, and no other node has a link.
+    for (id, number, format) in [(7, 0, FormatVersion::FIRST), (8, 5, FormatVersion::NEWEST)] {
+        wait_for_links(&mut lab);
+        assert_eq!(lab.proposals(), []);
+        let (slot, format) = (slot(number), Some(format));
+        lab.tell(ToProposer::Delivered {
+            learner: learner(id),
+            slot,
+            format,
+            quota: None,
+            file: None,
+        });
+    }
+    // Its term comes first.
+    assert_eq!(lab.proposals()[1..], [(7, Batch::of(&[command]))]);
+    assert_eq!(to_client(&lab.seen), []);
+}
+
+#[test]
+fn the_first_leader_refuses_requests_to_the_keys_only_if_a_node_stays_away() {
+    let mut lab = Lab::leading();
+    let command = put(1, 11, "a", "1");
+    assert_eq!(to_client(&lab.submit(6, std::slice::from_ref(&command))), []);
+    wait_for_links(&mut lab);
+    assert_eq!(to_client(&lab.seen), [refused(6, vec![command.id], RejectReason::OldPrograms)]);
+}
+
+#[test]
+fn the_first_request_to_the_keys_needs_no_second_attempt_and_no_timer() {
+    let mut lab = Lab::leading();
+    for id in 1..=8 {
+        lab.step(Input::Readable(node(id), FormatVersion::KEYS));
+    }
+    let command = put(1, 11, "a", "1");
+    lab.submit(6, std::slice::from_ref(&command));
+    for (number, format) in [(0, FormatVersion::FIRST), (1, FormatVersion::KEYS)] {
+        let (slot, format) = (slot(number), Some(format));
+        lab.tell(ToProposer::Delivered {
+            learner: learner(7),
+            slot,
+            format,
+            quota: None,
+            file: None,
+        });
+        lab.choose(number + 1);
+    }
+    let proposals = lab.proposals();
+    let commands = proposals.iter().flat_map(|(_, batch)| batch.commands()).flatten();
+    let raise = Operation::RaiseFormat { version: FormatVersion::KEYS };
+    assert_eq!(commands.map(|it| it.operation).collect::<Vec<_>>(), [raise, command.operation]);
+    assert_eq!(to_client(&lab.seen), []);
+}
+
+#[test]
+fn a_request_that_waits_for_its_format_version_is_returned_if_that_cannot_come() {
+    let leader = Some(proposer(2));
+    for reason in [RejectReason::OldPrograms, RejectReason::NotLeader { leader }] {
+        let mut lab = Lab::leading();
+        for id in 1..=8 {
+            lab.step(Input::Readable(node(id), FormatVersion::KEYS));
+        }
+        let command = put(1, 11, "a", "1");
+        lab.submit(6, std::slice::from_ref(&command));
+        if reason == RejectReason::OldPrograms {
+            lab.step(Input::Readable(node(7), FormatVersion::FIRST));
+        } else {
+            lab.tell(ToProposer::Heartbeat { ballot: ballot(lab.ballot().round + 1, 2) });
+        }
+        assert_eq!(to_client(&lab.seen), [refused(6, vec![command.id], reason)]);
+    }
+}
+
+#[test]
+fn a_tick_gets_a_slot_of_its_own_and_no_answer() {
+    let tick = |number| {
+        let tick = KeysRequest::Tick(Tick { after: 0, clock: 1, reading_us: number });
+        let id = CommandId { session: SessionId::by_hand(1 << 64), sequence: Sequence(number) };
+        submission(number, &[Command { id, ..request(1, 1, &tick) }])
+    };
+    let mut lab = Lab::leading();
+    assert_eq!(lab.tell_from(7, tick(1)), [], "it does not know whether all nodes can read it");
+    let format = Some(FormatVersion::KEYS);
+    lab.tell(ToProposer::Delivered {
+        learner: learner(7),
+        slot: slot(1),
+        format,
+        quota: None,
+        file: None,
+    });
+    lab.fill_window();
+    assert_eq!(lab.tell_from(7, tick(2)), []);
+    assert_eq!(lab.tell_from(8, tick(3)), [], "there is one that waits already");
+    lab.choose(1);
+    lab.choose(2);
+    let proposals = lab.proposals();
+    let [.., (5, batch)] = &proposals[..] else { panic!("one more slot: {proposals:?}") };
+    let commands: Vec<Command> = batch.commands().flatten().collect();
+    assert_eq!((commands.len(), commands[0].id.sequence), (1, Sequence(2)));
+    let higher = ballot(lab.ballot().round + 1, 2);
+    let returned = to_client(&lab.tell(ToProposer::Heartbeat { ballot: higher }));
+    let ids = returned.iter().map(|told| {
+        let ToGateway::Abandoned { ids, .. } = told else { panic!("{told:?}") };
+        ids.clone()
+    });
+    assert_eq!(ids.collect::<Vec<_>>().concat(), [command_id(1, 3), command_id(1, 4)]);
+    assert_eq!(lab.tell_from(7, tick(4)), [], "it does not lead any more");
+}
+
+#[test]
+fn a_leader_that_leads_again_repeats_a_format_version_that_was_not_chosen() {
+    let mut lab = Lab::leading();
+    for id in 1..=8 {
+        lab.step(Input::Readable(node(id), FormatVersion::NEWEST));
+    }
+    let format = Some(FormatVersion::FIRST);
+    lab.tell(ToProposer::Delivered {
+        learner: learner(7),
+        slot: slot(1),
+        format,
+        quota: None,
+        file: None,
+    });
+    let raises = |lab: &Lab| {
+        let proposals = lab.proposals();
+        let commands = proposals.iter().flat_map(|(_, batch)| batch.commands()).flatten();
+        commands.filter(|it| matches!(it.operation, Operation::RaiseFormat { .. })).count()
+    };
+    lab.pass(2 * HEARTBEAT);
+    assert_eq!(raises(&lab), 1);
+    // Another proposer has a higher ballot, and no acceptor has accepted the proposal.
+    let higher = ballot(lab.ballot().round + 1, 2);
+    lab.tell(nack(4, higher, Refusal::Promised(higher)));
+    lab.seen.clear();
+    lab.promised();
+    lab.pass(2 * HEARTBEAT);
+    assert_eq!(raises(&lab), 1, "it is proposed again");
+}
+
+#[test]
+fn a_format_version_begins_when_all_nodes_can_read_it() {
+    let mut lab = Lab::leading();
+    let (first, newest) = (FormatVersion::FIRST, FormatVersion::NEWEST);
+    for id in 1..=8 {
+        lab.step(Input::Readable(node(id), newest));
+    }
+    assert_eq!(
+        lab.proposer.shared.next_format(),
+        None,
+        "no learner has said which version is in force"
+    );
+    let in_force = |format| ToProposer::Delivered {
+        learner: learner(7),
+        slot: slot(1),
+        format: Some(format),
+        quota: None,
+        file: None,
+    };
+    lab.tell(in_force(first));
+    for id in 2..=8 {
+        lab.step(Input::Readable(node(id), first));
+        assert_eq!(lab.proposer.shared.next_format(), None, "node {id} cannot read it");
+        lab.step(Input::Readable(node(id), newest));
+    }
+    assert_eq!(lab.proposer.shared.next_format(), Some(newest));
+    lab.pass(2 * HEARTBEAT);
+    let proposals = lab.proposals();
+    let commands: Vec<_> = proposals.iter().flat_map(|(_, batch)| batch.commands()).collect();
+    let [Ok(command)] = &commands[..] else { panic!("it is proposed once, and alone") };
+    assert_eq!(command.operation, Operation::RaiseFormat { version: newest });
+    lab.tell(in_force(newest));
+    assert_eq!(lab.proposer.shared.next_format(), None);
+}
+
+/// Lets more time pass than a new leader waits for links.
+fn wait_for_links(lab: &mut Lab) {
+    for _ in 0..=LINKS_TIMEOUT.as_millis() / u128::from(HEARTBEAT) {
+        lab.pass_with_answers(HEARTBEAT);
+    }
+}
