@@ -117,8 +117,8 @@ impl Queue {
         self.ids.contains(&id)
     }
 
-    /// Adds a command. Returns `submission_id` as the error if the command's lane is full. An empty lane
-    /// takes a command of any size.
+    /// Adds a command. Returns `submission_id` as the error if the command's lane is full. An empty
+    /// lane takes a command of any size.
     pub(crate) fn push(
         &mut self,
         submission_id: SubmissionId,

@@ -105,14 +105,14 @@ fn a_retry_is_not_proposed_while_the_first_attempt_is_open() {
     lab.submit(50, &[write(1, 50, &["waits"])]);
     assert_eq!(lab.submit(51, &[write(1, 1, &["a"]), write(1, 50, &["waits"])]), []);
     assert_eq!(lab.status().queued, 1);
-    // It is not proposed again before a learner has delivered it, or slow learners would fall
-    // behind more.
+    // A chosen command is not proposed again before a learner has delivered it, or slow learners
+    // would fall further behind.
     lab.choose(1);
     lab.choose(2);
     let before = lab.proposals().len();
     lab.submit(52, &[write(1, 1, &["a"])]);
     assert_eq!(lab.proposals().len(), before);
-    // After that, a retry is proposed again, because the learners recognise it.
+    // After the delivery, a retry is proposed again. The learners recognise it as a repetition.
     lab.tell(ToProposer::Delivered {
         learner: learner(7),
         slot: slot(1),
@@ -159,7 +159,8 @@ fn a_value_that_looks_like_a_command_is_a_value() {
 #[test]
 fn neither_a_command_nor_a_batch_exceeds_what_a_message_can_take() {
     let fitting = [write(1, 1, &["aa"]), write(1, 2, &["bb"])];
-    let (most, too_large) = (fitting[0].to_bytes().len(), write(1, 3, &["ccc"]));
+    let most = fitting[0].to_bytes().len();
+    let too_large = write(1, 3, &["ccc"]);
     assert!(2 * most < BATCH_BYTES);
     let mut lab = Lab::leading();
     lab.proposer = lab.proposer.with_command_bytes_max(most);

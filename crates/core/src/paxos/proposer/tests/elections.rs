@@ -96,7 +96,7 @@ fn two_proposers_that_start_together_elect_one_leader() {
         duel.run(3_000);
         let leaders: Vec<_> = duel.leaders().collect();
         assert_eq!(leaders.len(), 1, "seed {seed}");
-        // The leader stays, because nobody replaces a leader that sends heartbeats.
+        // The leader stays, because no proposer replaces a leader that sends heartbeats.
         duel.run(3_000);
         assert_eq!(duel.leaders().collect::<Vec<_>>(), leaders, "seed {seed}");
     }

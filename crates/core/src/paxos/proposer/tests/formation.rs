@@ -15,7 +15,7 @@ fn the_cluster_is_formed_only_when_every_acceptor_has_answered() {
     assert_eq!(to_acceptors(&lab.tell(blank(6))), ACCEPTORS.map(|id| (id, form.clone())));
     lab.tell(joined(4));
     lab.tell(joined(5));
-    assert_eq!(lab.proposer.epoch(), None, "an epoch is in force when all of it have it on disk");
+    assert_eq!(lab.proposer.epoch(), None, "all acceptors must have stored the epoch");
     let last = lab.tell(joined(6));
     assert_eq!(events(&last), [Event::EpochKnown { epoch: epoch().id() }]);
 }
@@ -45,12 +45,12 @@ fn a_proposer_finishes_the_formation_that_another_one_began() {
 #[test]
 fn the_epoch_is_known_when_a_quorum_of_it_has_answered() {
     let mut lab = Lab::unformed();
-    // It ignores acceptors of another cluster.
+    // The proposer ignores acceptors of another cluster.
     let foreign = Epoch { cluster: "eleven".to_owned(), ..epoch() };
     let identity = Identity { epoch: Some(foreign), active: true, ..identity(4) };
     lab.tell(ToProposer::Identity(identity));
     lab.tell(active(6));
-    assert_eq!(lab.proposer.epoch(), None, "the only one may have been replaced long ago");
+    assert_eq!(lab.proposer.epoch(), None, "a single acceptor may have been replaced long ago");
     lab.tell(active(5));
     assert_eq!(lab.proposer.epoch(), Some(epoch().id()));
 }
@@ -63,12 +63,12 @@ fn no_cluster_is_formed_while_a_learner_may_know_an_older_one() {
     }
     let missing = LEARNERS.map(node).to_vec();
     assert_eq!(events(&lab.pass(10 * RESEND)), [Event::FormationWaits { missing }]);
-    // A program that does not understand the question cannot know an epoch after the first one.
+    // A binary that does not understand the query cannot know any epoch after the first.
     lab.step(Input::Readable(node(7), FormatVersion::FIRST));
     let told = lab.tell_from(8, ToProposer::Epoch(None));
     let form = ToAcceptor::Form { epoch: epoch() };
     assert_eq!(to_acceptors(&told), ACCEPTORS.map(|id| (id, form.clone())));
-    // This one names an epoch whose acceptors are not in the file.
+    // Now learner 8 names an epoch whose acceptors are not in the file.
     let elsewhere = successor(&epoch(), &[20, 21, 22], 9);
     lab.tell_from(8, ToProposer::Epoch(Some(elsewhere.clone())));
     let asked: BTreeSet<u64> = to_acceptors(&lab.pass(2 * RESEND)).iter().map(|it| it.0).collect();
@@ -95,13 +95,13 @@ fn a_cluster_begins_with_what_a_learner_has_restored() {
     let unlike = lab.tell_from(8, ToProposer::Epoch(Some(restored(2))));
     assert_eq!(events(&unlike), [Event::RestoredUnlike { learner: learner(8) }]);
     assert_eq!(to_acceptors(&unlike), []);
-    // Its directory is deleted.
+    // The operator deletes the directory of learner 8.
     let formed = Epoch { limits, succession: restored(1).succession, ..epoch() };
     let told = lab.tell_from(8, ToProposer::Epoch(None));
     let form = ToAcceptor::Form { epoch: formed.clone() };
     assert_eq!(to_acceptors(&told), ACCEPTORS.map(|id| (id, form.clone())));
     let needs = Envelope::new(node(1), None, Message::Acceptor(form)).format();
-    assert_eq!(needs, FormatVersion::SNAPSHOTS, "older programs would leave the log out");
+    assert_eq!(needs, FormatVersion::SNAPSHOTS, "older binaries would leave the log out");
     for id in ACCEPTORS {
         let epoch = Some(formed.clone());
         lab.tell(ToProposer::Identity(Identity { epoch, ..identity(id) }));
@@ -199,7 +199,7 @@ fn an_acceptor_that_lost_its_directory_votes_again_after_a_while() {
         seen
     };
     let again = Event::Readmits { acceptor: acceptor(6) };
-    assert!(!wait(&mut lab, false, 20).contains(&again), "it does not ask for it");
+    assert!(!wait(&mut lab, false, 20).contains(&again), "the acceptor does not ask to vote");
     lab.tell(active(6));
     assert!(!wait(&mut lab, true, 9).contains(&again), "its old directory was just seen");
     assert!(wait(&mut lab, true, 3).contains(&again));

@@ -37,7 +37,7 @@ fn a_new_leader_lets_requests_to_the_keys_wait_until_it_knows_the_format_version
             file: None,
         });
     }
-    // Its term comes first.
+    // The command that begins the leader's term comes first.
     assert_eq!(lab.proposals()[1..], [(7, Batch::of(&[command]))]);
     assert_eq!(to_client(&lab.seen), []);
 }
@@ -104,7 +104,7 @@ fn a_tick_gets_a_slot_of_its_own_and_no_answer() {
         submission(number, &[Command { id, ..request(1, 1, &tick) }])
     };
     let mut lab = Lab::leading();
-    assert_eq!(lab.tell_from(7, tick(1)), [], "it does not know whether all nodes can read it");
+    assert_eq!(lab.tell_from(7, tick(1)), [], "the format version is not known yet");
     let format = Some(FormatVersion::KEYS);
     lab.tell(ToProposer::Delivered {
         learner: learner(7),
@@ -115,7 +115,7 @@ fn a_tick_gets_a_slot_of_its_own_and_no_answer() {
     });
     lab.fill_window();
     assert_eq!(lab.tell_from(7, tick(2)), []);
-    assert_eq!(lab.tell_from(8, tick(3)), [], "there is one that waits already");
+    assert_eq!(lab.tell_from(8, tick(3)), [], "an equivalent tick is queued already");
     lab.choose(1);
     lab.choose(2);
     let proposals = lab.proposals();
@@ -129,7 +129,7 @@ fn a_tick_gets_a_slot_of_its_own_and_no_answer() {
         ids.clone()
     });
     assert_eq!(ids.collect::<Vec<_>>().concat(), [command_id(1, 3), command_id(1, 4)]);
-    assert_eq!(lab.tell_from(7, tick(4)), [], "it does not lead any more");
+    assert_eq!(lab.tell_from(7, tick(4)), [], "the proposer no longer leads");
 }
 
 #[test]
@@ -159,7 +159,7 @@ fn a_leader_that_leads_again_repeats_a_format_version_that_was_not_chosen() {
     lab.seen.clear();
     lab.promised();
     lab.pass(2 * HEARTBEAT);
-    assert_eq!(raises(&lab), 1, "it is proposed again");
+    assert_eq!(raises(&lab), 1, "the version is proposed again");
 }
 
 #[test]
@@ -191,13 +191,13 @@ fn a_format_version_begins_when_all_nodes_can_read_it() {
     lab.pass(2 * HEARTBEAT);
     let proposals = lab.proposals();
     let commands: Vec<_> = proposals.iter().flat_map(|(_, batch)| batch.commands()).collect();
-    let [Ok(command)] = &commands[..] else { panic!("it is proposed once, and alone") };
+    let [Ok(command)] = &commands[..] else { panic!("the version is proposed once, and alone") };
     assert_eq!(command.operation, Operation::RaiseFormat { version: newest });
     lab.tell(in_force(newest));
     assert_eq!(lab.proposer.shared.next_format(), None);
 }
 
-/// Lets more time pass than a new leader waits for links.
+/// Advances the clock beyond the time for which a new leader expects further links.
 fn wait_for_links(lab: &mut Lab) {
     for _ in 0..=LINKS_TIMEOUT.as_millis() / u128::from(HEARTBEAT) {
         lab.pass_with_answers(HEARTBEAT);

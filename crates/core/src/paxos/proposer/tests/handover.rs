@@ -69,7 +69,8 @@ fn a_leader_hands_over_to_the_named_proposer_after_its_slots_and_runs_on() {
     use crate::paxos::proposer::HandOverRefusal::{Busy, Unreachable};
     use crate::types::ProposerId;
     let mut lab = Lab::leading();
-    let (ballot, now) = (lab.ballot(), at(lab.now));
+    let ballot = lab.ballot();
+    let now = at(lab.now);
     lab.submit(1, &[write(1, 1, &["a"])]);
     lab.link_down(2);
     assert_eq!(lab.proposer.hand_over(now, ProposerId(node(2))), Err(Unreachable));

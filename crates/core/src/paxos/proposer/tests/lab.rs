@@ -2,10 +2,12 @@
 
 use super::*;
 
-/// Proposer 1. `seen` contains all its effects.
+/// Proposer 1 with a simulated clock. Methods that pass it an input return the resulting effects.
 pub(super) struct Lab {
     pub(super) proposer: Proposer,
+    /// The current time, in milliseconds.
     pub(super) now: u64,
+    /// All effects of the proposer so far.
     pub(super) seen: Vec<Effect>,
 }
 
@@ -27,7 +29,7 @@ impl Lab {
         lab
     }
 
-    /// No learner knows an epoch.
+    /// Returns a proposer to which all learners have reported that they know no epoch.
     pub(super) fn unformed() -> Self {
         let mut lab = Self::with(config(1));
         for id in LEARNERS {
@@ -36,7 +38,7 @@ impl Lab {
         lab
     }
 
-    /// It knows the epoch and can reach all nodes.
+    /// Returns a follower that knows the epoch and can reach all nodes.
     pub(super) fn following() -> Self {
         let mut lab = Self::unformed();
         for id in 2..=9 {
@@ -49,7 +51,7 @@ impl Lab {
         lab
     }
 
-    /// A quorum has said that there is no leader.
+    /// Returns a proposer that has won a pre-vote and has begun phase 1.
     pub(super) fn preparing() -> Self {
         let mut lab = Self::following();
         let nonce = lab.asks();
@@ -57,13 +59,14 @@ impl Lab {
         lab
     }
 
-    /// A quorum has promised. Nothing was accepted before.
+    /// Returns the leader of a cluster in which nothing was accepted before.
     pub(super) fn leading() -> Self {
         let mut lab = Self::following();
         lab.promised();
         lab
     }
 
+    /// Runs one round with a single input, and checks the invariants.
     pub(super) fn step(&mut self, input: Input) -> Vec<Effect> {
         let mut out = Vec::new();
         self.proposer.step(at(self.now), input, &mut out);
@@ -73,6 +76,7 @@ impl Lab {
         out
     }
 
+    /// Delivers a message of the first epoch whose sender does not matter, or is the gateway.
     pub(super) fn tell(&mut self, message: ToProposer) -> Vec<Effect> {
         self.tell_under(epoch().id(), message)
     }
@@ -81,6 +85,7 @@ impl Lab {
         self.step(Input::Received { from: node(GATEWAY), epoch: Some(digest), message })
     }
 
+    /// Delivers a message from the node `id`, in the proposer's current epoch.
     pub(super) fn tell_from(&mut self, id: u64, message: ToProposer) -> Vec<Effect> {
         let epoch = self.proposer.epoch();
         self.step(Input::Received { from: node(id), epoch, message })
@@ -94,7 +99,7 @@ impl Lab {
         self.step(Input::LinkDown(node(id)));
     }
 
-    /// Lets time pass.
+    /// Advances the clock by `ms` milliseconds, and runs every timer that becomes due.
     pub(super) fn pass(&mut self, ms: u64) -> Vec<Effect> {
         let until = self.now + ms;
         let mut out = Vec::new();
@@ -110,7 +115,7 @@ impl Lab {
         out
     }
 
-    /// Lets time pass, while all acceptors answer its heartbeats.
+    /// Advances the clock by `ms` milliseconds, while all acceptors reply to the heartbeats.
     pub(super) fn pass_with_answers(&mut self, ms: u64) {
         for _ in 0..2 {
             self.pass(ms / 2);
@@ -120,7 +125,7 @@ impl Lab {
         }
     }
 
-    /// Whether it steps down when a learner asks it to decide the slot `number`.
+    /// Returns whether the leader steps down when a learner asks it to decide the slot `number`.
     pub(super) fn is_deposed_for(&mut self, number: u64) -> bool {
         assert!(self.status().is_leader);
         let (from_slot, through) = (slot(number), slot(number));
@@ -128,7 +133,7 @@ impl Lab {
         !self.status().is_leader
     }
 
-    /// Waits until it asks for a leader. Returns the number of the question.
+    /// Advances the clock until the proposer begins a pre-vote. Returns the nonce of that pre-vote.
     pub(super) fn asks(&mut self) -> u64 {
         for _ in 0..20 * TIMEOUT {
             let out = self.pass(1);
@@ -145,16 +150,16 @@ impl Lab {
                 return nonce;
             }
         }
-        panic!("it never asks");
+        panic!("the proposer never begins a pre-vote");
     }
 
-    /// A quorum says that there is no leader.
+    /// Lets a quorum reply to the pre-vote with `nonce` that there is no leader.
     pub(super) fn unled(&mut self, nonce: u64) -> Vec<Effect> {
         self.tell(led(4, nonce, false));
         self.tell(led(5, nonce, false))
     }
 
-    /// Makes it the leader. Nothing was accepted before.
+    /// Makes the proposer the leader, with promises that report no votes.
     pub(super) fn promised(&mut self) {
         if !self.status().in_election {
             let nonce = self.asks();
@@ -166,11 +171,12 @@ impl Lab {
         assert!(self.status().is_leader);
     }
 
-    /// The ballot of its newest phase 1.
+    /// Returns the ballot of the newest phase 1, if there was one.
     pub(super) fn prepared(&self) -> Option<Ballot> {
         self.prepares().map(|(ballot, _)| ballot)
     }
 
+    /// Returns the ballot and the first slot of the newest phase 1, if there was one.
     pub(super) fn prepares(&self) -> Option<(Ballot, Slot)> {
         events(&self.seen).into_iter().rev().find_map(|event| {
             if let Event::Prepares { ballot, from_slot } = event {
@@ -181,13 +187,14 @@ impl Lab {
         })
     }
 
-    /// The complete promise of an acceptor in the newest phase 1.
+    /// Returns the complete promise of acceptor `id` for the newest phase 1. Each of the `votes` is
+    /// a slot, a ballot and a value.
     pub(super) fn promise(&self, id: u64, votes: &[(u64, Ballot, &str)]) -> ToProposer {
         let (ballot, from_slot) = self.prepares().unwrap();
         page(id, ballot, from_slot.get(), votes, None)
     }
 
-    /// The last ballot that it led with.
+    /// Returns the ballot of the newest phase 1, which must exist.
     pub(super) fn ballot(&self) -> Ballot {
         self.prepared().unwrap()
     }
@@ -196,10 +203,12 @@ impl Lab {
         self.proposer.status(at(self.now))
     }
 
+    /// Returns the ids of the acceptors that the status reports as missing.
     pub(super) fn missing(&self) -> Vec<u8> {
         self.status().missing.iter().map(|id| id.node().get()).collect()
     }
 
+    /// Delivers the gateway's message with this `number`.
     pub(super) fn submit(&mut self, number: u64, commands: &[Command]) -> Vec<Effect> {
         self.tell(submission(number, commands))
     }
@@ -212,7 +221,7 @@ impl Lab {
         assert_eq!(self.status().in_flight, WINDOW);
     }
 
-    /// The proposals with its newest ballot, in order.
+    /// Returns the slots and batches that were proposed with the newest ballot, in order.
     pub(super) fn proposals(&self) -> Vec<(u64, Batch)> {
         let newest = self.prepared();
         let proposed = |effect: &Effect| {
@@ -228,14 +237,14 @@ impl Lab {
         self.seen.iter().filter_map(proposed).collect()
     }
 
-    /// An acceptor's vote for the proposal in a slot.
+    /// Returns the vote of acceptor `id` for the proposal in the slot `number`.
     pub(super) fn vote(&self, id: u64, number: u64) -> Vote {
         let proposals: BTreeMap<_, _> = self.proposals().into_iter().collect();
         let digest = proposals[&number].digest();
         Vote { acceptor: acceptor(id), slot: slot(number), ballot: self.ballot(), digest }
     }
 
-    /// A quorum votes for the proposal in a slot.
+    /// Lets acceptors 4 and 5 vote for the proposal in the slot `number`, which chooses it.
     pub(super) fn choose(&mut self, number: u64) -> Vec<Effect> {
         self.tell(ToProposer::Vote(self.vote(4, number)));
         self.tell(ToProposer::Vote(self.vote(5, number)))

@@ -3,25 +3,31 @@
 use super::*;
 
 pub(super) fn identity(id: u64) -> Identity {
-    let (acceptor, storage) = (acceptor(id), directory(id));
-    Identity { nonce: 0, acceptor, storage, epoch: None, active: false }
+    Identity {
+        nonce: 0,
+        acceptor: acceptor(id),
+        storage: directory(id),
+        epoch: None,
+        active: false,
+    }
 }
 
-/// An acceptor that has not joined an epoch.
+/// Returns the identity of an acceptor that has not joined an epoch.
 pub(super) fn blank(id: u64) -> ToProposer {
     ToProposer::Identity(identity(id))
 }
 
-/// An acceptor that has joined the epoch.
+/// Returns the identity of an acceptor that has joined the first epoch.
 pub(super) fn joined(id: u64) -> ToProposer {
     ToProposer::Identity(Identity { epoch: Some(epoch()), ..identity(id) })
 }
 
-/// An acceptor that knows that the epoch is in force.
+/// Returns the identity of an acceptor that knows that the first epoch is in force.
 pub(super) fn active(id: u64) -> ToProposer {
     ToProposer::Identity(Identity { epoch: Some(epoch()), active: true, ..identity(id) })
 }
 
+/// Returns the reply of acceptor `id` to a pre-vote. `led` says whether it hears a leader.
 pub(super) fn led(id: u64, nonce: u64, led: bool) -> ToProposer {
     ToProposer::LeaderAlive { acceptor: acceptor(id), nonce, led, promised: None }
 }
@@ -38,11 +44,13 @@ pub(super) fn heartbeat_ack(id: u64, ballot: Ballot, pressure: JournalPressure) 
     ToProposer::HeartbeatAck { acceptor: acceptor(id), ballot, pressure }
 }
 
-/// A ballot of an earlier leader.
+/// Returns a ballot of an earlier leader.
 pub(super) fn ballot_of_old() -> Ballot {
     ballot(5, 2)
 }
 
+/// Returns the page of a promise that begins at the slot `from`. Each of the `votes` is a slot, a
+/// ballot and a value. `next` is where the next page begins, if there is one.
 pub(super) fn page(
     id: u64,
     ballot: Ballot,
@@ -65,6 +73,7 @@ pub(super) fn page(
     }
 }
 
+/// Returns a promise without votes, from an acceptor that has trimmed the slots through `trimmed`.
 pub(super) fn trimmed_promise(id: u64, ballot: Ballot, trimmed: u64) -> ToProposer {
     ToProposer::Promise {
         acceptor: acceptor(id),
@@ -77,7 +86,7 @@ pub(super) fn trimmed_promise(id: u64, ballot: Ballot, trimmed: u64) -> ToPropos
     }
 }
 
-/// A gateway's message. Its first command determines the session.
+/// Returns a gateway's message. Its first command determines the session.
 pub(super) fn submission(number: u64, commands: &[Command]) -> ToProposer {
     let session = commands[0].id.session;
     let commands = commands
@@ -114,7 +123,7 @@ pub(super) fn to_acceptors(effects: &[Effect]) -> Vec<(u64, ToAcceptor)> {
     effects.iter().filter_map(sent).collect()
 }
 
-/// The accept requests: each acceptor with its slot.
+/// Returns the acceptor and the slot of each accept request.
 pub(super) fn accepts(effects: &[Effect]) -> Vec<(u64, u64)> {
     let slot = |(to, message)| {
         if let ToAcceptor::Accept { slot, .. } = message { Some((to, slot.get())) } else { None }
@@ -122,7 +131,7 @@ pub(super) fn accepts(effects: &[Effect]) -> Vec<(u64, u64)> {
     to_acceptors(effects).into_iter().filter_map(slot).collect()
 }
 
-/// The learner that must count the votes, according to the accept request.
+/// Returns the learner that must count the votes, according to the accept request.
 pub(super) fn counting(accept: &ToAcceptor) -> Option<LearnerId> {
     let ToAcceptor::Accept { learner, .. } = accept else { panic!("an accept") };
     *learner
@@ -139,7 +148,7 @@ pub(super) fn to_learners(effects: &[Effect]) -> Vec<(u64, ToLearner)> {
     effects.iter().filter_map(sent).collect()
 }
 
-/// The learners that are told that a slot is chosen, with the slot and its ballot.
+/// Returns the learner, the slot and the ballot of each `Chosen` message.
 pub(super) fn told_chosen(effects: &[Effect]) -> Vec<(u64, Slot, Ballot)> {
     let chosen = |(to, message)| {
         let ToLearner::Chosen(Accepted { slot, ballot, .. }) = message else { return None };
@@ -148,6 +157,7 @@ pub(super) fn told_chosen(effects: &[Effect]) -> Vec<(u64, Slot, Ballot)> {
     to_learners(effects).into_iter().filter_map(chosen).collect()
 }
 
+/// Returns the messages with which the proposer returns commands to the gateway.
 pub(super) fn to_client(effects: &[Effect]) -> Vec<ToGateway> {
     let sent = |effect: &Effect| {
         if let Effect::Send(Outbound::Gateway(

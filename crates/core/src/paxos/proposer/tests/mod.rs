@@ -1,4 +1,8 @@
-//! Tests of the proposer: they check every message that it sends, and give every answer themselves.
+//! Tests of the proposer. Each test plays the other nodes: it supplies every reply, and checks the
+//! messages that the proposer sends.
+//!
+//! Nodes 1 to 3 are proposers, 4 to 6 acceptors, 7 and 8 learners, and 9 is a gateway. Proposer 1
+//! is the one under test.
 
 mod batching;
 mod elections;
@@ -41,6 +45,7 @@ use crate::types::{
     Incarnation, LearnerId, LogLimits, NodeId, Operation, Role, Sequence, SessionId, Slot,
 };
 
+// The settings of the proposer under test. All times are in milliseconds.
 const HEARTBEAT: u64 = 50;
 const TIMEOUT: u64 = 300;
 const RESEND: u64 = 100;
@@ -50,4 +55,5 @@ const BATCH_COMMANDS: usize = 3;
 const BATCH_BYTES: usize = 400;
 const QUEUE: usize = 10;
 const FILL: u64 = 5;
+/// The time of day at which each test starts.
 const CLOCK: u64 = 1_000_000;

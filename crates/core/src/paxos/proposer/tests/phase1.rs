@@ -33,7 +33,7 @@ fn a_promise_counts_with_its_last_page() {
 fn the_value_rule() {
     let mut lab = Lab::preparing();
     let (low, high) = (ballot(5, 1), ballot(6, 2));
-    // Slot 1 was accepted at two ballots, so the higher one wins. Nobody accepted slot 2, so it
+    // Slot 1 was accepted at two ballots, so the higher one wins. No acceptor has slot 2, so it
     // gets a no-op. A quorum accepted slot 3 at one ballot, so it is chosen already. A quorum
     // accepted slot 4 too, but at two ballots, so it is not chosen.
     let promise = lab.promise(4, &[(1, low, "lower"), (3, low, "chosen"), (4, low, "lower")]);
@@ -103,7 +103,7 @@ fn a_prepare_is_sent_again_until_phase_1_times_out() {
         [(6, ToAcceptor::Identify { nonce: 0 }), (6, prepare)]
     );
     lab.pass(6 * TIMEOUT);
-    assert!(events(&lab.seen).contains(&Event::Asks), "it starts over with a question");
+    assert!(events(&lab.seen).contains(&Event::Asks), "the proposer starts over with a pre-vote");
 }
 
 #[test]
@@ -135,6 +135,6 @@ fn phase_1_continues_while_pages_arrive_and_sends_heartbeats() {
     }
     assert!(lab.status().in_election);
     assert_eq!(lab.ballot(), ballot);
-    // Then no more pages arrive. It gives up, and asks before it tries again.
+    // When no more pages arrive, the proposer gives up, and holds a pre-vote before it tries again.
     assert!(events(&lab.pass(6 * TIMEOUT)).contains(&Event::Asks));
 }

@@ -7,7 +7,8 @@ fn one_learner_counts_the_votes_and_the_leader_tells_the_others() {
     let mut lab = Lab::leading();
     let batch = Batch::of(&[write(1, 1, &["a"])]);
     let sent = lab.submit(1, &[write(1, 1, &["a"])]);
-    let (ballot, slot) = (lab.ballot(), slot(1));
+    let ballot = lab.ballot();
+    let slot = slot(1);
     let accept = ToAcceptor::Accept {
         ballot,
         slot,
@@ -38,7 +39,7 @@ fn learners_of_the_epoch_count_before_others() {
     lab.step(with(&[2, 7, 8]));
     let sent = lab.submit(1, &[write(1, 1, &["a"])]);
     assert_eq!(named(&sent), [Some(learner(7))].into());
-    // Without a learner of the epoch, another one counts.
+    // Without a learner of the epoch, any other learner counts the votes.
     lab.step(with(&[2]));
     lab.choose(1);
     let sent = lab.submit(2, &[write(1, 2, &["b"])]);
@@ -110,11 +111,10 @@ fn proposals_are_sent_again_less_and_less_often() {
         copies += to_acceptors(&lab.pass(HEARTBEAT)).len();
         for id in ACCEPTORS {
             let pressure = JournalPressure::default();
-            let (acceptor, ballot) = (acceptor(id), lab.ballot());
-            lab.tell(ToProposer::HeartbeatAck { acceptor, ballot, pressure });
+            lab.tell(heartbeat_ack(id, lab.ballot(), pressure));
         }
     }
-    // It resends after 100, 300, 700 and 1500 ms, not every 100 ms.
+    // The leader resends after 100, 300, 700 and 1500 ms, not every 100 ms.
     assert_eq!(copies, 4 * ACCEPTORS.len());
 }
 
@@ -123,8 +123,8 @@ fn a_slot_stays_in_flight_although_one_learner_has_delivered_it() {
     let mut lab = Lab::leading();
     lab.fill_window();
     lab.submit(50, &[write(1, 50, &["waits"])]);
-    // That learner may be gone when another one needs the slots, and a quorum may not have them at
-    // one ballot.
+    // The learner that has delivered the slots may be gone when another learner needs them, and a
+    // quorum may not have them at one ballot.
     let told = lab.tell(ToProposer::Delivered {
         learner: learner(7),
         slot: slot(3),

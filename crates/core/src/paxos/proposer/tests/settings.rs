@@ -6,7 +6,7 @@ use super::*;
 fn a_shorter_timeout_does_not_replace_a_healthy_leader() {
     let mut lab = Lab::leading();
     lab.step(Input::Settings(slow()));
-    // With the old timeout, the acceptors still have a lot of time to answer.
+    // With the old timeout, the acceptors still have a lot of time to reply.
     lab.pass(1_000);
     lab.step(Input::Settings(config(1).settings));
     let told = lab.pass(HEARTBEAT);
@@ -14,7 +14,7 @@ fn a_shorter_timeout_does_not_replace_a_healthy_leader() {
     lab.pass(TIMEOUT - HEARTBEAT);
     assert!(lab.status().is_leader);
     lab.pass(2 * HEARTBEAT);
-    assert!(!lab.status().is_leader, "by the new settings nobody answers");
+    assert!(!lab.status().is_leader, "under the new timeout, no acceptor has replied");
 }
 
 #[test]
@@ -64,9 +64,10 @@ fn a_smaller_queue_keeps_its_commands_and_a_larger_window_proposes_them() {
     assert_eq!((lab.status().queued, lab.status().in_flight), (0, WINDOW + 2));
 }
 
-/// Settings of a leader that rarely sends heartbeats.
+/// Returns the settings of a leader that rarely sends heartbeats.
 fn slow() -> ProposerSettings {
     let seconds = Duration::from_secs;
-    let (heartbeat, timeout) = (seconds(20), seconds(60));
+    let heartbeat = seconds(20);
+    let timeout = seconds(60);
     ProposerSettings { heartbeat, timeout, resend: timeout, ..config(1).settings }
 }

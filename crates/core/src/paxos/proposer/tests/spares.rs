@@ -15,7 +15,7 @@ fn nodes_near_the_leader_count_and_vote_first() {
     let sent = lab.submit(1, &[write(1, 1, &["a"])]);
     assert_eq!(accepts(&sent), [(4, 1), (6, 1)], "although 4 and 5 have promised first");
     assert!(to_acceptors(&sent).iter().all(|(_, it)| counting(it) == Some(learner(8))));
-    // Like any other, it is replaced if it cannot be reached.
+    // Like any other acceptor, a near one leaves the front if it cannot be reached.
     assert_eq!(accepts(&lab.step(Input::LinkDown(node(6)))), [(5, 1)]);
 }
 
@@ -80,7 +80,7 @@ fn a_spare_replaces_a_slow_acceptor() {
     lab.submit(3, &[write(1, 3, &["a"])]);
     lab.pass(1);
     lab.tell(ToProposer::Vote(lab.vote(4, 1)));
-    // When it moves to the front, it also gets the requests that waited for it.
+    // When the spare moves to the front, it also gets the requests that were deferred for it.
     let chosen = lab.tell(ToProposer::Vote(lab.vote(6, 1)));
     assert_eq!(accepts(&chosen), [(6, 3)]);
     assert_eq!(accepts(&lab.submit(4, &[write(1, 4, &["a"])])), [(4, 4), (6, 4)]);
@@ -152,7 +152,7 @@ fn a_leader_sends_all_waiting_requests_before_it_stops() {
     assert_eq!(accepts(&lab.step(Input::Leave)), [(6, 1)]);
 }
 
-/// A leader with acceptors 4 and 5 in front and 6 as a spare.
+/// Returns a leader with acceptors 4 and 5 in the front, and acceptor 6 as a spare.
 fn thrifty() -> Lab {
     let mut lab = Lab::leading();
     lab.step(Input::Settings(thrifty_settings()));

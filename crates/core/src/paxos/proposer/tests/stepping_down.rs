@@ -5,7 +5,7 @@ use super::*;
 #[test]
 fn a_refused_leader_starts_phase_1_again_and_reports_what_may_be_chosen() {
     let mut lab = Lab::leading();
-    // Right after its election, it would yield.
+    // Right after its election, the leader would yield to a rival instead.
     lab.pass_with_answers(100);
     lab.fill_window();
     lab.submit(50, &[write(1, 50, &["waits"])]);
@@ -15,7 +15,7 @@ fn a_refused_leader_starts_phase_1_again_and_reports_what_may_be_chosen() {
     let cause = StepDown::Deposed(by);
     assert!(events(&told).contains(&Event::SteppedDown { ballot: former, cause }));
     assert!(lab.prepared().unwrap() > by);
-    // The proposed commands may still be chosen. The queued one stays in the queue.
+    // The proposed commands may still be chosen. The queued command stays in the queue.
     let told = to_client(&told);
     assert_eq!(told.len(), WINDOW);
     for message in told {
