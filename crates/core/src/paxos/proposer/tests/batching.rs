@@ -3,13 +3,13 @@
 use super::*;
 
 #[test]
-fn what_arrives_while_the_window_is_full_is_the_next_batch() {
+fn commands_that_arrive_while_the_window_is_full_form_the_next_batch() {
     let mut lab = Lab::leading();
     for number in 1..=5 {
         lab.submit(number, &[write(1, number, &["a"])]);
     }
     lab.submit(6, &[write(1, 6, &["a"])]);
-    assert_eq!((lab.proposals().len(), lab.status().queued), (WINDOW, 2));
+    assert_eq!((lab.proposals().len(), lab.status().queued), (WINDOW_SLOTS, 2));
     lab.choose(3);
     let both = Batch::of(&[write(1, 5, &["a"]), write(1, 6, &["a"])]);
     assert_eq!(lab.proposals().last(), Some(&(5, both)));
@@ -92,10 +92,10 @@ fn a_full_queue_refuses_the_commands_that_do_not_fit() {
     let mut lab = Lab::leading();
     lab.fill_window();
     let many: Vec<_> = (100..112).map(|number| write(1, number, &["a"])).collect();
-    let told = lab.submit(50, &many);
-    let names = vec![command_id(1, 110), command_id(1, 111)];
-    assert_eq!(to_client(&told), [refused(50, names, RejectReason::Busy)]);
-    assert_eq!(lab.status().queued, QUEUE);
+    let effects = lab.submit(50, &many);
+    let ids = vec![command_id(1, 110), command_id(1, 111)];
+    assert_eq!(returned_to_gateway(&effects), [refused(50, ids, RejectReason::Busy)]);
+    assert_eq!(lab.status().queued, QUEUE_COMMANDS);
 }
 
 #[test]
@@ -113,7 +113,7 @@ fn a_retry_is_not_proposed_while_the_first_attempt_is_open() {
     lab.submit(52, &[write(1, 1, &["a"])]);
     assert_eq!(lab.proposals().len(), before);
     // After the delivery, a retry is proposed again. The learners recognise it as a repetition.
-    lab.tell(ToProposer::Delivered {
+    lab.receive(ToProposer::Delivered {
         learner: learner(7),
         slot: slot(1),
         format: None,
@@ -140,7 +140,7 @@ fn no_message_of_a_gateway_is_taken_twice() {
 fn commands_are_accepted_without_an_epoch_but_not_with_another_one() {
     let mut lab = Lab::leading();
     let submit = submission(1, &[write(1, 1, &["a"])]);
-    lab.tell_under(other_epoch().id(), submit.clone());
+    lab.receive_in_epoch(other_epoch().id(), submit.clone());
     assert_eq!(lab.proposals(), []);
     let received = Input::Received { from: node(GATEWAY), epoch: None, message: submit };
     lab.step(received);
@@ -159,12 +159,15 @@ fn a_value_that_looks_like_a_command_is_a_value() {
 #[test]
 fn neither_a_command_nor_a_batch_exceeds_what_a_message_can_take() {
     let fitting = [write(1, 1, &["aa"]), write(1, 2, &["bb"])];
-    let most = fitting[0].to_bytes().len();
+    let bytes_max = fitting[0].to_bytes().len();
     let too_large = write(1, 3, &["ccc"]);
-    assert!(2 * most < BATCH_BYTES);
+    assert!(2 * bytes_max < BATCH_BYTES);
     let mut lab = Lab::leading();
-    lab.proposer = lab.proposer.with_command_bytes_max(most);
-    let told = lab.submit(6, &[fitting[0].clone(), too_large.clone(), fitting[1].clone()]);
-    assert_eq!(to_client(&told), [refused(6, vec![too_large.id], RejectReason::TooLarge)]);
+    lab.proposer = lab.proposer.with_command_bytes_max(bytes_max);
+    let effects = lab.submit(6, &[fitting[0].clone(), too_large.clone(), fitting[1].clone()]);
+    assert_eq!(
+        returned_to_gateway(&effects),
+        [refused(6, vec![too_large.id], RejectReason::TooLarge)]
+    );
     assert_eq!(lab.proposals(), [(1, Batch::of(&fitting[..1])), (2, Batch::of(&fitting[1..]))]);
 }

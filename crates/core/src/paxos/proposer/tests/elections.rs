@@ -3,40 +3,40 @@
 use super::*;
 
 #[test]
-fn it_starts_phase_1_only_if_a_quorum_says_that_there_is_no_leader() {
+fn phase_1_starts_only_if_a_quorum_reports_no_leader() {
     let mut lab = Lab::following();
-    let nonce = lab.asks();
-    lab.tell(led(4, nonce, false));
-    lab.tell(led(4, nonce, false));
-    lab.tell(led(5, nonce, true));
-    lab.tell(led(20, nonce, false));
-    lab.tell(led(6, nonce - 1, false));
-    assert_eq!(lab.prepared(), None);
-    lab.tell(led(6, nonce, false));
-    assert!(lab.prepared().is_some());
+    let nonce = lab.await_pre_vote();
+    lab.receive(pre_vote_reply(4, nonce, false));
+    lab.receive(pre_vote_reply(4, nonce, false));
+    lab.receive(pre_vote_reply(5, nonce, true));
+    lab.receive(pre_vote_reply(20, nonce, false));
+    lab.receive(pre_vote_reply(6, nonce - 1, false));
+    assert_eq!(lab.prepared_ballot(), None);
+    lab.receive(pre_vote_reply(6, nonce, false));
+    assert!(lab.prepared_ballot().is_some());
 }
 
 #[test]
-fn while_a_quorum_has_a_leader_it_only_asks_again() {
+fn while_a_quorum_hears_a_leader_only_the_pre_vote_is_repeated() {
     let mut lab = Lab::following();
     for _ in 0..20 {
-        let nonce = lab.asks();
-        lab.tell(led(4, nonce, true));
-        lab.tell(led(5, nonce, true));
-        lab.tell(led(6, nonce, false));
-        assert_eq!(lab.prepared(), None);
+        let nonce = lab.await_pre_vote();
+        lab.receive(pre_vote_reply(4, nonce, true));
+        lab.receive(pre_vote_reply(5, nonce, true));
+        lab.receive(pre_vote_reply(6, nonce, false));
+        assert_eq!(lab.prepared_ballot(), None);
     }
 }
 
 #[test]
-fn a_follower_asks_only_if_heartbeats_stop() {
+fn a_follower_starts_a_pre_vote_only_if_heartbeats_stop() {
     let mut lab = Lab::following();
     for _ in 0..100 {
-        lab.tell(ToProposer::Heartbeat { ballot: ballot(5, 2) });
-        assert_eq!(lab.pass(HEARTBEAT), []);
+        lab.receive(ToProposer::Heartbeat { ballot: ballot(5, 2) });
+        assert_eq!(lab.advance(HEARTBEAT), []);
     }
     assert_eq!(lab.status().leader, Some(ballot(5, 2)));
-    let silence = lab.pass(TIMEOUT * 3 / 2);
+    let silence = lab.advance(TIMEOUT * 3 / 2);
     assert!(events(&silence).contains(&Event::Asks));
     assert_eq!(lab.status().leader, None);
 }
@@ -44,34 +44,34 @@ fn a_follower_asks_only_if_heartbeats_stop() {
 #[test]
 fn a_broken_link_to_the_leader_is_noticed_at_once() {
     let mut lab = Lab::following();
-    lab.tell(ToProposer::Heartbeat { ballot: ballot(5, 2) });
+    lab.receive(ToProposer::Heartbeat { ballot: ballot(5, 2) });
     lab.link_down(3);
-    assert_eq!(lab.pass(HEARTBEAT / 2), []);
+    assert_eq!(lab.advance(HEARTBEAT / 2), []);
     lab.link_down(2);
-    assert_eq!(events(&lab.pass(HEARTBEAT / 2)), [Event::Asks]);
+    assert_eq!(events(&lab.advance(HEARTBEAT / 2)), [Event::Asks]);
 }
 
 #[test]
 fn an_old_leader_is_not_followed_again() {
     let mut lab = Lab::following();
-    lab.tell(ToProposer::Heartbeat { ballot: ballot(6, 3) });
-    assert_eq!(events(&lab.tell(ToProposer::Heartbeat { ballot: ballot(5, 2) })), []);
+    lab.receive(ToProposer::Heartbeat { ballot: ballot(6, 3) });
+    assert_eq!(events(&lab.receive(ToProposer::Heartbeat { ballot: ballot(5, 2) })), []);
     assert_eq!(lab.status().leader, Some(ballot(6, 3)));
 }
 
 #[test]
 fn ballots_rise_with_the_clock_and_above_every_ballot_seen() {
     let mut lab = Lab::following();
-    let nonce = lab.asks();
+    let nonce = lab.await_pre_vote();
     let asked_at = CLOCK + lab.now;
-    lab.unled(nonce);
-    assert_eq!(lab.prepared().unwrap().round, asked_at);
+    lab.report_no_leader(nonce);
+    assert_eq!(lab.prepared_ballot().unwrap().round, asked_at);
     // Another node's clock is ahead. The next ballot is just above the one seen.
     let far = ballot(10 * CLOCK, 2);
-    lab.tell(nack(4, lab.prepared().unwrap(), Refusal::Promised(far)));
-    let nonce = lab.asks();
-    lab.unled(nonce);
-    assert_eq!(lab.prepared().unwrap().round, 10 * CLOCK + 1);
+    lab.receive(nack(4, lab.prepared_ballot().unwrap(), Refusal::Promised(far)));
+    let nonce = lab.await_pre_vote();
+    lab.report_no_leader(nonce);
+    assert_eq!(lab.prepared_ballot().unwrap().round, 10 * CLOCK + 1);
 }
 
 #[test]
@@ -79,11 +79,11 @@ fn two_starts_in_the_same_millisecond_have_different_ballots() {
     let lives = [1, 2].map(|life| {
         let config = ProposerConfig { incarnation: Incarnation(life), ..config(1) };
         let mut lab = Lab::with(config);
-        lab.tell(active(4));
-        lab.tell(active(5));
-        let nonce = lab.asks();
-        lab.unled(nonce);
-        lab.prepared().unwrap()
+        lab.receive(active_identity(4));
+        lab.receive(active_identity(5));
+        let nonce = lab.await_pre_vote();
+        lab.report_no_leader(nonce);
+        lab.prepared_ballot().unwrap()
     });
     assert_eq!(lives[0].round, lives[1].round);
     assert_ne!(lives[0], lives[1]);
@@ -107,14 +107,14 @@ fn two_proposers_that_collided_wait_for_different_times() {
     let waits: BTreeSet<u64> = (0..20)
         .map(|seed| {
             let mut lab = Lab::seeded(config(1), [seed; 32]);
-            lab.tell(active(4));
-            lab.tell(active(5));
-            let nonce = lab.asks();
-            lab.unled(nonce);
+            lab.receive(active_identity(4));
+            lab.receive(active_identity(5));
+            let nonce = lab.await_pre_vote();
+            lab.report_no_leader(nonce);
             let ballot = ballot(2 * CLOCK, 2);
-            lab.tell(nack(4, lab.prepared().unwrap(), Refusal::Promised(ballot)));
+            lab.receive(nack(4, lab.prepared_ballot().unwrap(), Refusal::Promised(ballot)));
             let collided = lab.now;
-            lab.asks();
+            lab.await_pre_vote();
             lab.now - collided
         })
         .collect();
@@ -123,12 +123,12 @@ fn two_proposers_that_collided_wait_for_different_times() {
 }
 
 #[test]
-fn a_successor_prepares_at_once_without_asking() {
+fn a_successor_prepares_at_once_without_a_pre_vote() {
     let mut lab = Lab::following();
-    lab.tell(ToProposer::Heartbeat { ballot: ballot(5, 2) });
-    let told = lab.tell(ToProposer::Resign { ballot: ballot(5, 2) });
-    assert!(matches!(events(&told)[..], [Event::Prepares { .. }]));
-    assert!(lab.prepared().unwrap() > ballot(5, 2));
+    lab.receive(ToProposer::Heartbeat { ballot: ballot(5, 2) });
+    let effects = lab.receive(ToProposer::Resign { ballot: ballot(5, 2) });
+    assert!(matches!(events(&effects)[..], [Event::Prepares { .. }]));
+    assert!(lab.prepared_ballot().unwrap() > ballot(5, 2));
 }
 
 /// Two proposers and three acceptors with disks. Each message takes one millisecond.
@@ -136,7 +136,7 @@ struct Duel {
     now: u64,
     proposers: BTreeMap<NodeId, Proposer>,
     acceptors: BTreeMap<AcceptorId, (Option<Durable<Disk>>, Witness)>,
-    under_way: Vec<(NodeId, Option<EpochId>, Outbound)>,
+    in_transit: Vec<(NodeId, Option<EpochId>, Outbound)>,
 }
 
 impl Duel {
@@ -171,15 +171,15 @@ impl Duel {
             now: 0,
             proposers: proposers.into(),
             acceptors: acceptors.into(),
-            under_way: Vec::new(),
+            in_transit: Vec::new(),
         }
     }
 
     fn run(&mut self, ms: u64) {
         for _ in 0..ms {
             self.now += 1;
-            for (from, digest, outbound) in std::mem::take(&mut self.under_way) {
-                self.arrive(from, digest, outbound);
+            for (from, epoch, outbound) in std::mem::take(&mut self.in_transit) {
+                self.deliver(from, epoch, outbound);
             }
             let now = at(self.now);
             let mut sent = Vec::new();
@@ -191,47 +191,47 @@ impl Duel {
                 }
                 sent.push((id, proposer.epoch(), out));
             }
-            for (id, digest, out) in sent {
-                self.send(id, digest, out);
+            for (id, epoch, out) in sent {
+                self.send(id, epoch, out);
             }
         }
     }
 
-    fn send(&mut self, from: NodeId, digest: Option<EpochId>, out: Vec<Effect>) {
+    fn send(&mut self, from: NodeId, epoch: Option<EpochId>, out: Vec<Effect>) {
         for effect in out {
             if let Effect::Send(outbound) = effect {
-                self.under_way.push((from, digest, outbound));
+                self.in_transit.push((from, epoch, outbound));
             }
         }
     }
 
-    fn arrive(&mut self, from: NodeId, digest: Option<EpochId>, outbound: Outbound) {
+    fn deliver(&mut self, from: NodeId, epoch: Option<EpochId>, outbound: Outbound) {
         let now = at(self.now);
         match outbound {
             Outbound::Proposer(to, message) => {
                 let Some(proposer) = self.proposers.get_mut(&to.node()) else { return };
                 let mut out = Vec::new();
-                let input = Input::Received { from, epoch: digest, message };
+                let input = Input::Received { from, epoch, message };
                 proposer.step(now, input, &mut out);
                 proposer.flush(now, &mut out);
-                let digest = proposer.epoch();
-                self.send(to.node(), digest, out);
+                let epoch = proposer.epoch();
+                self.send(to.node(), epoch, out);
             }
             Outbound::Acceptor(to, message) => {
                 let (durable, _) = self.acceptors.get_mut(&to).unwrap();
-                let request = Request { from, epoch: digest, message };
-                let (next, answers) = durable.take().unwrap().turn([((), request)]).unwrap();
+                let request = Request { from, epoch, message };
+                let (next, replies) = durable.take().unwrap().turn([((), request)]).unwrap();
                 *durable = Some(next);
-                for ((), EpochReply { epoch, reply }) in answers {
-                    let answer = reply.to_sender(to, from, Role::Proposer);
-                    self.under_way.extend(answer.map(|answer| (to.node(), epoch, answer)));
+                for ((), EpochReply { epoch, reply }) in replies {
+                    let outbound = reply.to_sender(to, from, Role::Proposer);
+                    self.in_transit.extend(outbound.map(|outbound| (to.node(), epoch, outbound)));
                 }
             }
             Outbound::Witness(to, message) => {
                 let (durable, witness) = self.acceptors.get_mut(&to).unwrap();
                 let voter = durable.as_ref().unwrap().voter(u64::MAX);
-                let answer = witness.answer(now, (to, &voter), (from, digest), &message);
-                self.under_way.extend(answer.map(|answer| (to.node(), digest, answer)));
+                let outbound = witness.answer(now, (to, &voter), (from, epoch), &message);
+                self.in_transit.extend(outbound.map(|outbound| (to.node(), epoch, outbound)));
             }
             Outbound::Learner(..) | Outbound::Gateway(..) => {}
         }

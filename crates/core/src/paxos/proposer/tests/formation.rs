@@ -3,55 +3,58 @@
 use super::*;
 
 #[test]
-fn the_cluster_is_formed_only_when_every_acceptor_has_answered() {
+fn the_cluster_is_formed_only_when_every_acceptor_has_replied() {
     let mut lab = Lab::unformed();
     assert_eq!(
-        to_acceptors(&lab.pass(0)),
+        to_acceptors(&lab.advance(0)),
         ACCEPTORS.map(|id| (id, ToAcceptor::Identify { nonce: 0 }))
     );
-    assert_eq!(lab.tell(blank(4)), []);
-    assert_eq!(lab.tell(blank(5)), []);
+    assert_eq!(lab.receive(blank_identity(4)), []);
+    assert_eq!(lab.receive(blank_identity(5)), []);
     let form = ToAcceptor::Form { epoch: epoch() };
-    assert_eq!(to_acceptors(&lab.tell(blank(6))), ACCEPTORS.map(|id| (id, form.clone())));
-    lab.tell(joined(4));
-    lab.tell(joined(5));
+    assert_eq!(
+        to_acceptors(&lab.receive(blank_identity(6))),
+        ACCEPTORS.map(|id| (id, form.clone()))
+    );
+    lab.receive(joined_identity(4));
+    lab.receive(joined_identity(5));
     assert_eq!(lab.proposer.epoch(), None, "all acceptors must have stored the epoch");
-    let last = lab.tell(joined(6));
+    let last = lab.receive(joined_identity(6));
     assert_eq!(events(&last), [Event::EpochKnown { epoch: epoch().id() }]);
 }
 
 #[test]
 fn missing_acceptors_are_reported_once() {
     let mut lab = Lab::unformed();
-    lab.tell(blank(4));
+    lab.receive(blank_identity(4));
     let missing = vec![node(5), node(6)];
-    assert_eq!(events(&lab.pass(10 * RESEND)), [Event::FormationWaits { missing }]);
-    lab.tell(blank(5));
+    assert_eq!(events(&lab.advance(10 * RESEND)), [Event::FormationWaits { missing }]);
+    lab.receive(blank_identity(5));
     let missing = vec![node(6)];
-    assert_eq!(events(&lab.pass(10 * RESEND)), [Event::FormationWaits { missing }]);
-    assert_eq!(lab.prepared(), None);
+    assert_eq!(events(&lab.advance(10 * RESEND)), [Event::FormationWaits { missing }]);
+    assert_eq!(lab.prepared_ballot(), None);
 }
 
 #[test]
 fn a_proposer_finishes_the_formation_that_another_one_began() {
     let mut lab = Lab::unformed();
     let theirs = Identity { epoch: Some(other_epoch()), ..identity(5) };
-    lab.tell(blank(4));
-    lab.tell(ToProposer::Identity(theirs));
+    lab.receive(blank_identity(4));
+    lab.receive(ToProposer::Identity(theirs));
     let form = ToAcceptor::Form { epoch: other_epoch() };
-    assert_eq!(to_acceptors(&lab.tell(blank(6))), [(4, form.clone()), (6, form)]);
+    assert_eq!(to_acceptors(&lab.receive(blank_identity(6))), [(4, form.clone()), (6, form)]);
 }
 
 #[test]
-fn the_epoch_is_known_when_a_quorum_of_it_has_answered() {
+fn the_epoch_is_known_when_a_quorum_of_its_acceptors_has_replied() {
     let mut lab = Lab::unformed();
     // The proposer ignores acceptors of another cluster.
     let foreign = Epoch { cluster: "eleven".to_owned(), ..epoch() };
     let identity = Identity { epoch: Some(foreign), active: true, ..identity(4) };
-    lab.tell(ToProposer::Identity(identity));
-    lab.tell(active(6));
+    lab.receive(ToProposer::Identity(identity));
+    lab.receive(active_identity(6));
     assert_eq!(lab.proposer.epoch(), None, "a single acceptor may have been replaced long ago");
-    lab.tell(active(5));
+    lab.receive(active_identity(5));
     assert_eq!(lab.proposer.epoch(), Some(epoch().id()));
 }
 
@@ -59,23 +62,24 @@ fn the_epoch_is_known_when_a_quorum_of_it_has_answered() {
 fn no_cluster_is_formed_while_a_learner_may_know_an_older_one() {
     let mut lab = Lab::with(config(1));
     for id in ACCEPTORS {
-        assert_eq!(lab.tell(blank(id)), []);
+        assert_eq!(lab.receive(blank_identity(id)), []);
     }
     let missing = LEARNERS.map(node).to_vec();
-    assert_eq!(events(&lab.pass(10 * RESEND)), [Event::FormationWaits { missing }]);
+    assert_eq!(events(&lab.advance(10 * RESEND)), [Event::FormationWaits { missing }]);
     // A binary that does not understand the query cannot know any epoch after the first.
     lab.step(Input::Readable(node(7), FormatVersion::FIRST));
-    let told = lab.tell_from(8, ToProposer::Epoch(None));
+    let effects = lab.receive_from(8, ToProposer::Epoch(None));
     let form = ToAcceptor::Form { epoch: epoch() };
-    assert_eq!(to_acceptors(&told), ACCEPTORS.map(|id| (id, form.clone())));
+    assert_eq!(to_acceptors(&effects), ACCEPTORS.map(|id| (id, form.clone())));
     // Now learner 8 names an epoch whose acceptors are not in the file.
     let elsewhere = successor(&epoch(), &[20, 21, 22], 9);
-    lab.tell_from(8, ToProposer::Epoch(Some(elsewhere.clone())));
-    let asked: BTreeSet<u64> = to_acceptors(&lab.pass(2 * RESEND)).iter().map(|it| it.0).collect();
+    lab.receive_from(8, ToProposer::Epoch(Some(elsewhere.clone())));
+    let asked: BTreeSet<u64> =
+        to_acceptors(&lab.advance(2 * RESEND)).iter().map(|it| it.0).collect();
     assert_eq!(asked, BTreeSet::from([4, 5, 6, 20, 21, 22]));
     for id in [20, 21] {
         let epoch = Some(elsewhere.clone());
-        lab.tell(ToProposer::Identity(Identity { epoch, active: true, ..identity(id) }));
+        lab.receive(ToProposer::Identity(Identity { epoch, active: true, ..identity(id) }));
     }
     assert_eq!(lab.proposer.epoch(), Some(elsewhere.id()));
 }
@@ -89,22 +93,22 @@ fn a_cluster_begins_with_what_a_learner_has_restored() {
     };
     let mut lab = Lab::with(config(1));
     for id in ACCEPTORS {
-        lab.tell(blank(id));
+        lab.receive(blank_identity(id));
     }
-    lab.tell_from(7, ToProposer::Epoch(Some(restored(1))));
-    let unlike = lab.tell_from(8, ToProposer::Epoch(Some(restored(2))));
-    assert_eq!(events(&unlike), [Event::RestoredUnlike { learner: learner(8) }]);
-    assert_eq!(to_acceptors(&unlike), []);
+    lab.receive_from(7, ToProposer::Epoch(Some(restored(1))));
+    let conflict = lab.receive_from(8, ToProposer::Epoch(Some(restored(2))));
+    assert_eq!(events(&conflict), [Event::RestoredUnlike { learner: learner(8) }]);
+    assert_eq!(to_acceptors(&conflict), []);
     // The operator deletes the directory of learner 8.
     let formed = Epoch { limits, succession: restored(1).succession, ..epoch() };
-    let told = lab.tell_from(8, ToProposer::Epoch(None));
+    let effects = lab.receive_from(8, ToProposer::Epoch(None));
     let form = ToAcceptor::Form { epoch: formed.clone() };
-    assert_eq!(to_acceptors(&told), ACCEPTORS.map(|id| (id, form.clone())));
+    assert_eq!(to_acceptors(&effects), ACCEPTORS.map(|id| (id, form.clone())));
     let needs = Envelope::new(node(1), None, Message::Acceptor(form)).format();
     assert_eq!(needs, FormatVersion::SNAPSHOTS, "older binaries would leave the log out");
     for id in ACCEPTORS {
         let epoch = Some(formed.clone());
-        lab.tell(ToProposer::Identity(Identity { epoch, ..identity(id) }));
+        lab.receive(ToProposer::Identity(Identity { epoch, ..identity(id) }));
     }
     assert_eq!(lab.proposer.epoch(), Some(formed.id()));
 }
@@ -113,60 +117,60 @@ fn a_cluster_begins_with_what_a_learner_has_restored() {
 fn a_learner_that_joins_lets_only_a_restored_cluster_form() {
     let mut lab = Lab::with(config(1));
     for id in ACCEPTORS {
-        lab.tell(blank(id));
+        lab.receive(blank_identity(id));
     }
-    lab.tell_from(7, ToProposer::Epoch(None));
-    let told = lab.tell_from(8, ToProposer::Joins);
-    assert_eq!(told, [Effect::Event(Event::LearnerJoins { learner: learner(8) })]);
+    lab.receive_from(7, ToProposer::Epoch(None));
+    let effects = lab.receive_from(8, ToProposer::Joins);
+    assert_eq!(effects, [Effect::Event(Event::LearnerJoins { learner: learner(8) })]);
     let last = (slot(9), ballot(0, 1));
     let restored = Epoch::restored(CLUSTER.to_owned(), LIMITS, EpochDigest(1), last);
-    let told = lab.tell_from(7, ToProposer::Epoch(Some(restored)));
-    assert_eq!(to_acceptors(&told).len(), ACCEPTORS.len());
+    let effects = lab.receive_from(7, ToProposer::Epoch(Some(restored)));
+    assert_eq!(to_acceptors(&effects).len(), ACCEPTORS.len());
 }
 
 #[test]
 fn an_acceptor_of_another_cluster_is_ignored() {
     let mut lab = Lab::unformed();
     let foreign = Epoch { cluster: "eleven".to_owned(), ..epoch() };
-    lab.tell(ToProposer::Identity(Identity { epoch: Some(foreign), ..identity(4) }));
-    lab.tell(blank(5));
-    let told = lab.tell(blank(6));
-    assert_eq!(events(&told), [Event::FormationConflict { acceptor: acceptor(4) }]);
+    lab.receive(ToProposer::Identity(Identity { epoch: Some(foreign), ..identity(4) }));
+    lab.receive(blank_identity(5));
+    let effects = lab.receive(blank_identity(6));
+    assert_eq!(events(&effects), [Event::FormationConflict { acceptor: acceptor(4) }]);
 }
 
 #[test]
 fn acceptors_with_different_epochs_are_reported_and_not_used() {
     let mut lab = Lab::unformed();
-    lab.tell(joined(4));
-    lab.tell(blank(5));
-    let apart = Identity { epoch: Some(other_epoch()), ..identity(6) };
-    let told = lab.tell(ToProposer::Identity(apart.clone()));
-    assert_eq!(events(&told), [Event::FormationConflict { acceptor: acceptor(6) }]);
-    assert_eq!(events(&lab.tell(ToProposer::Identity(apart))), []);
+    lab.receive(joined_identity(4));
+    lab.receive(blank_identity(5));
+    let conflicting = Identity { epoch: Some(other_epoch()), ..identity(6) };
+    let effects = lab.receive(ToProposer::Identity(conflicting.clone()));
+    assert_eq!(events(&effects), [Event::FormationConflict { acceptor: acceptor(6) }]);
+    assert_eq!(events(&lab.receive(ToProposer::Identity(conflicting))), []);
     assert_eq!(lab.proposer.epoch(), None);
 }
 
 #[test]
-fn nobody_forms_a_cluster_with_an_acceptor_that_was_not_configured() {
+fn no_cluster_is_formed_with_an_acceptor_that_was_not_configured() {
     let mut lab = Lab::unformed();
     for id in [4, 5, 20] {
-        assert_eq!(lab.tell(blank(id)), []);
+        assert_eq!(lab.receive(blank_identity(id)), []);
     }
 }
 
 #[test]
 fn an_acceptor_with_a_new_directory_counts_as_missing() {
     let mut lab = Lab::following();
-    let stranger = Identity { storage: empty_directory(6), ..identity(6) };
-    let told = lab.tell(ToProposer::Identity(stranger.clone()));
-    assert_eq!(to_acceptors(&told), [(6, ToAcceptor::Form { epoch: epoch() })]);
-    assert_eq!(events(&told), [Event::NotMember { acceptor: acceptor(6) }]);
-    assert_eq!(lab.tell(ToProposer::Identity(stranger.clone())), []);
+    let wiped = Identity { storage: empty_directory(6), ..identity(6) };
+    let effects = lab.receive(ToProposer::Identity(wiped.clone()));
+    assert_eq!(to_acceptors(&effects), [(6, ToAcceptor::Form { epoch: epoch() })]);
+    assert_eq!(events(&effects), [Event::NotMember { acceptor: acceptor(6) }]);
+    assert_eq!(lab.receive(ToProposer::Identity(wiped.clone())), []);
     assert_eq!(lab.missing(), [6]);
     lab.link_down(6);
     lab.link_up(6);
-    assert_eq!(events(&lab.tell(ToProposer::Identity(stranger))).len(), 1);
-    lab.tell(active(6));
+    assert_eq!(events(&lab.receive(ToProposer::Identity(wiped))).len(), 1);
+    lab.receive(active_identity(6));
     assert_eq!(lab.missing(), [0; 0]);
 }
 
@@ -174,7 +178,7 @@ fn an_acceptor_with_a_new_directory_counts_as_missing() {
 fn an_acceptor_that_lost_its_directory_votes_again_after_a_while() {
     let mut lab = Lab::leading();
     let format = Some(FormatVersion::MEMBERS);
-    lab.tell(ToProposer::Delivered {
+    lab.receive(ToProposer::Delivered {
         learner: learner(7),
         slot: slot(1),
         format,
@@ -186,31 +190,31 @@ fn an_acceptor_that_lost_its_directory_votes_again_after_a_while() {
         replace_after: Some(after),
         ..config(1).settings
     }));
-    let stranger = |active| Identity { storage: empty_directory(6), active, ..identity(6) };
+    let wiped = |active| Identity { storage: empty_directory(6), active, ..identity(6) };
     let wait = |lab: &mut Lab, active, beats| {
         let mut seen = Vec::new();
         for _ in 0..beats {
-            seen.extend(events(&lab.pass(HEARTBEAT)));
+            seen.extend(events(&lab.advance(HEARTBEAT)));
             for id in [4, 5] {
-                lab.tell(heartbeat_ack(id, lab.ballot(), JournalPressure::default()));
+                lab.receive(heartbeat_ack(id, lab.ballot(), JournalPressure::default()));
             }
-            lab.tell(ToProposer::Identity(stranger(active)));
+            lab.receive(ToProposer::Identity(wiped(active)));
         }
         seen
     };
     let again = Event::Readmits { acceptor: acceptor(6) };
     assert!(!wait(&mut lab, false, 20).contains(&again), "the acceptor does not ask to vote");
-    lab.tell(active(6));
+    lab.receive(active_identity(6));
     assert!(!wait(&mut lab, true, 9).contains(&again), "its old directory was just seen");
     assert!(wait(&mut lab, true, 3).contains(&again));
     assert_eq!(lab.status().change.unwrap().members, Members::of(&epoch()));
 }
 
 #[test]
-fn an_acceptor_hears_what_it_answered_and_votes_again_if_it_has_forgotten() {
+fn an_acceptor_is_reminded_of_its_replies_and_readmitted_if_it_has_forgotten_them() {
     let mut lab = Lab::leading();
     let format = Some(FormatVersion::MEMBERS);
-    lab.tell(ToProposer::Delivered {
+    lab.receive(ToProposer::Delivered {
         learner: learner(7),
         slot: slot(1),
         format,
@@ -218,15 +222,15 @@ fn an_acceptor_hears_what_it_answered_and_votes_again_if_it_has_forgotten() {
         file: None,
     });
     let ballot = lab.ballot();
-    lab.tell(trimmed_promise(6, ballot, 0));
+    lab.receive(trimmed_promise(6, ballot, 0));
     let replace_after = Some(Duration::from_millis(HEARTBEAT));
     lab.step(Input::Settings(ProposerSettings { replace_after, ..config(1).settings }));
     lab.link_down(6);
     let remembered = ToAcceptor::Remembered { ballot, slot: Slot::ZERO };
     assert!(to_acceptors(&lab.link_up(6)).contains(&(6, remembered.clone())));
-    assert!(to_acceptors(&lab.tell(active(6))).contains(&(6, remembered)));
+    assert!(to_acceptors(&lab.receive(active_identity(6))).contains(&(6, remembered)));
     let outdated = ToProposer::Identity(Identity { active: true, ..identity(6) });
-    assert_eq!(events(&lab.tell(outdated)), [Event::NotMember { acceptor: acceptor(6) }]);
+    assert_eq!(events(&lab.receive(outdated)), [Event::NotMember { acceptor: acceptor(6) }]);
     let again = Event::Readmits { acceptor: acceptor(6) };
-    assert!(events(&lab.pass(2 * HEARTBEAT)).contains(&again));
+    assert!(events(&lab.advance(2 * HEARTBEAT)).contains(&again));
 }

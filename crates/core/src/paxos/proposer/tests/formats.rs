@@ -7,12 +7,15 @@ fn requests_to_the_keys_wait_until_all_nodes_can_read_them() {
     let mut lab = Lab::leading();
     lab.step(Input::Readable(node(7), FormatVersion::FIRST));
     let command = put(1, 11, "a", "1");
-    let told = lab.submit(6, std::slice::from_ref(&command));
-    assert_eq!(to_client(&told), [refused(6, vec![command.id], RejectReason::OldPrograms)]);
+    let effects = lab.submit(6, std::slice::from_ref(&command));
+    assert_eq!(
+        returned_to_gateway(&effects),
+        [refused(6, vec![command.id], RejectReason::OldPrograms)]
+    );
     for id in 1..=8 {
         lab.step(Input::Readable(node(id), FormatVersion::KEYS));
     }
-    assert_eq!(to_client(&lab.submit(7, &[command])), []);
+    assert_eq!(returned_to_gateway(&lab.submit(7, &[command])), []);
     assert_eq!(lab.proposals(), []);
 }
 
@@ -22,14 +25,14 @@ fn a_new_leader_lets_requests_to_the_keys_wait_until_it_knows_the_format_version
     let command = put(1, 11, "a", "1");
     lab.submit(6, std::slice::from_ref(&command));
     for id in ACCEPTORS {
-        lab.tell(trimmed_promise(id, lab.ballot(), 5));
+        lab.receive(trimmed_promise(id, lab.ballot(), 5));
     }
     // The first learner has lost its newest slots in a crash, and no other node has a link.
     for (id, number, format) in [(7, 0, FormatVersion::FIRST), (8, 5, FormatVersion::NEWEST)] {
         wait_for_links(&mut lab);
         assert_eq!(lab.proposals(), []);
         let (slot, format) = (slot(number), Some(format));
-        lab.tell(ToProposer::Delivered {
+        lab.receive(ToProposer::Delivered {
             learner: learner(id),
             slot,
             format,
@@ -39,16 +42,19 @@ fn a_new_leader_lets_requests_to_the_keys_wait_until_it_knows_the_format_version
     }
     // The command that begins the leader's term comes first.
     assert_eq!(lab.proposals()[1..], [(7, Batch::of(&[command]))]);
-    assert_eq!(to_client(&lab.seen), []);
+    assert_eq!(returned_to_gateway(&lab.seen), []);
 }
 
 #[test]
 fn the_first_leader_refuses_requests_to_the_keys_only_if_a_node_stays_away() {
     let mut lab = Lab::leading();
     let command = put(1, 11, "a", "1");
-    assert_eq!(to_client(&lab.submit(6, std::slice::from_ref(&command))), []);
+    assert_eq!(returned_to_gateway(&lab.submit(6, std::slice::from_ref(&command))), []);
     wait_for_links(&mut lab);
-    assert_eq!(to_client(&lab.seen), [refused(6, vec![command.id], RejectReason::OldPrograms)]);
+    assert_eq!(
+        returned_to_gateway(&lab.seen),
+        [refused(6, vec![command.id], RejectReason::OldPrograms)]
+    );
 }
 
 #[test]
@@ -61,7 +67,7 @@ fn the_first_request_to_the_keys_needs_no_second_attempt_and_no_timer() {
     lab.submit(6, std::slice::from_ref(&command));
     for (number, format) in [(0, FormatVersion::FIRST), (1, FormatVersion::KEYS)] {
         let (slot, format) = (slot(number), Some(format));
-        lab.tell(ToProposer::Delivered {
+        lab.receive(ToProposer::Delivered {
             learner: learner(7),
             slot,
             format,
@@ -74,7 +80,7 @@ fn the_first_request_to_the_keys_needs_no_second_attempt_and_no_timer() {
     let commands = proposals.iter().flat_map(|(_, batch)| batch.commands()).flatten();
     let raise = Operation::RaiseFormat { version: FormatVersion::KEYS };
     assert_eq!(commands.map(|it| it.operation).collect::<Vec<_>>(), [raise, command.operation]);
-    assert_eq!(to_client(&lab.seen), []);
+    assert_eq!(returned_to_gateway(&lab.seen), []);
 }
 
 #[test]
@@ -90,23 +96,23 @@ fn a_request_that_waits_for_its_format_version_is_returned_if_that_cannot_come()
         if reason == RejectReason::OldPrograms {
             lab.step(Input::Readable(node(7), FormatVersion::FIRST));
         } else {
-            lab.tell(ToProposer::Heartbeat { ballot: ballot(lab.ballot().round + 1, 2) });
+            lab.receive(ToProposer::Heartbeat { ballot: ballot(lab.ballot().round + 1, 2) });
         }
-        assert_eq!(to_client(&lab.seen), [refused(6, vec![command.id], reason)]);
+        assert_eq!(returned_to_gateway(&lab.seen), [refused(6, vec![command.id], reason)]);
     }
 }
 
 #[test]
-fn a_tick_gets_a_slot_of_its_own_and_no_answer() {
+fn a_tick_gets_a_slot_of_its_own_and_no_reply() {
     let tick = |number| {
         let tick = KeysRequest::Tick(Tick { after: 0, clock: 1, reading_us: number });
         let id = CommandId { session: SessionId::by_hand(1 << 64), sequence: Sequence(number) };
         submission(number, &[Command { id, ..request(1, 1, &tick) }])
     };
     let mut lab = Lab::leading();
-    assert_eq!(lab.tell_from(7, tick(1)), [], "the format version is not known yet");
+    assert_eq!(lab.receive_from(7, tick(1)), [], "the format version is not known yet");
     let format = Some(FormatVersion::KEYS);
-    lab.tell(ToProposer::Delivered {
+    lab.receive(ToProposer::Delivered {
         learner: learner(7),
         slot: slot(1),
         format,
@@ -114,8 +120,8 @@ fn a_tick_gets_a_slot_of_its_own_and_no_answer() {
         file: None,
     });
     lab.fill_window();
-    assert_eq!(lab.tell_from(7, tick(2)), []);
-    assert_eq!(lab.tell_from(8, tick(3)), [], "an equivalent tick is queued already");
+    assert_eq!(lab.receive_from(7, tick(2)), []);
+    assert_eq!(lab.receive_from(8, tick(3)), [], "an equivalent tick is queued already");
     lab.choose(1);
     lab.choose(2);
     let proposals = lab.proposals();
@@ -123,13 +129,13 @@ fn a_tick_gets_a_slot_of_its_own_and_no_answer() {
     let commands: Vec<Command> = batch.commands().flatten().collect();
     assert_eq!((commands.len(), commands[0].id.sequence), (1, Sequence(2)));
     let higher = ballot(lab.ballot().round + 1, 2);
-    let returned = to_client(&lab.tell(ToProposer::Heartbeat { ballot: higher }));
-    let ids = returned.iter().map(|told| {
-        let ToGateway::Abandoned { ids, .. } = told else { panic!("{told:?}") };
+    let returned = returned_to_gateway(&lab.receive(ToProposer::Heartbeat { ballot: higher }));
+    let ids = returned.iter().map(|message| {
+        let ToGateway::Abandoned { ids, .. } = message else { panic!("{message:?}") };
         ids.clone()
     });
     assert_eq!(ids.collect::<Vec<_>>().concat(), [command_id(1, 3), command_id(1, 4)]);
-    assert_eq!(lab.tell_from(7, tick(4)), [], "the proposer no longer leads");
+    assert_eq!(lab.receive_from(7, tick(4)), [], "the proposer no longer leads");
 }
 
 #[test]
@@ -139,7 +145,7 @@ fn a_leader_that_leads_again_repeats_a_format_version_that_was_not_chosen() {
         lab.step(Input::Readable(node(id), FormatVersion::NEWEST));
     }
     let format = Some(FormatVersion::FIRST);
-    lab.tell(ToProposer::Delivered {
+    lab.receive(ToProposer::Delivered {
         learner: learner(7),
         slot: slot(1),
         format,
@@ -151,14 +157,14 @@ fn a_leader_that_leads_again_repeats_a_format_version_that_was_not_chosen() {
         let commands = proposals.iter().flat_map(|(_, batch)| batch.commands()).flatten();
         commands.filter(|it| matches!(it.operation, Operation::RaiseFormat { .. })).count()
     };
-    lab.pass(2 * HEARTBEAT);
+    lab.advance(2 * HEARTBEAT);
     assert_eq!(raises(&lab), 1);
     // Another proposer has a higher ballot, and no acceptor has accepted the proposal.
     let higher = ballot(lab.ballot().round + 1, 2);
-    lab.tell(nack(4, higher, Refusal::Promised(higher)));
+    lab.receive(nack(4, higher, Refusal::Promised(higher)));
     lab.seen.clear();
-    lab.promised();
-    lab.pass(2 * HEARTBEAT);
+    lab.become_leader();
+    lab.advance(2 * HEARTBEAT);
     assert_eq!(raises(&lab), 1, "the version is proposed again");
 }
 
@@ -181,25 +187,25 @@ fn a_format_version_begins_when_all_nodes_can_read_it() {
         quota: None,
         file: None,
     };
-    lab.tell(in_force(first));
+    lab.receive(in_force(first));
     for id in 2..=8 {
         lab.step(Input::Readable(node(id), first));
         assert_eq!(lab.proposer.shared.next_format(), None, "node {id} cannot read it");
         lab.step(Input::Readable(node(id), newest));
     }
     assert_eq!(lab.proposer.shared.next_format(), Some(newest));
-    lab.pass(2 * HEARTBEAT);
+    lab.advance(2 * HEARTBEAT);
     let proposals = lab.proposals();
     let commands: Vec<_> = proposals.iter().flat_map(|(_, batch)| batch.commands()).collect();
     let [Ok(command)] = &commands[..] else { panic!("the version is proposed once, and alone") };
     assert_eq!(command.operation, Operation::RaiseFormat { version: newest });
-    lab.tell(in_force(newest));
+    lab.receive(in_force(newest));
     assert_eq!(lab.proposer.shared.next_format(), None);
 }
 
 /// Advances the clock beyond the time for which a new leader expects further links.
 fn wait_for_links(lab: &mut Lab) {
     for _ in 0..=LINKS_TIMEOUT.as_millis() / u128::from(HEARTBEAT) {
-        lab.pass_with_answers(HEARTBEAT);
+        lab.advance_with_acks(HEARTBEAT);
     }
 }

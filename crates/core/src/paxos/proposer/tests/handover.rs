@@ -3,11 +3,11 @@
 use super::*;
 
 #[test]
-fn an_idle_leader_that_leaves_resigns_to_the_witnesses_and_one_successor() {
+fn an_idle_leader_that_leaves_notifies_the_pre_vote_responders_and_one_successor() {
     let mut lab = Lab::leading();
     lab.link_down(2);
     let ballot = lab.ballot();
-    let told = lab.step(Input::Leave);
+    let effects = lab.step(Input::Leave);
     let mut expected: Vec<_> = ACCEPTORS
         .map(|id| Effect::Send(Outbound::Witness(acceptor(id), ToWitness::Resign { ballot })))
         .into();
@@ -16,26 +16,28 @@ fn an_idle_leader_that_leaves_resigns_to_the_witnesses_and_one_successor() {
     expected.push(Effect::Send(Outbound::Proposer(proposer(3), resign)));
     expected.push(Effect::Event(Event::SteppedDown { ballot, cause: StepDown::Resigned }));
     expected.push(Effect::Left);
-    assert_eq!(told, expected);
+    assert_eq!(effects, expected);
     assert_eq!(lab.proposer.deadline(), None);
 }
 
 #[test]
-fn a_busy_leader_finishes_what_it_has_and_takes_nothing_new() {
+fn a_busy_leader_that_leaves_finishes_its_commands_and_refuses_new_ones() {
     let mut lab = Lab::leading();
     lab.fill_window();
     lab.submit(50, &[write(1, 50, &["waits"])]);
     assert_eq!(lab.step(Input::Leave), []);
-    let told = lab.submit(51, &[write(1, 51, &["late"])]);
+    let effects = lab.submit(51, &[write(1, 51, &["late"])]);
     let reason = RejectReason::NotLeader { leader: None };
-    assert_eq!(to_client(&told), [refused(51, vec![command_id(1, 51)], reason)]);
+    assert_eq!(returned_to_gateway(&effects), [refused(51, vec![command_id(1, 51)], reason)]);
     for number in 1..=4 {
         lab.choose(number);
     }
     assert!(!lab.seen.contains(&Effect::Left));
     let last = lab.choose(5);
     assert_eq!(last.last(), Some(&Effect::Left));
-    assert!(!to_client(&lab.seen).iter().any(|it| matches!(it, ToGateway::Abandoned { .. })));
+    assert!(
+        !returned_to_gateway(&lab.seen).iter().any(|it| matches!(it, ToGateway::Abandoned { .. }))
+    );
 }
 
 #[test]
@@ -46,22 +48,22 @@ fn a_leader_drains_for_a_bounded_time() {
     lab.step(Input::Leave);
     for _ in 0..DRAIN / HEARTBEAT {
         for id in ACCEPTORS {
-            lab.tell(heartbeat_ack(id, lab.ballot(), JournalPressure::default()));
+            lab.receive(heartbeat_ack(id, lab.ballot(), JournalPressure::default()));
         }
-        lab.pass(HEARTBEAT);
+        lab.advance(HEARTBEAT);
     }
     assert_eq!(lab.seen.last(), Some(&Effect::Left));
-    let told = to_client(&lab.seen);
-    let abandoned = told.iter().filter(|it| matches!(it, ToGateway::Abandoned { .. })).count();
-    assert_eq!(abandoned, WINDOW);
-    assert!(matches!(told.last(), Some(ToGateway::Refused { number: 50, .. })));
+    let effects = returned_to_gateway(&lab.seen);
+    let abandoned = effects.iter().filter(|it| matches!(it, ToGateway::Abandoned { .. })).count();
+    assert_eq!(abandoned, WINDOW_SLOTS);
+    assert!(matches!(effects.last(), Some(ToGateway::Refused { number: 50, .. })));
 }
 
 #[test]
 fn a_follower_stops_at_once() {
     let mut lab = Lab::following();
     assert_eq!(lab.step(Input::Leave), [Effect::Left]);
-    assert_eq!(lab.pass(10 * TIMEOUT), []);
+    assert_eq!(lab.advance(10 * TIMEOUT), []);
 }
 
 #[test]
@@ -79,14 +81,14 @@ fn a_leader_hands_over_to_the_named_proposer_after_its_slots_and_runs_on() {
     assert_eq!(lab.proposer.hand_over(now, ProposerId(node(2))), Err(Busy));
     let late = write(1, 2, &["b"]);
     let reason = RejectReason::NotLeader { leader: None };
-    let told = lab.submit(2, std::slice::from_ref(&late));
-    assert_eq!(to_client(&told), [refused(2, vec![late.id], reason)]);
+    let effects = lab.submit(2, std::slice::from_ref(&late));
+    assert_eq!(returned_to_gateway(&effects), [refused(2, vec![late.id], reason)]);
     assert!(lab.status().is_leader);
     lab.choose(1);
     let resign = Outbound::Proposer(ProposerId(node(3)), ToProposer::Resign { ballot });
     assert!(lab.seen.contains(&Effect::Send(resign)) && !lab.seen.contains(&Effect::Left));
-    assert_eq!(lab.pass(TIMEOUT - 1), []);
-    assert!(events(&lab.pass(TIMEOUT)).contains(&Event::Asks), "the successor may have died");
+    assert_eq!(lab.advance(TIMEOUT - 1), []);
+    assert!(events(&lab.advance(TIMEOUT)).contains(&Event::Asks), "the successor may have died");
 }
 
 #[test]
@@ -95,7 +97,7 @@ fn a_leader_that_is_replaced_while_it_stops_stops_at_once() {
     lab.fill_window();
     assert_eq!(lab.step(Input::Leave), []);
     let higher = Ballot { round: lab.ballot().round + 1, ..ballot(5, 2) };
-    let told = lab.tell(nack_slot(4, lab.ballot(), 1, Refusal::Promised(higher)));
-    assert!(told.contains(&Effect::Left));
-    assert_eq!(lab.pass(10 * TIMEOUT), []);
+    let effects = lab.receive(nack_slot(4, lab.ballot(), 1, Refusal::Promised(higher)));
+    assert!(effects.contains(&Effect::Left));
+    assert_eq!(lab.advance(10 * TIMEOUT), []);
 }

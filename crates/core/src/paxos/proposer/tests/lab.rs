@@ -33,7 +33,7 @@ impl Lab {
     pub(super) fn unformed() -> Self {
         let mut lab = Self::with(config(1));
         for id in LEARNERS {
-            lab.tell_from(id, ToProposer::Epoch(None));
+            lab.receive_from(id, ToProposer::Epoch(None));
         }
         lab
     }
@@ -45,7 +45,7 @@ impl Lab {
             lab.link_up(id);
         }
         for id in ACCEPTORS {
-            lab.tell(active(id));
+            lab.receive(active_identity(id));
         }
         lab.seen.clear();
         lab
@@ -54,15 +54,15 @@ impl Lab {
     /// Returns a proposer that has won a pre-vote and has begun phase 1.
     pub(super) fn preparing() -> Self {
         let mut lab = Self::following();
-        let nonce = lab.asks();
-        lab.unled(nonce);
+        let nonce = lab.await_pre_vote();
+        lab.report_no_leader(nonce);
         lab
     }
 
     /// Returns the leader of a cluster in which nothing was accepted before.
     pub(super) fn leading() -> Self {
         let mut lab = Self::following();
-        lab.promised();
+        lab.become_leader();
         lab
     }
 
@@ -77,16 +77,16 @@ impl Lab {
     }
 
     /// Delivers a message of the first epoch whose sender does not matter, or is the gateway.
-    pub(super) fn tell(&mut self, message: ToProposer) -> Vec<Effect> {
-        self.tell_under(epoch().id(), message)
+    pub(super) fn receive(&mut self, message: ToProposer) -> Vec<Effect> {
+        self.receive_in_epoch(epoch().id(), message)
     }
 
-    pub(super) fn tell_under(&mut self, digest: EpochId, message: ToProposer) -> Vec<Effect> {
-        self.step(Input::Received { from: node(GATEWAY), epoch: Some(digest), message })
+    pub(super) fn receive_in_epoch(&mut self, epoch: EpochId, message: ToProposer) -> Vec<Effect> {
+        self.step(Input::Received { from: node(GATEWAY), epoch: Some(epoch), message })
     }
 
     /// Delivers a message from the node `id`, in the proposer's current epoch.
-    pub(super) fn tell_from(&mut self, id: u64, message: ToProposer) -> Vec<Effect> {
+    pub(super) fn receive_from(&mut self, id: u64, message: ToProposer) -> Vec<Effect> {
         let epoch = self.proposer.epoch();
         self.step(Input::Received { from: node(id), epoch, message })
     }
@@ -100,7 +100,7 @@ impl Lab {
     }
 
     /// Advances the clock by `ms` milliseconds, and runs every timer that becomes due.
-    pub(super) fn pass(&mut self, ms: u64) -> Vec<Effect> {
+    pub(super) fn advance(&mut self, ms: u64) -> Vec<Effect> {
         let until = self.now + ms;
         let mut out = Vec::new();
         while self.now <= until {
@@ -116,27 +116,27 @@ impl Lab {
     }
 
     /// Advances the clock by `ms` milliseconds, while all acceptors reply to the heartbeats.
-    pub(super) fn pass_with_answers(&mut self, ms: u64) {
+    pub(super) fn advance_with_acks(&mut self, ms: u64) {
         for _ in 0..2 {
-            self.pass(ms / 2);
+            self.advance(ms / 2);
             for id in ACCEPTORS {
-                self.tell(heartbeat_ack(id, self.ballot(), JournalPressure::default()));
+                self.receive(heartbeat_ack(id, self.ballot(), JournalPressure::default()));
             }
         }
     }
 
     /// Returns whether the leader steps down when a learner asks it to decide the slot `number`.
-    pub(super) fn is_deposed_for(&mut self, number: u64) -> bool {
+    pub(super) fn steps_down_for_slot(&mut self, number: u64) -> bool {
         assert!(self.status().is_leader);
         let (from_slot, through) = (slot(number), slot(number));
-        self.tell_from(7, ToProposer::ResolveSlots { from_slot, through });
+        self.receive_from(7, ToProposer::ResolveSlots { from_slot, through });
         !self.status().is_leader
     }
 
     /// Advances the clock until the proposer begins a pre-vote. Returns the nonce of that pre-vote.
-    pub(super) fn asks(&mut self) -> u64 {
+    pub(super) fn await_pre_vote(&mut self) -> u64 {
         for _ in 0..20 * TIMEOUT {
-            let out = self.pass(1);
+            let out = self.advance(1);
             let nonce = out.iter().find_map(|effect| {
                 if let Effect::Send(Outbound::Witness(_, ToWitness::IsLeaderAlive { nonce })) =
                     effect
@@ -154,30 +154,30 @@ impl Lab {
     }
 
     /// Lets a quorum reply to the pre-vote with `nonce` that there is no leader.
-    pub(super) fn unled(&mut self, nonce: u64) -> Vec<Effect> {
-        self.tell(led(4, nonce, false));
-        self.tell(led(5, nonce, false))
+    pub(super) fn report_no_leader(&mut self, nonce: u64) -> Vec<Effect> {
+        self.receive(pre_vote_reply(4, nonce, false));
+        self.receive(pre_vote_reply(5, nonce, false))
     }
 
     /// Makes the proposer the leader, with promises that report no votes.
-    pub(super) fn promised(&mut self) {
+    pub(super) fn become_leader(&mut self) {
         if !self.status().in_election {
-            let nonce = self.asks();
-            self.unled(nonce);
+            let nonce = self.await_pre_vote();
+            self.report_no_leader(nonce);
         }
         for id in [4, 5] {
-            self.tell(self.promise(id, &[]));
+            self.receive(self.promise(id, &[]));
         }
         assert!(self.status().is_leader);
     }
 
     /// Returns the ballot of the newest phase 1, if there was one.
-    pub(super) fn prepared(&self) -> Option<Ballot> {
-        self.prepares().map(|(ballot, _)| ballot)
+    pub(super) fn prepared_ballot(&self) -> Option<Ballot> {
+        self.last_prepare().map(|(ballot, _)| ballot)
     }
 
     /// Returns the ballot and the first slot of the newest phase 1, if there was one.
-    pub(super) fn prepares(&self) -> Option<(Ballot, Slot)> {
+    pub(super) fn last_prepare(&self) -> Option<(Ballot, Slot)> {
         events(&self.seen).into_iter().rev().find_map(|event| {
             if let Event::Prepares { ballot, from_slot } = event {
                 Some((ballot, from_slot))
@@ -190,13 +190,13 @@ impl Lab {
     /// Returns the complete promise of acceptor `id` for the newest phase 1. Each of the `votes` is
     /// a slot, a ballot and a value.
     pub(super) fn promise(&self, id: u64, votes: &[(u64, Ballot, &str)]) -> ToProposer {
-        let (ballot, from_slot) = self.prepares().unwrap();
-        page(id, ballot, from_slot.get(), votes, None)
+        let (ballot, from_slot) = self.last_prepare().unwrap();
+        promise_page(id, ballot, from_slot.get(), votes, None)
     }
 
     /// Returns the ballot of the newest phase 1, which must exist.
     pub(super) fn ballot(&self) -> Ballot {
-        self.prepared().unwrap()
+        self.prepared_ballot().unwrap()
     }
 
     pub(super) fn status(&self) -> ProposerStatus {
@@ -210,7 +210,7 @@ impl Lab {
 
     /// Delivers the gateway's message with this `number`.
     pub(super) fn submit(&mut self, number: u64, commands: &[Command]) -> Vec<Effect> {
-        self.tell(submission(number, commands))
+        self.receive(submission(number, commands))
     }
 
     /// Fills the window. Each slot contains one write.
@@ -218,12 +218,12 @@ impl Lab {
         for number in 1..=4 {
             self.submit(number, &[write(1, number, &["a"])]);
         }
-        assert_eq!(self.status().in_flight, WINDOW);
+        assert_eq!(self.status().in_flight, WINDOW_SLOTS);
     }
 
     /// Returns the slots and batches that were proposed with the newest ballot, in order.
     pub(super) fn proposals(&self) -> Vec<(u64, Batch)> {
-        let newest = self.prepared();
+        let newest = self.prepared_ballot();
         let proposed = |effect: &Effect| {
             if let Effect::Send(Outbound::Learner(to, ToLearner::Proposed(it))) = effect
                 && *to == learner(7)
@@ -246,8 +246,8 @@ impl Lab {
 
     /// Lets acceptors 4 and 5 vote for the proposal in the slot `number`, which chooses it.
     pub(super) fn choose(&mut self, number: u64) -> Vec<Effect> {
-        self.tell(ToProposer::Vote(self.vote(4, number)));
-        self.tell(ToProposer::Vote(self.vote(5, number)))
+        self.receive(ToProposer::Vote(self.vote(4, number)));
+        self.receive(ToProposer::Vote(self.vote(5, number)))
     }
 }
 
@@ -265,15 +265,15 @@ pub(super) fn config(id: u64) -> ProposerConfig {
             timeout: Duration::from_millis(TIMEOUT),
             resend: Duration::from_millis(RESEND),
             drain: Duration::from_millis(DRAIN),
-            window_slots: WINDOW,
+            window_slots: WINDOW_SLOTS,
             spare_delay: Duration::ZERO,
             batch_bytes_min: 1,
             batch_bytes_max: BATCH_BYTES,
             batch_commands_max: BATCH_COMMANDS,
-            queue_commands_max: QUEUE,
+            queue_commands_max: QUEUE_COMMANDS,
             queue_bytes_max: 10_000,
             replace_after: None,
-            fill_slots_max: FILL,
+            fill_slots_max: FILL_SLOTS,
             format_max: FormatVersion::NEWEST,
         },
     }

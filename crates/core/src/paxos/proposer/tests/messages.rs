@@ -13,22 +13,22 @@ pub(super) fn identity(id: u64) -> Identity {
 }
 
 /// Returns the identity of an acceptor that has not joined an epoch.
-pub(super) fn blank(id: u64) -> ToProposer {
+pub(super) fn blank_identity(id: u64) -> ToProposer {
     ToProposer::Identity(identity(id))
 }
 
 /// Returns the identity of an acceptor that has joined the first epoch.
-pub(super) fn joined(id: u64) -> ToProposer {
+pub(super) fn joined_identity(id: u64) -> ToProposer {
     ToProposer::Identity(Identity { epoch: Some(epoch()), ..identity(id) })
 }
 
 /// Returns the identity of an acceptor that knows that the first epoch is in force.
-pub(super) fn active(id: u64) -> ToProposer {
+pub(super) fn active_identity(id: u64) -> ToProposer {
     ToProposer::Identity(Identity { epoch: Some(epoch()), active: true, ..identity(id) })
 }
 
 /// Returns the reply of acceptor `id` to a pre-vote. `led` says whether it hears a leader.
-pub(super) fn led(id: u64, nonce: u64, led: bool) -> ToProposer {
+pub(super) fn pre_vote_reply(id: u64, nonce: u64, led: bool) -> ToProposer {
     ToProposer::LeaderAlive { acceptor: acceptor(id), nonce, led, promised: None }
 }
 
@@ -45,13 +45,13 @@ pub(super) fn heartbeat_ack(id: u64, ballot: Ballot, pressure: JournalPressure) 
 }
 
 /// Returns a ballot of an earlier leader.
-pub(super) fn ballot_of_old() -> Ballot {
+pub(super) fn earlier_ballot() -> Ballot {
     ballot(5, 2)
 }
 
 /// Returns the page of a promise that begins at the slot `from`. Each of the `votes` is a slot, a
 /// ballot and a value. `next` is where the next page begins, if there is one.
-pub(super) fn page(
+pub(super) fn promise_page(
     id: u64,
     ballot: Ballot,
     from: u64,
@@ -96,12 +96,12 @@ pub(super) fn submission(number: u64, commands: &[Command]) -> ToProposer {
     ToProposer::Submit { session, number, commands }
 }
 
-pub(super) fn refused(number: u64, names: Vec<CommandId>, reason: RejectReason) -> ToGateway {
-    ToGateway::Refused { proposer: proposer(1), number, ids: names, reason }
+pub(super) fn refused(number: u64, ids: Vec<CommandId>, reason: RejectReason) -> ToGateway {
+    ToGateway::Refused { proposer: proposer(1), number, ids, reason }
 }
 
-pub(super) fn abandoned(number: u64, names: Vec<CommandId>, reason: RejectReason) -> ToGateway {
-    ToGateway::Abandoned { proposer: proposer(1), number, ids: names, reason }
+pub(super) fn abandoned(number: u64, ids: Vec<CommandId>, reason: RejectReason) -> ToGateway {
+    ToGateway::Abandoned { proposer: proposer(1), number, ids, reason }
 }
 
 pub(super) fn events(effects: &[Effect]) -> Vec<Event> {
@@ -132,7 +132,7 @@ pub(super) fn accepts(effects: &[Effect]) -> Vec<(u64, u64)> {
 }
 
 /// Returns the learner that must count the votes, according to the accept request.
-pub(super) fn counting(accept: &ToAcceptor) -> Option<LearnerId> {
+pub(super) fn counting_learner(accept: &ToAcceptor) -> Option<LearnerId> {
     let ToAcceptor::Accept { learner, .. } = accept else { panic!("an accept") };
     *learner
 }
@@ -149,7 +149,7 @@ pub(super) fn to_learners(effects: &[Effect]) -> Vec<(u64, ToLearner)> {
 }
 
 /// Returns the learner, the slot and the ballot of each `Chosen` message.
-pub(super) fn told_chosen(effects: &[Effect]) -> Vec<(u64, Slot, Ballot)> {
+pub(super) fn chosen_notices(effects: &[Effect]) -> Vec<(u64, Slot, Ballot)> {
     let chosen = |(to, message)| {
         let ToLearner::Chosen(Accepted { slot, ballot, .. }) = message else { return None };
         Some((to, slot, ballot))
@@ -158,7 +158,7 @@ pub(super) fn told_chosen(effects: &[Effect]) -> Vec<(u64, Slot, Ballot)> {
 }
 
 /// Returns the messages with which the proposer returns commands to the gateway.
-pub(super) fn to_client(effects: &[Effect]) -> Vec<ToGateway> {
+pub(super) fn returned_to_gateway(effects: &[Effect]) -> Vec<ToGateway> {
     let sent = |effect: &Effect| {
         if let Effect::Send(Outbound::Gateway(
             _,

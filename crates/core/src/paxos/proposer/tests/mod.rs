@@ -50,10 +50,10 @@ const HEARTBEAT: u64 = 50;
 const TIMEOUT: u64 = 300;
 const RESEND: u64 = 100;
 const DRAIN: u64 = 1_000;
-const WINDOW: usize = 4;
+const WINDOW_SLOTS: usize = 4;
 const BATCH_COMMANDS: usize = 3;
 const BATCH_BYTES: usize = 400;
-const QUEUE: usize = 10;
-const FILL: u64 = 5;
+const QUEUE_COMMANDS: usize = 10;
+const FILL_SLOTS: u64 = 5;
 /// The time of day at which each test starts.
 const CLOCK: u64 = 1_000_000;

@@ -19,21 +19,21 @@ fn one_learner_counts_the_votes_and_the_leader_tells_the_others() {
     assert_eq!(to_acceptors(&sent), ACCEPTORS.map(|id| (id, accept.clone())));
     let value = Accepted { slot, ballot, batch };
     assert_eq!(to_learners(&sent), [(7, ToLearner::Proposed(value.clone()))]);
-    let first = lab.tell(ToProposer::Vote(lab.vote(4, 1)));
+    let first = lab.receive(ToProposer::Vote(lab.vote(4, 1)));
     assert_eq!(to_learners(&first), []);
-    let second = lab.tell(ToProposer::Vote(lab.vote(6, 1)));
+    let second = lab.receive(ToProposer::Vote(lab.vote(6, 1)));
     assert_eq!(to_learners(&second), [(8, ToLearner::Chosen(value))]);
 }
 
 #[test]
-fn learners_of_the_epoch_count_before_others() {
+fn learners_of_the_epoch_are_preferred_for_counting_the_votes() {
     let mut lab = Lab::leading();
     let with = |ids: &[u64]| {
         let learners = ids.iter().copied().map(learner).collect();
         Input::Peers(Peers { learners, ..Peers::default() })
     };
     let named = |sent: &[Effect]| -> BTreeSet<_> {
-        to_acceptors(sent).iter().map(|(_, accept)| counting(accept)).collect()
+        to_acceptors(sent).iter().map(|(_, accept)| counting_learner(accept)).collect()
     };
     lab.step(Input::LinkUp(node(2)));
     lab.step(with(&[2, 7, 8]));
@@ -51,7 +51,7 @@ fn while_a_learner_cannot_be_reached_all_learners_count() {
     let mut lab = Lab::leading();
     lab.link_down(8);
     let sent = lab.submit(1, &[write(1, 1, &["a"])]);
-    assert!(to_acceptors(&sent).into_iter().all(|(_, it)| counting(&it).is_none()));
+    assert!(to_acceptors(&sent).into_iter().all(|(_, it)| counting_learner(&it).is_none()));
     assert_eq!(to_learners(&sent).len(), LEARNERS.len());
     assert_eq!(to_learners(&lab.choose(1)), []);
 }
@@ -61,16 +61,19 @@ fn a_slot_is_chosen_by_votes_of_distinct_acceptors_for_this_ballot_and_value() {
     let mut lab = Lab::leading();
     lab.submit(1, &[write(1, 1, &["a"])]);
     let right = lab.vote(4, 1);
-    lab.tell(ToProposer::Vote(right));
-    lab.tell(ToProposer::Vote(right));
+    lab.receive(ToProposer::Vote(right));
+    lab.receive(ToProposer::Vote(right));
     let digest = batch("another").digest();
-    lab.tell(ToProposer::Vote(Vote { acceptor: acceptor(5), digest, ..right }));
+    lab.receive(ToProposer::Vote(Vote { acceptor: acceptor(5), digest, ..right }));
     let ballot = ballot(5, 1);
-    lab.tell(ToProposer::Vote(Vote { acceptor: acceptor(5), ballot, ..right }));
-    lab.tell(ToProposer::Vote(Vote { acceptor: acceptor(20), ..right }));
-    lab.tell_under(other_epoch().id(), ToProposer::Vote(Vote { acceptor: acceptor(5), ..right }));
+    lab.receive(ToProposer::Vote(Vote { acceptor: acceptor(5), ballot, ..right }));
+    lab.receive(ToProposer::Vote(Vote { acceptor: acceptor(20), ..right }));
+    lab.receive_in_epoch(
+        other_epoch().id(),
+        ToProposer::Vote(Vote { acceptor: acceptor(5), ..right }),
+    );
     assert_eq!((lab.status().in_flight, lab.status().first_unchosen), (1, slot(1)));
-    let chosen = lab.tell(ToProposer::Vote(lab.vote(5, 1)));
+    let chosen = lab.receive(ToProposer::Vote(lab.vote(5, 1)));
     assert_eq!(events(&chosen), [Event::Chosen { ballot: lab.ballot(), slot: slot(1) }]);
     assert_eq!((lab.status().in_flight, lab.status().first_unchosen), (0, slot(2)));
 }
@@ -90,8 +93,8 @@ fn one_unreachable_acceptor_costs_nothing() {
 fn an_accept_is_sent_again_to_those_who_have_not_voted() {
     let mut lab = Lab::leading();
     lab.submit(1, &[write(1, 1, &["a"])]);
-    lab.tell(ToProposer::Vote(lab.vote(5, 1)));
-    let again = lab.pass(RESEND + HEARTBEAT);
+    lab.receive(ToProposer::Vote(lab.vote(5, 1)));
+    let again = lab.advance(RESEND + HEARTBEAT);
     assert_eq!(to_acceptors(&again).into_iter().map(|it| it.0).collect::<Vec<_>>(), [4, 6]);
     let link_up: Vec<_> = to_acceptors(&lab.link_up(6));
     assert!(matches!(
@@ -108,10 +111,10 @@ fn proposals_are_sent_again_less_and_less_often() {
     lab.submit(1, &[write(1, 1, &["a"])]);
     let mut copies = 0;
     for _ in 0..40 {
-        copies += to_acceptors(&lab.pass(HEARTBEAT)).len();
+        copies += to_acceptors(&lab.advance(HEARTBEAT)).len();
         for id in ACCEPTORS {
             let pressure = JournalPressure::default();
-            lab.tell(heartbeat_ack(id, lab.ballot(), pressure));
+            lab.receive(heartbeat_ack(id, lab.ballot(), pressure));
         }
     }
     // The leader resends after 100, 300, 700 and 1500 ms, not every 100 ms.
@@ -125,24 +128,24 @@ fn a_slot_stays_in_flight_although_one_learner_has_delivered_it() {
     lab.submit(50, &[write(1, 50, &["waits"])]);
     // The learner that has delivered the slots may be gone when another learner needs them, and a
     // quorum may not have them at one ballot.
-    let told = lab.tell(ToProposer::Delivered {
+    let effects = lab.receive(ToProposer::Delivered {
         learner: learner(7),
         slot: slot(3),
         format: None,
         quota: None,
         file: None,
     });
-    assert!(!events(&told).iter().any(|it| matches!(it, Event::Proposed { .. })));
+    assert!(!events(&effects).iter().any(|it| matches!(it, Event::Proposed { .. })));
     assert_eq!(lab.status().first_unchosen, slot(1));
     lab.choose(1);
     assert_eq!(lab.status().first_unchosen, slot(2));
 }
 
 #[test]
-fn a_slot_that_an_acceptor_has_trimmed_is_settled() {
+fn a_slot_that_an_acceptor_has_trimmed_counts_as_chosen() {
     let mut lab = Lab::leading();
     lab.fill_window();
-    lab.tell(nack_slot(4, lab.ballot(), 2, Refusal::Trimmed(slot(2))));
+    lab.receive(nack_slot(4, lab.ballot(), 2, Refusal::Trimmed(slot(2))));
     assert_eq!(lab.status().first_unchosen, slot(3));
     assert!(lab.status().is_leader);
 }
@@ -150,7 +153,7 @@ fn a_slot_that_an_acceptor_has_trimmed_is_settled() {
 #[test]
 fn a_leader_sends_heartbeats_to_everyone() {
     let mut lab = Lab::leading();
-    let beat = lab.pass(HEARTBEAT);
+    let beat = lab.advance(HEARTBEAT);
     let ballot = lab.ballot();
     let mut expected = BTreeSet::new();
     for effect in &beat {

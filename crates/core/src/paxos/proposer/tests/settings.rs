@@ -5,46 +5,49 @@ use super::*;
 #[test]
 fn a_shorter_timeout_does_not_replace_a_healthy_leader() {
     let mut lab = Lab::leading();
-    lab.step(Input::Settings(slow()));
+    lab.step(Input::Settings(slow_settings()));
     // With the old timeout, the acceptors still have a lot of time to reply.
-    lab.pass(1_000);
+    lab.advance(1_000);
     lab.step(Input::Settings(config(1).settings));
-    let told = lab.pass(HEARTBEAT);
-    assert!(told.iter().any(|it| matches!(it, Effect::Send(Outbound::Witness(..)))), "{told:?}");
-    lab.pass(TIMEOUT - HEARTBEAT);
+    let effects = lab.advance(HEARTBEAT);
+    assert!(
+        effects.iter().any(|it| matches!(it, Effect::Send(Outbound::Witness(..)))),
+        "{effects:?}"
+    );
+    lab.advance(TIMEOUT - HEARTBEAT);
     assert!(lab.status().is_leader);
-    lab.pass(2 * HEARTBEAT);
+    lab.advance(2 * HEARTBEAT);
     assert!(!lab.status().is_leader, "under the new timeout, no acceptor has replied");
 }
 
 #[test]
 fn a_follower_waits_for_exactly_its_new_timeout() {
     let mut lab = Lab::following();
-    lab.step(Input::Settings(slow()));
-    lab.tell(ToProposer::Heartbeat { ballot: ballot(5, 2) });
-    lab.pass(1_000);
+    lab.step(Input::Settings(slow_settings()));
+    lab.receive(ToProposer::Heartbeat { ballot: ballot(5, 2) });
+    lab.advance(1_000);
     lab.step(Input::Settings(config(1).settings));
-    let told_at = lab.now;
-    assert_eq!(events(&lab.pass(TIMEOUT)), []);
-    lab.asks();
-    assert!(lab.now - told_at <= TIMEOUT * 3 / 2 + 1, "{}", lab.now - told_at);
+    let changed_at = lab.now;
+    assert_eq!(events(&lab.advance(TIMEOUT)), []);
+    lab.await_pre_vote();
+    assert!(lab.now - changed_at <= TIMEOUT * 3 / 2 + 1, "{}", lab.now - changed_at);
 }
 
 #[test]
 fn formation_and_phase_1_use_the_new_settings() {
     let mut lab = Lab::unformed();
-    lab.step(Input::Settings(slow()));
-    assert!(!to_acceptors(&lab.pass(0)).is_empty());
+    lab.step(Input::Settings(slow_settings()));
+    assert!(!to_acceptors(&lab.advance(0)).is_empty());
     lab.step(Input::Settings(config(1).settings));
-    assert!(!to_acceptors(&lab.pass(RESEND)).is_empty(), "asked again");
+    assert!(!to_acceptors(&lab.advance(RESEND)).is_empty(), "asked again");
     let mut lab = Lab::following();
-    lab.step(Input::Settings(slow()));
-    lab.tell(ToProposer::Resign { ballot: ballot(5, 2) });
-    assert_eq!(to_acceptors(&lab.pass(1_000)), []);
+    lab.step(Input::Settings(slow_settings()));
+    lab.receive(ToProposer::Resign { ballot: ballot(5, 2) });
+    assert_eq!(to_acceptors(&lab.advance(1_000)), []);
     lab.step(Input::Settings(config(1).settings));
-    assert!(!to_acceptors(&lab.pass(RESEND)).is_empty(), "asked again");
+    assert!(!to_acceptors(&lab.advance(RESEND)).is_empty(), "asked again");
     assert!(lab.status().in_election);
-    lab.pass(TIMEOUT * 5 - RESEND);
+    lab.advance(TIMEOUT * 5 - RESEND);
     assert!(!lab.status().in_election, "given up");
 }
 
@@ -57,15 +60,15 @@ fn a_smaller_queue_keeps_its_commands_and_a_larger_window_proposes_them() {
     let narrow = ProposerSettings { queue_commands_max: 3, ..config(1).settings };
     lab.step(Input::Settings(narrow));
     assert_eq!(lab.status().queued, 6);
-    let told = to_client(&lab.submit(6, &[write(1, 11, &["c"])]));
-    assert_eq!(told, [refused(6, vec![command_id(1, 11)], RejectReason::Busy)]);
-    let wide = ProposerSettings { window_slots: WINDOW + 2, ..config(1).settings };
+    let effects = returned_to_gateway(&lab.submit(6, &[write(1, 11, &["c"])]));
+    assert_eq!(effects, [refused(6, vec![command_id(1, 11)], RejectReason::Busy)]);
+    let wide = ProposerSettings { window_slots: WINDOW_SLOTS + 2, ..config(1).settings };
     lab.step(Input::Settings(wide));
-    assert_eq!((lab.status().queued, lab.status().in_flight), (0, WINDOW + 2));
+    assert_eq!((lab.status().queued, lab.status().in_flight), (0, WINDOW_SLOTS + 2));
 }
 
 /// Returns the settings of a leader that rarely sends heartbeats.
-fn slow() -> ProposerSettings {
+fn slow_settings() -> ProposerSettings {
     let seconds = Duration::from_secs;
     let heartbeat = seconds(20);
     let timeout = seconds(60);

@@ -3,17 +3,17 @@
 use super::*;
 
 #[test]
-fn with_full_journals_it_refuses_commands_and_names_the_learner() {
+fn with_full_journals_the_leader_refuses_commands_and_names_the_lagging_learner() {
     let mut lab = Lab::leading();
     let full = JournalPressure { full: true, lagging: [learner(8)].into() };
-    lab.tell(heartbeat_ack(4, lab.ballot(), full.clone()));
-    assert_eq!(to_client(&lab.submit(1, &[write(1, 1, &["a"])])), []);
-    lab.tell(heartbeat_ack(5, lab.ballot(), full));
+    lab.receive(heartbeat_ack(4, lab.ballot(), full.clone()));
+    assert_eq!(returned_to_gateway(&lab.submit(1, &[write(1, 1, &["a"])])), []);
+    lab.receive(heartbeat_ack(5, lab.ballot(), full));
     let reason = RejectReason::JournalFull { lagging: [learner(8)].into() };
-    let told = lab.submit(2, &[write(1, 2, &["b"])]);
-    assert_eq!(to_client(&told), [refused(2, vec![command_id(1, 2)], reason)]);
-    lab.tell(heartbeat_ack(5, lab.ballot(), JournalPressure::default()));
-    assert_eq!(to_client(&lab.submit(3, &[write(1, 3, &["c"])])), []);
+    let effects = lab.submit(2, &[write(1, 2, &["b"])]);
+    assert_eq!(returned_to_gateway(&effects), [refused(2, vec![command_id(1, 2)], reason)]);
+    lab.receive(heartbeat_ack(5, lab.ballot(), JournalPressure::default()));
+    assert_eq!(returned_to_gateway(&lab.submit(3, &[write(1, 3, &["c"])])), []);
 }
 
 #[test]
@@ -25,12 +25,12 @@ fn full_disks_stop_new_data_first_and_other_commands_last() {
         let ids = commands(number).iter().take(count).map(|it| it.id).collect();
         [refused(number, ids, RejectReason::NoSpace)]
     };
-    lab.tell_from(4, ToProposer::Space(Space::Exhausted));
-    assert_eq!(to_client(&lab.submit(1, &commands(1))), []);
-    lab.tell_from(5, ToProposer::Space(Space::Short));
-    assert_eq!(to_client(&lab.submit(2, &commands(2))), no_space(2, 1));
-    lab.tell_from(5, ToProposer::Space(Space::Exhausted));
-    assert_eq!(to_client(&lab.submit(3, &commands(3))), no_space(3, 2));
-    lab.tell_from(4, ToProposer::Space(Space::Enough));
-    assert_eq!(to_client(&lab.submit(4, &commands(4))), []);
+    lab.receive_from(4, ToProposer::Space(Space::Exhausted));
+    assert_eq!(returned_to_gateway(&lab.submit(1, &commands(1))), []);
+    lab.receive_from(5, ToProposer::Space(Space::Short));
+    assert_eq!(returned_to_gateway(&lab.submit(2, &commands(2))), no_space(2, 1));
+    lab.receive_from(5, ToProposer::Space(Space::Exhausted));
+    assert_eq!(returned_to_gateway(&lab.submit(3, &commands(3))), no_space(3, 2));
+    lab.receive_from(4, ToProposer::Space(Space::Enough));
+    assert_eq!(returned_to_gateway(&lab.submit(4, &commands(4))), []);
 }

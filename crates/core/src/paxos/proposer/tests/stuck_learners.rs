@@ -11,9 +11,9 @@ fn a_slot_whose_votes_are_lost_is_decided_again() {
     lab.link_down(6);
     // No learner got the votes for slot 1, and an acceptor that voted for it has lost its
     // directory.
-    let told = lab.tell(ToProposer::ResolveSlots { from_slot: slot(1), through: slot(2) });
-    let ballot = lab.prepared().unwrap();
-    assert!(events(&told).contains(&Event::Prepares { ballot, from_slot: slot(1) }));
+    let effects = lab.receive(ToProposer::ResolveSlots { from_slot: slot(1), through: slot(2) });
+    let ballot = lab.prepared_ballot().unwrap();
+    assert!(events(&effects).contains(&Event::Prepares { ballot, from_slot: slot(1) }));
 }
 
 #[test]
@@ -22,8 +22,8 @@ fn a_learner_that_is_only_slow_does_not_depose_the_leader() {
     for number in 1..=3 * u64::from(SLOW_TIMEOUTS) {
         lab.submit(number, &[write(1, number, &["a"])]);
         lab.choose(number);
-        lab.pass_with_answers(TIMEOUT);
-        assert!(!lab.is_deposed_for(number), "slot {number}");
+        lab.advance_with_acks(TIMEOUT);
+        assert!(!lab.steps_down_for_slot(number), "slot {number}");
     }
 }
 
@@ -33,8 +33,12 @@ fn a_learner_that_stays_at_one_slot_gets_a_new_phase_1() {
     lab.submit(1, &[write(1, 1, &["a"])]);
     lab.choose(1);
     for timeouts in 0..=SLOW_TIMEOUTS {
-        lab.pass_with_answers(TIMEOUT);
-        assert_eq!(lab.is_deposed_for(1), timeouts == SLOW_TIMEOUTS, "after {timeouts} timeouts");
+        lab.advance_with_acks(TIMEOUT);
+        assert_eq!(
+            lab.steps_down_for_slot(1),
+            timeouts == SLOW_TIMEOUTS,
+            "after {timeouts} timeouts"
+        );
     }
 }
 
@@ -43,56 +47,56 @@ fn without_an_acceptor_a_learner_gets_a_new_phase_1_at_once() {
     let mut lab = Lab::leading();
     lab.submit(1, &[write(1, 1, &["a"])]);
     lab.choose(1);
-    lab.pass_with_answers(TIMEOUT);
+    lab.advance_with_acks(TIMEOUT);
     lab.link_down(5);
-    assert!(lab.is_deposed_for(1));
+    assert!(lab.steps_down_for_slot(1));
 }
 
 #[test]
 fn a_learner_that_sees_too_few_votes_is_told_what_phase_1_finds_chosen() {
     let large = "x".repeat(window::BYTES_MAX / 2);
     let many = u64::try_from(RECOVERED_SLOTS_MAX).unwrap();
-    for (value, found, told) in [("x", 2, 2), ("x", many + 1, many), (large.as_str(), 3, 2)] {
+    for (value, found, sent) in [("x", 2, 2), ("x", many + 1, many), (large.as_str(), 3, 2)] {
         let mut lab = Lab::following();
-        lab.tell(ToProposer::Delivered {
+        lab.receive(ToProposer::Delivered {
             learner: learner(8),
             slot: slot(found),
             format: None,
             quota: None,
             file: None,
         });
-        lab.promised();
+        lab.become_leader();
         lab.link_down(6);
-        lab.tell_from(7, ToProposer::ResolveSlots { from_slot: slot(1), through: slot(found) });
-        let ballot = lab.prepared().unwrap();
-        let mut votes: Vec<_> = (1..=found).map(|it| (it, ballot_of_old(), value)).collect();
-        lab.tell(page(4, ballot, 1, &votes, None));
+        lab.receive_from(7, ToProposer::ResolveSlots { from_slot: slot(1), through: slot(found) });
+        let ballot = lab.prepared_ballot().unwrap();
+        let mut votes: Vec<_> = (1..=found).map(|it| (it, earlier_ballot(), value)).collect();
+        lab.receive(promise_page(4, ballot, 1, &votes, None));
         // One vote does not make a value chosen.
-        votes.push((found + 1, ballot_of_old(), "y"));
-        let effects = lab.tell(page(5, ballot, 1, &votes, None));
-        let expected: Vec<_> = (1..=told).map(|it| (7, slot(it), ballot_of_old())).collect();
-        assert_eq!(told_chosen(&effects), expected);
+        votes.push((found + 1, earlier_ballot(), "y"));
+        let effects = lab.receive(promise_page(5, ballot, 1, &votes, None));
+        let expected: Vec<_> = (1..=sent).map(|it| (7, slot(it), earlier_ballot())).collect();
+        assert_eq!(chosen_notices(&effects), expected);
     }
 }
 
 #[test]
 fn votes_for_different_values_under_one_ballot_choose_nothing() {
     let mut lab = Lab::following();
-    lab.tell(ToProposer::Delivered {
+    lab.receive(ToProposer::Delivered {
         learner: learner(8),
         slot: slot(1),
         format: None,
         quota: None,
         file: None,
     });
-    lab.promised();
+    lab.become_leader();
     lab.link_down(6);
-    lab.tell_from(7, ToProposer::ResolveSlots { from_slot: slot(1), through: slot(1) });
-    let ballot = lab.prepared().unwrap();
-    lab.tell(page(4, ballot, 1, &[(1, ballot_of_old(), "x")], None));
-    let effects = lab.tell(page(5, ballot, 1, &[(1, ballot_of_old(), "y")], None));
-    assert_eq!(told_chosen(&effects), []);
-    assert_eq!(told_chosen(&lab.choose(1)), [(7, slot(1), ballot), (8, slot(1), ballot)]);
+    lab.receive_from(7, ToProposer::ResolveSlots { from_slot: slot(1), through: slot(1) });
+    let ballot = lab.prepared_ballot().unwrap();
+    lab.receive(promise_page(4, ballot, 1, &[(1, earlier_ballot(), "x")], None));
+    let effects = lab.receive(promise_page(5, ballot, 1, &[(1, earlier_ballot(), "y")], None));
+    assert_eq!(chosen_notices(&effects), []);
+    assert_eq!(chosen_notices(&lab.choose(1)), [(7, slot(1), ballot), (8, slot(1), ballot)]);
 }
 
 #[test]
@@ -101,74 +105,83 @@ fn a_learner_that_sees_too_few_votes_is_told_what_is_chosen_for_a_while() {
     // Without a link to each learner, the leader lets all of them count the votes.
     lab.link_down(8);
     lab.submit(1, &[write(1, 1, &["a"])]);
-    assert_eq!(told_chosen(&lab.choose(1)), []);
+    assert_eq!(chosen_notices(&lab.choose(1)), []);
     lab.submit(2, &[write(1, 2, &["b"])]);
-    lab.tell_from(7, ToProposer::ResolveSlots { from_slot: slot(2), through: slot(2) });
-    assert_eq!(told_chosen(&lab.choose(2)), [(7, slot(2), lab.ballot())]);
+    lab.receive_from(7, ToProposer::ResolveSlots { from_slot: slot(2), through: slot(2) });
+    assert_eq!(chosen_notices(&lab.choose(2)), [(7, slot(2), lab.ballot())]);
 
     lab.submit(3, &[write(1, 3, &["c"])]);
     lab.now += TIMEOUT * u64::from(STUCK_TIMEOUTS);
     let effects = lab.choose(3);
     assert!(events(&effects).contains(&Event::Chosen { ballot: lab.ballot(), slot: slot(3) }));
-    assert_eq!(told_chosen(&effects), []);
+    assert_eq!(chosen_notices(&effects), []);
 }
 
 #[test]
 fn a_slot_to_decide_is_remembered_when_a_rival_interferes() {
     let mut lab = Lab::following();
-    lab.tell(ToProposer::Delivered {
+    lab.receive(ToProposer::Delivered {
         learner: learner(7),
         slot: slot(13),
         format: None,
         quota: None,
         file: None,
     });
-    lab.promised();
+    lab.become_leader();
     lab.link_down(6);
-    lab.tell(ToProposer::ResolveSlots { from_slot: slot(12), through: slot(13) });
+    lab.receive(ToProposer::ResolveSlots { from_slot: slot(12), through: slot(13) });
     let higher = Ballot { round: lab.ballot().round + 1, ..ballot(5, 2) };
-    lab.tell(nack(4, lab.ballot(), Refusal::Promised(higher)));
+    lab.receive(nack(4, lab.ballot(), Refusal::Promised(higher)));
     assert!(!lab.status().in_election);
-    let nonce = lab.asks();
-    lab.unled(nonce);
-    assert_eq!(lab.prepares().map(|(_, from_slot)| from_slot), Some(slot(12)));
+    let nonce = lab.await_pre_vote();
+    lab.report_no_leader(nonce);
+    assert_eq!(lab.last_prepare().map(|(_, from_slot)| from_slot), Some(slot(12)));
 }
 
 #[test]
 fn slots_after_the_last_proposal_get_no_ops_a_few_at_a_time() {
     let mut lab = Lab::leading();
-    lab.tell(ToProposer::ResolveSlots { from_slot: slot(1), through: slot(3) });
+    lab.receive(ToProposer::ResolveSlots { from_slot: slot(1), through: slot(3) });
     assert_eq!(lab.proposals(), [1, 2, 3].map(|number| (number, Batch::noop())));
-    lab.tell(ToProposer::ResolveSlots { from_slot: slot(1), through: slot(1_000_000_000_000_000) });
+    lab.receive(ToProposer::ResolveSlots {
+        from_slot: slot(1),
+        through: slot(1_000_000_000_000_000),
+    });
     let status = lab.status();
-    assert_eq!(status.in_flight, 3 + usize::try_from(FILL).unwrap());
+    assert_eq!(status.in_flight, 3 + usize::try_from(FILL_SLOTS).unwrap());
 }
 
 #[test]
 fn an_earlier_slot_is_decided_by_a_new_phase_1_once_per_timeout() {
     let mut lab = Lab::following();
-    lab.tell(ToProposer::Delivered {
+    lab.receive(ToProposer::Delivered {
         learner: learner(7),
         slot: slot(13),
         format: None,
         quota: None,
         file: None,
     });
-    lab.promised();
+    lab.become_leader();
     lab.link_down(6);
     let former = lab.ballot();
     // Learner 8 never got slot 12, and the acceptors' votes do not show what was chosen.
     let fill = ToProposer::ResolveSlots { from_slot: slot(12), through: slot(13) };
-    let told = lab.tell(fill.clone());
+    let effects = lab.receive(fill.clone());
     let cause = StepDown::Fill;
-    let ballot = lab.prepared().unwrap();
+    let ballot = lab.prepared_ballot().unwrap();
     let prepares = Event::Prepares { ballot, from_slot: slot(12) };
-    assert_eq!(events(&told), [Event::SteppedDown { ballot: former, cause }, prepares]);
+    assert_eq!(events(&effects), [Event::SteppedDown { ballot: former, cause }, prepares]);
     assert!(ballot > former);
-    lab.tell(page(4, ballot, 12, &[(12, ballot_of_old(), "x"), (13, ballot_of_old(), "y")], None));
-    lab.tell(page(5, ballot, 12, &[(13, ballot_of_old(), "y")], None));
+    lab.receive(promise_page(
+        4,
+        ballot,
+        12,
+        &[(12, earlier_ballot(), "x"), (13, earlier_ballot(), "y")],
+        None,
+    ));
+    lab.receive(promise_page(5, ballot, 12, &[(13, earlier_ballot(), "y")], None));
     assert_eq!(lab.proposals(), [(12, batch("x"))]);
     let asked_again = ToProposer::ResolveSlots { from_slot: slot(11), through: slot(13) };
-    assert_eq!(events(&lab.tell(asked_again)), []);
+    assert_eq!(events(&lab.receive(asked_again)), []);
     assert!(lab.status().is_leader);
 }
