@@ -102,8 +102,8 @@ pub enum Effect {
 ///    its position in that order.
 /// 4. Wait for the next input or for the deadline. Any call can move the deadline.
 ///
-/// `now` must never decrease. Messages may be lost, delayed or reordered: the proposer repeats the
-/// requests that it needs a reply to.
+/// `now` is the time of a monotonic clock. Messages may be lost, delayed or reordered: the proposer
+/// repeats the requests that it needs a reply to.
 ///
 /// A proposer stores nothing on disk, because the acceptors remember everything that must survive
 /// a crash. After a restart, the host creates a new proposer with a new
