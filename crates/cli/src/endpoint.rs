@@ -10,34 +10,36 @@ use paxosd_http::{Address, ClusterId};
 pub struct Endpoint {
     /// Where to connect.
     pub address: Address,
-    /// Empty, or begins with a slash and ends without one.
+    /// The path prefix. It is either empty, or begins with a slash and has no trailing slash.
     pub prefix: String,
     /// The name of the node, if it comes from a configuration.
     pub name: Option<String>,
     /// The cluster that the node must belong to, if it is known.
     pub cluster: Option<ClusterId>,
-    /// Whether its URL begins with `https`.
+    /// Whether the URL begins with `https`.
     pub is_https: bool,
 }
 
 /// Why a text is not the URL of a node.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EndpointError {
-    /// It has a query or a fragment; a path after that would be lost.
+    /// The URL has a query or a fragment, which begins with this character. A request path could
+    /// not be appended to such a URL.
     #[error("leave out the part of the URL from `{0}` on")]
     BeyondPath(char),
-    /// It names no host and port.
+    /// The text has no valid host and port, or a scheme other than `http` and `https`.
     #[error("no host in the URL; write http://host:port")]
     NoHost,
 }
 
 impl Endpoint {
-    /// `path` with the prefix of this node.
+    /// Returns `path` with this endpoint's prefix in front.
     pub(crate) fn path(&self, path: &str) -> String {
         format!("{}{path}", self.prefix)
     }
 
-    /// The same address; only a node of `cluster` is accepted there.
+    /// Returns this endpoint, restricted to nodes of `cluster`. `None` accepts a node of any
+    /// cluster.
     pub(crate) fn of(self, cluster: Option<ClusterId>) -> Self {
         Self { cluster, ..self }
     }
@@ -73,7 +75,7 @@ impl FromStr for Endpoint {
             Some(at) => rest.split_at(at),
             None => (rest, ""),
         };
-        // A URL without a port means the usual one.
+        // A URL without a port uses the default port of its scheme.
         let port = if is_https { 443 } else { 80 };
         let address = authority
             .parse()

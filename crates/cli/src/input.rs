@@ -1,4 +1,5 @@
-//! Reads the text that a user gives to a command, as editors and shells save it.
+//! Reads lines and values from files and standard input. Accepts the encodings and line endings
+//! that editors and shells produce: UTF-8 or UTF-16, and LF or CRLF.
 
 use std::fmt;
 use std::io::{self, BufRead, Read};
@@ -8,13 +9,13 @@ use paxosd_config::Encoding;
 
 use crate::output::exit::{Exit, Failure};
 
-/// The most bytes of one value or line; no cluster can be configured to take more.
+/// The maximum size of one value or line. No cluster can be configured to accept more.
 pub(crate) const INPUT_BYTES_MAX: u64 = 256 << 20;
 
 /// The lines of a file or of standard input.
 pub(crate) struct Lines {
     input: Box<dyn BufRead>,
-    /// Known after the first line.
+    /// The encoding of the input. `None` until the first line has been read.
     encoding: Option<Encoding>,
     /// How many lines were read.
     line: u64,
@@ -25,12 +26,12 @@ impl Lines {
         Self { input, encoding: None, line: 0 }
     }
 
-    /// The number of the last line that was read, from 1 on.
+    /// Returns the number of the last line that was read. The first line has number 1.
     pub(crate) const fn number(&self) -> u64 {
         self.line
     }
 
-    /// The next line, without its line end.
+    /// Reads the next line, without its line ending. Returns `None` at the end of the input.
     pub(crate) fn text(&mut self) -> Result<Option<String>, Failure> {
         let mut bytes = Vec::new();
         self.read_line(&mut bytes).map_err(|error| Failure::io("read the lines", &error))?;
@@ -45,7 +46,7 @@ impl Lines {
         };
         // A line that is too long was not read to its end; `as_text` refuses it.
         let is_long = u64::try_from(bytes.len()).is_ok_and(|length| length > INPUT_BYTES_MAX);
-        // Without any newline, the first line is the whole file.
+        // A file with CR line endings has no LF, so all of it was read as the first line.
         if line == 1 && !bytes.contains(&b'\n') && bytes.trim_ascii_end().contains(&b'\r') {
             let message = "line 1: the lines of this file end with a carriage return alone";
             return Err(Failure::new(Exit::Usage, message).hint("save it with line feeds"));
@@ -71,23 +72,25 @@ impl Lines {
         let (encoding, mark) = Encoding::marked(bytes).unwrap_or((Encoding::Utf8, 0));
         self.encoding = Some(encoding);
         drop(bytes.drain(..mark));
-        // It is refused and not decoded: a value may contain zero bytes, although that is rare.
-        let looks_like = |it: &[u8]| Encoding::guessed(it) != Encoding::Utf8;
+        // UTF-16 without a byte order mark is refused instead of decoded. The detection is only a
+        // guess, because a value may contain zero bytes, although that is rare.
+        let looks_like_utf16 = |pair: &[u8]| Encoding::guessed(pair) != Encoding::Utf8;
         let mut pairs = bytes.chunks_exact(2);
-        if encoding == Encoding::Utf8 && bytes.len() > 2 && pairs.all(looks_like) {
+        if encoding == Encoding::Utf8 && bytes.len() > 2 && pairs.all(looks_like_utf16) {
             let message = "line 1: it looks like UTF-16, but has no byte order mark";
             return Err(Failure::new(Exit::Usage, message).hint("save the file as UTF-8"));
         }
         Ok(encoding)
     }
 
-    /// Reads the bytes of a line and its line end; none at the end of the input.
+    /// Appends the next line, with its line ending, to `bytes`. Appends nothing at the end of the
+    /// input.
     fn read_line(&mut self, bytes: &mut Vec<u8>) -> io::Result<()> {
         let mut input = (&mut self.input).take(INPUT_BYTES_MAX + 1);
         while input.read_until(b'\n', bytes)? > 0 {
             let encoding = self.encoding.or(Encoding::marked(bytes).map(|(encoding, _)| encoding));
             // In UTF-16 a newline has two bytes, and both must match.
-            let is_whole = match encoding {
+            let is_complete = match encoding {
                 None | Some(Encoding::Utf8) => true,
                 Some(Encoding::Utf16Be) => {
                     bytes.len().is_multiple_of(2) && bytes.ends_with(b"\0\n")
@@ -98,7 +101,7 @@ impl Lines {
                     bytes.ends_with(b"\n\0")
                 }
             };
-            if is_whole {
+            if is_complete {
                 break;
             }
         }
@@ -106,7 +109,8 @@ impl Lines {
     }
 }
 
-/// `bytes` as text; `what` names the input in errors.
+/// Converts `bytes` to text. Fails if they are too long or not UTF-8; `what` names the input in
+/// that error.
 pub(crate) fn as_text(what: impl fmt::Display, bytes: Vec<u8>) -> Result<String, Failure> {
     if u64::try_from(bytes.len()).is_ok_and(|length| length > INPUT_BYTES_MAX) {
         let message = format!("{what} has more than {INPUT_BYTES_MAX} bytes");
@@ -119,6 +123,7 @@ pub(crate) fn as_text(what: impl fmt::Display, bytes: Vec<u8>) -> Result<String,
     })
 }
 
+/// Reads all of standard input as one value.
 pub(crate) fn standard_input() -> Result<Bytes, Failure> {
     let mut bytes = Vec::new();
     let read = io::stdin().lock().take(INPUT_BYTES_MAX + 1).read_to_end(&mut bytes);

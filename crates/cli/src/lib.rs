@@ -41,27 +41,31 @@ use self::args::tips;
 use self::commands::dispatch;
 pub use self::output::exit::Exit;
 
-/// Runs the command line `args` in the environment `env`, and returns how it ended. The first of
-/// `args` is the name of the program.
+/// Runs the command line `args` in the environment `env`, and returns the exit code. The first
+/// element of `args` is the name of the binary. If that name is `etcd`, this runs `paxosd etcd`.
 pub fn run(args: impl IntoIterator<Item = OsString>, env: &Env) -> Exit {
     let mut args = with_help_as_option(args);
-    if args.first().is_some_and(|program| Path::new(program).ends_with("etcd")) {
+    if args.first().is_some_and(|binary| Path::new(binary).ends_with("etcd")) {
         args.splice(..1, ["paxosd".into(), "etcd".into()]);
     }
+    // `paxosd etcd` passes all its arguments on as etcd's flags, so clap would not see a request
+    // for help among them.
     let is_help = |word: &OsString| word == "--help" || word == "-help";
-    if args.get(1).is_some_and(|verb| verb == "etcd") && args.iter().any(is_help) {
+    if args.get(1).is_some_and(|subcommand| subcommand == "etcd") && args.iter().any(is_help) {
         args.splice(2.., ["--help".into()]);
     }
     let subcommand = match command_line::parse(&args) {
         Ok(CommandLine { subcommand }) => subcommand,
         Err(mut error) => {
             if error.use_stderr() {
-                let verb = args.get(1).and_then(|verb| verb.to_str()).unwrap_or_default();
-                tips::add(&mut error, verb);
+                let subcommand =
+                    args.get(1).and_then(|subcommand| subcommand.to_str()).unwrap_or_default();
+                tips::add(&mut error, subcommand);
                 output::usage(&error, env);
                 return Exit::Usage;
             }
-            // Where even that cannot be printed, the exit code has to do.
+            // clap returns the help and the version as an error. A failure to print them cannot be
+            // reported.
             drop(error.print());
             return Exit::Done;
         }
@@ -77,11 +81,11 @@ pub fn run(args: impl IntoIterator<Item = OsString>, env: &Env) -> Exit {
     }
 }
 
-/// Takes `paxosd help send` for `paxosd send --help`. The verb `help` that clap has would get
-/// manual pages and completions of its own.
+/// Rewrites `paxosd help send` as `paxosd send --help`. clap's own `help` subcommand is disabled,
+/// because it would get manual pages and completions of its own.
 fn with_help_as_option(args: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut args: Vec<OsString> = args.into_iter().collect();
-    if args.get(1).is_some_and(|verb| verb == "help") {
+    if args.get(1).is_some_and(|word| word == "help") {
         args.remove(1);
         args.push("--help".into());
     }

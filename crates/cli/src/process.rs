@@ -18,17 +18,18 @@ pub(crate) fn wait_for<T>(future: impl Future<Output = Result<T, Failure>>) -> R
     runtime.block_on(future)
 }
 
-/// The path of this program, even if its file was replaced, as by a new build.
+/// Returns a path that runs the current binary, even if its file has been replaced, for example by
+/// a new build.
 pub(crate) fn program() -> io::Result<PathBuf> {
     let path = std::env::current_exe()?;
     Ok(if path.exists() { path } else { PathBuf::from("/proc/self/exe") })
 }
 
-/// Asks the kernel to kill this process when the process `parent` ends, in whatever way. Nobody
-/// could stop a node after that, and a node survives being killed.
+/// Makes the kernel send SIGKILL to this process when the process `parent` exits for any reason. An
+/// orphaned node would have nothing left to stop it, and a node tolerates being killed.
 pub(crate) fn die_with(parent: u32) -> Result<(), Failure> {
     set_parent_process_death_signal(Some(Signal::KILL)).context("watch the parent process")?;
-    // The parent may have ended before the kernel knew.
+    // The parent may have exited before the signal was registered.
     if getppid().map(Pid::as_raw_pid).and_then(|pid| u32::try_from(pid).ok()) != Some(parent) {
         return Err(Failure::new(Exit::Error, format!("the parent process {parent} is gone")));
     }

@@ -10,7 +10,7 @@ use paxosd_core::types::Revision;
 use super::{InUnit, UrlArgs};
 use crate::output::moment;
 
-/// What to do with an archive.
+/// The options of `paxosd archive`.
 #[derive(Debug, Args)]
 pub struct ArchiveArgs {
     #[command(subcommand)]
@@ -19,11 +19,11 @@ pub struct ArchiveArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Order {
-    /// Copy the cluster to the archive, and then all changes, until SIGTERM or SIGINT.
+    /// Copy the cluster to the archive, then upload its changes until SIGTERM or SIGINT.
     #[command(after_help = "Example:\n  \
         paxosd archive run s3://backups/paxos --key-file archive.key")]
     Run(RunArgs),
-    /// Print which moments the archive has.
+    /// List the periods of time that the archive can restore.
     #[command(after_help = "Example:\n  \
         paxosd archive list s3://backups/paxos --key-file archive.key")]
     List {
@@ -32,7 +32,7 @@ pub(crate) enum Order {
         #[command(flatten)]
         access: AccessArgs,
     },
-    /// Replay the archive up to a moment, to see that it can be restored.
+    /// Replay the archive up to a moment, to verify that it can be restored.
     #[command(after_help = "Example:\n  \
         paxosd archive check s3://backups/paxos --key-file archive.key")]
     Check {
@@ -52,7 +52,7 @@ pub(crate) enum Order {
     Extract {
         /// `s3://BUCKET/PATH`, or a directory.
         archive: String,
-        /// The backup, for `paxosd keys import` or `paxosd restore`.
+        /// The backup file to write, for `paxosd keys import` or `paxosd restore`.
         file: PathBuf,
         #[command(flatten)]
         moment: MomentArgs,
@@ -74,10 +74,11 @@ pub(crate) struct RunArgs {
     pub(crate) archive: String,
     #[command(flatten)]
     pub(crate) access: AccessArgs,
-    /// Store the data as it is, without a key.
+    /// Store the data unencrypted.
     #[arg(long, conflicts_with = "key_file")]
     pub(crate) no_encryption: bool,
-    /// Delete chains whose last object is older. The two newest complete ones stay.
+    /// Delete a chain (a full copy with its later changes) once its last upload is older than N
+    /// days. The two newest complete chains are kept.
     #[arg(
         long,
         value_name = "N",
@@ -95,22 +96,22 @@ pub(crate) struct RunArgs {
     pub(crate) interval_ms: u64,
     #[command(flatten)]
     pub(crate) cluster: UrlArgs,
-    /// The configuration file. Its learners are asked. Default: see --url.
+    /// The configuration file that lists the learners. Default: see --url.
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
 }
 
 #[derive(Debug, Default, PartialEq, Eq, Args)]
 pub(crate) struct AccessArgs {
-    /// The keys of the archive, one on each line. The first one encrypts.
+    /// A file with the encryption keys, one per line. The first key encrypts; all can decrypt.
     #[arg(long, value_name = "FILE")]
     pub(crate) key_file: Option<PathBuf>,
-    /// Without `AWS_ACCESS_KEY_ID`, ask the cloud for the role of this machine or pod.
+    /// Use the cloud role of this machine or pod if `AWS_ACCESS_KEY_ID` is not set.
     #[arg(long)]
     pub(crate) cloud_credentials: bool,
 }
 
-/// Which moment of an archive to take. The default is its end.
+/// Selects a moment in an archive. The default is the end of the archive.
 #[derive(Debug, Default, PartialEq, Eq, Args)]
 pub struct MomentArgs {
     #[command(flatten)]
@@ -118,17 +119,18 @@ pub struct MomentArgs {
     /// The moment in the archive, such as 14:05, '10m ago' or '2026-12-29 14:05 UTC'.
     #[arg(long = "at", value_name = "TIME", value_parser = moment::parse)]
     pub(crate) at_ms: Option<u64>,
-    /// The last moment in the archive at which the keys had this revision.
+    /// Use the last moment at which the keys had this revision.
     #[arg(long, value_name = "N", conflicts_with = "at_ms")]
     pub(crate) revision: Option<u64>,
-    /// The last moment before this revision, such as that of a line in the audit trail.
+    /// Use the last moment before this revision, such as one from the audit trail.
     #[arg(long, value_name = "REVISION", value_parser = revision)]
     #[arg(conflicts_with_all = ["at_ms", "revision"])]
     pub(crate) before: Option<u64>,
-    /// Which history, after a rollback or a clone. Without it, the error shows their ids.
+    /// The history to use, if a rollback or a clone has left several. The error without this option
+    /// lists their ids.
     #[arg(long, value_name = "ID")]
     pub(crate) history: Option<String>,
-    /// Which cluster, if the archive has several. `paxosd archive list` shows their ids.
+    /// The cluster to use, if the archive has several. `paxosd archive list` shows their ids.
     #[arg(long, value_name = "ID")]
     pub(crate) cluster: Option<String>,
 }

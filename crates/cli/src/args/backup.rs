@@ -10,18 +10,18 @@ use paxosd_node::clock::Clock;
 
 use super::{GatewayArgs, MomentArgs, UrlArgs};
 
-/// What to import.
+/// The options of `paxosd keys import`.
 #[derive(Debug, Args)]
 pub struct ImportArgs {
-    /// The file. `-` reads lines of JSON from standard input.
+    /// The file to import. `-` reads lines of JSON from standard input.
     pub file: PathBuf,
-    /// Replace keys that exist with another value or lease. Without this, they stay as they are.
+    /// Replace existing keys that have another value or lease. By default they are left unchanged.
     #[arg(long)]
     pub overwrite: bool,
-    /// Only read the file, and say what it contains.
+    /// Only read the file and report what it contains.
     #[arg(long)]
     pub dry_run: bool,
-    /// Only the keys that begin with PREFIX, and their leases. May be given more than once.
+    /// Import only the keys that begin with PREFIX, and their leases. May be given more than once.
     #[arg(long = "prefix", value_name = "PREFIX", value_parser = NonEmptyStringValueParser::new())]
     pub prefixes: Vec<String>,
     /// The nodes to ask.
@@ -29,10 +29,10 @@ pub struct ImportArgs {
     pub gateways: GatewayArgs,
 }
 
-/// The backup to write or to check.
+/// The options of `paxosd backup`.
 #[derive(Debug, Args)]
 pub struct BackupArgs {
-    /// The file. `-` is standard output, or with --check standard input.
+    /// The backup file. `-` is standard output, or standard input with --check.
     pub file: PathBuf,
     /// Only check whether the backup in FILE is complete and unchanged.
     #[arg(long)]
@@ -40,24 +40,24 @@ pub struct BackupArgs {
     /// The cluster to ask.
     #[command(flatten)]
     pub at: UrlArgs,
-    /// The configuration file. Its learners are asked. Default: see --url.
+    /// The configuration file that lists the learners. Default: see --url.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Ask only this learner, or that of this machine.
+    /// Use only this learner, or the learner of this machine.
     #[arg(long)]
     pub name: Option<String>,
-    /// Take what one learner has; the newest writes may be missing.
+    /// Back up the local state of one learner; the newest writes may be missing.
     ///
-    /// The learner does not ask the acceptors, so this works without a quorum.
+    /// The learner does not contact the acceptors, so this works without a quorum.
     #[arg(long, conflicts_with = "check")]
     pub stale: bool,
 }
 
-/// The nodes whose files to check.
+/// The options of `paxosd scrub`.
 #[derive(Debug, Args)]
 #[non_exhaustive]
 pub struct ScrubArgs {
-    /// Nodes or machines. Default: all acceptors and learners.
+    /// The nodes or machines to check. Default: all acceptors and learners.
     #[arg(value_name = "NAME")]
     pub names: Vec<String>,
     /// The cluster to ask.
@@ -68,35 +68,36 @@ pub struct ScrubArgs {
     pub config: Option<PathBuf>,
 }
 
-/// The backup to restore, and the learner that gets it.
+/// The options of `paxosd restore`.
 #[derive(Debug, Args)]
 pub struct RestoreArgs {
     /// The backup, an archive, or a snapshot of etcd. `-` is a backup on standard input.
     pub file: PathBuf,
-    /// The learner that gets it.
+    /// The learner that receives the data.
     #[command(flatten)]
     pub founder: FounderArgs,
-    /// The moment, if it is an archive.
+    /// The moment to restore, if `file` is an archive.
     #[command(flatten)]
     pub moment: MomentArgs,
 }
 
-/// What is left of the old cluster, and the learner that gets it.
+/// The options of `paxosd recover`.
 #[derive(Debug, Args)]
 pub struct RecoverArgs {
     /// The directories of the old learners and acceptors, or a directory that contains them. They
     /// are not changed.
     #[arg(required = true, value_name = "DIR")]
     pub places: Vec<PathBuf>,
-    /// The learner that gets it.
+    /// The learner that receives the data.
     #[command(flatten)]
     pub founder: FounderArgs,
-    /// Do not ask.
+    /// Do not ask for confirmation.
     #[arg(long)]
     pub yes: bool,
 }
 
-/// The learner with which a new cluster begins.
+/// Selects the learner that receives the data of a restore or a recovery, and how indices and
+/// revisions continue.
 #[derive(Debug, Args)]
 pub struct FounderArgs {
     /// The configuration file of the new cluster. Default: `PAXOSD_CONFIG`, or else
@@ -107,22 +108,22 @@ pub struct FounderArgs {
     /// file.
     #[arg(long)]
     pub name: Option<String>,
-    /// The index of the next value, or `auto`. Missing indices before it stay without a value.
+    /// The index of the next value, or `auto`. The skipped indices stay without a value.
     ///
-    /// Without it, the indices of lost values are used again. `auto` takes a high number from the
-    /// clock. `paxosd recover` gives the indices from this one on to the values that only acceptors
-    /// have.
+    /// Without this option, the indices of lost values are used again. `auto` derives a high index
+    /// from the clock. `paxosd recover` assigns the indices from INDEX on to the values that only
+    /// acceptors have.
     #[arg(long, value_name = "INDEX", value_parser = index)]
     pub skip_to: Option<u64>,
-    /// Let the keys continue with their next revision, instead of far above it.
+    /// Continue with the next revision of the keys, instead of jumping far above it.
     ///
-    /// Revisions that callers may have seen are then used again: fencing tokens can fall, and
-    /// running watchers miss changes. Use it only if no program remembers a revision.
+    /// Revisions that callers may have seen are then used again: fencing tokens can decrease, and
+    /// running watchers miss changes. Use this only if no application remembers a revision.
     #[arg(long)]
     pub keep_revisions: bool,
-    /// Let the keys continue above this revision, the highest one that callers have seen.
+    /// Continue above this revision, the highest one that callers have seen.
     ///
-    /// Use it if the cluster had a restore, a recovery or an import after this data was saved.
+    /// Use this if the cluster had a restore, a recovery or an import after this data was saved.
     #[arg(
         long,
         value_name = "REVISION",

@@ -5,7 +5,7 @@ use paxosd_config::Unit;
 
 use super::{GatewayArgs, InUnit};
 
-/// The load, and the cluster to test.
+/// The options of `paxosd bench`.
 #[derive(Debug, Args)]
 pub struct BenchArgs {
     /// What to measure.
@@ -35,7 +35,7 @@ pub struct BenchArgs {
         value_parser = InUnit(Unit::Seconds, clap::value_parser!(u64).range(1..=86_400))
     )]
     pub seconds: u64,
-    /// Stop after N requests instead. There is no warm-up then.
+    /// Stop after N requests instead of after a time, and skip the warm-up.
     #[arg(long, value_name = "N", conflicts_with_all = ["seconds", "warmup_seconds"])]
     pub requests: Option<u64>,
     /// How long to run before the measurement begins, in seconds.
@@ -46,10 +46,10 @@ pub struct BenchArgs {
         value_parser = InUnit(Unit::Seconds, clap::value_parser!(u64).range(0..=3_600))
     )]
     pub warmup_seconds: u64,
-    /// Send N requests a second, however fast the responses come.
+    /// Send N requests a second, regardless of how fast the responses arrive.
     ///
-    /// This is an open loop: latency counts from the moment when a request was due. Without it,
-    /// each caller sends its next request when it has its response (a closed loop).
+    /// This is an open loop: latency is measured from the moment when a request was due. Without
+    /// this option, each caller sends its next request after the previous response (a closed loop).
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     pub rate: Option<u64>,
     /// The size of each value in bytes.
@@ -73,7 +73,7 @@ pub struct BenchArgs {
     /// The keys stay in the cluster afterwards.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
     pub keys: Option<u64>,
-    /// With `mixed`: how many of 100 requests are reads.
+    /// With `mixed`: the percentage of requests that are reads.
     #[arg(
         long,
         value_name = "PERCENT",
@@ -86,10 +86,10 @@ pub struct BenchArgs {
     pub gateways: GatewayArgs,
 }
 
-/// What a load consists of.
+/// The kind of requests that a load test sends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Work {
-    /// Write values. They stay in the real list, unless --api says otherwise.
+    /// Write values. They stay in the cluster's list, unless --api selects keys.
     Write,
     /// Read the newest value (linearizable).
     Read,

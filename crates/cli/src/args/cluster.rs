@@ -1,4 +1,4 @@
-//! The options of the verbs that inspect a cluster or change its members.
+//! The options of the subcommands that inspect a cluster or change its members.
 
 use std::path::PathBuf;
 
@@ -8,14 +8,15 @@ use paxosd_config::Unit;
 use super::{Format, InUnit};
 use crate::endpoint::Endpoint;
 
-/// The URLs of a cluster, for the verbs that need more of its nodes than the clients.
+/// The `--url` option of the subcommands that need all nodes of a cluster, not only its client
+/// nodes.
 #[derive(Debug, Args)]
 pub struct UrlArgs {
-    /// The URL of any node of the cluster. It names the other nodes.
+    /// The URL of any node of the cluster. The other nodes are discovered from it.
     ///
-    /// Repeat it to name more nodes, which are tried in turn. Without it, the cluster is that of
-    /// --config, or else of `PAXOSD_ENDPOINTS` (URLs, separated by commas), or else of the file
-    /// `PAXOSD_CONFIG` or /etc/paxosd/cluster.yaml, or else that of `paxosd dev`.
+    /// Repeat the option to name more nodes, which are tried in turn. Without it, the cluster comes
+    /// from the first of: --config, `PAXOSD_ENDPOINTS` (URLs, separated by commas), the file
+    /// `PAXOSD_CONFIG`, /etc/paxosd/cluster.yaml, and `paxosd dev`.
     #[arg(long = "url", value_name = "URL", conflicts_with = "config", global = true)]
     pub urls: Vec<Endpoint>,
 }
@@ -25,18 +26,18 @@ pub struct UrlArgs {
 pub(crate) struct MembersOptions {
     #[command(flatten)]
     pub(crate) released: MembersArgs,
-    /// Remove a stopped learner although only it may have some values.
+    /// Remove a stopped learner even if it may have the only copy of some values.
     #[arg(long, global = true)]
     pub(crate) force: bool,
 }
 
-/// Who votes.
+/// The options of `paxosd members`.
 #[derive(Debug, Args)]
 pub struct MembersArgs {
     /// The cluster to ask.
     #[command(flatten)]
     pub at: UrlArgs,
-    /// A configuration file. Its proposers are asked.
+    /// A configuration file that lists the proposers.
     #[arg(long, value_name = "FILE", global = true)]
     pub config: Option<PathBuf>,
     /// How long to wait for a change, in milliseconds.
@@ -51,15 +52,15 @@ pub struct MembersArgs {
     /// How to print the response.
     #[arg(short, long, value_enum, default_value_t = Format::Text, global = true)]
     pub output: Format,
-    /// What to change. Without it, nothing changes.
+    /// The change to make. `None` only shows the members.
     #[command(subcommand)]
     pub order: Option<MembersCommand>,
 }
 
-/// A change of the acceptors that vote, and of the learners that count.
+/// A subcommand of `paxosd members`: a change of the members or of the leader.
 #[derive(Debug, Subcommand)]
 pub enum MembersCommand {
-    /// Replace an acceptor or a learner, or take the new directory of an acceptor.
+    /// Replace an acceptor or a learner, or admit an acceptor that has a new directory.
     Replace {
         /// The member, by name or id, or its machine.
         old: String,
@@ -78,26 +79,27 @@ pub enum MembersCommand {
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
     },
-    /// Apply the edit of the leader's file, although the earlier proposers are gone.
+    /// Apply the edit of the leader's configuration file, even though the earlier proposers are
+    /// gone.
     Apply,
-    /// Move the leader, for example before you stop its machine.
+    /// Hand leadership to another proposer, for example before you stop the leader's machine.
     Lead {
-        /// The proposer that is to lead, by name or id, or its machine.
+        /// The new leader: a proposer by name or id, or its machine.
         name: String,
     },
 }
 
-/// Whose events to show.
+/// The options of `paxosd logs`.
 #[derive(Debug, Args)]
 pub struct LogsArgs {
     /// The names of the nodes or machines. Default: all nodes.
     #[arg(value_name = "NAME")]
     pub names: Vec<String>,
-    /// Go on with new events as they happen, until Ctrl-C. If a node stops, wait for it.
+    /// Keep printing new events, until Ctrl-C. If a node stops, wait for it to return.
     #[arg(short, long)]
     pub follow: bool,
-    /// Only events with a higher number than this. Each node numbers its events, and begins at 1
-    /// again when it restarts.
+    /// Print only events with a number above SEQ. Each node numbers its events, starting at 1 again
+    /// when it restarts.
     #[arg(long, value_name = "SEQ")]
     pub since: Option<u64>,
     /// Print at most N events per node: the newest, or with --since the oldest after SEQ. Default:
@@ -112,10 +114,10 @@ pub struct LogsArgs {
     pub config: Option<PathBuf>,
 }
 
-/// What to get, and from whom.
+/// The options of `paxosd get`.
 #[derive(Debug, Args)]
 pub struct GetArgs {
-    /// The name of the node, or of a machine for its client.
+    /// The name of the node. The name of a machine selects its client node.
     pub name: String,
     /// The path, with its query, such as /health. Put it in quotes if it has a `?` or `&`.
     pub path: String,
@@ -132,8 +134,8 @@ pub struct GetArgs {
     /// A configuration file that lists the nodes.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// How long to wait, in milliseconds. A stream of events only has to begin in this time; it
-    /// then goes on until Ctrl-C.
+    /// How long to wait, in milliseconds. A stream of events only has to begin in this time, and
+    /// then continues until Ctrl-C.
     #[arg(
         long,
         value_name = "MS",
@@ -143,7 +145,7 @@ pub struct GetArgs {
     pub timeout_ms: u64,
 }
 
-/// Whose state to show.
+/// The options of `paxosd status`.
 #[derive(Debug, Args)]
 pub struct StatusArgs {
     /// The cluster to ask.
@@ -152,10 +154,10 @@ pub struct StatusArgs {
     /// A configuration file that lists the nodes.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// How to print it.
+    /// The output format.
     #[arg(short, long, value_enum, default_value_t = StatusFormat::Table)]
     pub output: StatusFormat,
-    /// Show a row for each node, also if the configuration lists machines.
+    /// Show a row for each node, even if the configuration lists machines.
     #[arg(long)]
     pub nodes: bool,
 }
@@ -171,7 +173,7 @@ pub enum StatusFormat {
     Lines,
 }
 
-/// Whose trouble to explain.
+/// The options of `paxosd why`.
 #[derive(Debug, Args)]
 pub struct WhyArgs {
     /// The cluster to ask.
@@ -180,7 +182,7 @@ pub struct WhyArgs {
     /// A configuration file that lists the nodes.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// How to print it.
+    /// The output format.
     #[arg(short, long, value_enum, default_value_t = WhyFormat::Text)]
     pub output: WhyFormat,
 }
@@ -194,11 +196,11 @@ pub enum WhyFormat {
     Json,
 }
 
-/// The node to check.
+/// The options of `paxosd health`.
 #[derive(Debug, Args)]
 pub struct HealthArgs {
-    /// The URL of a node, with its monitor or API port. Default: the node that --name names,
-    /// or else all in `PAXOSD_ENDPOINTS`.
+    /// The URL of a node, with its monitor or API port. Default: the node of --name, or else all
+    /// URLs in `PAXOSD_ENDPOINTS`.
     #[arg(long, value_name = "URL")]
     pub url: Option<Endpoint>,
     /// The configuration file that lists the node. Default: the cluster of `PAXOSD_ENDPOINTS` or

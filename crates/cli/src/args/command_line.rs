@@ -27,7 +27,7 @@ Exit codes:
   4  refused by a node (any other 4xx), or a port or a directory is in use
   5  unknown: a change may have been made (504, or the connection broke).";
 
-/// What `--version` prints. It names any other build than the plain release.
+/// The text of `--version`. Any build other than the plain release is labelled.
 const VERSION: &str = if cfg!(profiled) {
     concat!(env!("CARGO_PKG_VERSION"), " (optimised by a profile)")
 } else if IS_QUICK_BUILD {
@@ -36,7 +36,7 @@ const VERSION: &str = if cfg!(profiled) {
     env!("CARGO_PKG_VERSION")
 };
 
-/// The greatest width of a help text: longer lines are hard to read.
+/// The maximum width of a help text. Longer lines are hard to read.
 const HELP_COLUMNS_MAX: usize = 100;
 
 /// A replicated log and key-value store on Multi-Paxos, with etcd's API.
@@ -78,7 +78,8 @@ pub(crate) fn definition() -> Command {
     root.help_template(template)
 }
 
-/// `line` has the words that lead to `command`, such as `keys put`.
+/// Appends the exit codes and the advice on repeating to the long help of `command` and of all its
+/// subcommands. `line` is the path of `command`, such as `keys put`.
 fn with_exit_codes(line: &str, command: Command) -> Command {
     let example = command.get_after_help().map(|example| format!("{example}\n\n"));
     let advice = repeating::advice(line).map(|advice| format!("\n\nRepeating:\n  {advice}"));
@@ -184,21 +185,21 @@ pub(crate) enum AnySubcommand {
     /// Show all nodes, their state, and the leader.
     #[command(after_help = example!("paxosd status --output json"))]
     Status(StatusArgs),
-    /// Say what is wrong with the cluster, and what to do.
+    /// Explain what is wrong with the cluster, and what to do.
     ///
-    /// The exit code is 0 if all is well, 3 if nothing can be written now, and 1 if something else
-    /// is wrong. It is 4 if the nodes do not accept your token. A note, such as about an upgrade
-    /// that is not complete, is no trouble.
+    /// The exit code is 0 if the cluster is healthy, 3 if nothing can be written now, and 1 if
+    /// something else is wrong. It is 4 if the nodes do not accept your token. A note, such as
+    /// about an unfinished upgrade, does not affect the exit code.
     #[command(after_help = example!(
         "paxosd why"
         "paxosd why --output json"
     ))]
     Why(WhyArgs),
-    /// Show which acceptors vote and which learners count, and change that.
+    /// Show or change which acceptors and learners are members.
     ///
-    /// The cluster goes on while the members change. You need a token that may administer. Without
-    /// tokens, the proposers must allow such changes, with `api.admin_calls` in the configuration;
-    /// `paxosd dev` does.
+    /// The cluster keeps working while the members change. You need a token with the permission to
+    /// administer. Without tokens, `api.admin_calls` in the configuration must allow such changes,
+    /// as it does with `paxosd dev`.
     #[command(after_help = example!(
         "paxosd members"
         "paxosd members replace acceptor1             # its disk is new and empty"
@@ -216,10 +217,11 @@ pub(crate) enum AnySubcommand {
         "paxosd health                    # in a container: the node that runs there"
     ))]
     Health(HealthArgs),
-    /// Write everything that the cluster has into one file, while it runs.
+    /// Write all data of a running cluster into one file.
     ///
     /// The backup contains all values with their indices, idempotency keys and the outcomes of
-    /// requests, as they were at one moment. Every write that was answered before is in it.
+    /// requests, as they were at one moment. It includes every write that was acknowledged before
+    /// the backup began.
     #[command(after_help = example!(
         "paxosd backup monday.backup          # write it, and check it"
         "paxosd backup --check monday.backup  # check it again, without a cluster"
@@ -236,13 +238,13 @@ pub(crate) enum AnySubcommand {
         "paxosd archive extract s3://backups/paxos old --key-file a.key --before 42"
     ))]
     Archive(ArchiveArgs),
-    /// Begin a new cluster with a backup, an archive, or a snapshot of etcd.
+    /// Create a new cluster from a backup, an archive, or a snapshot of etcd.
     ///
-    /// Run it once, for one learner, before the first start of the nodes. The other learners get
-    /// everything from that one.
+    /// Run it once, for one learner, before the first start of the nodes. The other learners copy
+    /// the data from that learner.
     ///
-    /// The keys of an etcd keep their revisions, versions and leases. Its users and roles are taken
-    /// over if the configuration has `api.users: true`.
+    /// Keys from etcd keep their revisions, versions and leases. etcd's users and roles are
+    /// imported if the configuration has `api.users: true`.
     #[command(after_help = example!(
         "paxosd restore monday.backup --config new.yaml --name learner1"
         "paxosd restore monday.backup --skip-to auto"
@@ -250,19 +252,20 @@ pub(crate) enum AnySubcommand {
         "paxosd restore etcd.db --config new.yaml --name learner1"
     ))]
     Restore(RestoreArgs),
-    /// Begin a new cluster with what is left, after most acceptors were lost for good.
+    /// Create a new cluster from the surviving nodes, after most acceptors were lost permanently.
     ///
-    /// It reads the directories of all learners and acceptors that are left, says what the new
-    /// cluster will have and what may be missing, and asks before it begins. Stop the old nodes
-    /// first. Then continue as after a restore.
+    /// The command reads the directories of all remaining learners and acceptors, reports what the
+    /// new cluster will have and what may be missing, and asks for confirmation. Stop the old nodes
+    /// first. Afterwards, continue as after a restore.
     #[command(after_help = example!(
         "paxosd recover /var/lib/paxosd/old --config new.yaml --name learner1"
     ))]
     Recover(RecoverArgs),
     /// Check all files of the cluster for damage now, and wait for their repair.
     ///
-    /// The nodes do this by themselves after a start and once a day, more slowly. The exit code is
-    /// 0 if all files are intact in the end, 1 if damage is left, and 3 if a node does not answer.
+    /// The nodes also do this automatically, more slowly, after a start and once a day. The exit
+    /// code is 0 if all files are intact in the end, 1 if damage remains, and 3 if a node does not
+    /// respond.
     #[command(after_help = example!(
         "paxosd scrub            # all acceptors and learners"
         "paxosd scrub learner2   # one node, or one machine"
@@ -303,19 +306,21 @@ pub(crate) enum AnySubcommand {
         "paxosd users revoke orders"
     ))]
     Users(UsersArgs),
-    /// Make a token for a caller, or a key for the nodes, and print it.
+    /// Generate a token for a caller, or a key for the nodes, and print it.
     ///
-    /// Other commands show the token in `PAXOSD_TOKEN`, or in the file `PAXOSD_TOKEN_FILE`.
+    /// Other commands authenticate with the token in `PAXOSD_TOKEN`, or in the file
+    /// `PAXOSD_TOKEN_FILE`.
     #[command(after_help = example!(
         "paxosd token orders --may read,write --file tokens.yaml"
         "paxosd token team-a --may read,write --prefix a/ --file tokens.yaml"
         "paxosd token > node.key    # a key that all nodes have"
     ))]
     Token(TokenArgs),
-    /// Make certificates for the nodes or for callers, and a CA that vouches for them.
+    /// Issue certificates for the nodes or for callers, and create a CA to sign them.
     ///
-    /// If the directory has a CA, it is used again. So this also renews the certificates. Other
-    /// commands show the certificate in `PAXOSD_CERT_FILE`, with the key in `PAXOSD_KEY_FILE`.
+    /// An existing CA in the directory is reused, so this command also renews certificates. Other
+    /// commands authenticate with the certificate in `PAXOSD_CERT_FILE` and the key in
+    /// `PAXOSD_KEY_FILE`.
     #[command(after_help = example!(
         "paxosd certs paxosd-cluster            # renew those that init has made"
         "paxosd certs paxosd-cluster --new-ca   # replace their CA, step by step"
@@ -339,7 +344,7 @@ pub(crate) enum AnySubcommand {
         "paxosd etcd --print-config   # the same as a file for `paxosd run`"
     ))]
     Etcd(EtcdArgs),
-    /// Print the completions of a shell, for it to load.
+    /// Print the completion script for a shell.
     #[command(after_help = example!(
         "paxosd completions bash > ~/.local/share/bash-completion/completions/paxosd"
     ))]
@@ -353,7 +358,7 @@ pub(crate) enum AnySubcommand {
     /// Wait, and do nothing else. Kubernetes runs it before it stops a pod.
     #[command(hide = true, after_help = example!("paxosd sleep 3"))]
     Sleep {
-        /// How long.
+        /// How long to wait, in seconds.
         #[arg(value_parser = InUnit(Unit::Seconds, clap::value_parser!(u64).range(..=3_600)))]
         seconds: u64,
     },

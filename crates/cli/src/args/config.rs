@@ -6,15 +6,15 @@ use clap::Args;
 
 use super::USUAL_FILE;
 
-/// Which files to compare.
+/// The options of `paxosd diff`.
 #[derive(Debug, Args)]
 #[non_exhaustive]
 pub struct DiffArgs {
     /// The configuration that the nodes run with, or the manifest of its `ConfigMap`.
     pub old: PathBuf,
-    /// The edited one.
+    /// The edited configuration.
     pub new: PathBuf,
-    /// Print records for scripts, also of the nodes that stay as they are.
+    /// Print records for scripts, including the nodes that do not change.
     #[arg(long)]
     pub lines: bool,
     /// Compare Kubernetes objects instead, for the deploy script.
@@ -22,7 +22,7 @@ pub struct DiffArgs {
     pub(crate) objects: bool,
 }
 
-/// Which manifests to write.
+/// The options of `paxosd manifests`.
 #[derive(Debug, Args)]
 #[non_exhaustive]
 pub struct ManifestsArgs {
@@ -32,7 +32,8 @@ pub struct ManifestsArgs {
     /// The configuration file.
     #[arg(long, value_name = "FILE", default_value = USUAL_FILE)]
     pub config: PathBuf,
-    /// Write no Deployment, Service and claim for these nodes, because an overlay has them.
+    /// Omit the Deployment, Service and volume claim of these nodes, because an overlay provides
+    /// them.
     #[arg(long, value_name = "NAME,NAME", value_delimiter = ',')]
     pub except: Vec<String>,
 }

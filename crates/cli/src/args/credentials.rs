@@ -1,4 +1,4 @@
-//! The options of the verbs that make credentials: `users`, `token` and `certs`.
+//! The options of the subcommands that create credentials: `users`, `token` and `certs`.
 
 use std::path::PathBuf;
 
@@ -8,7 +8,7 @@ use paxosd_http::Right;
 
 use super::{GatewayArgs, InUnit};
 
-/// What to do with the users.
+/// The options of `paxosd users`.
 #[derive(Debug, Args)]
 pub struct UsersArgs {
     #[command(subcommand)]
@@ -17,7 +17,7 @@ pub struct UsersArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum UsersCommand {
-    /// Add a user, and print its token. It works at once on all nodes.
+    /// Add a user, and print its token. The token works on all nodes immediately.
     #[command(after_help = example!(
         "paxosd users add orders --may read,write > orders.token"
         "paxosd users add team-a --may read,write --prefix a/"
@@ -26,7 +26,7 @@ pub(crate) enum UsersCommand {
     /// Print the users with their permissions.
     #[command(after_help = example!("paxosd users list"))]
     List(GatewayArgs),
-    /// Print a new token for a user. The old one works until you finish.
+    /// Print a new token for a user. The old token works until you run this with --finish.
     #[command(after_help = example!(
         "paxosd users rotate orders > new.token"
         "paxosd users rotate orders --finish    # once all callers have it"
@@ -35,7 +35,7 @@ pub(crate) enum UsersCommand {
         /// The name of the user.
         #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
         name: String,
-        /// End the old token.
+        /// Revoke the old token.
         #[arg(long)]
         finish: bool,
         #[command(flatten)]
@@ -54,7 +54,7 @@ pub(crate) enum UsersCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct NewUser {
-    /// The name of the user, for the list and the audit trail.
+    /// The name of the user, as `paxosd users list` and the audit trail show it.
     pub(crate) name: String,
     /// What the user may do.
     #[arg(long, value_name = "PERMISSIONS", value_enum, value_delimiter = ',', required = true)]
@@ -65,24 +65,24 @@ pub(crate) struct NewUser {
     /// Like --prefix, but the user may only read these keys.
     #[arg(long = "read-prefix", value_name = "PREFIX")]
     pub(crate) read_prefixes: Vec<String>,
-    /// Make no token. The user shows a certificate with this common name instead.
+    /// Create no token. The user authenticates with a certificate that has this common name.
     #[arg(long, value_name = "NAME")]
     pub(crate) common_name: Option<String>,
     #[command(flatten)]
     pub(crate) gateways: GatewayArgs,
 }
 
-/// Whom the token is for.
+/// The options of `paxosd token`.
 #[derive(Debug, Args)]
 pub struct TokenArgs {
-    /// The name of the caller, for the file and the log. Without it, the file is not changed.
+    /// The name of the caller, for the token file and the log. Without it, only a token is printed.
     #[arg(requires = "may", requires = "file")]
     pub name: Option<String>,
     /// What the caller may do.
     #[arg(long, value_name = "PERMISSIONS", value_enum, value_delimiter = ',', requires = "name")]
     pub may: Vec<May>,
-    /// The token file, which `api.tokens_file` names in the configuration. It gets the hash of
-    /// the token, not the token itself.
+    /// The token file, which `api.tokens_file` names in the configuration. Only the hash of the
+    /// token is stored there.
     #[arg(long, value_name = "FILE", requires = "name")]
     pub file: Option<PathBuf>,
     /// Limit the caller to the keys that begin with PREFIX. May be given more than once.
@@ -91,20 +91,20 @@ pub struct TokenArgs {
     /// Like --prefix, but the caller may only read these keys.
     #[arg(long = "read-prefix", value_name = "PREFIX", requires = "name")]
     pub read_prefixes: Vec<String>,
-    /// Make no token. The caller shows a certificate with this common name instead.
+    /// Create no token. The caller authenticates with a certificate that has this common name.
     #[arg(long, value_name = "NAME", requires = "name")]
     pub common_name: Option<String>,
 }
 
-/// Which certificates to make.
+/// The options of `paxosd certs`.
 #[derive(Debug, Args)]
 pub struct CertsArgs {
-    /// The directory for the certificates and keys, or that of init. It is made if it does not
-    /// exist.
+    /// The directory for the certificates and keys, or the directory of `paxosd init`. It is
+    /// created if it does not exist.
     #[arg(value_name = "DIR")]
     pub dir: PathBuf,
-    /// The configuration file, which lists the nodes. Default: that of init in DIR, or else
-    /// `PAXOSD_CONFIG`, or else the installed or the local cluster.
+    /// The configuration file, which lists the nodes. Default: the file that `paxosd init` wrote in
+    /// DIR, or else `PAXOSD_CONFIG`, or else the installed or the local cluster.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// Make only the certificates of these nodes or machines. A node need not be in the
@@ -128,7 +128,8 @@ pub struct CertsArgs {
     )]
     pub days: u32,
     /// More names and addresses at which callers reach the nodes, such as that of a load balancer.
-    /// A renewed certificate keeps those that it had, and a new node gets those of most others.
+    /// A renewed certificate keeps its earlier hosts, and a new node gets the hosts that most other
+    /// nodes have.
     #[arg(long = "host", value_name = "HOST,HOST", value_delimiter = ',')]
     pub hosts: Vec<String>,
     /// Do not keep the names that an earlier --host has added.
@@ -136,16 +137,16 @@ pub struct CertsArgs {
     pub forget_hosts: bool,
     /// Replace the CA in DIR while the cluster runs.
     ///
-    /// Each call takes one of three steps, and says which files to install. It first checks that
-    /// all nodes have those of the last step.
+    /// Each run performs one of three steps, and prints which files to install. It first checks
+    /// that all nodes have the files of the previous step.
     #[arg(long, conflicts_with_all = ["nodes", "callers"])]
     pub new_ca: bool,
-    /// Take the next step of --new-ca without asking the nodes.
+    /// Perform the next step of --new-ca without checking the nodes.
     #[arg(long, requires = "new_ca")]
     pub unchecked: bool,
 }
 
-/// What a caller may do.
+/// A permission of a caller, as `--may` names it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum May {
     /// Read values, and the state of the nodes.
@@ -161,7 +162,7 @@ pub enum May {
 }
 
 impl May {
-    /// The right in the token file.
+    /// Returns the corresponding permission in the token file.
     #[must_use]
     pub const fn right(self) -> Right {
         match self {

@@ -1,4 +1,4 @@
-//! The options of the verbs that run nodes: `run`, `dev` and `check`.
+//! The options of the subcommands `run`, `etcd`, `dev` and `check`.
 
 use std::path::PathBuf;
 
@@ -6,11 +6,11 @@ use clap::{Args, Subcommand};
 
 use super::DATA_DEFAULT;
 
-/// Which nodes to run.
+/// The options of `paxosd run`.
 #[derive(Debug, Args)]
 pub struct RunArgs {
-    /// The configuration file. The node follows its changes while it runs. Default:
-    /// `PAXOSD_CONFIG`, or else config/cluster.yaml, or else /etc/paxosd/cluster.yaml.
+    /// The configuration file. The node reloads it when it changes. Default: `PAXOSD_CONFIG`, or
+    /// else config/cluster.yaml, or else /etc/paxosd/cluster.yaml.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// The name of this node or machine in the configuration, or several nodes of one host.
@@ -20,12 +20,12 @@ pub struct RunArgs {
     /// Run all nodes that have this `host` in the configuration.
     #[arg(long, conflicts_with = "name")]
     pub host: Option<String>,
-    /// Stop when this process ends. `paxosd dev` sets it for its nodes.
+    /// Exit when the process PID exits. `paxosd dev` sets this for its nodes.
     #[arg(long, value_name = "PID", hide = true)]
     pub parent: Option<u32>,
 }
 
-/// The command line of an etcd.
+/// The arguments of `paxosd etcd`, which are the flags of etcd.
 #[derive(Debug, Args)]
 #[non_exhaustive]
 pub struct EtcdArgs {
@@ -34,7 +34,7 @@ pub struct EtcdArgs {
     pub flags: Vec<String>,
 }
 
-/// The cluster to run on this machine.
+/// The options of `paxosd dev`.
 #[derive(Debug, Args)]
 pub struct DevArgs {
     /// The configuration file. Default: `PAXOSD_CONFIG`, or else config/cluster.yaml, or else the
@@ -46,13 +46,14 @@ pub struct DevArgs {
     /// cluster stops.
     #[arg(long, value_name = "DIR", default_value = DATA_DEFAULT, global = true)]
     pub data: PathBuf,
-    /// Encrypt. The certificates are in the directory `tls` of the data. Callers need not encrypt.
+    /// Use TLS between the nodes; it is optional for callers. The certificates are in `tls` in the
+    /// data directory.
     #[arg(long)]
     pub tls: bool,
     /// Start only these nodes. Start others later with `paxosd dev start`.
     #[arg(long, value_name = "NAME,NAME", value_delimiter = ',')]
     pub nodes: Vec<String>,
-    /// What a running cluster should do. Without it, a cluster is started.
+    /// A command for the running cluster. `None` starts a cluster.
     #[command(subcommand)]
     pub order: Option<Order>,
 }
@@ -60,7 +61,7 @@ pub struct DevArgs {
 /// Commands for a running `paxosd dev`, from another terminal.
 #[derive(Debug, Subcommand)]
 pub enum Order {
-    /// Start a node that has ended, or that was added to cluster.dev.yaml in the directory.
+    /// Start a node that has stopped, or that was added to cluster.dev.yaml in the data directory.
     Start {
         /// The name of the node or machine.
         name: String,
@@ -79,7 +80,7 @@ pub enum Order {
     Status,
 }
 
-/// What to check.
+/// The options of `paxosd check`.
 #[derive(Debug, Args)]
 pub struct CheckArgs {
     /// The configuration file. Default: `PAXOSD_CONFIG`, or else config/cluster.yaml, or else

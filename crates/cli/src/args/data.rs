@@ -9,22 +9,23 @@ use paxosd_config::Unit;
 use super::{Format, InUnit};
 use crate::endpoint::Endpoint;
 
-/// The nodes to ask: options that `send`, `read`, `keys` and `bench` share.
+/// The options that select the nodes to contact, shared by `send`, `read`, `keys`, `bench` and
+/// others.
 #[derive(Debug, Args)]
 pub struct GatewayArgs {
     /// The URL of a client node. Default: the local cluster.
     ///
-    /// Repeat it to name more nodes, which are tried in turn. Without it, the clients in --config
-    /// are asked, or else those in `PAXOSD_ENDPOINTS` (URLs, separated by commas), or else those in
-    /// the file `PAXOSD_CONFIG`, or else those of `paxosd dev`.
+    /// Repeat the option to name more nodes, which are tried in turn. Without it, the client nodes
+    /// come from the first of: --config, `PAXOSD_ENDPOINTS` (URLs, separated by commas), the file
+    /// `PAXOSD_CONFIG`, /etc/paxosd/cluster.yaml, and `paxosd dev`.
     #[arg(long = "url", value_name = "URL")]
     pub urls: Vec<Endpoint>,
-    /// A configuration file. Its client nodes are asked.
+    /// A configuration file that lists the client nodes.
     #[arg(long, value_name = "FILE", conflicts_with = "urls")]
     pub config: Option<PathBuf>,
-    /// Ask only this node or machine of the cluster.
+    /// Use only this node or machine of the cluster.
     ///
-    /// Clients take all requests, proposers take writes, learners take reads.
+    /// Client nodes accept all requests, proposers accept writes, and learners accept reads.
     #[arg(long, value_name = "NAME")]
     pub node: Option<String>,
     /// How long to wait, in milliseconds.
@@ -40,7 +41,7 @@ pub struct GatewayArgs {
     pub output: Format,
 }
 
-/// What to write.
+/// The options of `paxosd send`.
 #[derive(Debug, Args)]
 pub struct SendArgs {
     /// The value, as text. `-` reads it from standard input.
@@ -69,18 +70,18 @@ pub struct SendArgs {
         value_parser = clap::value_parser!(u64).range(1..)
     )]
     pub from_line: u64,
-    /// Write the value only once under this key.
+    /// An idempotency key: the value is written only once under this key.
     ///
     /// Use a key of your own, such as an order number. If you are not sure that the value was
     /// written, send it again with the same key. Default: a random key.
     #[arg(long)]
     pub key: Option<String>,
-    /// Whom to ask.
+    /// The nodes to ask.
     #[command(flatten)]
     pub gateways: GatewayArgs,
 }
 
-/// What to read.
+/// The options of `paxosd read`.
 #[derive(Debug, Args)]
 #[expect(clippy::struct_excessive_bools, reason = "each is an option of its own")]
 pub struct ReadArgs {
@@ -99,25 +100,25 @@ pub struct ReadArgs {
     /// With --output json, each line is one response, with many values.
     #[arg(long)]
     pub all: bool,
-    /// Go on with new values as they are written, until Ctrl-C.
+    /// Keep printing new values as they are written, until Ctrl-C.
     ///
-    /// With --from or --all, --limit ends it.
+    /// With --from or --all, the command stops at --limit.
     #[arg(short, long)]
     pub follow: bool,
-    /// Print what one learner has; new values may be missing.
+    /// Read the local state of one learner; new values may be missing.
     ///
-    /// The learner does not ask the acceptors, so this works without a quorum.
+    /// The learner does not contact the acceptors, so this works without a quorum.
     #[arg(long)]
     pub stale: bool,
     /// Print the index and a tab before each value.
     #[arg(long)]
     pub numbered: bool,
-    /// Whom to ask.
+    /// The nodes to ask.
     #[command(flatten)]
     pub gateways: GatewayArgs,
 }
 
-/// Which transaction to apply.
+/// The options of `paxosd txn`.
 #[derive(Debug, Args)]
 #[non_exhaustive]
 pub struct TxnArgs {
@@ -126,7 +127,7 @@ pub struct TxnArgs {
     /// A condition has a `key` with `exists`, `value`, `revision`, `created_revision` or `version`,
     /// or it has the `last_index` of the list. An operation is `get`, `put`, `delete` or `append`.
     pub transaction: String,
-    /// Apply it only once under this idempotency key.
+    /// An idempotency key: the transaction is applied only once under this key.
     ///
     /// If you are not sure that it was applied, run it again with the same key. Default: a random
     /// key.
@@ -137,11 +138,11 @@ pub struct TxnArgs {
     pub gateways: GatewayArgs,
 }
 
-/// Which events to print.
+/// The options of `paxosd events`.
 #[derive(Debug, Args)]
 #[non_exhaustive]
 pub struct EventsArgs {
-    /// Only names that begin with this. Default: all names.
+    /// Only names that begin with PREFIX. Default: all names.
     pub prefix: Option<OsString>,
     /// Only the name that is exactly PREFIX.
     #[arg(long, requires = "prefix")]
@@ -149,10 +150,10 @@ pub struct EventsArgs {
     /// Begin at this index of the list. Default: the oldest one.
     #[arg(long, value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
     pub from: Option<u64>,
-    /// Go on with new events as they are written, until Ctrl-C.
+    /// Keep printing new events as they are written, until Ctrl-C.
     #[arg(short, long)]
     pub follow: bool,
-    /// Print what one learner has; this works without a quorum.
+    /// Read the local state of one learner; this works without a quorum.
     #[arg(long)]
     pub stale: bool,
     /// The nodes to ask.

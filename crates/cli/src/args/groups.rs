@@ -1,4 +1,4 @@
-//! Lists the commands in `paxosd --help` by what they are for.
+//! Groups the subcommands in `paxosd --help` by purpose.
 
 use std::fmt::Write as _;
 
@@ -15,11 +15,13 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Back up and repair", &["backup", "archive", "restore", "recover", "scrub"]),
 ];
 
-/// Where the description of a command begins, and the widest line.
+/// The column at which the description of a subcommand begins.
 const INDENT: usize = 15;
+/// The maximum width of a line in the list of subcommands.
 const COLUMNS_MAX: usize = 80;
 
-/// The template of the help of `root`. clap itself has only one heading for all commands.
+/// Returns the help template for `root`, with a heading for each group. clap itself supports only
+/// one heading for all subcommands.
 pub(super) fn help_template(root: &Command) -> String {
     let columns = output::width().map_or(COLUMNS_MAX, |it| it.min(COLUMNS_MAX));
     let header = root.get_styles().get_header();

@@ -1,4 +1,4 @@
-//! The options of the verbs for the key-value store: `keys`, `leases` and `locks`.
+//! The options of the subcommands for the key-value store: `keys`, `leases` and `locks`.
 
 use clap::{Args, Subcommand};
 use paxosd_config::Unit;
@@ -19,15 +19,15 @@ pub(crate) enum AnyKeysCommand {
     Released(KeysCommand),
 }
 
-/// What to do with keys.
+/// The exported options of `paxosd keys`.
 #[derive(Debug, Args)]
 pub struct KeysArgs {
-    /// What to do.
+    /// The subcommand.
     #[command(subcommand)]
     pub order: KeysCommand,
 }
 
-/// What to do with keys.
+/// A subcommand of `paxosd keys`.
 #[derive(Debug, Subcommand)]
 pub enum KeysCommand {
     /// Write a key.
@@ -76,9 +76,9 @@ pub enum KeysCommand {
         /// Print the value as it was at this revision.
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
         revision: Option<u64>,
-        /// Print what one learner has; new changes may be missing.
+        /// Read the local state of one learner; new changes may be missing.
         ///
-        /// The learner does not ask the acceptors, so this works without a quorum.
+        /// The learner does not contact the acceptors, so this works without a quorum.
         #[arg(long)]
         stale: bool,
         /// The nodes to ask.
@@ -88,7 +88,7 @@ pub enum KeysCommand {
     /// Print the keys, in order.
     #[command(after_help = example!("paxosd keys list config/ --values --revision 7"))]
     List {
-        /// Only keys that begin like this.
+        /// Only keys that begin with PREFIX.
         #[arg(default_value = "")]
         prefix: String,
         /// How many keys to print at most.
@@ -100,9 +100,9 @@ pub enum KeysCommand {
         /// Print the keys as they were at this revision.
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
         revision: Option<u64>,
-        /// Print what one learner has; new changes may be missing.
+        /// Read the local state of one learner; new changes may be missing.
         ///
-        /// The learner does not ask the acceptors, so this works without a quorum.
+        /// The learner does not contact the acceptors, so this works without a quorum.
         #[arg(long)]
         stale: bool,
         /// The nodes to ask.
@@ -112,7 +112,7 @@ pub enum KeysCommand {
     /// Print changes of keys as they happen, until Ctrl-C.
     #[command(after_help = example!("paxosd keys watch config/ --from 7"))]
     Watch {
-        /// Only keys that begin like this.
+        /// Only keys that begin with PREFIX.
         #[arg(default_value = "")]
         prefix: String,
         /// Begin with the changes of this revision. Default: with the next change.
@@ -147,29 +147,29 @@ pub enum KeysCommand {
     /// by itself.
     #[command(after_help = example!("paxosd keys compact 1000"))]
     Compact {
-        /// The first revision that stays.
+        /// The oldest revision to keep.
         #[arg(value_parser = clap::value_parser!(u64).range(1..))]
         revision: u64,
         /// The nodes to ask.
         #[command(flatten)]
         gateways: GatewayArgs,
     },
-    /// Write the keys in a backup, an export, or a file of `etcdctl snapshot save`.
+    /// Import the keys of a backup, an export, or a file of `etcdctl snapshot save`.
     Import(ImportArgs),
     /// Print keys and values as lines of JSON, for `paxosd keys import`.
     ///
-    /// All lines are of one revision.
+    /// All keys are read at the same revision.
     #[command(after_help = example!("paxosd keys export config/ > config.jsonl"))]
     Export {
-        /// Only keys that begin like this.
+        /// Only keys that begin with PREFIX.
         #[arg(default_value = "")]
         prefix: String,
         /// Print the keys as they were at this revision.
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
         revision: Option<u64>,
-        /// Print what one learner has; new changes may be missing.
+        /// Read the local state of one learner; new changes may be missing.
         ///
-        /// The learner does not ask the acceptors, so this works without a quorum.
+        /// The learner does not contact the acceptors, so this works without a quorum.
         #[arg(long)]
         stale: bool,
         /// The nodes to ask.
@@ -184,8 +184,8 @@ pub enum KeysCommand {
     Usage(OverviewArgs),
     /// Print the versions of a key, the newest first.
     ///
-    /// Each line has a revision, `put` and the value, or `delete`. The cluster keeps replaced
-    /// versions only as long as its history reaches.
+    /// Each line has a revision, followed by `put` and the value, or by `delete`. Old versions are
+    /// available only until the history is compacted.
     #[command(after_help = example!(
         "paxosd keys history config/port"
         "paxosd keys get config/port --revision 7 > old   # the bytes of one version"
@@ -207,21 +207,21 @@ pub(crate) enum AnyLeasesCommand {
     Released(LeasesCommand),
 }
 
-/// What to do with leases.
+/// The exported options of `paxosd leases`.
 #[derive(Debug, Args)]
 pub struct LeasesArgs {
-    /// What to do.
+    /// The subcommand.
     #[command(subcommand)]
     pub order: LeasesCommand,
 }
 
-/// What to do with leases.
+/// A subcommand of `paxosd leases`.
 #[derive(Debug, Subcommand)]
 pub enum LeasesCommand {
     /// Create a lease, and print its id.
     #[command(after_help = example!("paxosd leases grant 30"))]
     Grant {
-        /// How long it lasts without a renewal, in seconds.
+        /// How long the lease lasts without a renewal, in seconds.
         #[arg(value_parser = InUnit(Unit::Seconds, clap::value_parser!(u64).range(1..)))]
         ttl: u64,
         /// The nodes to ask.
@@ -234,13 +234,13 @@ pub enum LeasesCommand {
     /// Print the time left and all keys of a lease.
     #[command(after_help = example!("paxosd leases show 4711"))]
     Show(LeaseArgs),
-    /// Let the time of a lease begin again.
+    /// Renew a lease, which restarts its time to live.
     #[command(after_help = example!("paxosd leases renew 4711 --keep"))]
     Renew {
         /// The lease.
         #[command(flatten)]
         lease: LeaseArgs,
-        /// Renew it again and again, until Ctrl-C.
+        /// Keep renewing the lease, until Ctrl-C.
         #[arg(long)]
         keep: bool,
     },
@@ -250,8 +250,8 @@ pub enum LeasesCommand {
     /// Revoke the idle leases that have no keys.
     #[command(after_help = example!("paxosd leases prune --idle 10m"))]
     Prune {
-        /// How long nobody must have renewed a lease. Default: half of its time. With less, a
-        /// holder can lose its lease.
+        /// How long a lease must have gone without a renewal. Default: half of its time to live.
+        /// With less, an active holder can lose its lease.
         #[arg(long, value_name = "SECONDS")]
         #[arg(value_parser = InUnit(Unit::Seconds, clap::value_parser!(u64)))]
         idle: Option<u64>,
@@ -261,10 +261,10 @@ pub enum LeasesCommand {
     },
 }
 
-/// One lease.
+/// The options of a subcommand that acts on one lease.
 #[derive(Debug, Args)]
 pub struct LeaseArgs {
-    /// Its id. Write 0x before an id that etcdctl has printed.
+    /// The id of the lease. Write 0x before an id that etcdctl has printed.
     #[arg(value_parser = lease_id, allow_negative_numbers = true)]
     pub id: i64,
     /// The nodes to ask.
@@ -275,10 +275,10 @@ pub struct LeaseArgs {
 /// Which leases, locks or folders to print.
 #[derive(Debug, Args)]
 pub struct OverviewArgs {
-    /// Only those with keys that begin like this.
+    /// Only entries with keys that begin with PREFIX.
     #[arg(default_value = "")]
     pub prefix: String,
-    /// How many to print at most.
+    /// How many entries to print at most.
     #[arg(
         long,
         value_name = "N",
@@ -286,7 +286,7 @@ pub struct OverviewArgs {
         value_parser = clap::value_parser!(u64).range(1..=10_000)
     )]
     pub limit: u64,
-    /// Print what one learner has; new changes may be missing.
+    /// Read the local state of one learner; new changes may be missing.
     #[arg(long)]
     pub stale: bool,
     /// The nodes to ask.
@@ -302,11 +302,11 @@ fn lease_id(text: &str) -> Result<i64, String> {
     })
 }
 
-/// Whose versions to print.
+/// The options of `paxosd keys history`.
 #[derive(Debug, Args)]
 #[non_exhaustive]
 pub struct HistoryArgs {
-    /// The key. It may be deleted.
+    /// The key. It may have been deleted.
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub key: String,
     /// How many versions to print at most.
@@ -316,7 +316,7 @@ pub struct HistoryArgs {
     /// Only versions that are older than this revision.
     #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(u64).range(1..))]
     pub before: Option<u64>,
-    /// Print what one learner has; new changes may be missing.
+    /// Read the local state of one learner; new changes may be missing.
     #[arg(long)]
     pub stale: bool,
     /// The nodes to ask.

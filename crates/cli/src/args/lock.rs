@@ -8,15 +8,15 @@ use paxosd_config::Unit;
 
 use super::{GatewayArgs, InUnit};
 
-/// Which lock to hold, and what to do meanwhile.
+/// The options of `paxosd lock`.
 #[derive(Debug, Args)]
 pub struct LockArgs {
     /// The name of the lock. It may contain slashes.
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub name: String,
-    /// How long the lock outlives this process if it fails, in seconds.
+    /// How long the lock stays held if this process dies, in seconds.
     ///
-    /// The lock is also lost if no node answers for most of this time.
+    /// The lock is also lost if no node responds for most of this time.
     #[arg(
         long,
         value_name = "S",
@@ -39,13 +39,13 @@ pub struct LockArgs {
     pub command: Vec<OsString>,
 }
 
-/// What to run, and with whom it ends.
+/// The options of the hidden subcommand `under`, with which `paxosd lock` starts its command.
 #[derive(Debug, Args)]
 pub struct LockChildArgs {
-    /// The process that starts this one.
+    /// The id of the parent process. The command is killed when that process exits.
     #[arg(value_name = "PID")]
     pub parent: u32,
-    /// Stay beside the command as its guard, and read orders from this pipe.
+    /// Keep running as the command's guard process, and read instructions from this pipe.
     #[arg(long, value_name = "PIPE")]
     pub orders: Option<PathBuf>,
     /// The command, with its arguments.

@@ -13,7 +13,7 @@ pub struct CompletionsArgs {
     pub shell: Shell,
 }
 
-/// Where to write the manual pages.
+/// Options of `man`.
 #[derive(Debug, Args)]
 pub struct ManArgs {
     /// The directory. It is created if it does not exist.

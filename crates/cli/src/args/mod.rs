@@ -15,7 +15,7 @@
 //! - A subcommand of `members`: give `MembersOptions` an optional `#[command(subcommand)]` field
 //!   with a private enum. clap offers its variants beside the exported ones.
 
-/// The section with examples in the help of a subcommand. It is a macro because `concat!` takes
+/// Builds the "Example:" section of a subcommand's help. This is a macro because `concat!` accepts
 /// only literals.
 macro_rules! example {
     ($($line:literal)+) => {
@@ -65,13 +65,13 @@ pub use self::{
 };
 pub use crate::output::Format;
 
-/// Whether this is the build of the tests and of `./run.sh --quick`.
+/// Whether this is the unoptimised build that the tests and `./run.sh --quick` use.
 pub(super) const IS_QUICK_BUILD: bool = cfg!(debug_assertions);
 
 /// Where `paxosd dev` keeps the data of its cluster.
 pub(super) const DATA_DEFAULT: &str = "./data";
 
-/// The usual path of the configuration file.
+/// The default path of the configuration file, relative to the working directory.
 pub(super) const USUAL_FILE: &str = "config/cluster.yaml";
 
 #[cfg(test)]
@@ -94,12 +94,12 @@ mod tests {
     #[test]
     fn every_verb_shows_an_example_and_the_exit_codes() {
         let mut command = Cli::definition();
-        for verb in command.get_subcommands_mut() {
-            let name = verb.get_name().to_owned();
-            let help = verb.render_long_help().to_string();
+        for subcommand in command.get_subcommands_mut() {
+            let name = subcommand.get_name().to_owned();
+            let help = subcommand.render_long_help().to_string();
             assert!(help.contains(&format!("Example:\n  paxosd {name}")), "{help}");
             assert!(help.contains("Exit codes:\n  0  done"), "{help}");
-            let help = verb.render_help().to_string();
+            let help = subcommand.render_help().to_string();
             assert!(help.contains("Example:") && !help.contains("Exit codes:"), "{help}");
         }
     }

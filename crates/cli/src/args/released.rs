@@ -86,19 +86,19 @@ pub enum CliSubcommand {
     Get(GetArgs),
     /// Show all nodes, their state, and the leader.
     Status(StatusArgs),
-    /// Say what is wrong with the cluster, and what to do.
+    /// Explain what is wrong with the cluster, and what to do.
     Why(WhyArgs),
-    /// Show which acceptors vote and which learners count, and change that.
+    /// Show or change which acceptors and learners are members.
     Members(MembersArgs),
     /// Check whether one node, or all nodes of a host, are healthy: exit code 0 or 1.
     Health(HealthArgs),
-    /// Write everything that the cluster has into one file, while it runs.
+    /// Write all data of a running cluster into one file.
     Backup(BackupArgs),
     /// Back up continuously to S3 or a directory, and go back to any moment.
     Archive(ArchiveArgs),
-    /// Begin a new cluster with a backup, an archive, or a snapshot of etcd.
+    /// Create a new cluster from a backup, an archive, or a snapshot of etcd.
     Restore(RestoreArgs),
-    /// Begin a new cluster with what is left, after most acceptors were lost for good.
+    /// Create a new cluster from the surviving nodes, after most acceptors were lost permanently.
     Recover(RecoverArgs),
     /// Check all files of the cluster for damage now, and wait for their repair.
     Scrub(ScrubArgs),
@@ -114,15 +114,15 @@ pub enum CliSubcommand {
     Manifests(ManifestsArgs),
     /// Add, list and revoke the callers of a running cluster.
     Users(UsersArgs),
-    /// Make a token for a caller, or a key for the nodes, and print it.
+    /// Generate a token for a caller, or a key for the nodes, and print it.
     Token(TokenArgs),
-    /// Make certificates for the nodes or for callers, and a CA that vouches for them.
+    /// Issue certificates for the nodes or for callers, and create a CA to sign them.
     Certs(CertsArgs),
     /// Run one node of a cluster, or all nodes of a machine, until SIGTERM or SIGINT.
     Run(RunArgs),
     /// Run one machine with the flags and variables of etcd.
     Etcd(EtcdArgs),
-    /// Print the completions of a shell, for it to load.
+    /// Print the completion script for a shell.
     Completions(CompletionsArgs),
     /// Write the manual pages into a directory, for a package to install.
     #[command(hide = true)]
@@ -133,7 +133,7 @@ pub enum CliSubcommand {
     /// Wait, and do nothing else. Kubernetes runs it before it stops a pod.
     #[command(hide = true)]
     Sleep {
-        /// How long.
+        /// How long to wait, in seconds.
         #[arg(value_parser = InUnit(Unit::Seconds, clap::value_parser!(u64).range(..=3_600)))]
         seconds: u64,
     },

@@ -1,9 +1,11 @@
-//! Says for each command whether it is safe to run it again, as after exit code 5.
+//! The "Repeating:" section of each command's help: whether it is safe to run the command again,
+//! for example after exit code 5.
 
-/// `line` is a command, such as `keys put`. `None` for one that only has subcommands.
+/// Returns the advice for the command `line`, such as `keys put`. Returns `None` for a hidden
+/// command, and for a command that only groups subcommands.
 pub(super) fn advice(line: &str) -> Option<&'static str> {
-    let (verb, order) = line.split_once(' ').unwrap_or((line, ""));
-    Some(match (verb, order) {
+    let (command, subcommand) = line.split_once(' ').unwrap_or((line, ""));
+    Some(match (command, subcommand) {
         ("send" | "txn", _) => {
             "Safe with the same input and the same --key. Otherwise it writes again."
         }

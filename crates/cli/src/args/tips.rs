@@ -1,12 +1,12 @@
-//! Tips for a command line that is not understood: the command that the person probably wanted.
+//! Adds tips to command line errors, which suggest the command that the user probably wanted.
 
 use clap::error::{ContextKind, ContextValue, Error, ErrorKind};
 
-/// Words that people try first, and the command that does what they mean.
+/// A table of words that users often try, each group with the tip to show for it.
 type Words = &'static [(&'static [&'static str], &'static str)];
 
-/// In place of a verb.
-const VERBS: Words = &[
+/// Tips for an unknown top-level subcommand.
+const SUBCOMMANDS: Words = &[
     (
         &["write", "put", "add", "append", "set", "propose"],
         "`paxosd send VALUE` appends to the list, and `paxosd keys put KEY VALUE` writes a key",
@@ -36,7 +36,7 @@ const VERBS: Words = &[
     (&["version"], "`paxosd --version` prints the version"),
 ];
 
-/// After `paxosd keys`.
+/// Tips for an unknown subcommand of `paxosd keys`.
 const KEYS: Words = &[
     (
         &["set", "write", "add", "create", "update", "send", "append"],
@@ -51,7 +51,7 @@ const KEYS: Words = &[
     (&["load", "restore"], "`paxosd keys import FILE` writes the keys of a file"),
 ];
 
-/// After `paxosd leases`.
+/// Tips for an unknown subcommand of `paxosd leases`.
 const LEASES: Words = &[
     (&["create", "add", "new", "put", "set"], "`paxosd leases grant 30` creates a lease of 30 s"),
     (&["ls"], "`paxosd leases list` prints the leases"),
@@ -60,17 +60,19 @@ const LEASES: Words = &[
     (&["delete", "del", "rm", "remove", "kill"], "`paxosd leases revoke 4711` ends a lease"),
 ];
 
-/// Adds a tip to `error`, where there is a good one. `verb` is the first word of the command line.
-pub(crate) fn add(error: &mut Error, verb: &str) {
-    let Some(tip) = tip(error, verb) else { return };
-    // A word that only looks similar, as `status` does for `start`, would mislead.
+/// Adds a tip to `error` if there is a suitable one. `subcommand` is the first argument of the
+/// command line.
+pub(crate) fn add(error: &mut Error, subcommand: &str) {
+    let Some(tip) = tip(error, subcommand) else { return };
+    // Remove clap's own suggestion. A word that only looks similar, such as `status` for `start`,
+    // would mislead.
     for kind in [ContextKind::SuggestedSubcommand, ContextKind::SuggestedArg] {
         error.remove(kind);
     }
     error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
 }
 
-fn tip(error: &Error, verb: &str) -> Option<String> {
+fn tip(error: &Error, subcommand: &str) -> Option<String> {
     let word = |kind| match error.get(kind) {
         Some(ContextValue::String(word)) => Some(word.as_str()),
         _ => None,
@@ -78,24 +80,24 @@ fn tip(error: &Error, verb: &str) -> Option<String> {
     let kind = error.kind();
     if kind == ErrorKind::InvalidSubcommand {
         let word = word(ContextKind::InvalidSubcommand)?;
-        let words = match verb {
+        let words = match subcommand {
             "keys" => KEYS,
             "leases" => LEASES,
-            _ if verb == word || verb == "dev" => VERBS,
+            _ if subcommand == word || subcommand == "dev" => SUBCOMMANDS,
             _ => return None,
         };
         let word = word.to_lowercase();
         let found = words.iter().find(|(words, _)| words.contains(&word.as_str()));
         return found.map(|(_, tip)| (*tip).to_owned());
     }
-    if kind == ErrorKind::MissingRequiredArgument && verb == "get" {
+    if kind == ErrorKind::MissingRequiredArgument && subcommand == "get" {
         return Some("`paxosd keys get KEY` prints a key; this command calls a route".into());
     }
     if kind != ErrorKind::UnknownArgument {
         return None;
     }
     let word = word(ContextKind::InvalidArg)?;
-    match verb {
+    match subcommand {
         "get" if word == "--prefix" => Some("`paxosd keys list PREFIX` prints keys".to_owned()),
         _ if word.starts_with('-') => None,
         "send" => Some("a value of several words needs quotes".to_owned()),
@@ -113,7 +115,7 @@ mod tests {
     use super::*;
     use crate::args::Cli;
 
-    fn told(args: &[&str]) -> String {
+    fn error_text(args: &[&str]) -> String {
         let mut error = Cli::parse_line(["paxosd"].iter().chain(args)).unwrap_err();
         add(&mut error, args[0]);
         error.to_string()
@@ -140,17 +142,17 @@ mod tests {
             (&["node"], "tip: `paxosd status`"),
             (&["endpoint", "health"], "tip: `paxosd status`"),
         ] {
-            let told = told(args);
-            assert!(told.contains(tip) && told.matches("tip:").count() == 1, "{args:?}: {told}");
+            let text = error_text(args);
+            assert!(text.contains(tip) && text.matches("tip:").count() == 1, "{args:?}: {text}");
         }
     }
 
     #[test]
     fn no_tip_is_for_a_word_that_is_a_command() {
         let command = Cli::definition();
-        let under = |verb| command.find_subcommand(verb).unwrap();
+        let under = |subcommand| command.find_subcommand(subcommand).unwrap();
         for (command, table) in
-            [(&command, VERBS), (under("keys"), KEYS), (under("leases"), LEASES)]
+            [(&command, SUBCOMMANDS), (under("keys"), KEYS), (under("leases"), LEASES)]
         {
             for word in table.iter().flat_map(|(words, _)| *words) {
                 assert!(command.find_subcommand(word).is_none(), "{word} is a command");

@@ -6,7 +6,8 @@ use clap::builder::TypedValueParser;
 use clap::{Arg, Command, Error};
 use paxosd_config::Unit;
 
-/// Turns a value such as `15m` into a plain number of its unit. The parser then checks its range.
+/// A value parser that converts a value such as `15m` into a plain number of the given `Unit`. The
+/// inner parser `P` then checks the range of that number.
 #[derive(Clone)]
 pub(crate) struct InUnit<P>(pub(crate) Unit, pub(crate) P);
 

@@ -17,12 +17,13 @@ const PAXOSD_CERT_FILE: &str = "PAXOSD_CERT_FILE";
 const PAXOSD_KEY_FILE: &str = "PAXOSD_KEY_FILE";
 pub(crate) const PAXOSD_CA_FILE: &str = "PAXOSD_CA_FILE";
 
-/// The token that this program shows: `PAXOSD_TOKEN`, or else the text of `PAXOSD_TOKEN_FILE`. No
-/// option has it, because other users of the machine can read command lines.
+/// Returns the token that this process presents: `PAXOSD_TOKEN`, or else the content of
+/// `PAXOSD_TOKEN_FILE`. There is no option for the token, because other users of the machine can
+/// read command lines.
 ///
-/// Without a token or a certificate, it shows the key of the nodes if this user may read it. So
-/// commands work beside a node, and in its container. Only the nodes that `config` names get to see
-/// the key.
+/// Without a token or a client certificate, this process presents the key of the nodes, if this
+/// user may read it. That lets commands work on a node's machine and in its container. The key is
+/// used only with a `config`, so it is never sent to an arbitrary URL.
 pub(crate) fn bearer(config: Option<&Config>, env: &Env) -> Result<Bearer, Failure> {
     let (source, token) = if let Some(token) = variable(env, PAXOSD_TOKEN) {
         (PAXOSD_TOKEN, token.to_owned())
@@ -42,9 +43,11 @@ pub(crate) fn bearer(config: Option<&Config>, env: &Env) -> Result<Bearer, Failu
     })
 }
 
-/// The authorities whose nodes this program trusts: those of `PAXOSD_CA_FILE`, or else those that
-/// `config` names. Without them it does not encrypt. It shows the certificate in
-/// `PAXOSD_CERT_FILE` if that is set, or else that of this machine.
+/// Returns the TLS settings for calls to the nodes.
+///
+/// The trusted CAs are those in `PAXOSD_CA_FILE`, or else those that `config` names. Without a CA,
+/// connections are not encrypted. The client certificate is that in `PAXOSD_CERT_FILE`, or else
+/// that of this machine.
 pub(crate) fn trusted(config: Option<&Config>, env: &Env) -> Result<Tls, Failure> {
     let found = match variable(env, PAXOSD_CA_FILE) {
         Some(file) => authorities(TlsMode::Required, file)
@@ -55,12 +58,13 @@ pub(crate) fn trusted(config: Option<&Config>, env: &Env) -> Result<Tls, Failure
     let found = found.map_err(|why| Failure::new(Exit::Error, why))?;
     let file = |name, content| Some(NamedFile::new(name, variable(env, name)?, Some(content)));
     let own = (file(PAXOSD_CERT_FILE, Content::Certificates), file(PAXOSD_KEY_FILE, Content::Key));
-    let found = found
-        .map(|it| own.0.is_none().then(|| as_machine(config?, &it, env)).flatten().unwrap_or(it));
+    let found = found.map(|cas| {
+        own.0.is_none().then(|| as_machine(config?, &cas, env)).flatten().unwrap_or(cas)
+    });
     let tls = Tls::default();
-    // A command in the container of a node calls that node where it listens.
-    let beside = config.zip(variable(env, "PAXOSD_NAME"));
-    tls.set_alias(beside.and_then(|(config, name)| own_alias(config, config.named(name)?)));
+    // In a node's container, connect to that node at the address where it listens.
+    let local_node = config.zip(variable(env, "PAXOSD_NAME"));
+    tls.set_alias(local_node.and_then(|(config, name)| own_alias(config, config.named(name)?)));
     tls.set(match (found, own) {
         (found, (None, None)) => found,
         (Some(trusted), (Some(chain), Some(key))) => {
@@ -78,8 +82,9 @@ pub(crate) fn trusted(config: Option<&Config>, env: &Env) -> Result<Tls, Failure
     Ok(tls)
 }
 
-/// `trusted` with the certificate of a machine of `config`, if this user may read its key and has
-/// no token. A cluster of `paxosd init` has no key of the nodes.
+/// Returns `trusted` with the certificate of one of the machines in `config`, if this user may read
+/// its private key and has no token. A cluster from `paxosd init` needs this, because it has no key
+/// of the nodes.
 fn as_machine(config: &Config, trusted: &Certificates, env: &Env) -> Option<Arc<Certificates>> {
     let has_token = [PAXOSD_TOKEN, PAXOSD_TOKEN_FILE].iter().any(|it| variable(env, it).is_some());
     config.machines.iter().filter(|_| !has_token).find_map(|machine| {
@@ -89,7 +94,7 @@ fn as_machine(config: &Config, trusted: &Certificates, env: &Env) -> Option<Arc<
     })
 }
 
-/// The key that the nodes of `config` show, if this user may read it.
+/// Returns the key with which the nodes of `config` authenticate, if this user may read it.
 fn node_key(config: &Config) -> Option<Bearer> {
     let text = NamedFile::node_keys(config)?.text();
     let bearer = Bearer::default();
@@ -115,23 +120,23 @@ mod tests {
         let shipped = testkit::documents::path("config/cluster.yaml");
         let mut config = Config::load(&shipped, &Env::new()).unwrap();
         config.api.node_key_file = key_file.display().to_string();
-        let shown = |pairs: &[(&str, &str)]| {
+        let header_with = |pairs: &[(&str, &str)]| {
             let pairs = pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
             let mut headers = HeaderMap::new();
             bearer(Some(&config), &pairs.collect())?.write(&mut headers);
             let header = headers.get(AUTHORIZATION).map(|it| it.to_str().unwrap().to_owned());
             Ok::<_, Failure>(header.unwrap_or_default())
         };
-        assert_eq!(shown(&[]).unwrap(), "");
-        assert_eq!(shown(&[(PAXOSD_TOKEN_FILE, &file)]).unwrap(), "Bearer in-the-file");
+        assert_eq!(header_with(&[]).unwrap(), "");
+        assert_eq!(header_with(&[(PAXOSD_TOKEN_FILE, &file)]).unwrap(), "Bearer in-the-file");
         let both = [(PAXOSD_TOKEN_FILE, file.as_str()), (PAXOSD_TOKEN, "a")];
-        assert_eq!(shown(&both).unwrap(), "Bearer a");
-        assert_eq!(shown(&[(PAXOSD_TOKEN_FILE, "/no/such")]).unwrap_err().exit, Exit::Error);
-        assert_eq!(shown(&[(PAXOSD_TOKEN, "a b")]).unwrap_err().exit, Exit::Usage);
-        // Beside a node no token is needed, but one that is there counts.
+        assert_eq!(header_with(&both).unwrap(), "Bearer a");
+        assert_eq!(header_with(&[(PAXOSD_TOKEN_FILE, "/no/such")]).unwrap_err().exit, Exit::Error);
+        assert_eq!(header_with(&[(PAXOSD_TOKEN, "a b")]).unwrap_err().exit, Exit::Usage);
+        // With access to the key of the nodes, no token is needed. A token still takes precedence.
         fs::write(&key_file, &key).unwrap();
-        assert_eq!(shown(&[]).unwrap(), format!("Bearer {key}"));
-        assert_eq!(shown(&[(PAXOSD_TOKEN, "a")]).unwrap(), "Bearer a");
+        assert_eq!(header_with(&[]).unwrap(), format!("Bearer {key}"));
+        assert_eq!(header_with(&[(PAXOSD_TOKEN, "a")]).unwrap(), "Bearer a");
         let mut headers = HeaderMap::new();
         bearer(None, &Env::new()).unwrap().write(&mut headers);
         assert!(!headers.contains_key(AUTHORIZATION), "a stranger's URL does not get the key");

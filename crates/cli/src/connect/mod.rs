@@ -29,23 +29,24 @@ use crate::connect::nodes::{FoundIn, Nodes};
 use crate::endpoint::Endpoint;
 use crate::output::exit::{Exit, Failure};
 
-/// The client for the gateways that `args` or the environment name.
+/// Returns a client for the gateways that `args` or the environment name.
 pub(crate) async fn connect(args: &GatewayArgs, env: &Env) -> Result<Client, Failure> {
     find_gateways(args, &[Role::Client], env).await?.client(args, env)
 }
 
-/// What `args` ask to see of the store.
+/// Returns a handle for listing leases, locks or key usage, with the prefix and the limit of
+/// `args`.
 pub(crate) async fn overview(args: &OverviewArgs, env: &Env) -> Result<Overview, Failure> {
     let client = connect(&args.gateways, env).await?.with_stale_reads(args.stale);
     Ok(client.overview(&args.prefix, args.limit))
 }
 
-/// Whom a verb asks.
+/// The nodes to which a subcommand sends its requests.
 #[derive(Debug)]
 pub(crate) struct Gateways {
-    /// The nodes that it asks in turn, at least one.
+    /// The nodes in the order in which they are tried. There is at least one.
     pub endpoints: Vec<Endpoint>,
-    /// Their role.
+    /// The role of these nodes. It is `Client` unless `--node` names another kind of node.
     pub role: Role,
     /// The configuration that names the nodes; `None` if their URLs were given.
     pub config: Option<Config>,
@@ -59,7 +60,8 @@ impl Gateways {
     }
 }
 
-/// The nodes that `args` or the environment name. `--node` may name any of `roles`.
+/// Finds the nodes that `args` or the environment name. `--node` must name a node with one of
+/// `roles`.
 pub(crate) async fn find_gateways(
     args: &GatewayArgs,
     roles: &[Role],
@@ -88,10 +90,11 @@ pub(crate) async fn find_gateways(
     Ok(Gateways { endpoints, role, config })
 }
 
+/// Returns the endpoints of the client nodes, and the configuration if they come from one.
 fn clients(args: &GatewayArgs, env: &Env) -> Result<(Vec<Endpoint>, Option<Config>), Failure> {
-    if let Some(told) = told_urls(&args.urls, args.config.as_deref(), env)? {
-        check_ca(&told, env)?;
-        return Ok((told, None));
+    if let Some(urls) = told_urls(&args.urls, args.config.as_deref(), env)? {
+        check_ca(&urls, env)?;
+        return Ok((urls, None));
     }
     let config = cluster(args.config.as_deref(), env)?;
     let cluster = told_cluster(&config, args.config.as_deref(), env);

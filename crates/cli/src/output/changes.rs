@@ -4,7 +4,8 @@ use paxosd_client::{Error, ErrorKind, Written};
 
 use super::exit::{Exit, Failure};
 
-/// Explains a failed change. If no node knows its outcome, says `what` is in doubt.
+/// Returns a function that converts the error of a write into a failure. If the outcome is unknown,
+/// the failure begins with "it is not known whether" and `what`, and has `hint` as its first hint.
 pub(crate) fn doubting(what: &str, hint: &str) -> impl FnOnce(Error) -> Failure {
     move |error| {
         let failure = Failure::from(error);

@@ -17,11 +17,11 @@ pub enum Exit {
     Error,
     /// 2: the command line is wrong.
     Usage,
-    /// 3: it was not possible now, and nothing was changed; try again later.
+    /// 3: the operation is not possible now, and nothing was changed. Try again later.
     Unavailable,
-    /// 4: it was refused, and will be refused again until something is changed.
+    /// 4: the operation was refused, and will be refused again until something is changed.
     Refused,
-    /// 5: it may have been done, or may still be done.
+    /// 5: the outcome is unknown. The change may have been applied, or may still be applied.
     Unknown,
     /// The exit code of the command that `paxosd lock` has run.
     Command(u8),
@@ -49,25 +49,26 @@ impl From<Exit> for ExitCode {
     }
 }
 
-/// The hint where no node could be reached.
+/// The hint for when no node could be reached.
 pub(crate) const IS_IT_RUNNING: &str =
     "is the cluster running? `paxosd dev` starts one here; --url or PAXOSD_ENDPOINTS names another";
 
-/// The hint where a certificate was refused.
+/// The hint for when a node's certificate was rejected.
 pub(crate) const WRONG_CERTIFICATE: &str = "PAXOSD_CA_FILE, or tls.ca_file in the configuration, \
     must name the certificate of the nodes' CA; `paxosd certs DIR` renews those of the nodes";
 
-/// Why a verb failed.
+/// Why a subcommand failed: its exit code, and the message and hints for the user.
 #[derive(Debug)]
 pub(crate) struct Failure {
     /// The exit code.
     pub(crate) exit: Exit,
-    /// What happened, for people. It may have several lines; all but the first are indented. Empty
-    /// if everything is said already.
+    /// What happened, for people to read. It may have several lines, of which all but the first are
+    /// indented. If it is empty, nothing is printed, because the command has already reported the
+    /// problem.
     pub(crate) message: String,
     /// What the user can do about it.
     pub(crate) hint: Option<String>,
-    /// The error of a call to the nodes, if that has failed.
+    /// The error of the client library, if a call to the nodes caused this failure.
     pub(crate) cause: Option<Error>,
 }
 
@@ -76,33 +77,35 @@ impl Failure {
         Self { exit, message: message.into(), hint: None, cause: None }
     }
 
-    /// An error of the operating system: `act` failed because of `error`.
+    /// Returns the failure "cannot `act`: `error`" for an error of the operating system.
     pub(crate) fn io(act: impl fmt::Display, error: &io::Error) -> Self {
         Self::new(Exit::Error, format!("cannot {act}: {error}"))
     }
 
+    /// Sets the hint, and replaces any earlier hints.
     pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self
     }
 
-    /// Whether a call to the nodes has failed in this way.
+    /// Whether this failure was caused by a client error of this `kind`.
     pub(crate) fn is(&self, kind: ErrorKind) -> bool {
         self.cause.as_ref().is_some_and(|it| it.kind() == kind)
     }
 
-    /// The answer of the node, if there was one.
+    /// Returns the body of the node's error response, if there was one.
     pub(crate) fn body(&self) -> Option<&[u8]> {
         self.cause.as_ref()?.json()
     }
 
-    /// The same failure with `outcome` as its first line, and the reasons below.
+    /// Prepends `outcome` to the message as its first line. The previous message follows as the
+    /// reason.
     pub(crate) fn about(mut self, outcome: &str) -> Self {
         self.message = format!("{outcome}\n  {}", self.message);
         self
     }
 
-    /// Adds a hint before the one that there is.
+    /// Adds a hint before the existing hints.
     pub(crate) fn first_hint(mut self, hint: String) -> Self {
         match self.hint.take() {
             Some(second) => self.hint(hint).also_hint(&second),
@@ -110,7 +113,7 @@ impl Failure {
         }
     }
 
-    /// Adds a hint after the one that there is.
+    /// Adds a hint after the existing hints.
     pub(crate) fn also_hint(self, hint: &str) -> Self {
         let hint = match &self.hint {
             Some(first) => format!("{first}\n  hint: {hint}"),

@@ -31,17 +31,17 @@ use self::table::GAP;
 pub(crate) use self::table::{Cell, NOTHING, Table};
 pub(crate) use self::text::{counted, for_shell, shown};
 
-/// How an answer is printed.
+/// How a response is printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Format {
-    /// For people.
+    /// Text for people to read.
     Text,
-    /// The JSON that the node sent, errors too.
+    /// The JSON that the node sent, including error responses.
     Json,
 }
 
-/// Writes `text` and a newline to standard output. A closed pipe is no error: `head`, for example,
-/// reads only what it needs.
+/// Writes `text` and a newline to standard output. A closed pipe is not an error: `head`, for
+/// example, reads only what it needs.
 pub(crate) fn line(text: &str) -> Result<(), Failure> {
     bytes(format!("{text}\n").as_bytes())
 }
@@ -51,7 +51,7 @@ pub(crate) fn bytes(bytes: &[u8]) -> Result<(), Failure> {
     bytes_if_read(bytes).map(drop)
 }
 
-/// Writes `bytes` to standard output. Returns whether somebody still reads there.
+/// Writes `bytes` to standard output. Returns `false` if the reader has closed the pipe.
 pub(crate) fn bytes_if_read(bytes: &[u8]) -> Result<bool, Failure> {
     let mut out = io::stdout().lock();
     match out.write_all(bytes).and_then(|()| out.flush()) {
@@ -63,12 +63,13 @@ pub(crate) fn bytes_if_read(bytes: &[u8]) -> Result<bool, Failure> {
     }
 }
 
-/// Writes keys or values that anybody may have stored. A file or a pipe gets them as they are.
+/// Writes untrusted keys or values to standard output. On a terminal, control characters are
+/// escaped. A file or a pipe gets the exact bytes.
 pub(crate) fn data(data: &[u8]) -> Result<(), Failure> {
     data_if_read(data).map(drop)
 }
 
-/// As [`data`]. Returns whether somebody still reads them.
+/// Like [`data`], but returns `false` if the reader has closed the pipe.
 pub(crate) fn data_if_read(data: &[u8]) -> Result<bool, Failure> {
     if io::stdout().is_terminal() {
         return bytes_if_read(for_terminal(data).as_bytes());
@@ -76,8 +77,8 @@ pub(crate) fn data_if_read(data: &[u8]) -> Result<bool, Failure> {
     bytes_if_read(data)
 }
 
-/// `data` as [`printable`] text that keeps its lines and tabs. Bytes that are not UTF-8 become \x
-/// escapes.
+/// Converts `data` to [`printable`] text, but keeps newlines and tabs. Bytes that are not UTF-8
+/// become \x escapes.
 fn for_terminal(data: &[u8]) -> String {
     let mut shown = String::with_capacity(data.len());
     for chunk in data.utf8_chunks() {
@@ -91,83 +92,87 @@ fn for_terminal(data: &[u8]) -> String {
     shown
 }
 
-/// `text` without control characters and without marks that change the direction of writing, so
-/// that a value cannot change the terminal. They become \u escapes, which mean the same in JSON.
+/// Escapes the control characters and the bidirectional text marks in `text`, so that untrusted
+/// text cannot manipulate the terminal. They become \u escapes, which have the same meaning in
+/// JSON.
 pub(crate) fn printable(text: &str) -> Cow<'_, str> {
-    let drives = |letter: char| {
-        let turns = matches!(letter, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-        letter.is_control() || turns
+    let needs_escape = |letter: char| {
+        let is_bidi_mark = matches!(letter, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+        letter.is_control() || is_bidi_mark
     };
-    if !text.contains(drives) {
+    if !text.contains(needs_escape) {
         return Cow::Borrowed(text);
     }
-    let shown = |letter: char| match letter {
-        letter if drives(letter) => format!("\\u{:04x}", u32::from(letter)),
+    let escape = |letter: char| match letter {
+        letter if needs_escape(letter) => format!("\\u{:04x}", u32::from(letter)),
         letter => letter.to_string(),
     };
-    Cow::Owned(text.chars().map(shown).collect())
+    Cow::Owned(text.chars().map(escape).collect())
 }
 
-/// JSON text as one line that is safe to print. Its value stays the same.
+/// Returns the JSON `text` as one line that is safe to print. The JSON value is unchanged.
 pub(crate) fn json_line(text: &str) -> String {
-    // JSON writes these characters as escapes inside of strings, so here they are only white space.
+    // Inside JSON strings these characters are always escaped, so any that appear here are white
+    // space.
     let line = text.replace(['\n', '\r', '\t'], " ");
     printable(&line).into_owned()
 }
 
-/// Writes the body of `answer`, also that of an error, and a newline if it has none.
-pub(crate) fn raw(answer: Result<&[u8], Failure>) -> Result<(), Failure> {
-    if let Some(body) = answer.as_ref().map_or_else(Failure::body, |body| Some(body)) {
+/// Prints the body of `response`, with a final newline. If the call has failed, prints the body of
+/// the error response, if any, and returns the failure.
+pub(crate) fn raw(response: Result<&[u8], Failure>) -> Result<(), Failure> {
+    if let Some(body) = response.as_ref().map_or_else(Failure::body, |body| Some(body)) {
         data(body)?;
         if !body.ends_with(b"\n") {
             bytes(b"\n")?;
         }
     }
-    answer.map(drop)
+    response.map(drop)
 }
 
-/// The same for a decoded answer.
-pub(crate) fn json<T>(answer: Result<Response<T>, impl Into<Failure>>) -> Result<(), Failure> {
-    match answer {
+/// Prints the JSON body of a decoded `response` or of its error, as [`raw`] does.
+pub(crate) fn json<T>(response: Result<Response<T>, impl Into<Failure>>) -> Result<(), Failure> {
+    match response {
         Ok(response) => raw(Ok(response.json())),
         Err(failure) => raw(Err(failure.into())),
     }
 }
 
-/// Prints an answer as JSON, or its `text`.
+/// Prints `response` in `format`. The function `text` renders it for `Format::Text`.
 pub(crate) fn answer<T>(
     format: Format,
-    answer: Result<Response<T>, impl Into<Failure>>,
+    response: Result<Response<T>, impl Into<Failure>>,
     text: impl FnOnce(T) -> String,
 ) -> Result<(), Failure> {
     match format {
-        Format::Json => json(answer),
-        Format::Text => line(&text(answer.map_err(Into::into)?.into_inner())),
+        Format::Json => json(response),
+        Format::Text => line(&text(response.map_err(Into::into)?.into_inner())),
     }
 }
 
-/// Writes `text` to standard error, with the name of the program. If that fails, nobody can be
-/// told.
+/// Writes `text` to standard error with the prefix `paxosd:`. It is used for errors, warnings and
+/// progress messages. A write error is ignored, because there is nowhere to report it.
 pub(crate) fn complain(text: &str) {
     let lines: Vec<Cow<'_, str>> = text.split('\n').map(printable).collect();
     let text = wrapped(&format!("paxosd: {}", lines.join("\n")), columns(io::stderr()));
     drop(writeln!(io::stderr().lock(), "{text}"));
 }
 
-/// Writes an error of the command line to standard error.
+/// Writes a command line error from clap to standard error.
 pub(crate) fn usage(error: &clap::Error, env: &Env) {
-    let (text, mut to) = (error.render(), io::stderr());
-    let is_coloured = to.is_terminal() && wants_colour(env);
+    let text = error.render();
+    let mut stderr = io::stderr();
+    let is_coloured = stderr.is_terminal() && wants_colour(env);
     let text = if is_coloured { text.ansi().to_string() } else { text.to_string() };
-    drop(write!(to, "{}", wrapped(&text, columns(io::stderr()))));
+    drop(write!(stderr, "{}", wrapped(&text, columns(io::stderr()))));
 }
 
-/// The columns of the terminal on standard output; `None` for a file or a pipe.
+/// Returns the width in columns of the terminal on standard output, or `None` for a file or a pipe.
 pub(crate) fn width() -> Option<usize> {
     columns(io::stdout())
 }
 
-/// The lines of the terminal on standard output; `None` for a file or a pipe.
+/// Returns the height in lines of the terminal on standard output, or `None` for a file or a pipe.
 pub(crate) fn height() -> Option<usize> {
     let (_, Height(lines)) = terminal_size_of(io::stdout())?;
     (lines > 0).then_some(usize::from(lines))
@@ -175,12 +180,12 @@ pub(crate) fn height() -> Option<usize> {
 
 fn columns(stream: impl AsFd) -> Option<usize> {
     let (Width(columns), _) = terminal_size_of(stream)?;
-    // A terminal that does not know its size says 0.
+    // A terminal of unknown size reports 0.
     (columns > 0).then_some(usize::from(columns))
 }
 
-/// `text` with lines wrapped between words if they are longer than `width`. The rest of a line is
-/// indented a little further than its beginning.
+/// Wraps the lines of `text` between words to fit `width`, if there is one. Continuation lines are
+/// indented two spaces more than the line that they continue.
 pub(crate) fn wrapped(text: &str, width: Option<usize>) -> String {
     let Some(width) = width else { return text.to_owned() };
     let wrap = |line: &str| {
@@ -190,10 +195,12 @@ pub(crate) fn wrapped(text: &str, width: Option<usize>) -> String {
     text.split('\n').map(wrap).collect::<Vec<_>>().join("\n")
 }
 
-/// `line` wrapped between words into lines of at most `width`, all but the first indented.
+/// Wraps `line` between words to fit `width`, and indents all lines but the first by `indent`
+/// spaces.
 pub(crate) fn hanging(line: &str, indent: usize, width: usize) -> String {
     let indent = " ".repeat(indent);
-    // A word that is longer than a line is a URL or a path, which must stay whole to be copied.
+    // A word that is longer than a line is a URL or a path. It must not be split, so that users can
+    // copy it.
     let options = Options::new(width)
         .subsequent_indent(&indent)
         .break_words(false)
@@ -212,23 +219,24 @@ fn wants_colour(env: &Env) -> bool {
     env.get("NO_COLOR").is_none_or(String::is_empty)
 }
 
-/// What a text means; on a terminal this gives it a colour.
+/// The meaning of a text, which determines its colour on a terminal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Tone {
-    /// Nothing special.
+    /// Ordinary text, without a colour.
     Plain,
-    /// A heading.
+    /// A heading, in bold.
     Strong,
-    /// All is well.
+    /// A healthy state, in green.
     Good,
-    /// Something to look at.
+    /// A state that needs attention, in yellow.
     Uneasy,
-    /// Broken.
+    /// A failure, in red.
     Bad,
 }
 
 impl Tone {
-    /// `text` in this tone, if `colour` is on.
+    /// Returns `text` with the escape codes of this tone if `colour` is set, and otherwise
+    /// unchanged.
     pub(crate) fn paint(self, text: &str, colour: bool) -> String {
         let code = match self {
             Self::Plain => return text.to_owned(),

@@ -1,14 +1,16 @@
-//! Reads moments as people type them, and prints them with their zone.
+//! Parses points in time in the forms that people type, and formats them in the local time zone.
 
 use chrono::{
     DateTime, Datelike as _, Days, FixedOffset, Local, Month, NaiveDate, NaiveTime, TimeDelta,
     TimeZone, Utc, Weekday,
 };
 
+/// The error message for a time that cannot be parsed.
 const FORMS: &str = "write a time such as 14:05, 'yesterday 14:05:30', '10m ago', \
                      '2026-12-29 14:05' or 2026-12-29T14:05:00Z; a zone is UTC or like -03:00";
 
-/// The names of zones that `date` prints, with their usual meaning. CST and IST have none.
+/// The zone abbreviations that `date` prints, with their usual offsets. CST and IST are left out
+/// because they are ambiguous.
 const ZONES: [(&str, &str); 16] = [
     ("utc gmt wet", "+00"),
     ("bst cet west", "+01"),
@@ -28,23 +30,24 @@ const ZONES: [(&str, &str); 16] = [
     ("pst", "-08"),
 ];
 
-/// The moment that `text` names, in milliseconds since 1970. Without a zone, it is local time.
+/// Parses `text` into Unix time in milliseconds. A time without a zone is local time.
 pub(crate) fn parse(text: &str) -> Result<u64, &'static str> {
     let moment = parse_at(&text.trim().to_lowercase(), &Local::now())?;
     u64::try_from(moment.timestamp_millis()).map_err(|_| FORMS)
 }
 
-/// The moment in the local zone. [`parse`] reads it back exactly.
+/// Formats the Unix time `at_ms` in the local zone, with milliseconds and the offset. [`parse`]
+/// reads the result back exactly.
 pub(crate) fn exact(at_ms: u64) -> String {
     written(at_ms, "%F %T%.3f %:z")
 }
 
-/// The same in whole seconds, and without the zone.
+/// Formats the Unix time `at_ms` in the local zone, in whole seconds and without the offset.
 pub(crate) fn short(at_ms: u64) -> String {
     written(at_ms, "%F %T")
 }
 
-/// The offset of the local zone at that moment.
+/// Formats the offset that the local zone has at the Unix time `at_ms`, such as `+01:00`.
 pub(crate) fn zone(at_ms: u64) -> String {
     written(at_ms, "%:z")
 }
@@ -60,7 +63,7 @@ fn parse_at(text: &str, now: &DateTime<impl TimeZone>) -> Result<DateTime<Utc>, 
             humantime::parse_duration(ago.trim()).ok().and_then(|it| TimeDelta::from_std(it).ok());
         return ago.and_then(|ago| now.to_utc().checked_sub_signed(ago)).ok_or(FORMS);
     }
-    // Fewer digits are rather a mistyped time or date.
+    // Unix time must have ten digits. A shorter number is more likely a mistyped time or date.
     let seconds = text.trim_start_matches('@');
     if seconds.split('.').next().is_some_and(|it| it.len() == 10)
         && let Ok(moment) = DateTime::parse_from_str(seconds, "%s%.f")
@@ -82,10 +85,12 @@ fn parse_at(text: &str, now: &DateTime<impl TimeZone>) -> Result<DateTime<Utc>, 
     )
 }
 
-/// `text` without names of weekdays, months and zones, and with its date first. A day without a
-/// year is the last one that has begun.
+/// Normalises `text`: drops weekdays, replaces the names of months and zones by numbers, and moves
+/// the date to the front. A date without a year means its most recent occurrence.
 fn with_numbers(text: &str, today: NaiveDate) -> Option<String> {
-    let (mut month, mut numbers, mut rest) = (None, Vec::new(), Vec::new());
+    let mut month = None;
+    let mut numbers = Vec::new();
+    let mut rest = Vec::new();
     for word in text.split_whitespace().map(|word| word.trim_end_matches(',')) {
         if let Ok(named) = word.parse::<Month>() {
             month = Some(named.number_from_month());
@@ -97,13 +102,13 @@ fn with_numbers(text: &str, today: NaiveDate) -> Option<String> {
         }
     }
     let rest = rest.join(" ");
-    let on = |year, day: u16| NaiveDate::from_ymd_opt(year, month?, day.into());
+    let date_in = |year, day: u16| NaiveDate::from_ymd_opt(year, month?, day.into());
     let day = match numbers[..] {
-        [day, year] if year >= 1970 => on(year.into(), day)?,
-        [day] => {
-            on(today.year(), day).filter(|it| *it <= today).or_else(|| on(today.year() - 1, day))?
-        }
-        // A weekday alone does not say which day is meant.
+        [day, year] if year >= 1970 => date_in(year.into(), day)?,
+        [day] => date_in(today.year(), day)
+            .filter(|it| *it <= today)
+            .or_else(|| date_in(today.year() - 1, day))?,
+        // Accept a weekday only together with a date. On its own, it does not identify a day.
         [] if month.is_none()
             && (rest.split(' ').count() == text.split_whitespace().count()
                 || NaiveDate::parse_and_remainder(&rest, "%F").is_ok()) =>
@@ -115,9 +120,11 @@ fn with_numbers(text: &str, today: NaiveDate) -> Option<String> {
     Some(format!("{day} {rest}"))
 }
 
-/// A time without a day is the last one that has passed.
+/// Parses `text`, which has no zone, in the zone of `now`. A time without a date means its most
+/// recent occurrence.
 fn in_zone(text: &str, now: &DateTime<impl TimeZone>) -> Result<DateTime<Utc>, &'static str> {
-    let (today, yesterday) = (now.date_naive(), now.date_naive() - Days::new(1));
+    let today = now.date_naive();
+    let yesterday = now.date_naive() - Days::new(1);
     let named = [("today", today), ("yesterday", yesterday)];
     let named = named.into_iter().find_map(|(word, day)| Some((day, text.strip_prefix(word)?)));
     let (day, rest) = named.or_else(|| NaiveDate::parse_and_remainder(text, "%F").ok()).unzip();

@@ -4,6 +4,7 @@ use paxosd_client::Notice;
 
 use crate::output;
 
+/// Reports on standard error that a stream has lost or regained its connection.
 pub(crate) fn tell(notice: Notice<'_>) {
     if let Notice::Disconnected(error) = notice {
         output::complain(&format!("{error}\n  waiting for a node that answers"));
@@ -12,7 +13,8 @@ pub(crate) fn tell(notice: Notice<'_>) {
     }
 }
 
-/// A value keeps the line breaks between its tokens, and JSON has no others.
+/// Returns `json` as a single line with a final newline. A stored value keeps the line breaks
+/// between its tokens. Replacing them is safe, because JSON strings cannot contain raw line breaks.
 pub(crate) fn on_one_line(json: &[u8]) -> Vec<u8> {
     let flat = |byte: &u8| if matches!(byte, b'\n' | b'\r') { b' ' } else { *byte };
     json.trim_ascii_end().iter().map(flat).chain([b'\n']).collect()

@@ -1,4 +1,5 @@
-//! Shows that a long step goes on: in one line on a terminal, and otherwise every ten seconds.
+//! Shows the progress of a long step: in one updating line on a terminal, and otherwise in a new
+//! line every ten seconds.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, sync_channel};
@@ -10,12 +11,15 @@ use indicatif::ProgressBar;
 
 use crate::output;
 
-/// Runs `work`, and shows `what` it does meanwhile. `moved` counts its bytes, if it moves any.
+/// Runs `work`, and meanwhile shows the label `what` with the elapsed time. If `work` transfers
+/// data, `moved` is its counter of bytes.
 pub(crate) fn showing<T>(what: &str, moved: Option<&AtomicU64>, work: impl FnOnce() -> T) -> T {
     let bytes = || moved.map(|moved| moved.load(Ordering::Relaxed));
-    let (bar, before) = (ProgressBar::new_spinner(), bytes().unwrap_or(0));
+    let bar = ProgressBar::new_spinner();
+    let before = bytes().unwrap_or(0);
     let pause = Duration::from_millis(if bar.is_hidden() { 10_000 } else { 500 });
     thread::scope(|scope| {
+        // The sender is dropped when `work` returns, which stops the thread.
         let (_working, ended) = sync_channel::<()>(0);
         scope.spawn(move || {
             while ended.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {

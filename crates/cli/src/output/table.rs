@@ -53,8 +53,8 @@ pub(crate) struct Table<const COLUMNS: usize> {
 }
 
 impl<const COLUMNS: usize> Table<COLUMNS> {
-    /// An empty table. Each column has a heading and a rank: if the terminal is too narrow, the
-    /// columns with the highest ranks are left out. Rank 0 always stays.
+    /// Creates an empty table. Each column has a heading and a rank. If the terminal is too narrow,
+    /// the columns with the highest ranks are left out. Columns of rank 0 are always shown.
     pub(crate) fn new(columns: [(&str, u8); COLUMNS]) -> Self {
         let headings = columns.map(|(heading, _)| Cell::new(heading, Tone::Strong));
         Self { rows: vec![headings], ranks: columns.map(|(_, rank)| rank) }
@@ -64,10 +64,11 @@ impl<const COLUMNS: usize> Table<COLUMNS> {
         self.rows.push(cells);
     }
 
-    /// The table as lines without trailing spaces, at most `width` characters long. With a width,
-    /// columns without any value are left out too.
+    /// Renders the table as lines without trailing spaces. If `width` is given, the lines are
+    /// fitted into that many characters, and columns without any value are left out.
     pub(crate) fn render(&self, colour: bool, width: Option<usize>) -> String {
-        // One long name must not push out everything else.
+        // Limit each mandatory column to half the width, so that one long name does not push out
+        // all other columns.
         let longest = width.map_or(usize::MAX, |width| (width / 2).max(1));
         let mut widths = [0; COLUMNS];
         for row in &self.rows {
@@ -87,29 +88,35 @@ impl<const COLUMNS: usize> Table<COLUMNS> {
         lines.join("\n")
     }
 
-    /// Whether no row has a value in the column at `at`.
-    fn is_empty(&self, at: usize) -> bool {
-        let mut cells = self.rows.iter().skip(1).filter_map(|row| row.get(at));
+    /// Whether no row has a value in the column with this index.
+    fn is_empty(&self, column: usize) -> bool {
+        let mut cells = self.rows.iter().skip(1).filter_map(|row| row.get(column));
         cells.all(|cell| cell.text == NOTHING)
     }
 
-    /// The widths of the columns that fit into `width_max`; the others are `None`.
+    /// Chooses the columns that fit into `width_max`, lowest rank first. Returns the width of each
+    /// chosen column, and `None` for the others.
     fn kept(&self, widths: [usize; COLUMNS], width_max: usize) -> [Option<usize>; COLUMNS] {
-        let mut columns: Vec<(u8, usize, usize)> =
-            self.ranks.iter().zip(widths).enumerate().map(|(at, (r, w))| (*r, at, w)).collect();
+        let mut columns: Vec<(u8, usize, usize)> = self
+            .ranks
+            .iter()
+            .zip(widths)
+            .enumerate()
+            .map(|(index, (rank, width))| (*rank, index, width))
+            .collect();
         columns.sort_unstable();
         let mut kept = [None; COLUMNS];
         let mut used = 0;
-        for (rank, at, width) in columns {
-            if rank > 0 && self.is_empty(at) {
+        for (rank, index, width) in columns {
+            if rank > 0 && self.is_empty(index) {
                 continue;
             }
-            let more = if used == 0 { width } else { width + GAP.len() };
-            if rank > 0 && more > width_max.saturating_sub(used) {
+            let needed = if used == 0 { width } else { width + GAP.len() };
+            if rank > 0 && needed > width_max.saturating_sub(used) {
                 continue;
             }
-            used += more;
-            if let Some(kept) = kept.get_mut(at) {
+            used += needed;
+            if let Some(kept) = kept.get_mut(index) {
                 *kept = Some(width);
             }
         }
@@ -123,7 +130,8 @@ fn laid_out(row: &[Cell], widths: &[Option<usize>], colour: bool) -> String {
     for (cell, width) in row.iter().zip(widths) {
         let Some(width) = width else { continue };
         let text = cut(&cell.text, *width);
-        // Spaces are not coloured, and a line does not end with them.
+        // Write the padding before the next cell, so that it is not coloured and no line ends with
+        // spaces.
         line.extend(std::iter::repeat_n(' ', spaces));
         line.push_str(&cell.tone.paint(&text, colour));
         spaces = PADDED_WIDTH_MAX.min(*width).saturating_sub(text.chars().count()) + GAP.len();
@@ -131,7 +139,7 @@ fn laid_out(row: &[Cell], widths: &[Option<usize>], colour: bool) -> String {
     line
 }
 
-/// `text` in at most `width` characters.
+/// Truncates `text` to `width` characters, with an ellipsis if it was longer.
 fn cut(text: &str, width: usize) -> Cow<'_, str> {
     if text.chars().count() <= width {
         return Cow::Borrowed(text);

@@ -5,12 +5,13 @@ use std::str::Utf8Chunk;
 
 use super::printable;
 
-/// A number with its noun.
+/// Formats `count` with the noun `what` in the singular or plural, as in "1 key" and "2 keys".
 pub(crate) fn counted(count: u64, what: &str) -> String {
     format!("{count} {what}{}", if count == 1 { "" } else { "s" })
 }
 
-/// A key or a value as a part of one line. Bytes that are not UTF-8 become \x escapes.
+/// Formats a key or a value for use within one line. Control characters are escaped, and bytes that
+/// are not UTF-8 become \x escapes.
 pub(crate) fn shown(bytes: &[u8]) -> String {
     let chunk = |chunk: Utf8Chunk<'_>| {
         format!("{}{}", printable(chunk.valid()), chunk.invalid().escape_ascii())
@@ -18,7 +19,7 @@ pub(crate) fn shown(bytes: &[u8]) -> String {
     bytes.utf8_chunks().map(chunk).collect()
 }
 
-/// `path` as one word of a shell.
+/// Returns `path` as a single shell word, quoted if necessary.
 pub(crate) fn for_shell(path: &Path) -> String {
     let text = path.display().to_string();
     if text.chars().all(|it| it.is_ascii_alphanumeric() || "/._-".contains(it)) {

@@ -10,13 +10,14 @@ use paxosd_storage::Replacement;
 use crate::output::exit::{Exit, Failure};
 use crate::output::{self, counted};
 
-/// The name that stands for standard input or output.
+/// The file name that means standard input or standard output.
 pub(crate) const STANDARD: &str = "-";
 
-/// Begins the backup that will replace `file`.
+/// Creates the temporary file for a backup that will replace `file`.
 pub(crate) fn begin(file: &Path) -> io::Result<Replacement> {
     let new = Replacement::private(file)?;
-    // Following the link could overwrite an older backup, as with a link `latest`.
+    // A symbolic link is replaced, not followed. Following a link such as `latest` would overwrite
+    // an older backup.
     if let Ok(to) = file.read_link() {
         output::complain(&format!(
             "warning: the backup replaces the link {}; {} stays as it is",
@@ -27,7 +28,7 @@ pub(crate) fn begin(file: &Path) -> io::Result<Replacement> {
     Ok(new)
 }
 
-/// Says how many keys and leases there are, and at which revision.
+/// Describes `store` for a message, as in "3 keys and 1 lease at revision 7".
 pub(crate) fn keys_in(store: &Store) -> String {
     let [keys, leases] =
         [store.len(), store.leases().count()].map(|count| u64::try_from(count).unwrap_or(u64::MAX));
@@ -35,7 +36,8 @@ pub(crate) fn keys_in(store: &Store) -> String {
     format!("{keys} and {leases} at revision {}", store.revision())
 }
 
-/// Whether `file` has a backup. A pipe is not read, because that would use it up.
+/// Whether `file` is a regular file that begins like a backup. A pipe is not inspected, because
+/// reading would consume its data.
 pub(crate) fn has_backup(file: &Path) -> bool {
     let mut head = [0; 8];
     file.is_file()
@@ -43,7 +45,7 @@ pub(crate) fn has_backup(file: &Path) -> bool {
         && paxosd_core::backup::is_backup(&head)
 }
 
-/// The file, or standard input.
+/// Opens `file` for reading, or standard input if `file` is `-`.
 pub(crate) fn input(file: &Path) -> Result<Box<dyn Read>, Failure> {
     if file == Path::new(STANDARD) {
         return Ok(Box::new(BufReader::new(io::stdin())));

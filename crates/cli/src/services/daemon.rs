@@ -19,10 +19,10 @@ use crate::services::start;
 /// log filters.
 const LOG_TARGET: &str = "paxosd_cli::daemon";
 
-/// How long it may take to print why the node ended.
+/// How long the process may spend printing a fatal error before it is forced to exit.
 const LAST_WORDS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Runs the nodes until it is told to stop. The log begins with the `warnings`.
+/// Runs the nodes that `args` select, until a signal stops them. `warnings` are logged first.
 pub(crate) fn run(args: &RunArgs, env: &Env, warnings: &[String]) -> Result<(), Failure> {
     if let Some(parent) = args.parent {
         die_with(parent)?;
@@ -34,7 +34,7 @@ pub(crate) fn run(args: &RunArgs, env: &Env, warnings: &[String]) -> Result<(), 
         Failure::from(errors).hint("`paxosd dev` runs all nodes on this machine")
     })?;
     let config = config.for_process(&nodes.iter().map(|(node, _)| node).collect::<Vec<_>>())?;
-    // `paxosd etcd` has decided already.
+    // Decide how each machine starts, unless `paxosd etcd` has already done so.
     for (node, _) in
         nodes.iter().filter(|(it, _)| it.role == Role::Client && !config.is_from_flags())
     {
@@ -53,7 +53,8 @@ pub(crate) fn run(args: &RunArgs, env: &Env, warnings: &[String]) -> Result<(), 
     })
 }
 
-/// The nodes that `args` choose, each with what it needs to find itself in a changed file.
+/// Returns the nodes that `args` select. Each comes with the `Origin` by which the node finds its
+/// own entry when the file is reloaded.
 fn chosen(
     args: &RunArgs,
     file: PathBuf,
@@ -63,11 +64,11 @@ fn chosen(
     let nodes_of = |name: &String| {
         config.machine(name).map_or_else(|| vec![name.clone()], |it| it.node_names().into())
     };
-    let (machine, its_env) =
+    let (machine, machine_env) =
         own_machine(config, args.name.first().map(String::as_str), env).unzip();
-    let unnamed = machine.filter(|_| args.name.is_empty()).map(|machine| &machine.name);
-    let names: Vec<String> = args.name.iter().chain(unnamed).flat_map(nodes_of).collect();
-    let env = its_env.as_ref().unwrap_or(env);
+    let machine_from_env = machine.filter(|_| args.name.is_empty()).map(|machine| &machine.name);
+    let names: Vec<String> = args.name.iter().chain(machine_from_env).flat_map(nodes_of).collect();
+    let env = machine_env.as_ref().unwrap_or(env);
     let origin = Origin::new(file, env.clone(), None);
     let nodes = match (&args.host, names.as_slice()) {
         (Some(host), _) => config.on_host(host, env)?,
@@ -81,14 +82,15 @@ fn chosen(
     nodes.iter().map(|node| Ok((origin_of(node).identify(config)?, origin_of(node)))).collect()
 }
 
-/// Ends the process with `exit` in a moment. Usually it ends by itself before that. But if nobody
-/// reads standard error, printing the reason can block for ever.
+/// Starts a thread that terminates the process with `exit` after a short delay. Normally the
+/// process exits before that. But printing the error can block forever if standard error is a pipe
+/// that is not being read.
 fn end_soon(exit: Exit) {
     let end = move || {
         thread::sleep(LAST_WORDS_TIMEOUT);
         #[expect(clippy::exit, reason = "the main thread may hang for ever")]
         std::process::exit(exit.code().into());
     };
-    // Without this thread the process still ends, as long as somebody reads.
+    // If the thread cannot be started, the process still exits unless standard error is blocked.
     drop(thread::Builder::new().name("end".to_owned()).spawn(end));
 }

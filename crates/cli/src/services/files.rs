@@ -8,11 +8,11 @@ use paxosd_storage::replace_private;
 
 use crate::output::exit::Failure;
 
-/// Where the machines have their files.
+/// The directory in which an installed machine keeps its configuration and secrets.
 pub(crate) const ETC: &str = "/etc/paxosd";
 
-/// Writes a file that only its owner may read. A node that reads it at this moment finds the old
-/// text or the new one.
+/// Writes a file that only its owner may read. The file is replaced atomically, so a node that
+/// reads it concurrently sees either the old or the new text.
 pub(crate) fn write(dir: &Path, name: &str, text: &str) -> Result<(), Failure> {
     let file = dir.join(name);
     replace_private(&file, text.as_bytes())

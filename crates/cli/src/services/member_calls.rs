@@ -1,4 +1,4 @@
-//! Asks a cluster to change its table of machines.
+//! Sends requests that change the cluster's table of machines.
 
 use std::time::Duration;
 
@@ -13,36 +13,39 @@ use serde_json::json;
 use crate::endpoint::Endpoint;
 use crate::output::exit::{Exit, Failure};
 
-/// How long a machine may take to show that it reaches a leader, and its response to arrive.
+/// The timeout for the readiness probe of a proposer, and the extra time allowed for a response to
+/// arrive.
 const MARGIN: Duration = Duration::from_secs(2);
 
-/// Why a call has no result.
+/// Why a request to change the machines has failed.
 pub(crate) enum CallFailure {
-    /// The cluster takes no such call now, and has certainly not applied it.
+    /// The cluster cannot process the request now, and has certainly not applied it.
     NotApplied(String),
     /// The leader does not allow this change.
     Refused(String),
     NoSuchMachine,
+    /// The change may or may not have been applied.
     Unknown(String),
 }
 
-/// Makes `call` at the first of the `proposers` that reaches a leader.
+/// Sends `call` to the first of `proposers` that reaches a leader, and returns the resulting epoch.
 pub(crate) async fn call(
     client: &HttpClient,
     proposers: &[Endpoint],
     call: MemberCall,
     timeout: Duration,
 ) -> Result<TableEpoch, CallFailure> {
-    let at = connected(client, proposers).await?;
-    let path = at.path(&format!("{PATH}?timeout_ms={}", timeout.as_millis().max(1)));
+    let proposer = connected(client, proposers).await?;
+    let path = proposer.path(&format!("{PATH}?timeout_ms={}", timeout.as_millis().max(1)));
     let body = json!(CallRequest { call, has_begun: None }).to_string();
-    let reply = match client.post_json(&at.address, &path, body.into(), timeout + MARGIN).await {
-        Ok(reply) => reply,
-        Err(error @ ClientError::NotSent { .. }) => {
-            return Err(CallFailure::NotApplied(error.to_string()));
-        }
-        Err(error) => return Err(CallFailure::Unknown(error.to_string())),
-    };
+    let reply =
+        match client.post_json(&proposer.address, &path, body.into(), timeout + MARGIN).await {
+            Ok(reply) => reply,
+            Err(error @ ClientError::NotSent { .. }) => {
+                return Err(CallFailure::NotApplied(error.to_string()));
+            }
+            Err(error) => return Err(CallFailure::Unknown(error.to_string())),
+        };
     let Ok(response) = serde_json::from_slice::<CallResponse>(&reply.body) else {
         let why = reason(&reply.body).unwrap_or(reply.status.to_string());
         return Err(match reply.status {
@@ -78,9 +81,10 @@ async fn connected<'e>(
     proposers: &'e [Endpoint],
 ) -> Result<&'e Endpoint, CallFailure> {
     let mut why = "no machine answers";
-    for at in proposers {
-        match client.get(&at.address, &at.path("/readyz?connected=true"), MARGIN).await {
-            Ok(reply) if reply.status.is_success() => return Ok(at),
+    for proposer in proposers {
+        match client.get(&proposer.address, &proposer.path("/readyz?connected=true"), MARGIN).await
+        {
+            Ok(reply) if reply.status.is_success() => return Ok(proposer),
             Ok(_) => why = "no machine reaches a leader",
             Err(_) => {}
         }

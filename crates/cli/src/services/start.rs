@@ -1,5 +1,7 @@
-//! Carries out the core's [`Start`] for a machine, before any of its nodes runs. `etcd/facts.rs`
-//! gathers the facts of `paxosd etcd`, and this file those of `paxosd run`.
+//! Decides whether a machine forms, joins or resumes a cluster, before any of its nodes runs.
+//!
+//! The decision itself is the core's [`Start`]. This file gathers its input for `paxosd run`, and
+//! `etcd/facts.rs` does so for `paxosd etcd`.
 
 use std::fs;
 
@@ -11,18 +13,20 @@ use paxosd_storage::roster;
 use crate::output::exit::{Exit, Failure};
 use crate::services::join::Joining;
 
-/// Begins the lines of a join marker that have the URLs of peers.
+/// The prefix of the lines in a join marker that contain the URL of a peer.
 pub(crate) const PEER_LINE: &str = "peer: ";
 
-/// Decides, and lets `ask` call the peers for as long as the decision needs them.
+/// Runs `Start::decide`, and calls `query_peers` whenever the decision needs a response from the
+/// peers. Never returns `Start::Ask`.
 pub(crate) fn decide(
-    (directory, order): (Directory, Order),
-    mut ask: impl FnMut() -> Result<Peers, Failure>,
+    directory: Directory,
+    order: Order,
+    mut query_peers: impl FnMut() -> Result<Peers, Failure>,
 ) -> Result<Start, Failure> {
     let mut peers = Peers::NotAsked;
     loop {
         match Start::decide(directory, order, peers) {
-            Start::Ask => peers = ask()?,
+            Start::Ask => peers = query_peers()?,
             start @ (Start::Form | Start::Join | Start::Resume | Start::Refuse(_)) => {
                 return Ok(start);
             }
@@ -30,8 +34,12 @@ pub(crate) fn decide(
     }
 }
 
-/// Prepares a machine of `paxosd run`. Its folders have its number, so they are never those of
-/// another machine. And its file reaches new machines without a question.
+/// Prepares a machine of `paxosd run`: joins the cluster if necessary, and stores the table of
+/// machines.
+///
+/// Two checks of `paxosd etcd` are unnecessary here. The directories carry the machine's number, so
+/// they cannot belong to another machine. And the configuration file lets the machine reach new
+/// machines without querying its peers.
 pub(crate) fn prepare(config: &Config, own: &MachineConfig) -> Result<(), Failure> {
     let file = config.roster_file(&own.name);
     let directory = if roster::has_data(&config.data_dir, own.number()) {
@@ -52,9 +60,11 @@ pub(crate) fn prepare(config: &Config, own: &MachineConfig) -> Result<(), Failur
     };
     let list = if config.machines.len() + peers.len() > 1 { List::Others } else { List::Alone };
     let order = Order { intent, list, has_address_of_another: false };
-    let mut told = None;
-    let ask = || Joining { config, own, has_number: true, peers: peers.clone() }.join(&mut told);
-    match decide((directory, order), ask)? {
+    let mut received_table = None;
+    let query_peers = || {
+        Joining { config, own, has_number: true, peers: peers.clone() }.join(&mut received_table)
+    };
+    match decide((directory, order), query_peers)? {
         Start::Resume => Ok(()),
         Start::Refuse(StartRefusal::NotListed) => {
             Err(Failure::new(Exit::Refused, format!("the cluster does not list {}", own.name))
@@ -63,9 +73,9 @@ pub(crate) fn prepare(config: &Config, own: &MachineConfig) -> Result<(), Failur
         Start::Refuse(why) => Err(Failure::new(Exit::Refused, why.to_string())
             .hint("give it a file with today's machines")
             .also_hint(&format!("for a new, empty cluster, delete {}", file.display()))),
-        // An old table is void, because a restored cluster may be about to form.
-        Start::Ask | Start::Form | Start::Join => {
-            roster::store(&file, told.as_ref()).map_err(|it| anyhow::Error::new(it).into())
-        }
+        // Replace or delete the stored table. An old table is invalid, because a restored cluster
+        // may be about to form.
+        Start::Ask | Start::Form | Start::Join => roster::store(&file, received_table.as_ref())
+            .map_err(|it| anyhow::Error::new(it).into()),
     }
 }

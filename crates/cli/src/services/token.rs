@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use crate::output::exit::{Exit, Failure};
 
-/// The first lines of a new file.
+/// The comment at the top of a new token file.
 const HEAD: &str = "\
 # Who may call the nodes of the cluster. The setting api.tokens_file names this file, and running
 # nodes follow it. `paxosd token` adds an entry; remove one, and its token is worth nothing.
@@ -18,9 +18,9 @@ const HEAD: &str = "\
 # prefixes, read_prefixes: the only keys that the caller reaches
 ";
 
-/// A new token or key.
+/// Generates a random token or key.
 pub(crate) fn secret() -> String {
-    // Each has 122 random bits from the operating system.
+    // Each UUID contains 122 random bits from the operating system.
     format!("{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple())
 }
 
@@ -44,7 +44,8 @@ pub(crate) fn add(file: &Path, line: &str) -> Result<(), Failure> {
     let gap = if old.is_empty() || old.ends_with('\n') { "" } else { "\n" };
     let new = format!("{head}{gap}{line}");
     Tokens::parse(&format!("{old}{new}")).map_err(|error| refuse(&error))?;
-    // A node that reads the file at this moment finds it with or without the line.
+    // Append in a single write, so that a node that reads the file concurrently sees it with or
+    // without the new line.
     let mut opened =
         File::options().append(true).create(true).open(file).map_err(|it| failure("open", it))?;
     opened
@@ -66,7 +67,7 @@ mod tests {
         add(&file, &Tokens::line("one", "1", &[Right::Read])).unwrap();
         let text = fs::read_to_string(&file).unwrap();
         assert!(text.starts_with(HEAD), "{text}");
-        // Somebody edits it, and forgets the last newline.
+        // Simulate a manual edit that leaves no final newline.
         fs::write(&file, format!("{text}# mine")).unwrap();
         add(&file, &Tokens::line("two", "2", &[Right::Write])).unwrap();
         let text = fs::read_to_string(&file).unwrap();

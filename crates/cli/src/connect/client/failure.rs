@@ -1,4 +1,4 @@
-//! Derives the exit code and the hint from an error of the library.
+//! Derives the exit code and the hint from an error of the client library.
 
 use paxosd_client::{Error, ErrorKind, Outcome};
 
@@ -7,9 +7,9 @@ use crate::output::exit::{Exit, Failure, IS_IT_RUNNING, WRONG_CERTIFICATE};
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
-        let of_node = || hints::for_any_command(error.hint()?, error.problem()?.node.as_deref());
-        let own = hint_for(error.kind()).filter(|_| error.outcome() != Outcome::Unknown);
-        let hint = own.map(str::to_owned).or_else(of_node);
+        let node_hint = || hints::for_any_command(error.hint()?, error.problem()?.node.as_deref());
+        let own_hint = hint_for(error.kind()).filter(|_| error.outcome() != Outcome::Unknown);
+        let hint = own_hint.map(str::to_owned).or_else(node_hint);
         Self { exit: exit_of(&error), message: error.to_string(), hint, cause: Some(error) }
     }
 }

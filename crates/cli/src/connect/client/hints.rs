@@ -1,16 +1,17 @@
-//! Rewrites the hints of nodes for the command line. They name HTTP options, and the user needs the
-//! options of the command that runs.
+//! Rewrites the hints of nodes for the command line. A node's hint names HTTP parameters, but the
+//! user needs the options of the running command.
 
 use paxosd_client::Error;
 
 use crate::output::exit::Failure;
 
-/// The options that stand for an HTTP option.
+/// The command line options that correspond to an HTTP parameter.
 pub(crate) const STALE: &str = "--stale";
 pub(crate) const TIMEOUT: &str = "--timeout-ms";
 pub(crate) const KEY: &str = "--key";
 
-/// How nodes name them. Of two names that overlap, the longer one comes first.
+/// Maps the name of an HTTP parameter in a hint to its option. If one name contains another, the
+/// longer one comes first.
 const NAMES: [(&str, &str); 4] = [
     ("?consistency=stale", STALE),
     ("consistency=stale", STALE),
@@ -18,12 +19,13 @@ const NAMES: [(&str, &str); 4] = [
     ("Idempotency-Key", KEY),
 ];
 
-/// Advice that no command can follow.
+/// A part of a hint that applies only to HTTP callers, and is removed.
 const HTTP_ONLY: &str = ", or leave out `after`";
 
 impl Failure {
-    /// Shows the hint of the node if it names an option, and `options` has that option. Call it
-    /// before other hints are added.
+    /// Uses the node's hint if that hint names HTTP parameters, and all of them correspond to
+    /// `options` of this command. This replaces the current hint, so call it before adding other
+    /// hints.
     pub(crate) fn offering(self, options: &[&str]) -> Self {
         match self.cause.as_ref().and_then(|it| with_options(it.hint()?, options)) {
             Some(hint) => self.hint(hint),
@@ -32,15 +34,18 @@ impl Failure {
     }
 }
 
-/// The failure of a command that has `--stale`.
+/// Converts the error of a read into a failure, for a command that has `--stale` and
+/// `--timeout-ms`.
 pub(crate) fn of_read(error: Error) -> Failure {
-    let (gap, failure) = (error.skipped(), Failure::from(error).offering(&[STALE, TIMEOUT]));
+    let gap = error.skipped();
+    let failure = Failure::from(error).offering(&[STALE, TIMEOUT]);
     let Some(gap) = gap else { return failure };
     failure
         .also_hint(&format!("the restore has lost what you had read from index {} on", gap.start))
 }
 
-/// The `hint` of this `node`. `None` if it names an option: see [`Failure::offering`].
+/// Rewrites the HTTP routes in the `hint` of `node` as commands. Returns `None` if the hint names
+/// an HTTP parameter; [`Failure::offering`] handles those hints.
 pub(super) fn for_any_command(hint: &str, node: Option<&str>) -> Option<String> {
     if options_in(hint).next().is_some() {
         return None;
@@ -52,7 +57,8 @@ pub(super) fn for_any_command(hint: &str, node: Option<&str>) -> Option<String> 
     })
 }
 
-/// `hint` with the names of `options`. `None` if it names no option, or another one.
+/// Rewrites the HTTP parameters in `hint` as options. Returns `None` if the hint names no
+/// parameter, or one that is not among `options`.
 fn with_options(hint: &str, options: &[&str]) -> Option<String> {
     let mut named = options_in(hint).peekable();
     let fits = named.peek().is_some() && named.all(|(_, option)| options.contains(&option));
@@ -60,7 +66,8 @@ fn with_options(hint: &str, options: &[&str]) -> Option<String> {
     fits.then(|| options_in(hint).fold(hint.replace(HTTP_ONLY, ""), rewrite))
 }
 
-/// The HTTP options in `hint`. A setting such as `client.timeout_ms` is none.
+/// Returns the HTTP parameters that `hint` names, each with its option. A match inside the name of
+/// a setting, such as `client.timeout_ms`, is skipped.
 fn options_in(hint: &str) -> impl Iterator<Item = (&'static str, &'static str)> {
     let is_named = move |name| {
         let mut before = hint.split(name).take(hint.matches(name).count());

@@ -1,7 +1,8 @@
-//! Makes the [`Client`] of a command. The library has all rules for failover.
+//! Builds the [`Client`] for a command. Failover is implemented in the client library.
 //!
-//! - `transport` sends its requests with the certificates and the cluster checks of the nodes.
-//! - `failure` gives its errors an exit code and a hint. `hints` rewrites the hints of nodes.
+//! - `transport` sends the client's requests, with certificates and a check of the node's cluster.
+//! - `failure` gives the client's errors an exit code and a hint.
+//! - `hints` rewrites the hints of nodes for the command line.
 
 mod failure;
 pub(crate) mod hints;
@@ -22,17 +23,17 @@ use crate::connect::credentials::{bearer, trusted};
 use crate::endpoint::Endpoint;
 use crate::output::exit::Failure;
 
-/// The longest answer in bytes: ten thousand values of 25 KiB.
+/// The maximum size of a response in bytes: enough for ten thousand values of 25 KiB.
 const ANSWER_BYTES_MAX: usize = 256 << 20;
 
 /// How long a node may take to open a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long a stream of events may be silent. A node sends a sign of life at every
-/// [`sse::HEARTBEAT`]; when three are missing, the connection is dead.
+/// How long a stream of events may be silent. A node sends a heartbeat every [`sse::HEARTBEAT`].
+/// After three missed heartbeats, the connection is considered dead.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(3 * sse::HEARTBEAT.as_secs());
 
-/// A client for exactly these nodes.
+/// Returns a client that uses only the nodes at `endpoints`.
 pub(crate) fn client_of<'e>(
     http: &HttpClient,
     endpoints: impl IntoIterator<Item = &'e Endpoint>,
@@ -42,7 +43,8 @@ pub(crate) fn client_of<'e>(
     Ok(Client::with_transports(nodes)?.with_timeout(timeout))
 }
 
-/// A client for a program that asks each node only a few times. It shows no token.
+/// Returns an HTTP client that presents no token. Its limits suit a process that sends only a few
+/// requests to each node.
 pub(crate) fn anonymous_client(tls: Tls) -> HttpClient {
     let limits = ClientLimits {
         connect_timeout: CONNECT_TIMEOUT,
@@ -53,13 +55,14 @@ pub(crate) fn anonymous_client(tls: Tls) -> HttpClient {
     HttpClient::with_tls(&limits, tls)
 }
 
-/// The same, with the user's token if there is one. `config` names the nodes that are asked, unless
-/// the user gave their URLs.
+/// Returns an HTTP client with the user's token and certificates. `config` is the configuration
+/// that lists the nodes, or `None` if the user gave URLs.
 pub(crate) fn http_client(config: Option<&Config>, env: &Env) -> Result<HttpClient, Failure> {
     Ok(anonymous_client(trusted(config, env)?).showing(bearer(config, env)?))
 }
 
-/// The same. If a file was named, with `flag` or in `env`, only nodes of its cluster are accepted.
+/// Like `http_client`, but if the cluster comes from a file (`flag`, `PAXOSD_CONFIG` or the
+/// installed one), the client accepts only nodes of that cluster.
 pub(crate) fn http_client_of(
     config: &Config,
     flag: Option<&Path>,
@@ -70,7 +73,8 @@ pub(crate) fn http_client_of(
     Ok(cluster.map_or(client.clone(), |cluster| client.within(cluster)))
 }
 
-/// A slow name server must not use up the time of a call.
+/// Waits for the host names of `endpoints` to resolve, so that a slow name server does not use up
+/// the timeout of the first call.
 pub(super) async fn await_names(endpoints: &[Endpoint]) {
     let hosts: Vec<&str> = endpoints.iter().map(|it| it.address.host.as_str()).collect();
     RESOLVER.await_any(&hosts).await;

@@ -1,4 +1,4 @@
-//! Sends the requests of the library with an [`HttpClient`].
+//! Sends the requests of the client library with an [`HttpClient`].
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _};
@@ -11,15 +11,17 @@ use paxosd_http::{Address, ClientError, HttpClient};
 
 use crate::endpoint::Endpoint;
 
-/// A longer body is sent only when the node agrees to read it. A node that refuses a long body
-/// closes the connection, and a caller that is still sending would never see the answer.
+/// A larger body is announced with `Expect: 100-continue`. A node that refuses a large body closes
+/// the connection, and a caller that is still sending would never see the response.
 const UNANNOUNCED_BYTES_MAX: usize = 64 << 10;
 
-/// The longest path that a request can have, in bytes, give or take its host.
+/// The approximate maximum length of a request path, in bytes. The exact limit depends on the
+/// length of the host.
 const PATH_BYTES_MAX: usize = 65_000;
 
+/// The transport to one node.
 pub(super) struct Node {
-    /// Accepts only a node of the endpoint's cluster, if that is known.
+    /// A client that accepts only a node of the endpoint's cluster, if that cluster is known.
     http: HttpClient,
     endpoint: Endpoint,
     url: String,
@@ -50,7 +52,7 @@ impl Transport for Node {
             let sent = self.http.open(&self.endpoint.address, &path, request.map(Full::new)).await;
             let response = sent.map_err(|fault| error_of(self.name(), &fault))?;
             let broken =
-                |it| Error::maybe_sent(ErrorKind::NoResponse, last_cause(&with_causes(&it)));
+                |error| Error::maybe_sent(ErrorKind::NoResponse, last_cause(&with_causes(&error)));
             Ok(response.map(|body| body.into_data_stream().map_err(broken).boxed()))
         })
     }
@@ -71,7 +73,7 @@ fn error_of(name: Option<&str>, Fault { error, is_certificate }: &Fault) -> Erro
     make(kind, why(name, error))
 }
 
-/// Why the node called `name` gave no answer.
+/// Describes why the node called `name` gave no response.
 pub(crate) fn why(name: Option<&str>, error: &ClientError) -> String {
     let who = |to: &Address| match name {
         Some(name) => format!("{name} ({to})"),
@@ -95,7 +97,8 @@ pub(crate) fn why(name: Option<&str>, error: &ClientError) -> String {
     }
 }
 
-/// The causes are joined by colons; the last one is what went wrong.
+/// Extracts the root cause from an error chain that is joined by colons, and drops the OS error
+/// number.
 fn last_cause(causes: &str) -> String {
     let last = causes.rsplit(": ").next().unwrap_or(causes);
     let mut reason = last.split(" (os error").next().unwrap_or(last).to_owned();

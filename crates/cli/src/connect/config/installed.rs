@@ -10,19 +10,19 @@ use crate::connect::dev::running_config;
 /// Where the package and the manual put the configuration.
 pub(super) const FILE: &str = "/etc/paxosd/cluster.yaml";
 
-/// The hosts in the example that the package installs there.
+/// The hosts in the example configuration that the package installs.
 const EXAMPLE_HOSTS: [&str; 3] = ["machine1", "machine2", "machine3"];
 
-/// The installed file, if a command without options means its cluster. In the project's directory,
-/// and beside the data of a running `paxosd dev`, it means the local one.
+/// Returns the installed file, if a command without options should use its cluster. In the
+/// project's directory, and where a `paxosd dev` is running, the local cluster takes precedence.
 pub(super) fn of_cluster() -> Option<PathBuf> {
-    let is_meant =
+    let should_use =
         is_in_use(Path::new(FILE)) && !Path::new(USUAL_FILE).exists() && running_config().is_none();
-    is_meant.then(|| FILE.into())
+    should_use.then(|| FILE.into())
 }
 
-/// Whether `file` exists, and is more than the example of the package. One with mistakes counts,
-/// so that the user hears of them.
+/// Whether `file` exists and is not just the package's unused example. An invalid file is treated
+/// as in use, so that the user sees its errors.
 fn is_in_use(file: &Path) -> bool {
     let is_example = |config: Config| {
         let is_unused = |node| !config.node_dir(node).exists();

@@ -1,8 +1,9 @@
 //! Finds the configuration or the URLs of the cluster: from options, from the environment, from the
-//! installed file, or from a running `paxosd dev`.
+//! installed file, or from a running `paxosd dev`. In this module, the parameter `flag` is the
+//! value of `--config` unless its function says otherwise.
 //!
 //! - `installed`: the file of a machine where paxosd is installed.
-//! - `running`: the last good file of the nodes on this machine.
+//! - `running`: the last valid configuration of the nodes on this machine.
 
 mod installed;
 mod running;
@@ -20,7 +21,7 @@ use crate::connect::dev::running_config;
 use crate::endpoint::Endpoint;
 use crate::output::exit::{Exit, Failure};
 
-/// The configuration that is built into this program.
+/// The configuration that is built into the binary.
 const SHIPPED: &str = include_str!("default.yaml");
 
 const PAXOSD_CONFIG: &str = "PAXOSD_CONFIG";
@@ -28,19 +29,21 @@ const PAXOSD_ENDPOINTS: &str = "PAXOSD_ENDPOINTS";
 const PAXOSD_NAME: &str = "PAXOSD_NAME";
 const PAXOSD_LISTEN_ADDRESS: &str = "PAXOSD__LISTEN_ADDRESS";
 
-/// The configuration file of a node: `flag`, else `PAXOSD_CONFIG`, else the usual or the installed
-/// one.
+/// Returns the configuration file for running a node: `flag` (the value of `--config`), else
+/// `PAXOSD_CONFIG`, else config/cluster.yaml or the installed file, whichever exists.
 pub(crate) fn config_file(flag: Option<&Path>, env: &Env) -> PathBuf {
     let found = || [USUAL_FILE, installed::FILE].into_iter().find(|it| Path::new(it).exists());
     named_file(flag, env).unwrap_or_else(|| found().unwrap_or(USUAL_FILE).into())
 }
 
-/// Whether a file describes the cluster to ask. Otherwise it is the local one.
+/// Whether a configuration file describes the cluster to contact. If not, commands use the cluster
+/// of `paxosd dev`.
 pub(crate) fn has_file(flag: Option<&Path>, env: &Env) -> bool {
     cluster_file(flag, env).is_some()
 }
 
-/// The file of the cluster to ask: `flag`, else `PAXOSD_CONFIG`, else the installed one.
+/// Returns the file of the cluster to contact: `flag` (the value of `--config`), else
+/// `PAXOSD_CONFIG`, else the installed file.
 fn cluster_file(flag: Option<&Path>, env: &Env) -> Option<PathBuf> {
     named_file(flag, env).or_else(installed::of_cluster)
 }
@@ -49,8 +52,9 @@ fn named_file(flag: Option<&Path>, env: &Env) -> Option<PathBuf> {
     flag.map(Path::to_path_buf).or_else(|| variable(env, PAXOSD_CONFIG).map(PathBuf::from))
 }
 
-/// The configuration from which a local cluster is made, and its file: `flag`, else
-/// `PAXOSD_CONFIG`, else the usual one, else the built-in one.
+/// Loads the configuration on which `paxosd dev` bases its cluster, and returns it with its path.
+/// It is `flag`, else `PAXOSD_CONFIG`, else config/cluster.yaml, else the built-in configuration,
+/// which has no path.
 pub(crate) fn dev_base(
     flag: Option<&Path>,
     env: &Env,
@@ -63,13 +67,14 @@ pub(crate) fn dev_base(
     Ok((built_in, None))
 }
 
-/// The nodes of `paxosd dev` when it runs without options.
+/// Returns the configuration that `paxosd dev` derives from the built-in one.
 pub(crate) fn shipped_dev() -> Result<Config, Failure> {
     // Only the addresses matter here, and the environment does not change them.
     Ok(Config::parse(USUAL_FILE.to_owned(), SHIPPED.to_owned(), &Env::new())?.for_dev()?)
 }
 
-/// The nodes of the `paxosd dev` that runs in this directory, or else the usual ones.
+/// Returns a configuration with the nodes of the `paxosd dev` that runs in this directory, or else
+/// with the default nodes.
 fn local_cluster() -> Result<Config, Failure> {
     let mut config = shipped_dev()?;
     if let Some(Ok(running)) = running_config().map(|file| Config::load(&file, &Env::new())) {
@@ -78,13 +83,15 @@ fn local_cluster() -> Result<Config, Failure> {
     Ok(config)
 }
 
-/// The cluster to ask: that of `flag`, else of `PAXOSD_CONFIG`, else the installed one, else the
-/// local one.
+/// Returns the configuration of the cluster to contact: that of `flag`, else of `PAXOSD_CONFIG`,
+/// else the installed one, else that of `paxosd dev`. If a machine on this host has a local member
+/// table, that table replaces the machines of the file.
 pub(crate) fn cluster(flag: Option<&Path>, env: &Env) -> Result<Config, Failure> {
     as_written(flag, env).map(|it| running::with_table(&it))
 }
 
-/// The same with the machines of the file, even if a machine here knows others.
+/// Like `cluster`, but keeps the machines that the file lists, even if a local member table
+/// differs.
 pub(crate) fn as_written(flag: Option<&Path>, env: &Env) -> Result<Config, Failure> {
     let Some(file) = cluster_file(flag, env) else { return local_cluster() };
     load_running(&file, env).map_err(|errors| match named_file(flag, env) {
@@ -96,13 +103,14 @@ pub(crate) fn as_written(flag: Option<&Path>, env: &Env) -> Result<Config, Failu
     })
 }
 
-/// The name of the cluster that the nodes of `config` must belong to. It is known only if it has
-/// a file: `paxosd dev` may run a cluster with any name.
+/// Returns the cluster that the nodes of `config` must belong to. Returns `None` if `config` does
+/// not come from a file, because `paxosd dev` may run a cluster with any name.
 pub(crate) fn told_cluster(config: &Config, flag: Option<&Path>, env: &Env) -> Option<ClusterId> {
     cluster_file(flag, env).map(|_| ClusterId::new(&config.cluster.name))
 }
 
-/// The URLs that name the cluster: `urls`, or else `PAXOSD_ENDPOINTS` unless `flag` names a file.
+/// Returns the URLs that the user gave: `urls`, or else `PAXOSD_ENDPOINTS` unless `flag` names a
+/// configuration file. Returns `None` if there are none.
 pub(crate) fn told_urls(
     urls: &[Endpoint],
     flag: Option<&Path>,
@@ -114,8 +122,9 @@ pub(crate) fn told_urls(
     variable(env, PAXOSD_ENDPOINTS).filter(|_| flag.is_none()).map(listed).transpose()
 }
 
-/// The machine that `flag` or else `PAXOSD_NAME` names, if it names one. Also returns `env` for
-/// the nodes of that machine, whose names are others.
+/// Returns the machine that `flag` (the value of `--name`) or else `PAXOSD_NAME` names, or `None`
+/// if that is not a machine. Also returns the environment for the machine's nodes. It omits the
+/// machine's `PAXOSD_NAME`, because the nodes have other names.
 pub(crate) fn own_machine<'c>(
     config: &'c Config,
     flag: Option<&str>,
@@ -127,20 +136,21 @@ pub(crate) fn own_machine<'c>(
     Some((machine, env))
 }
 
-/// The error for a node that `config` does not list.
+/// Returns the error message for a node that `config` does not list.
 pub(crate) fn no_such_node(config: &Config, name: &str) -> String {
     let names: Vec<&str> = config.nodes.iter().map(|node| node.name.as_str()).collect();
     format!("there is no node `{name}`; the nodes are {}", names.join(", "))
 }
 
-/// `node` at `entrance`, as it is reached from here.
+/// Returns the endpoint at which this process reaches the port and path prefix `entrance` of
+/// `node`.
 pub(crate) fn endpoint_of(node: &NodeConfig, entrance: Entrance, env: &Env) -> Endpoint {
-    let (address, name) =
-        (Address::new(host_of(node, env), entrance.port), Some(node.name.clone()));
+    let address = Address::new(host_of(node, env), entrance.port);
+    let name = Some(node.name.clone());
     Endpoint { prefix: entrance.prefix.to_owned(), name, ..address.into() }
 }
 
-/// The host of `node`, as it is reached from here.
+/// Returns the host at which this process reaches `node`.
 pub(crate) fn host_of(node: &NodeConfig, env: &Env) -> String {
     if variable(env, PAXOSD_NAME) == Some(&node.name) {
         own_host(node, variable(env, PAXOSD_LISTEN_ADDRESS))
@@ -149,19 +159,21 @@ pub(crate) fn host_of(node: &NodeConfig, env: &Env) -> String {
     }
 }
 
-/// The host of the node that runs in the same container. Its name may lead to a proxy that does not
-/// pass requests to a node that is not ready, or not lead back here at all. If the node listens on
-/// one address only, that is `listens_at`.
+/// Returns the host at which to reach a node that runs in the same container as this process.
+///
+/// The node's configured host name is avoided: it may point to a proxy that forwards nothing while
+/// the node is not ready, or may not lead back here at all. `listens_at` is the node's listen
+/// address, if one is set.
 pub(crate) fn own_host(node: &NodeConfig, listens_at: Option<&str>) -> String {
-    let is_any = |host: &str| host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
-    match (listens_at.filter(|host| !is_any(host)), node.host.parse::<IpAddr>()) {
+    let is_wildcard = |host: &str| host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
+    match (listens_at.filter(|host| !is_wildcard(host)), node.host.parse::<IpAddr>()) {
         (Some(host), _) => host.to_owned(),
         (None, Ok(ip)) if !ip.is_unspecified() => ip.to_string(),
         (None, _) => Ipv4Addr::LOCALHOST.to_string(),
     }
 }
 
-/// Checks that `https` is possible if one of `endpoints` needs it.
+/// Fails if one of `endpoints` uses https and `PAXOSD_CA_FILE` is not set.
 pub(crate) fn check_ca(endpoints: &[Endpoint], env: &Env) -> Result<(), Failure> {
     if endpoints.iter().any(|it| it.is_https) && variable(env, PAXOSD_CA_FILE).is_none() {
         return Err(Failure::new(Exit::Usage, format!("https needs {PAXOSD_CA_FILE}"))
@@ -170,7 +182,7 @@ pub(crate) fn check_ca(endpoints: &[Endpoint], env: &Env) -> Result<(), Failure>
     Ok(())
 }
 
-/// The endpoints of a list that is separated by commas.
+/// Parses the comma-separated URLs of `PAXOSD_ENDPOINTS`.
 fn listed(list: &str) -> Result<Vec<Endpoint>, Failure> {
     let entries = list.split(',').map(str::trim).filter(|entry| !entry.is_empty());
     let endpoints: Vec<Endpoint> = entries

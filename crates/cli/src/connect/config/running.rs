@@ -1,4 +1,5 @@
-//! Reads a configuration file as the nodes on this machine do: they ignore a wrong edit.
+//! Loads the configuration that the nodes on this machine actually run with. Running nodes ignore
+//! an invalid edit of their file, so commands must do the same to reach them.
 
 use std::path::Path;
 use std::sync::Once;
@@ -10,41 +11,45 @@ use paxosd_storage::roster;
 
 use crate::output;
 
-/// Loads `file`. If running nodes refuse it, warns, and returns what they run with. Beside a
-/// node, that node has the ports which it has opened.
+/// Loads `file`. If the running nodes have rejected it, warns and returns their last valid
+/// configuration. In a node's environment, the ports that the node has actually opened replace
+/// those of the file.
 pub(crate) fn load_running(file: &Path, env: &Env) -> Result<Config, ConfigErrors> {
     let loaded = Config::load(file, env);
-    // A valid file may still lack this node, or name another cluster.
-    let is_beside_a_node = ["PAXOSD_NAME", "NODE_ID"].iter().any(|it| variable(env, it).is_some());
-    if loaded.is_ok() && !is_beside_a_node {
+    // Even a valid file may be rejected by the local node: it may omit that node, or name another
+    // cluster.
+    let has_local_node = ["PAXOSD_NAME", "NODE_ID"].iter().any(|it| variable(env, it).is_some());
+    if loaded.is_ok() && !has_local_node {
         return loaded;
     }
-    let answers = last_good::ask(file);
-    let open: Vec<_> = answers.iter().filter_map(|it| it.ports.clone()).collect();
-    let mut config = accepted(loaded, answers, file, env)?;
+    let reports = last_good::ask(file);
+    let open_ports: Vec<_> = reports.iter().filter_map(|it| it.ports.clone()).collect();
+    let mut config = accepted(loaded, reports, file, env)?;
     for node in config.nodes.iter_mut().filter(|_| config.machines.is_empty()) {
-        if let Some((_, api, monitor)) = open.iter().find(|(name, ..)| *name == node.name) {
+        if let Some((_, api, monitor)) = open_ports.iter().find(|(name, ..)| *name == node.name) {
             (node.api_port, node.monitor_port) = (*api, *monitor);
         }
     }
     Ok(config)
 }
 
-/// What was `loaded` from `file`, unless the nodes that gave these `answers` refuse it.
+/// Returns the configuration `loaded` from `file`, unless the `reports` of the running nodes show
+/// that they have rejected the file. In that case returns the configuration that they run with.
 fn accepted(
     loaded: Result<Config, ConfigErrors>,
-    mut answers: Vec<LastGood>,
+    mut reports: Vec<LastGood>,
     file: &Path,
     env: &Env,
 ) -> Result<Config, ConfigErrors> {
     static WARNING: Once = Once::new();
-    // Other nodes of this machine accept a file that only misspells this one.
-    let lacks = |name| loaded.as_ref().is_ok_and(|config| config.named(name).is_none());
-    if variable(env, "PAXOSD_NAME").is_some_and(lacks) {
-        answers.retain(|it| it.refusal.is_some());
+    // If the file only misspells the name of this node, the other nodes of this machine accept it.
+    // So ignore their reports.
+    let is_missing = |name| loaded.as_ref().is_ok_and(|config| config.named(name).is_none());
+    if variable(env, "PAXOSD_NAME").is_some_and(is_missing) {
+        reports.retain(|it| it.refusal.is_some());
     }
-    let all_refuse = answers.iter().all(|it| it.refusal.is_some());
-    let Some(LastGood { text, refusal, .. }) = answers.into_iter().next() else { return loaded };
+    let all_refuse = reports.iter().all(|it| it.refusal.is_some());
+    let Some(LastGood { text, refusal, .. }) = reports.into_iter().next() else { return loaded };
     let mistakes = match (&loaded, refusal) {
         (Err(errors), _) => errors.to_string(),
         (Ok(_), Some(refusal)) if all_refuse => refusal,
@@ -60,7 +65,8 @@ fn accepted(
     Ok(running)
 }
 
-/// `file` with the machines of the log, if a machine here has a copy of them.
+/// Returns the configuration `file` with the machines from a local member table, if a machine on
+/// this host has one for this cluster.
 pub(super) fn with_table(file: &Config) -> Config {
     let mut copies =
         file.machines.iter().filter_map(|it| roster::load(&file.roster_file(&it.name)));

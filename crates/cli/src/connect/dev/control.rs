@@ -1,5 +1,5 @@
-//! Receives commands from other terminals over a socket in the directory of the cluster: one line
-//! of JSON in each direction.
+//! The control socket of `paxosd dev`, over which other terminals send it commands. The socket is
+//! in the directory of the cluster. An exchange is one line of JSON in each direction.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
@@ -27,13 +27,13 @@ const LINE_BYTES_MAX: u64 = 64 << 10;
 /// How long a caller may take to send its command.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a command may take. It is longer than stopping all nodes takes.
+/// How long to wait for the reply to a command. It is longer than stopping all nodes takes.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long to wait after the process ran out of file descriptors.
+/// The pause after a failed `accept`, for example when the process has run out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// A command.
+/// A command for the supervisor of `paxosd dev`.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Request {
@@ -43,9 +43,9 @@ pub(crate) enum Request {
     Kill { node: String },
     /// Stop a node cleanly.
     Stop { node: String },
-    /// Freeze a node. It keeps its ports and does not answer, like a process that hangs.
+    /// Freeze a node. It keeps its ports open but does not respond, like a hung process.
     Pause { node: String },
-    /// Let a frozen node go on.
+    /// Resume a frozen node.
     Resume { node: String },
     /// Stop all nodes, and `paxosd dev` itself.
     StopAll,
@@ -53,11 +53,12 @@ pub(crate) enum Request {
     Status,
 }
 
-/// The answer to a command.
+/// The supervisor's reply to a command.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Reply {
+    /// Whether the command was carried out.
     pub(crate) done: bool,
-    /// For people; may have several lines.
+    /// The message for the user. It may have several lines.
     pub(crate) text: String,
 }
 
@@ -74,13 +75,13 @@ impl Reply {
 /// A request, and the channel for its reply.
 pub(crate) type Asked = (Request, oneshot::Sender<Reply>);
 
-/// The path of the socket while `run_dir` is open. It is short, however long the name of the
-/// directory is: the path of a socket has at most 107 bytes.
+/// Returns a path to the socket that is valid while `run_dir` is open. The path goes through /proc,
+/// because a socket path is limited to 107 bytes and the directory's path may be longer.
 fn socket(run_dir: &File) -> PathBuf {
     PathBuf::from(format!("/proc/self/fd/{}/dev.sock", run_dir.as_raw_fd()))
 }
 
-/// Opens the socket of the cluster at `folder`, which must be claimed.
+/// Opens the control socket of the cluster in `folder`. The caller must hold the folder's lock.
 pub(crate) fn listen(folder: &Folder) -> Result<UnixListener, Failure> {
     let open = || {
         let run_dir = File::open(folder.run_dir())?;
@@ -99,25 +100,31 @@ pub(crate) fn listen(folder: &Folder) -> Result<UnixListener, Failure> {
 
 /// Removes the socket.
 pub(crate) fn close(folder: &Folder) {
-    // A socket that stays is removed at the next start.
+    // If this fails, the next start removes the socket.
     drop(fs::remove_file(folder.run_dir().join("dev.sock")));
 }
 
-/// Passes on the commands that arrive at `listener`, for ever.
-pub(crate) async fn serve(listener: UnixListener, orders: mpsc::Sender<Asked>, tasks: TaskTracker) {
+/// Accepts connections forever, and forwards their commands to the supervisor through `commands`.
+pub(crate) async fn serve(
+    listener: UnixListener,
+    commands: mpsc::Sender<Asked>,
+    tasks: TaskTracker,
+) {
     loop {
         match listener.accept().await {
             Ok((stream, _)) => {
-                let orders = orders.clone();
-                // A caller that has gone away gets no reply, and nothing else happens.
-                tasks.spawn(async move { drop(take(stream, orders).await) });
+                let commands = commands.clone();
+                // Errors are ignored: they only mean that the caller has disconnected and gets no
+                // reply.
+                tasks.spawn(async move { drop(take(stream, commands).await) });
             }
             Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
         }
     }
 }
 
-async fn take(stream: UnixStream, orders: mpsc::Sender<Asked>) -> io::Result<()> {
+/// Reads one command from `stream`, forwards it to the supervisor, and writes the reply.
+async fn take(stream: UnixStream, commands: mpsc::Sender<Asked>) -> io::Result<()> {
     let (read, mut write) = stream.into_split();
     let mut line = String::new();
     let mut read = tokio::io::BufReader::new(read.take(LINE_BYTES_MAX));
@@ -125,7 +132,7 @@ async fn take(stream: UnixStream, orders: mpsc::Sender<Asked>) -> io::Result<()>
     let reply = match serde_json::from_str(&line) {
         Ok(request) => {
             let (reply, replied) = oneshot::channel();
-            let sent = orders.send((request, reply)).await;
+            let sent = commands.send((request, reply)).await;
             let replied = match sent {
                 Ok(()) => replied.await.ok(),
                 Err(_) => None,
@@ -139,7 +146,8 @@ async fn take(stream: UnixStream, orders: mpsc::Sender<Asked>) -> io::Result<()>
     write.write_all(&line).await
 }
 
-/// Sends a request to the `paxosd dev` that runs at `folder`; `None` if none does.
+/// Sends `request` to the `paxosd dev` that runs in `folder`, and returns its reply. Returns `None`
+/// if none is running there.
 pub(crate) fn tell(folder: &Folder, request: &Request) -> Result<Option<Reply>, Failure> {
     let exchange = || -> io::Result<Reply> {
         let run_dir = File::open(folder.run_dir())?;

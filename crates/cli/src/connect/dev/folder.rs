@@ -11,7 +11,7 @@ use serde_yaml::Value;
 use crate::args::DATA_DEFAULT;
 use crate::output::exit::{Exit, Failure};
 
-/// The directories that do not belong to a node.
+/// The subdirectories that `paxosd dev` uses itself. No node may have one of these names.
 const OWN: [&str; 3] = [LOGS, RUN, TLS];
 
 const LOGS: &str = "logs";
@@ -19,16 +19,17 @@ const RUN: &str = "run";
 /// The certificates of `paxosd dev --tls`.
 pub(crate) const TLS: &str = "tls";
 
-/// How long a process may take to end after its last answer.
+/// How long `paxosd dev` may take to exit after its last reply.
 const END_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How many lines of its log are shown when a node ends unexpectedly.
+/// How many lines of a node's log are shown when the node exits unexpectedly.
 const LAST_WORDS: usize = 5;
 
 /// How much of the end of a log is searched for its last lines, in bytes.
 const TAIL_BYTES: u64 = 8 << 10;
 
-/// The first lines of the nodes' configuration. It was made from `file`, or from the built-in one.
+/// Returns the comment at the top of the generated configuration. `file` is the configuration's
+/// source, or `None` for the built-in one.
 fn config_head(file: Option<&Path>) -> String {
     let keep = match file {
         Some(file) => format!("make it in {} too", file.display()),
@@ -40,7 +41,7 @@ fn config_head(file: Option<&Path>) -> String {
     )
 }
 
-/// Checks that no node of `config` would get one of our own directories.
+/// Checks that no node of `config` has the name of a directory that `paxosd dev` uses itself.
 pub(crate) fn check_names(config: &Config) -> Result<(), Failure> {
     let Some(name) = OWN.into_iter().find(|name| config.named(name).is_some()) else {
         return Ok(());
@@ -63,11 +64,11 @@ pub(crate) fn check_names(config: &Config) -> Result<(), Failure> {
 #[derive(Debug, Clone)]
 pub(crate) struct Folder {
     dir: PathBuf,
-    /// As the user wrote it.
+    /// The path as the user wrote it, for messages.
     given: PathBuf,
 }
 
-/// The lock on a folder. It is held until this is dropped.
+/// The lock on a `Folder`. It is released when this value is dropped.
 #[derive(Debug)]
 pub(crate) struct Claim(File);
 
@@ -95,12 +96,13 @@ impl Folder {
         self.given.display().to_string()
     }
 
-    /// The directory of the logs, as a path like the user's.
+    /// Returns the log directory for a message, based on the path as the user wrote it.
     pub(crate) fn shown_logs(&self) -> String {
         self.given.join(LOGS).display().to_string()
     }
 
-    /// The option that makes a command use this folder; empty for the default one.
+    /// Returns the `--data` option that selects this folder, with a leading space. It is empty for
+    /// the default folder.
     pub(crate) fn flag(&self) -> String {
         if self.given == Path::new(DATA_DEFAULT) {
             return String::new();
@@ -151,7 +153,8 @@ impl Folder {
             Err(TryLockError::Error(error)) => return Err(failure(error)),
             Err(TryLockError::WouldBlock) => {
                 let mut pid = String::new();
-                // The other process may not have written its id yet; then it is not named.
+                // The other process may not have written its id yet. In that case the message omits
+                // the id.
                 let pid = match file.read_to_string(&mut pid) {
                     Ok(length) if length > 0 => format!(" (pid {})", pid.trim()),
                     Ok(_) | Err(_) => String::new(),
@@ -186,7 +189,8 @@ impl Folder {
         Err(Failure::new(Exit::Error, message))
     }
 
-    /// Writes the configuration that the nodes read. It was made from `file`, if there is one.
+    /// Writes the configuration that the nodes read. `file` is its source, or `None` for the
+    /// built-in configuration.
     pub(crate) fn write_config(&self, config: &Config, file: Option<&Path>) -> Result<(), Failure> {
         let path = self.config_file();
         let unwritable = |error: serde_yaml::Error| {
@@ -202,12 +206,13 @@ impl Folder {
             .map_err(|error| Failure::io(format_args!("write {}", path.display()), &error))
     }
 
-    /// The last lines in the log of `node`, from the offset `start` on; none if there is no log.
+    /// Returns the last lines that the log of `node` has after the byte offset `start`. The result
+    /// is empty if there is no log.
     pub(crate) fn last_words(&self, node: &str, start: u64) -> Vec<String> {
         let tail = || {
             let mut file = File::open(self.log_file(node)).ok()?;
             let length = file.metadata().ok()?.len();
-            // Somebody may have emptied the log meanwhile.
+            // The log may have been truncated since `start` was recorded.
             let start = if start <= length { start } else { 0 };
             file.seek(SeekFrom::Start(length.saturating_sub(TAIL_BYTES).max(start))).ok()?;
             let mut bytes = Vec::new();

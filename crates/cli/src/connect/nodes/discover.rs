@@ -27,29 +27,31 @@ use crate::connect::config::check_ca;
 use crate::endpoint::Endpoint;
 use crate::output::exit::{Exit, Failure};
 
-/// How long a name may take to resolve, and a node to answer a simple question.
+/// How long a name may take to resolve, and a node to respond to a simple request.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The nodes of the cluster at `urls`.
+/// Discovers the nodes of the cluster at `urls`.
 pub(super) async fn nodes_at(urls: Vec<Endpoint>, env: &Env) -> Result<Nodes, Failure> {
     check_ca(&urls, env)?;
     let client = http_client(None, env)?;
-    let answers = Answers::collect(&client, urls, |report| report.can_write).await;
-    let best = answers.reports.into_iter().max_by_key(|(_, it)| (it.can_write, it.healthy()));
-    let found = match (best, answers.too_old) {
+    let responses = Answers::collect(&client, urls, |report| report.can_write).await;
+    let best = responses.reports.into_iter().max_by_key(|(_, it)| (it.can_write, it.healthy()));
+    let found = match (best, responses.too_old) {
         (Some((url, report)), _) => from_report(&client, &url, report).await,
         (None, Some(url)) => from_gossip(&client, &url).await,
         (None, None) => None,
     };
     found.ok_or_else(|| {
-        answers.refusal.unwrap_or_else(|| {
-            let reasons = answers.reasons.join("\n  ");
+        responses.refusal.unwrap_or_else(|| {
+            let reasons = responses.reasons.join("\n  ");
             Failure::new(Exit::Unavailable, format!("no node answers\n  {reasons}"))
                 .hint("is the cluster running? Check the URLs of --url or PAXOSD_ENDPOINTS")
         })
     })
 }
 
+/// Builds the list of nodes from the `report` that `url` has returned. Returns `None` if the
+/// cluster name in the report is invalid.
 pub(super) async fn from_report(
     client: &HttpClient,
     url: &Endpoint,
@@ -63,21 +65,25 @@ pub(super) async fn from_report(
         Some((node, NodeId::new(node.id.into()).ok()?, node.api.parse::<Endpoint>().ok()?))
     });
     let listed: Vec<_> = listed.collect();
-    let asked = listed.iter().find(|(node, ..)| report.asked.as_ref() == Some(&node.name));
-    let asked = asked.map(|(.., api)| api);
+    let reporter = listed.iter().find(|(node, ..)| report.reporter.as_ref() == Some(&node.name));
+    let reporter = reporter.map(|(.., api)| api);
     let mut routes = JoinSet::new();
     for (node, id, api) in &listed {
         let same_port = listed.iter().filter(|(.., it)| it.address.port == api.address.port);
         let route = Route {
             listed: api.clone(),
             url: url.clone(),
-            // The client that has answered passes on to the other nodes of its machine.
-            is_asked: asked
+            // The client node that sent the report also forwards requests to the other nodes of its
+            // machine.
+            is_asked: reporter
                 .is_some_and(|it| it == api || it.address == api.address && it.prefix.is_empty()),
             is_client: node.role == Role::Client || !api.prefix.is_empty(),
             has_own_port: same_port.count() == 1,
         };
-        let (name, id, role, cluster) = (node.name.clone(), *id, node.role, cluster.clone());
+        let name = node.name.clone();
+        let id = *id;
+        let role = node.role;
+        let cluster = cluster.clone();
         routes.spawn(async move { node_at(route.endpoint().await, name, id, role, cluster) });
     }
     let mut all = routes.join_all().await;
@@ -85,34 +91,38 @@ pub(super) async fn from_report(
     Some(Nodes { client: client.within(cluster), all, source: FoundIn::Report(Box::new(report)) })
 }
 
-/// What decides how this machine reaches a node.
+/// The facts that determine at which endpoint this process can reach a node.
 struct Route {
-    /// Its address in the report.
+    /// The node's address in the report.
     listed: Endpoint,
     /// The URL from which the report came.
     url: Endpoint,
-    /// Whether this node has sent the report, or the client of its machine.
+    /// Whether the report came from this node, or from the client node of its machine.
     is_asked: bool,
-    /// Whether it is reached at the port of a client.
+    /// Whether the node is reached through the port of a client node.
     is_client: bool,
     /// Whether no other node has the same port.
     has_own_port: bool,
 }
 
 impl Route {
+    /// Returns the listed address, or an address derived from `url` if the listed one works only
+    /// inside the cluster or `url` is known to reach this node.
     async fn endpoint(self) -> Endpoint {
-        let (address, url) = (&self.listed.address, self.url);
+        let address = &self.listed.address;
+        let url = self.url;
         let lookup = || timeout(TIMEOUT, RESOLVER.resolve(&address.host, address.port));
-        let is_hidden = is_loopback(address) && !is_loopback(&url.address)
+        let is_internal = is_loopback(address) && !is_loopback(&url.address)
             || !lookup().await.is_ok_and(|found| found.is_ok());
-        // The URL of a client may be a load balancer, which leads to another client next time.
-        if self.is_asked && (is_hidden || !self.is_client) {
+        // The URL of a client node may be a load balancer, which picks another client node next
+        // time. So prefer a client node's listed address if it is reachable.
+        if self.is_asked && (is_internal || !self.is_client) {
             let has_prefix = url.prefix.ends_with(&self.listed.prefix);
             let prefix =
                 if has_prefix { url.prefix.clone() } else { url.path(&self.listed.prefix) };
             Endpoint { prefix, ..url }
-        } else if is_hidden && self.has_own_port {
-            // Containers publish their ports on their host.
+        } else if is_internal && self.has_own_port {
+            // Assume a container that publishes its port on the host of the URL.
             Endpoint { address: Address::new(url.address.host, address.port), ..self.listed }
         } else {
             self.listed
@@ -124,7 +134,8 @@ fn is_loopback(address: &Address) -> bool {
     address.host == "localhost" || address.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
-/// Asks a node of the first release. Gossip knows no names, so each node is asked for its own.
+/// Discovers the nodes through a node of the first release, which has no `GET /cluster`. Gossip
+/// carries no names, so each node's name is read from its `/health`.
 async fn from_gossip(client: &HttpClient, url: &Endpoint) -> Option<Nodes> {
     #[derive(Deserialize)]
     struct Known {
@@ -146,15 +157,19 @@ async fn from_gossip(client: &HttpClient, url: &Endpoint) -> Option<Nodes> {
     }
 
     let known: Known = read(client.get(&url.address, &url.path("/gossip/nodes"), TIMEOUT).await)?;
-    // This message tells of no node and asks for none. Only its answer names the cluster.
-    let (path, empty) = (url.path("/gossip"), Bytes::from_static(br#"{"sender_id":1}"#));
+    // Send an empty gossip message, which changes nothing. Only the response to such a message
+    // names the cluster.
+    let path = url.path("/gossip");
+    let empty = Bytes::from_static(br#"{"sender_id":1}"#);
     let greeting: Greeting = read(client.post_json(&url.address, &path, empty, TIMEOUT).await)?;
     let cluster = cluster_id(&greeting.cluster)?;
     let client = client.strictly_within(cluster.clone());
     let mut asking = JoinSet::new();
     for (id, peer) in known.nodes {
-        let (id, role) = (NodeId::new(id).ok()?, peer.role.parse::<Role>().ok()?);
-        let (client, cluster) = (client.clone(), cluster.clone());
+        let id = NodeId::new(id).ok()?;
+        let role = peer.role.parse::<Role>().ok()?;
+        let client = client.clone();
+        let cluster = cluster.clone();
         asking.spawn(async move {
             let address = Address::new(peer.address, peer.port);
             let health: Option<Health> = read(client.get(&address, "/health", TIMEOUT).await);
@@ -171,7 +186,7 @@ fn read<T: DeserializeOwned>(reply: Result<Reply, ClientError>) -> Option<T> {
     serde_json::from_slice(&reply.ok()?.body).ok()
 }
 
-/// `None` if no cluster can have this name.
+/// Returns the id for the cluster name `name`, or `None` if the name is not valid.
 fn cluster_id(name: &str) -> Option<ClusterId> {
     (!name.is_empty() && HeaderValue::try_from(name).is_ok()).then(|| ClusterId::new(name))
 }

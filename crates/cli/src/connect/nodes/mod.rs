@@ -1,4 +1,5 @@
-//! The nodes of the cluster that a command means, whether a file lists them or a URL leads to them.
+//! Lists the nodes of the cluster that a command addresses, either from a configuration file or by
+//! discovery from a URL.
 //!
 //! `discover` finds the nodes from a URL. `reports` requests their reports on the whole cluster.
 
@@ -23,23 +24,23 @@ use crate::output::exit::{Exit, Failure};
 /// The nodes of one cluster.
 #[derive(Debug)]
 pub(crate) struct Nodes {
-    /// Calls them with the user's token. It accepts no node of another cluster.
+    /// The HTTP client for these nodes, with the user's token. It rejects nodes of other clusters.
     pub client: HttpClient,
     /// All nodes whose address is known.
     pub all: Vec<Node>,
-    /// How they were found.
+    /// Where the list of nodes came from.
     pub source: FoundIn,
 }
 
-/// How the nodes were found.
+/// The source of a list of nodes.
 #[derive(Debug)]
 pub(crate) enum FoundIn {
     /// This configuration lists them.
     File(Box<Config>),
     /// The node at a URL has listed them in this report.
     Report(Box<Cluster>),
-    /// The node at a URL runs the first release, and has listed them from gossip. This is the name
-    /// of its cluster.
+    /// The node at a URL runs the first release, and has listed the nodes that it knows from
+    /// gossip. The string is the name of its cluster.
     Gossip(String),
 }
 
@@ -49,16 +50,18 @@ pub(crate) struct Node {
     pub name: String,
     pub id: NodeId,
     pub role: Role,
-    /// Its API port.
+    /// The endpoint of the node's API port.
     pub api: Endpoint,
-    /// Where to ask for its state. The API port answers that too.
+    /// The endpoint for requests about the node's state. The API port serves those requests too.
     pub monitor: Endpoint,
 }
 
 impl Nodes {
-    /// The cluster at `urls`, or else that of the file `flag`, of `PAXOSD_ENDPOINTS`, of
-    /// `PAXOSD_CONFIG`, the installed one, or else the local one.
-    /// If the URLs lead to no cluster, this fails: it never takes another cluster instead.
+    /// Finds the nodes of the cluster at `urls`. Without URLs, uses the first of: the file `flag`,
+    /// `PAXOSD_ENDPOINTS`, `PAXOSD_CONFIG`, the installed file, and the cluster of `paxosd dev`.
+    ///
+    /// If URLs are given but lead to no cluster, this fails. It never falls back to another
+    /// cluster.
     pub(crate) async fn find(
         urls: &[Endpoint],
         flag: Option<&Path>,
@@ -67,8 +70,9 @@ impl Nodes {
         let Some(urls) = told_urls(urls, flag, env)? else {
             return Self::of(cluster(flag, env)?, flag, env);
         };
-        // A file that lists these very addresses means the same cluster. It also has the CA and the
-        // key of the nodes, and it helps when the nodes at the URLs are down.
+        // Prefer a file that lists exactly these addresses, because it describes the same cluster.
+        // It also provides the CA and the key of the nodes, and works while the nodes at the URLs
+        // are down.
         let file = has_file(None, env).then(|| cluster(None, env).ok()).flatten();
         match file.filter(|config| urls.iter().all(|url| lists(config, url))) {
             Some(config) => Self::of(config, None, env),
@@ -76,21 +80,23 @@ impl Nodes {
         }
     }
 
-    /// The same for a command that runs while machines come and go. When the URLs or the file are
-    /// out of date, these nodes lead to their successors.
+    /// Repeats `find` for a long-running command, during which machines may be added and removed.
+    /// If the URLs or the file are out of date, the nodes in `self` are queried for the current
+    /// members. Returns `None` if the caller should keep using `self`.
     pub(crate) async fn find_again(
         &self,
         urls: &[Endpoint],
         flag: Option<&Path>,
         env: &Env,
     ) -> Option<Self> {
-        // A drill may run at the address of a former machine.
+        // A drill (a trial restore) may run at the address of a former machine. Do not switch to
+        // it.
         let found = Self::find(urls, flag, env).await.ok();
         let found = found.filter(|it| !it.is_drill() || self.is_drill());
-        let is_same =
+        let has_same_epoch =
             |new: &Cluster| !matches!(&self.source, FoundIn::Report(old) if old.epoch != new.epoch);
         let (client, is_file) = match found.as_ref().map(|it| (&it.source, &it.client)) {
-            Some((FoundIn::Report(report), _)) if report.can_write && is_same(report) => {
+            Some((FoundIn::Report(report), _)) if report.can_write && has_same_epoch(report) => {
                 return found;
             }
             Some((FoundIn::File(it), _)) if it.machines.is_empty() || it.callers.separate => {
@@ -105,17 +111,21 @@ impl Nodes {
             Some((url, report)) if report.machines_in_log || !is_file => {
                 discover::from_report(&client, &url, report).await
             }
-            // In an outage, an old file must not make it forget today's machines.
+            // No known node responds. An outdated file must not replace the current machines during
+            // an outage, so use the file only if its cluster can write.
             None if is_file && matches!(self.source, FoundIn::Report(_)) => {
                 let listed = found.iter().flat_map(|it| it.with_role(Role::Client));
                 let listed = listed.map(|it| it.api.clone()).collect();
                 let reports = Answers::collect(&client, listed, |it| it.can_write).await.reports;
                 found.filter(|_| reports.iter().any(|(_, it)| it.can_write))
             }
-            // A restore gives the same machines another cluster.
+            // After a restore, the same machines belong to another cluster. So retry them without
+            // the cluster check.
             None if found.is_none() => {
-                let any = |it: &Node| Endpoint { cluster: None, ..it.api.clone() };
-                discover::nodes_at(self.with_role(Role::Client).map(any).collect(), env).await.ok()
+                let unchecked = |node: &Node| Endpoint { cluster: None, ..node.api.clone() };
+                discover::nodes_at(self.with_role(Role::Client).map(unchecked).collect(), env)
+                    .await
+                    .ok()
             }
             Some(_) | None => found,
         }
@@ -133,9 +143,9 @@ impl Nodes {
         let cluster = told_cluster(&config, flag, env);
         let node = |node: &NodeConfig| {
             let is_https = config.scheme() == "https";
-            let at = |entrance| Endpoint { is_https, ..endpoint_of(node, entrance, env) };
+            let endpoint_at = |entrance| Endpoint { is_https, ..endpoint_of(node, entrance, env) };
             let [api, monitor] = [config.api_entrance(node), config.state_entrance(node)]
-                .map(|entrance| at(entrance).of(cluster.clone()));
+                .map(|entrance| endpoint_at(entrance).of(cluster.clone()));
             Node { name: node.name.clone(), id: node.id, role: node.role, api, monitor }
         };
         Ok(Self {
@@ -159,14 +169,14 @@ impl Nodes {
         }
     }
 
-    /// The node with this name or id, or the nodes of the machine with this name.
+    /// Returns the node with this name or id, or all nodes of the machine with this name.
     pub(crate) fn called(&self, name: &str) -> Result<Vec<&Node>, Failure> {
         let machine = self.machines().into_iter().find(|machine| machine.name == name);
         let Some(machine) = machine else { return Ok(vec![self.named(name)?]) };
         Ok(self.all.iter().filter(|node| machine.nodes.contains(&node.name)).collect())
     }
 
-    /// The node with this name or id. Of a machine, it is the node with `role`.
+    /// Returns the node with this name or id. If `name` is a machine, returns its node with `role`.
     pub(crate) fn one(&self, name: &str, role: Role) -> Result<&Node, Failure> {
         let found = self.called(name)?.into_iter().find(|node| node.role == role);
         found.map_or_else(|| self.named(name), Ok)
@@ -191,10 +201,10 @@ impl Nodes {
 
 /// Whether `url` is the API port of a node of `config`.
 fn lists(config: &Config, url: &Endpoint) -> bool {
-    let is_it = |node: &NodeConfig| url.address == Address::new(&node.host, node.api_port);
+    let has_address = |node: &NodeConfig| url.address == Address::new(&node.host, node.api_port);
     let is_https = config.scheme() == "https";
     !config.callers.separate
         && url.prefix.is_empty()
         && (is_https || !url.is_https)
-        && config.nodes.iter().any(is_it)
+        && config.nodes.iter().any(has_address)
 }

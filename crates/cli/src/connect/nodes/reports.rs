@@ -1,4 +1,4 @@
-//! Asks one node after another for `GET /cluster`, its report on the whole cluster.
+//! Requests `GET /cluster`, a node's report on the whole cluster, from one node after another.
 
 use std::time::Duration;
 
@@ -13,22 +13,23 @@ use crate::endpoint::Endpoint;
 use crate::output::exit::{Exit, Failure};
 use crate::output::printable;
 
-/// How long a node may take to answer for the whole cluster. If another node hangs, it needs more
-/// than a second. The client adds one.
+/// How long a node may take to report on the whole cluster. It needs more than a second if another
+/// node hangs. The client library allows one more second.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// If a node has not answered after this time, the next one is asked too.
+/// If a node has not responded after this time, the request is also sent to the next node.
 const NEXT_NODE: Duration = Duration::from_millis(400);
 
 /// Precedes the reason in the responses of a machine that is waiting to join its cluster.
 pub(crate) const WAITS_BECAUSE: &str = "this machine waits to join its cluster";
 
-/// What the nodes have answered.
+/// The responses of the nodes to `GET /cluster`.
 #[derive(Debug, Default)]
 pub(crate) struct Answers {
     /// The reports, each with the endpoint that sent it. Only the last one can be sufficient.
     pub reports: Vec<(Endpoint, Cluster)>,
-    /// Why a node has refused the caller, or why the caller does not trust the node.
+    /// The failure to report if a node has refused the caller, or the caller does not trust a
+    /// node's certificate.
     pub refusal: Option<Failure>,
     /// A node of the first release, which has no `GET /cluster`.
     pub too_old: Option<Endpoint>,
@@ -37,32 +38,32 @@ pub(crate) struct Answers {
 }
 
 impl Answers {
-    /// Asks `endpoints` until one sends a report that `is_sufficient`, or all have answered.
+    /// Queries `endpoints` until one sends a report that `is_sufficient`, or all have been tried.
     pub(crate) async fn collect(
         client: &HttpClient,
         endpoints: Vec<Endpoint>,
         is_sufficient: impl Fn(&Cluster) -> bool,
     ) -> Self {
         await_names(&endpoints).await;
-        let mut answers = Self::default();
-        let Ok(client) = client_of(client, &endpoints, TIMEOUT) else { return answers };
-        let (mut turns, call) =
-            (client.turns().hedge(Some(NEXT_NODE)), Call::get("/cluster?fresh=true").untimed());
-        while !answers.reports.last().is_some_and(|(_, report)| is_sufficient(report))
-            && let Some((node, answer)) = turns.next(&call).await
+        let mut responses = Self::default();
+        let Ok(client) = client_of(client, &endpoints, TIMEOUT) else { return responses };
+        let mut turns = client.turns().hedge(Some(NEXT_NODE));
+        let call = Call::get("/cluster?fresh=true").untimed();
+        while !responses.reports.last().is_some_and(|(_, report)| is_sufficient(report))
+            && let Some((node, result)) = turns.next(&call).await
             && let Some(endpoint) = endpoints.get(node).cloned()
         {
-            match answer.map(|it| serde_json::from_slice::<Cluster>(&it.body)) {
+            match result.map(|it| serde_json::from_slice::<Cluster>(&it.body)) {
                 Ok(Ok(report)) if !report.nodes.is_empty() => {
-                    answers.reports.push((endpoint, report));
+                    responses.reports.push((endpoint, report));
                 }
                 Ok(_) => {
-                    answers.reasons.push(format!("{endpoint} answers 200, and lists no nodes"));
+                    responses.reasons.push(format!("{endpoint} answers 200, and lists no nodes"));
                 }
-                Err(error) => answers.add_error(endpoint, error),
+                Err(error) => responses.add_error(endpoint, error),
             }
         }
-        answers
+        responses
     }
 
     fn add_error(&mut self, endpoint: Endpoint, error: Error) {
@@ -80,7 +81,8 @@ impl Answers {
         {
             let hint = "give --config in place of --url or PAXOSD_ENDPOINTS; with etcd's flags, \
                         the file is from-flags.yaml in the data directory";
-            // A machine that waits to join has no file yet.
+            // A machine that is waiting to join has no configuration file yet, so show its own
+            // hint.
             let hint =
                 problem.hint.as_deref().filter(|_| why.contains(WAITS_BECAUSE)).unwrap_or(hint);
             let failure = Failure::new(Exit::Unavailable, format!("{endpoint}: {why}"));
@@ -95,7 +97,8 @@ impl Answers {
     }
 }
 
-/// The failure for a `problem` with which `node` refuses the caller. `None` for any other.
+/// Returns the failure for a `problem` with status 401 or 403 from `node`, and `None` for any other
+/// status.
 pub(crate) fn refusal(node: &str, problem: &Problem) -> Option<Failure> {
     const TOKEN: &str = "set PAXOSD_TOKEN or PAXOSD_TOKEN_FILE to a token that may read; \
                          `paxosd token NAME --may read --file FILE` makes one, and so does \

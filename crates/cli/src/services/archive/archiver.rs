@@ -1,5 +1,7 @@
-//! `paxosd archive run`: hosts the core's archiver. Rounds run on this thread, and each base on
-//! another one.
+//! Runs the core's `Archiver` for `paxosd archive run`.
+//!
+//! The main thread runs *rounds*, which upload the increments. Each base is uploaded on a thread of
+//! its own, so that it does not delay the rounds.
 
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt as _;
@@ -28,15 +30,17 @@ use crate::output::progress::showing;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
-/// How long a stop waits for a store that has an object, but does not list it yet.
+/// How long a stopping archiver waits for an uploaded object to appear in the store's listing.
 const LISTING_LAG: Duration = Duration::from_secs(2);
 
 enum Event {
-    /// The base of this chain is stored and has this size, or has failed.
+    /// The upload of the base of this chain has finished, with its size in bytes or an error.
     Base(String, io::Result<u64>),
+    /// SIGTERM or SIGINT has arrived.
     Stop,
 }
 
+/// Connects the core's `Archiver` to the cluster, the archive and the clock.
 struct Host<'a> {
     archiver: Archiver,
     archive: Arc<Archive>,
@@ -44,8 +48,9 @@ struct Host<'a> {
     clock: Clock,
     keep_ms: u64,
     events: SyncSender<Event>,
-    /// What was logged last about increments, and about bases. It is not repeated.
+    /// The last warning about increments, kept so that it is not logged repeatedly.
     behind: Option<String>,
+    /// The last warning about bases, kept for the same purpose.
     baseless: Option<String>,
 }
 
@@ -83,7 +88,8 @@ pub(crate) fn run(args: &RunArgs, env: &Env) -> Result<(), Failure> {
     }
 }
 
-/// The archiver makes only a new directory private. Other programs may need an existing one.
+/// Warns if all users can read `directory`. The archiver restricts the permissions only of a
+/// directory that it creates, because other processes may need access to an existing one.
 fn warn_if_public(directory: &str) {
     if fs::metadata(directory).is_ok_and(|it| it.mode() & 0o005 == 0o005) {
         complain(
@@ -93,10 +99,12 @@ fn warn_if_public(directory: &str) {
     }
 }
 
-/// A wrong key would otherwise show only at the restore.
+/// Checks at the start that the key and the credentials can read the archive. Otherwise a wrong key
+/// would be noticed only during a restore.
 fn check_key(archive: &Archive) -> Result<(), Failure> {
     let chains = Chain::all(archive).map_err(|error| archive.failure(&error))?;
-    // Without the right to read, each start would leave a base.
+    // Test read permission even if no chain is complete. Without that permission, each start would
+    // leave another unusable base behind.
     if chains.iter().all(|it| it.completed_ms.is_none())
         && let Some(Err(error)) =
             chains.iter().find_map(Chain::smallest_object).map(|it| archive.get(&it))
@@ -113,7 +121,8 @@ fn check_key(archive: &Archive) -> Result<(), Failure> {
     }
 }
 
-/// Keeps the cluster of `head` out of the archive from which it was restored as a copy.
+/// Fails if the cluster of `head` is a restored copy of the cluster that this archive belongs to. A
+/// copy must not write into the archive of its original.
 fn check_owner(archive: &Archive, head: &Head) -> io::Result<()> {
     if Chain::all(archive)?.iter().all(|it| it.cluster == head.tip.cluster) {
         return Ok(());
@@ -127,15 +136,18 @@ fn check_owner(archive: &Archive, head: &Head) -> io::Result<()> {
     })
 }
 
-/// S3 also refuses an object in cold storage with 403. That does not keep a new chain from working.
+/// Whether `error` means that the credentials lack a permission. S3 also responds with 403 for an
+/// object in cold storage, but that does not prevent a new chain.
 fn lacks_permission(error: &io::Error) -> bool {
     let is_cold = matches!(error.get_ref(), Some(cause) if cause.is::<InColdStorage>());
     error.kind() == ErrorKind::PermissionDenied && !is_cold
 }
 
+/// Sends `Event::Stop` at the first SIGTERM or SIGINT. A further SIGINT exits immediately.
 fn stop_at_signal(archive: &Archive, events: SyncSender<Event>) -> io::Result<()> {
     let _entered = archive.runtime.enter();
-    let (mut term, mut int) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let mut term = signal(SignalKind::terminate())?;
+    let mut int = signal(SignalKind::interrupt())?;
     tokio::spawn(async move {
         tokio::select! {
             _ = term.recv() => {}
@@ -152,6 +164,7 @@ fn stop_at_signal(archive: &Archive, events: SyncSender<Event>) -> io::Result<()
 }
 
 impl Host<'_> {
+    /// Starts the upload of a base on a new thread, if the archiver needs a new chain.
     fn begin_chain_if_due(&mut self) -> Result<(), Failure> {
         let now = self.clock.now();
         if !self.archiver.wants_base(now) {
@@ -174,17 +187,22 @@ impl Host<'_> {
         if self.baseless.is_none() {
             complain(&format!("a new chain begins at revision {}", base.head.revision));
         }
-        // One clock that is ahead must not delete everything.
-        let (now_ms, keep_ms) = (self.clock.unix_ms().min(base.head.at_ms), self.keep_ms);
-        let (archive, events) = (self.archive.clone(), self.events.clone());
+        // Use the earlier of this machine's time and the cluster's time. Otherwise a single clock
+        // that is far ahead would expire all chains.
+        let now_ms = self.clock.unix_ms().min(base.head.at_ms);
+        let keep_ms = self.keep_ms;
+        let archive = self.archive.clone();
+        let events = self.events.clone();
         thread::spawn(move || {
             let chain = base.chain.clone();
-            // This comes first, because the archiver may be killed during each base.
+            // Delete broken chains before the upload. If the archiver is killed during every base,
+            // a cleanup after the upload would never run.
             expire_broken(&*archive, &chain, now_ms).ok();
             let stored = showing("storing and checking a base", Some(&archive.moved), || {
                 base.store(&*archive)
             });
-            // Old chains may fill the space that the base has lacked.
+            // Delete old chains even if the upload has failed: they may occupy the space that it
+            // needed.
             if events.send(Event::Base(chain.clone(), stored)).is_ok() {
                 delete_old(&archive, &chain, now_ms.saturating_sub(keep_ms));
             }
@@ -212,7 +230,7 @@ impl Host<'_> {
         Ok(())
     }
 
-    /// Returns when the next one is due.
+    /// Runs one round of uploading increments, and returns when the next round is due.
     fn round(&mut self) -> Instant {
         self.cluster.begin_round();
         let round = self.archiver.round(self.clock.now(), &mut self.cluster, &*self.archive);
@@ -231,7 +249,7 @@ impl Host<'_> {
         round.next_at
     }
 
-    /// Succeeds only if the archive has all writes until now.
+    /// Runs a final round. Succeeds only if the archive then contains all writes up to now.
     fn stop(mut self) -> Result<(), Failure> {
         let now = self.clock.now();
         self.round();
@@ -257,7 +275,8 @@ impl Host<'_> {
         })
     }
 
-    /// Wrong credentials end a run that has never worked. Later, somebody may be replacing them.
+    /// Whether `error` must stop the archiver. Refused credentials are fatal only while there is no
+    /// chain yet. Later, an operator may be in the middle of replacing them.
     fn is_fatal(&self, error: &io::Error) -> bool {
         error.kind() == ErrorKind::PermissionDenied && self.archiver.chain().is_none()
     }
@@ -267,6 +286,7 @@ fn loss(object: &str) -> String {
     format!("a part is lost: {object}")
 }
 
+/// Deletes the chains that expired before the Unix time `before_ms`, except the chain `own`.
 fn delete_old(archive: &Archive, own: &str, before_ms: u64) {
     match expire(archive, own, before_ms) {
         Ok(chains) if chains.is_empty() => {}
@@ -275,7 +295,7 @@ fn delete_old(archive: &Archive, own: &str, before_ms: u64) {
     }
 }
 
-/// Logs `text`, unless it is the `last` warning.
+/// Logs `text` as a warning unless it equals `last`, and stores it in `last`.
 fn warn(last: &mut Option<String>, text: String) {
     if last.as_ref() != Some(&text) {
         complain(&format!("warning: {text}"));

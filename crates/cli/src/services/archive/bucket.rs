@@ -1,4 +1,5 @@
-//! An archive in S3 or in a directory, with calls that block. It fetches objects ahead.
+//! Implements the core's `Bucket` for S3 and for a directory. All calls block. Objects are
+//! encrypted and decrypted here, and prefetched during a replay.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
@@ -21,24 +22,28 @@ use crate::args::archive::AccessArgs;
 use crate::output::complain;
 use crate::output::exit::{Exit, Failure};
 
-/// How long a failed request is repeated. An archiver tries again in its next round anyway.
+/// How long a command that only reads the archive retries a failed request.
 const READER_RETRIES: Duration = Duration::from_secs(120);
+/// How long the archiver retries a failed request. This is short because it tries again in its next
+/// round anyway.
 const WRITER_RETRIES: Duration = Duration::from_secs(15);
 
-/// The most objects that are fetched ahead, and their bytes.
+/// Prefetching is limited to this many objects, and to this many bytes in total.
 const AHEAD_MAX: usize = 32;
 const AHEAD_BYTES_MAX: u64 = 64 << 20;
 
-/// The names, sizes and times of objects.
+/// The name, the size in bytes and the modification time in Unix milliseconds of each object.
 pub(crate) type Listing = Vec<(String, u64, u64)>;
 
+/// An open archive.
 pub(crate) struct Archive {
-    /// Its URL or its absolute path.
+    /// The `s3://` URL of the archive, or the absolute path of its directory.
     pub(crate) url: String,
     store: Store,
     keys: Keys,
+    /// The objects that will be read next, in order.
     ahead: Mutex<VecDeque<Expected>>,
-    /// Bytes that were stored or read so far.
+    /// The number of bytes uploaded or downloaded so far, for the progress display.
     pub(crate) moved: Arc<AtomicU64>,
     pub(crate) runtime: Runtime,
 }
@@ -49,7 +54,7 @@ enum Store {
     Folder(Arc<Folder>),
 }
 
-/// An object that is read soon.
+/// An object that will be read soon. `fetch` is set once its download has started.
 struct Expected {
     name: String,
     size: u64,
@@ -57,7 +62,8 @@ struct Expected {
 }
 
 impl Archive {
-    /// Makes no call yet. A missing directory is made if the command `writes`.
+    /// Opens the archive at `url` without sending any request. If `writes` is set, a missing
+    /// directory is created.
     pub(crate) fn open(
         url: &str,
         access: &AccessArgs,
@@ -81,7 +87,7 @@ impl Archive {
         Ok(Self { url, store, keys, ahead: Mutex::default(), moved: Arc::default(), runtime })
     }
 
-    /// The failure of a command because of `error`.
+    /// Converts an I/O error of this archive into a failure with an exit code and a hint.
     pub(crate) fn failure(&self, error: &io::Error) -> Failure {
         let is_refused = error.kind() == ErrorKind::PermissionDenied;
         let exit = if is_refused { Exit::Refused } else { Exit::Error };
@@ -104,9 +110,11 @@ impl Archive {
         }
     }
 
-    /// The fetch of the object `name`, if that is the next expected one. Starts those after it.
+    /// If `name` is the next object in the prefetch queue, starts further downloads, and removes
+    /// and returns the download of `name`, if one was started.
     fn take_expected(&self, name: &str) -> Option<JoinHandle<io::Result<Bytes>>> {
-        let (mut ahead, mut bytes) = (self.ahead.lock(), 0);
+        let mut ahead = self.ahead.lock();
+        let mut bytes = 0;
         ahead.front().filter(|next| next.name == name)?;
         for Expected { name, size, fetch } in ahead.iter_mut().take(AHEAD_MAX) {
             bytes = size.saturating_add(bytes);
@@ -135,7 +143,7 @@ impl Bucket for Archive {
     fn get(&self, name: &str) -> io::Result<Bytes> {
         let fetch = self.take_expected(name).unwrap_or_else(|| self.fetch(name.to_owned()));
         let object = match self.runtime.block_on(fetch)? {
-            // One server of a store may not know the object yet.
+            // Retry once: a new object may not have reached every server of the store yet.
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 self.runtime.block_on(self.fetch(name.to_owned()))??
             }
@@ -175,7 +183,8 @@ impl Bucket for Archive {
 
 fn directory(place: &str, writes: bool) -> Result<Folder, Failure> {
     let path = Path::new(place);
-    // An earlier version may have made such a directory.
+    // Accept a name that looks remote if the directory exists: an earlier version may have created
+    // it.
     if place.is_empty() || looks_remote(place) && !path.is_dir() {
         return Err(Failure::new(Exit::Usage, format!("`{place}` is not an archive"))
             .hint("write s3://BUCKET/PATH or a directory; AWS_ENDPOINT_URL names a server")

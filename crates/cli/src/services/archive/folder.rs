@@ -1,4 +1,4 @@
-//! The objects of an archive in a directory, which is often a mount of another machine.
+//! Stores the objects of an archive in a directory, which is often a network mount.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Write as _};
@@ -14,26 +14,26 @@ use paxosd_storage::Replacement;
 use super::bucket::Listing;
 use crate::output::complain;
 
-/// What is mounted, and what should be.
+/// The tables of the current mounts and of the configured mounts.
 const MOUNTS: &str = "/proc/self/mounts";
 const FSTAB: &str = "/etc/fstab";
 
-/// How the name of an object ends while it is written.
+/// The suffix of an object's file while it is being written.
 const UNFINISHED: &str = "#1";
 
 pub(super) struct Folder {
     pub(super) path: PathBuf,
-    /// Without this mount, the path leads to another disk.
+    /// The mount point that must be mounted. Otherwise `path` would silently refer to another disk.
     mount: Option<PathBuf>,
     has_warned: Once,
 }
 
 impl Folder {
-    /// A missing directory is made if the command `writes`.
+    /// Opens the directory at `path`. If `writes` is set, a missing directory is created.
     pub(super) fn open(path: &Path, writes: bool) -> io::Result<Self> {
         let path = std::path::absolute(path)?;
         let existing = path.ancestors().find_map(|it| it.canonicalize().ok()).unwrap_or_default();
-        // An automatic mount begins with the first access.
+        // Access the directory first, to trigger an automount.
         drop(fs::read_dir(&existing));
         let mount = mount_in(MOUNTS, &existing).max(mount_in(FSTAB, &existing));
         let folder = Self { path: existing, mount, has_warned: Once::new() };
@@ -47,14 +47,14 @@ impl Folder {
 
     pub(super) fn put(&self, name: &str, pieces: &[Bytes]) -> io::Result<()> {
         self.check_mount()?;
-        let [path, beside] = ["", UNFINISHED].map(|end| self.path.join(format!("{name}{end}")));
+        let [path, temporary] = ["", UNFINISHED].map(|end| self.path.join(format!("{name}{end}")));
         let chain = path.parent().unwrap_or(&self.path);
         if !chain.is_dir() {
             DirBuilder::new().recursive(true).mode(0o700).create(&self.path)?;
             fs::create_dir_all(chain)?;
             self.sync(&self.path)?;
         }
-        let mut new = Replacement::begin(&path, &beside)?;
+        let mut new = Replacement::begin(&path, &temporary)?;
         pieces.iter().try_for_each(|it| new.file.write_all(it))?;
         new.sync()?.rename()?;
         self.sync(chain)
@@ -62,7 +62,8 @@ impl Folder {
 
     pub(super) fn get(&self, name: &str) -> io::Result<Bytes> {
         let mut read = fs::read(self.path.join(name));
-        // A share can give the error of a bad sector while its server is away.
+        // Retry with pauses: while its server is down, a network share can return the same error as
+        // a bad sector.
         for pause_s in [1, 3, 9] {
             if read.as_ref().is_err_and(|it| {
                 ![ErrorKind::NotFound, ErrorKind::PermissionDenied].contains(&it.kind())
@@ -73,7 +74,8 @@ impl Folder {
         }
         read.map(Bytes::from).or_else(|error| {
             self.check_mount()?;
-            // If the directory fails too, the error says nothing about the object.
+            // If the directory cannot be listed either, the fault is in the storage and not in this
+            // object.
             names(&self.path).map_err(|error| io::Error::new(ErrorKind::NotConnected, error))?;
             let is_missing = error.kind() == ErrorKind::NotFound;
             Err(if is_missing {
@@ -123,6 +125,7 @@ impl Folder {
         Ok(())
     }
 
+    /// Fails if the file system that the archive needs is not mounted.
     fn check_mount(&self) -> io::Result<()> {
         match self.mount.as_ref().zip(mount_in(MOUNTS, &self.path)) {
             Some((needed, found)) if !found.starts_with(needed) => Err(io::Error::new(
@@ -133,6 +136,8 @@ impl Folder {
         }
     }
 
+    /// Syncs the directory `dir`. If the file system does not support that, warns once and
+    /// succeeds.
     fn sync(&self, dir: &Path) -> io::Result<()> {
         match File::open(dir)?.sync_all() {
             Err(error)
@@ -149,14 +154,16 @@ impl Folder {
     }
 }
 
-/// Whether `place` is written like the name of something on another machine.
+/// Whether `place` looks like a remote location, such as `host:/path`, `user@host` or
+/// `//server/share`.
 pub(super) fn looks_remote(place: &str) -> bool {
     let first = place.split('/').next().unwrap_or_default();
     first.contains([':', '@', '\\'])
         || place.strip_prefix(first).is_some_and(|it| it.starts_with("//"))
 }
 
-/// The innermost mount point of `path` in the file `table`.
+/// Returns the innermost mount point that contains `path`, according to the mount table in the file
+/// `table`.
 fn mount_in(table: &str, path: &Path) -> Option<PathBuf> {
     let table = String::from_utf8_lossy(&fs::read(table).ok()?).into_owned();
     let lines = table.lines().filter(|line| !line.trim_start().starts_with('#'));
@@ -164,7 +171,7 @@ fn mount_in(table: &str, path: &Path) -> Option<PathBuf> {
     points.map(|it| PathBuf::from(it.replace("\\040", " "))).filter(|it| path.starts_with(it)).max()
 }
 
-/// The names in `dir` in order, or none if it is missing.
+/// Returns the sorted file names in `dir`. The result is empty if `dir` does not exist.
 fn names(dir: &Path) -> io::Result<Vec<String>> {
     let entries = present(fs::read_dir(dir))?.into_iter().flatten();
     let names = entries.map(|it| Ok(it?.file_name().to_string_lossy().into_owned()));
@@ -173,7 +180,8 @@ fn names(dir: &Path) -> io::Result<Vec<String>> {
     Ok(names)
 }
 
-/// Another archiver may delete a chain at any time.
+/// Turns a "not found" error into `None`. Files can vanish at any time, because another archiver
+/// may delete a chain.
 fn present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {

@@ -1,4 +1,4 @@
-//! Asks the learners for bases and increments, with calls that block.
+//! Fetches bases and increments from the learners. All calls block.
 
 use std::io::{self, ErrorKind, Read};
 use std::time::{Duration, Instant};
@@ -19,28 +19,33 @@ use crate::connect::nodes::Nodes;
 use crate::output::exit::Failure;
 use crate::output::{complain, printable};
 
-/// How long a learner may take to begin, and how long it may be silent within an increment.
+/// How long a learner may take to begin its response, and the longest pause within an increment.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How long each learner gets at first, so that a frozen one does not hold up the archive.
+/// The timeout for each learner in the first attempt. It is short, so that a frozen learner does
+/// not delay the archive.
 const FIRST_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long it may be silent within a base. While clients write, it pauses between the parts.
+/// The longest pause within a base. It is long because a learner pauses between the parts of a base
+/// while clients write.
 const BASE_SILENCE: Duration = Duration::from_secs(120);
 
 /// How often the members, the token and the certificates are read again.
 const REFRESH: Duration = Duration::from_secs(5);
 
+/// The archiver's client for the learners of a cluster.
 pub(super) struct Cluster<'a> {
     args: &'a RunArgs,
     env: &'a Env,
     runtime: Handle,
     nodes: Nodes,
+    /// When `nodes` was last refreshed.
     found_at: Instant,
+    /// When the current round began.
     round_at: Instant,
-    /// The position of the learner that is asked first.
+    /// The index of the learner to try first, modulo the number of learners.
     first: usize,
-    /// Where the archive is.
+    /// The URL or path of the archive, which is reported to the learners.
     destination: String,
 }
 
@@ -65,24 +70,28 @@ impl<'a> Cluster<'a> {
         })
     }
 
-    /// Asks for a base. The error is `PermissionDenied` if the learners refuse the token.
+    /// Requests a base. The error is `PermissionDenied` if the learners refuse the token.
     pub(super) fn base(&mut self) -> io::Result<Response> {
         self.ask(|| "/backup/base".to_owned(), TIMEOUT, BASE_SILENCE)?
             .ok_or_else(|| io::Error::other("no learner sends a base"))
     }
 
-    /// Asks another learner first from now on. The last one may break off each response.
+    /// Tries the next learner first from now on. The current learner may be one that breaks off
+    /// every response.
     pub(super) const fn try_another(&mut self) {
         self.first += 1;
     }
 
-    /// The archiver counts the age of its chain up to now. Reports add the time that passes.
+    /// Records the start of a round. The archiver computes the age of its chain as of this moment,
+    /// so requests add the time since then to the age that they report.
     pub(super) fn begin_round(&mut self) {
         self.round_at = Instant::now();
     }
 
+    /// Refreshes the list of nodes, and logs a change of the learners.
     fn follow_members(&mut self) {
-        let (urls, config) = (&self.args.cluster.urls, self.args.config.as_deref());
+        let urls = &self.args.cluster.urls;
+        let config = self.args.config.as_deref();
         let found = self.runtime.block_on(self.nodes.find_again(urls, config, self.env));
         let Some(found) = found else { return };
         let [old, new] = [&self.nodes, &found].map(|nodes| {
@@ -96,11 +105,13 @@ impl<'a> Cluster<'a> {
         self.nodes = found;
     }
 
-    /// Asks one learner after the other. `None` if all say that they can never respond.
+    /// Requests `path` from each learner in turn, until one begins a response within `timeout`.
+    /// `silence` is the longest pause allowed in its body. Returns `None` if no learner will ever
+    /// have the requested data.
     fn ask(
         &mut self,
         path: impl Fn() -> String,
-        patience: Duration,
+        timeout: Duration,
         silence: Duration,
     ) -> io::Result<Option<Response>> {
         if self.found_at.elapsed() > REFRESH {
@@ -110,17 +121,18 @@ impl<'a> Cluster<'a> {
         let mut learners: Vec<_> = self.nodes.with_role(Role::Learner).collect();
         let first = self.first.checked_rem(learners.len()).unwrap_or(0);
         learners.rotate_left(first);
-        let client = client_of(&self.nodes.client, learners.iter().map(|it| &it.api), patience);
+        let client = client_of(&self.nodes.client, learners.iter().map(|it| &it.api), timeout);
         let client = client.map_err(|_| io::Error::other("the cluster has no learner"))?;
-        let (mut turns, mut errors) = (client.turns().hedge(None), Vec::new());
-        while let Some((node, answer)) =
+        let mut turns = client.turns().hedge(None);
+        let mut errors = Vec::new();
+        while let Some((node, result)) =
             self.runtime.block_on(turns.next(&Call::get(path()).untimed()))
         {
-            match answer {
+            match result {
                 Ok(body) if body.is_stream() => {
                     self.first = first + node;
-                    let (learner, runtime) =
-                        (learners.remove(node).name.clone(), self.runtime.clone());
+                    let learner = learners.remove(node).name.clone();
+                    let runtime = self.runtime.clone();
                     return Ok(Some(Response {
                         learner,
                         body,
@@ -129,27 +141,28 @@ impl<'a> Cluster<'a> {
                         runtime,
                     }));
                 }
-                answer => errors.extend(answer.err()),
+                result => errors.extend(result.err()),
             }
         }
         obstacle(&errors).map_or(Ok(None), Err)
     }
 }
 
-/// Why no learner has responded. `None` if all say that they never can.
+/// Picks the most useful of the learners' `errors`. Returns `None` if the data is gone for good:
+/// all learners respond with 410, apart from older versions that respond with 404.
 fn obstacle(errors: &[Error]) -> Option<io::Error> {
     let status = |error: &Error| error.problem().and_then(|it| it.status).unwrap_or(0);
-    let with = |statuses: &[u16]| errors.iter().find(|it| statuses.contains(&status(it)));
-    if with(&[410]).is_some() && errors.iter().all(|it| matches!(status(it), 404 | 410)) {
+    let with_status = |statuses: &[u16]| errors.iter().find(|it| statuses.contains(&status(it)));
+    if with_status(&[410]).is_some() && errors.iter().all(|it| matches!(status(it), 404 | 410)) {
         return None;
     }
-    if let Some(refusal) = with(&[401, 403]).cloned() {
+    if let Some(refusal) = with_status(&[401, 403]).cloned() {
         return Some(io::Error::new(
             ErrorKind::PermissionDenied,
             Failure::from(refusal).to_string(),
         ));
     }
-    Some(io::Error::other(match with(&[503, 429]).or(errors.first()) {
+    Some(io::Error::other(match with_status(&[503, 429]).or(errors.first()) {
         Some(old) if status(old) == 404 => "the learners run an older version; upgrade one".into(),
         Some(error) => error.to_string(),
         None => "the cluster has no learner".into(),
@@ -172,7 +185,7 @@ impl Learners for Cluster<'_> {
     }
 }
 
-/// A response on its way from a learner.
+/// The streamed body of a learner's response, as a blocking `Read`.
 pub(super) struct Response {
     learner: String,
     body: Answer,

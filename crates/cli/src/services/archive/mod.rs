@@ -1,7 +1,13 @@
 //! Writes a continuous backup (an archive), and replays it up to any moment.
 //!
-//! The decisions are in [`paxosd_core::backup::archive`]. `archiver` hosts the archiver, between
-//! `learners` and `bucket`, which is a `folder` or `s3`. `seal` encrypts.
+//! An archive consists of *chains*. Each chain has a *base*, which is a full copy of the state,
+//! followed by *increments* with later changes. The logic is in [`paxosd_core::backup::archive`];
+//! these modules do the I/O:
+//!
+//! - `archiver` runs the main loop of `paxosd archive run`.
+//! - `learners` fetches bases and increments from the cluster.
+//! - `bucket` stores objects, in a directory (`folder`) or in S3 (`s3`, `transport`).
+//! - `seal` encrypts the objects.
 
 pub(crate) mod archiver;
 pub(crate) mod bucket;
@@ -27,12 +33,13 @@ use crate::output::progress::showing;
 use crate::output::{self, moment, printable};
 use crate::services::backup_file::keys_in;
 
-/// Whether `restore` must take `place` for an archive.
+/// Whether the argument `place` of `paxosd restore` names an archive: a directory or a URL.
 pub(crate) fn is_archive(place: &Path) -> bool {
     place.is_dir() || place.to_string_lossy().contains("://")
 }
 
-/// The state at a moment. The values of its list wait in a file without a name in `scratch`.
+/// Replays the archive at `url`, and returns the state at `moment`. The values of the list are
+/// buffered in an unnamed temporary file in the directory `scratch`.
 pub(crate) fn extract(
     url: &str,
     moment: &MomentArgs,
@@ -45,7 +52,9 @@ pub(crate) fn extract(
     Ok(extract)
 }
 
-/// What the archive knows of the cluster that was in `epoch`, after the `slot` of the `moment`.
+/// Returns the changes of members and users that the archive has after `slot`, for the cluster of
+/// `epoch`. The result is empty if `moment` is the end of the archive, or if the archive cannot be
+/// read.
 pub(crate) fn later_changes(
     url: &str,
     moment: &MomentArgs,
@@ -62,8 +71,10 @@ pub(crate) fn later_changes(
     (moment.target() != Target::Newest).then(read).flatten().unwrap_or_default()
 }
 
-/// Replays the archive, and says which point that has reached. Unless `moment` names a cluster, the
-/// one that is `running` counts.
+/// Replays the archive up to `moment`, and prints the point that was reached.
+///
+/// `running` is the id of the running cluster. That cluster is selected if the archive contains it
+/// and `moment` names no cluster.
 pub(crate) fn replay<W: Write>(
     archive: &Archive,
     (moment, running): (&MomentArgs, Option<u64>),
@@ -95,7 +106,9 @@ pub(crate) fn replay<W: Write>(
         extract.avoided = extract.avoided.or(is_alone.then_some(fault));
     }
     let Extract { log, at_ms, epoch, .. } = &extract;
-    let (name, at, keys) = (printable(&epoch.cluster), moment::exact(*at_ms), keys_in(log.store()));
+    let name = printable(&epoch.cluster);
+    let at = moment::exact(*at_ms);
+    let keys = keys_in(log.store());
     let mut text = format!(
         "At {at}, the cluster `{name}` had {keys}, and values through index {}.",
         log.index()
@@ -114,7 +127,8 @@ pub(crate) fn catalog_of(archive: &Archive) -> Result<Catalog, Failure> {
         .map_err(|error| archive.failure(&error))
 }
 
-/// The one cluster whose id begins with `id`.
+/// Returns the cluster whose hexadecimal id begins with `id`. Fails unless exactly one cluster
+/// matches.
 fn cluster_called(id: &str, catalog: &Catalog) -> Result<u64, Failure> {
     let mut fitting =
         catalog.clusters().into_iter().filter(|it| format!("{it:016x}").starts_with(id));
@@ -126,12 +140,13 @@ fn cluster_called(id: &str, catalog: &Catalog) -> Result<u64, Failure> {
     })
 }
 
-/// A line for each cluster.
+/// Lists the clusters in `catalog` for an error message, each on a new line.
 fn clusters(catalog: &Catalog) -> String {
     let lines = catalog.clusters().into_iter().map(|it| format!("\n  {}", described(it, catalog)));
     lines.collect::<Vec<_>>().concat()
 }
 
+/// Describes `cluster` in one line: its id, its name and the time of its newest data.
 pub(crate) fn described(cluster: u64, catalog: &Catalog) -> String {
     let own = catalog.spans.iter().filter(|it| it.chain.cluster == cluster && it.first.is_some());
     let newest = own.flat_map(|span| &span.last).max_by_key(|head| head.at_ms);
@@ -140,6 +155,7 @@ pub(crate) fn described(cluster: u64, catalog: &Catalog) -> String {
     format!("{cluster:016x}{}", more.unwrap_or_default())
 }
 
+/// Converts an error of a replay into a failure with a hint.
 pub(crate) fn failure(archive: &Archive, catalog: &Catalog, error: &ArchiveError) -> Failure {
     let failure = Failure::new(Exit::Error, format!("the archive {}: {error}", archive.url));
     let nearest = |Head { at_ms, revision, .. }: &Head| {

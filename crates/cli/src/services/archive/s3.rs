@@ -1,4 +1,5 @@
-//! The objects of an archive in S3. `transport` carries its requests.
+//! Stores the objects of an archive in S3, through the `object_store` library. The module
+//! `transport` sends its HTTP requests.
 
 use std::io::{self, ErrorKind};
 use std::time::Duration;
@@ -23,7 +24,7 @@ use crate::output::exit::{Exit, Failure};
 /// The longest pause before a request is repeated.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// So many chains are listed at the same time.
+/// The maximum number of chains that are listed concurrently.
 const LISTINGS_MAX: usize = 8;
 
 /// The codes with which S3 refuses a caller.
@@ -47,10 +48,10 @@ impl S3 {
     pub(super) async fn put(&self, name: &str, pieces: Vec<Bytes>) -> io::Result<()> {
         let stored = self.0.put(&name.into(), pieces.into_iter().collect()).await;
         stored.map(drop).map_err(|error| match plain(&error) {
-            plain if plain.to_string().contains("Object Lock") => {
-                with_cure(&plain, "set AWS_CHECKSUM_ALGORITHM=sha256")
+            simplified if simplified.to_string().contains("Object Lock") => {
+                with_cure(&simplified, "set AWS_CHECKSUM_ALGORITHM=sha256")
             }
-            plain => plain,
+            simplified => simplified,
         })
     }
 
@@ -70,7 +71,8 @@ impl S3 {
         after: &str,
         count: usize,
     ) -> io::Result<Listing> {
-        // A restore must find the chain first.
+        // Look the chain up as a restore would: its objects are useless unless the chain itself is
+        // listed.
         let Some(chain) = self.chains().await?.into_iter().find(|it| it.as_ref() == chain) else {
             return Ok(Vec::new());
         };
@@ -89,11 +91,11 @@ impl S3 {
             match result.map_err(|it| plain(&it)) {
                 Err(error) if error.kind() == ErrorKind::PermissionDenied => return Err(error),
                 Err(error) if error.kind() != ErrorKind::NotFound => {
-                    let cure =
+                    let hint =
                         "for a store without bulk deletion, set AWS_DISABLE_BULK_DELETE=true";
-                    return Err(with_cure(&error, cure));
+                    return Err(with_cure(&error, hint));
                 }
-                // Another archiver may have been quicker.
+                // Another archiver may have deleted the object already.
                 Ok(_) | Err(_) => {}
             }
         }
@@ -106,7 +108,8 @@ impl S3 {
     }
 }
 
-/// Makes no call yet. Requests that fail are repeated for `retry_timeout`.
+/// Configures a client for `place`, which is `BUCKET/PATH`, without sending any request. Failed
+/// requests are retried for up to `retry_timeout`.
 pub(super) fn open(
     place: &str,
     access: &AccessArgs,
@@ -115,7 +118,8 @@ pub(super) fn open(
 ) -> Result<S3, Failure> {
     let has_keys =
         ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"].map(|it| variable(env, it).is_some());
-    // Without them, the library would call the cloud's metadata address.
+    // Without both variables, the library would call the cloud's metadata address. That needs an
+    // explicit option.
     if has_keys != [true; 2] && !access.cloud_credentials {
         return Err(Failure::new(
             Exit::Usage,
@@ -142,7 +146,7 @@ pub(super) fn open(
         let Ok(key) = name.to_ascii_lowercase().parse::<AmazonS3ConfigKey>() else { continue };
         let value = value.trim();
         let is_endpoint = name.starts_with("AWS_ENDPOINT");
-        // The library panics on these.
+        // Validate the values first: the library panics on a malformed endpoint or region.
         let is_url = || {
             value
                 .parse::<hyper::Uri>()
@@ -185,15 +189,16 @@ fn listed(ObjectMeta { location, size, last_modified, .. }: ObjectMeta) -> (Stri
     (location.into(), size, last_modified.timestamp_millis().unsigned_abs())
 }
 
-fn with_cure(error: &io::Error, cure: &str) -> io::Error {
-    io::Error::new(error.kind(), format!("{error}\n  hint: {cure}"))
+fn with_cure(error: &io::Error, hint: &str) -> io::Error {
+    io::Error::new(error.kind(), format!("{error}\n  hint: {hint}"))
 }
 
 fn is_region(text: &str) -> bool {
     text.chars().all(|it| it.is_ascii_alphanumeric() || "-_".contains(it))
 }
 
-/// The last cause of `error`, or the sentence in the server's answer.
+/// Converts an error of the library into a short I/O error. Its text is the `Message` of the
+/// server's response, or else the root cause.
 fn plain(error: &Error) -> io::Error {
     let first: &(dyn std::error::Error + 'static) = error;
     let cause = std::iter::successors(Some(first), |it| it.source()).last().unwrap_or(first);
@@ -210,11 +215,11 @@ fn plain(error: &Error) -> io::Error {
     if tag("Code") == Some("InvalidObjectState") {
         return io::Error::new(kind, InColdStorage(message));
     }
-    let plain = io::Error::new(kind, message);
-    if plain.to_string().contains("UnknownIssuer") {
-        return with_cure(&plain, "name the file with the server's CA in AWS_CA_BUNDLE");
+    let simplified = io::Error::new(kind, message);
+    if simplified.to_string().contains("UnknownIssuer") {
+        return with_cure(&simplified, "name the file with the server's CA in AWS_CA_BUNDLE");
     }
-    plain
+    simplified
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
-//! Encrypts the objects of an archive with AES-256-GCM. The seal covers the name of the object too.
+//! Encrypts the objects of an archive with AES-256-GCM. The name of an object is authenticated too,
+//! so objects cannot be swapped.
 //!
-//! An object is `PXA1`, the id of its key, a random nonce, the data and the tag. Without
-//! encryption, it is `PXA0` and the data.
+//! An encrypted object consists of `PXA1`, the id of its key, a random nonce, the ciphertext and
+//! the tag. An unencrypted object consists of `PXA0` and the data.
 
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -21,7 +22,8 @@ const KEY_CHARS_MIN: usize = 32;
 
 type KeyId = [u8; 4];
 
-/// The first key seals, and all open. Without any, objects are plain.
+/// The keys of an archive. The first key encrypts, and any of them can decrypt. With no keys,
+/// objects are stored unencrypted.
 #[derive(Default)]
 pub(super) struct Keys(Vec<(KeyId, RandomizedNonceKey)>);
 
@@ -41,7 +43,8 @@ impl Keys {
     fn parse(text: &str) -> Option<Self> {
         let key = |line: &str| {
             (line.len() >= KEY_CHARS_MIN && !line.contains(char::is_whitespace)).then_some(())?;
-            // Not the plain hash: a token file would show that, if a token is used as the key.
+            // The prefix separates this hash from the one in a token file. Otherwise, if a token is
+            // reused as the key, the token file would reveal the encryption key.
             let key = hash(format!("paxosd-archive {line}").as_bytes());
             Some((*hash(&key).first_chunk()?, RandomizedNonceKey::new(&AES_256_GCM, &key).ok()?))
         };
@@ -49,7 +52,8 @@ impl Keys {
         lines.map(key).collect::<Option<Vec<_>>>().filter(|keys| !keys.is_empty()).map(Self)
     }
 
-    /// The pieces of the object `name`.
+    /// Encrypts `data` for the object `name`. Returns the pieces that make up the object when
+    /// concatenated.
     pub(super) fn seal(&self, name: &str, data: Bytes) -> io::Result<Vec<Bytes>> {
         let Some((id, key)) = self.0.first() else { return Ok(vec![PLAIN.into(), data]) };
         let mut data = Vec::from(data);
@@ -59,20 +63,22 @@ impl Keys {
         Ok(vec![head.into(), data.into(), tag.as_ref().to_vec().into()])
     }
 
-    /// The data of the object `name`. The error is `InvalidInput` if these are not its keys.
+    /// Decrypts the object `name`. The error is `InvalidInput` if the object was not written with
+    /// one of these keys.
     pub(super) fn open(&self, name: &str, object: &Bytes) -> io::Result<Bytes> {
         let damaged = || io::Error::other("it is damaged, or was stored under another name");
-        let other = |why| io::Error::new(ErrorKind::InvalidInput, why);
+        let wrong_key = |why| io::Error::new(ErrorKind::InvalidInput, why);
         if object.starts_with(PLAIN) {
-            // Whoever can write to the bucket could have made it.
+            // With keys, reject an unencrypted object: anyone who can write to the bucket could
+            // have forged it.
             let data = self.0.is_empty().then(|| object.slice(PLAIN.len()..));
-            return data.ok_or_else(|| other("it is not encrypted, but --key-file is given"));
+            return data.ok_or_else(|| wrong_key("it is not encrypted, but --key-file is given"));
         }
         let head = object.strip_prefix(SEALED).and_then(<[u8]>::split_first_chunk);
         let (id, rest): (&KeyId, _) = head.ok_or_else(damaged)?;
         let (nonce, data) = rest.split_first_chunk::<NONCE_LEN>().ok_or_else(damaged)?;
         let Some((_, key)) = self.0.iter().find(|(own, _)| own == id) else {
-            return Err(other("it is encrypted, and --key-file does not give its key"));
+            return Err(wrong_key("it is encrypted, and --key-file does not give its key"));
         };
         let mut data = data.to_vec();
         let opened = key.open_in_place(Nonce::from(nonce), Aad::from(name), &mut data);

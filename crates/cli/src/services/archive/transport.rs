@@ -1,5 +1,5 @@
-//! Carries the requests of the S3 library, and does what that leaves out: it gives up a request
-//! that is silent, says when it retries, and checks listings.
+//! Sends the HTTP requests of the S3 library, and adds what that library lacks: a timeout for a
+//! silent server, warnings about retries, and validation of listings.
 
 use std::error::Error;
 use std::io;
@@ -23,10 +23,11 @@ use crate::output::complain;
 /// How long the server may be silent.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// A server that has never answered is given up after this time. Its address is probably wrong.
+/// If the server has never responded, retries stop after this time, because its address is probably
+/// wrong.
 const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// An upload gets one more second for so many bytes.
+/// The timeout of an upload grows by one second for this many bytes.
 const UPLOAD_BYTES_PER_SECOND: usize = 100_000;
 
 /// The least time between two warnings.
@@ -67,14 +68,16 @@ impl HttpService for Transport {
             let is_listing = request.uri().query().is_some_and(|it| it.contains("list-type="));
             let is_get = request.method() == Method::GET;
             let response = self.exchange(request).await.map_err(|error| self.on_error(&error))?;
-            let (status, (head, body)) = (response.status(), response.into_parts());
+            let status = response.status();
+            let (head, body) = response.into_parts();
             if status == StatusCode::NOT_IMPLEMENTED {
                 return Err(lasting("the store does not implement this call"));
             } else if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
                 self.warn(&format!("it answers {status}"));
             }
             let has = |text| String::from_utf8_lossy(&body).contains(text);
-            // No object begins like XML or HTML. A proxy may send such a page with any status.
+            // A proxy may send an XML or HTML page with any status. No object of an archive begins
+            // with `<`.
             let is_wrong = if is_listing {
                 !has("</ListBucketResult>")
             } else {
@@ -97,6 +100,7 @@ impl HttpService for Transport {
 }
 
 impl Transport {
+    /// Sends `request` and reads the whole response. Fails if the server is silent for too long.
     async fn exchange(&self, request: HttpRequest) -> Result<hyper::Response<Vec<u8>>, HttpError> {
         let silent = |_| {
             HttpError::new(HttpErrorKind::Timeout, io::Error::other("the store does not answer"))
@@ -106,29 +110,32 @@ impl Transport {
         let response = timeout(limit, self.client.execute(request)).await.map_err(silent)??;
         self.has_answered.store(true, Ordering::Relaxed);
         let (head, body) = response.into_parts();
-        let (mut pieces, mut bytes) = (body.bytes_stream(), Vec::new());
+        let mut pieces = body.bytes_stream();
+        let mut bytes = Vec::new();
         while let Some(piece) = timeout(SILENCE_MAX, pieces.try_next()).await.map_err(silent)?? {
             bytes.extend_from_slice(&piece);
         }
         Ok(hyper::Response::from_parts(head, bytes))
     }
 
-    /// The error with a kind that tells the library whether to repeat the request. Every request
-    /// of an archive may be repeated.
+    /// Classifies `error` as retryable or permanent for the library. All requests of an archive are
+    /// safe to retry, so only a certificate error or a server that has never responded is
+    /// permanent.
     fn on_error(&self, error: &HttpError) -> HttpError {
         let first: &(dyn Error + 'static) = error;
         let cause = std::iter::successors(Some(first), |&it| it.source())
             .last()
             .unwrap_or(first)
             .to_string();
-        let is_unknown = !self.has_answered.load(Ordering::Relaxed)
+        let has_never_responded = !self.has_answered.load(Ordering::Relaxed)
             && self.began.elapsed() > FIRST_ANSWER_TIMEOUT;
-        if is_unknown || cause.contains("certificate") {
+        if has_never_responded || cause.contains("certificate") {
             return lasting(&cause);
         }
         self.passing(&cause)
     }
 
+    /// Logs a warning, and returns an error that the library retries.
     fn passing(&self, why: &str) -> HttpError {
         self.warn(why);
         HttpError::new(HttpErrorKind::Request, io::Error::other(why))
@@ -143,20 +150,23 @@ impl Transport {
     }
 }
 
+/// Returns an error that the library does not retry.
 fn lasting(why: &str) -> HttpError {
     HttpError::new(HttpErrorKind::Unknown, io::Error::other(why))
 }
 
-/// The `listing` without names on which the library fails. No archiver has written those.
+/// Returns the XML `listing` without the names that the library cannot parse. No archiver writes
+/// such names.
 fn checked(listing: &str) -> Result<String, HttpError> {
-    // The library would take it for the last page.
+    // The library would mistake a truncated page without a continuation token for the last page.
     if tag(listing, "IsTruncated") == Some("true")
         && tag(listing, "NextContinuationToken").is_none_or(str::is_empty)
     {
         return Err(lasting("the store cuts its listings off; use one that has ListObjectsV2"));
     }
     let without = |text: &str, element, field| -> String {
-        let (open, close) = (format!("<{element}>"), format!("</{element}>"));
+        let open = format!("<{element}>");
+        let close = format!("</{element}>");
         let is_foreign = |name: &str| Path::parse(name).is_err() || name.contains("&#x");
         let kept = text.split_inclusive(&close).map(|part| match part.split_once(&open) {
             Some((before, inside)) if tag(inside, field).is_some_and(is_foreign) => before,
@@ -167,7 +177,7 @@ fn checked(listing: &str) -> Result<String, HttpError> {
     Ok(without(&without(listing, "Contents", "Key"), "CommonPrefixes", "Prefix"))
 }
 
-/// The text in the first element with this `name`.
+/// Returns the text of the first XML element with this `name`.
 pub(super) fn tag<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
     Some(xml.split_once(&format!("<{name}>"))?.1.split_once('<')?.0)
 }

@@ -41,7 +41,7 @@ pub(crate) fn has_authority(dir: &Path) -> bool {
     dir.join(CA_FILE).exists() || dir.join(CA_KEY_FILE).exists()
 }
 
-/// The CA in `dir`, which is made if there is none.
+/// Loads the CA in `dir`, after creating it if there is none.
 pub(crate) fn authority(dir: &Path, cluster: &str) -> Result<Issuer<'static, KeyPair>, Failure> {
     DirBuilder::new()
         .recursive(true)
@@ -68,7 +68,7 @@ pub(crate) fn authority(dir: &Path, cluster: &str) -> Result<Issuer<'static, Key
             "copy {CA_FILE} from a node; if this CA was never used, delete {CA_KEY_FILE}"
         ))
     })?;
-    // While the authority is replaced, the file has the certificates of two.
+    // While the CA is being replaced, the file contains the old and the new certificate.
     let found = CertificateDer::pem_slice_iter(certificates.as_bytes())
         .collect::<Result<Vec<_>, _>>()
         .map_err(|error| Failure::new(Exit::Error, format!("{CA_FILE} is damaged: {error}")))?;
@@ -86,7 +86,8 @@ pub(crate) fn authority(dir: &Path, cluster: &str) -> Result<Issuer<'static, Key
     Issuer::from_ca_cert_der(certificate, key).map_err(|error| failed(&error))
 }
 
-/// Every client knows this curve. With TLS 1.2, some refuse a certificate with another one.
+/// Generates a P-256 key. Every client supports this curve, and with TLS 1.2 some clients refuse
+/// other curves.
 fn new_key() -> Result<KeyPair, Failure> {
     KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|error| failed(&error))
 }
@@ -97,7 +98,8 @@ fn called(name: &str) -> DistinguishedName {
     names
 }
 
-/// Makes a certificate valid for so many days from now on, and for a day before: clocks differ.
+/// Makes a certificate valid for `days` days from now. It is backdated by one day, to allow for
+/// clock skew.
 fn last(params: &mut CertificateParams, days: u32) {
     let now = SystemTime::now();
     params.not_before = (now - DAY).into();

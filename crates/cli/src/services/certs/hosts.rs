@@ -1,4 +1,5 @@
-//! The names that `--host` has added to certificates. Renewed and new certificates get them too.
+//! Finds the host names that `--host` has added to earlier certificates, so that renewed and new
+//! certificates get them too.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -7,11 +8,11 @@ use paxosd_config::Config;
 
 use super::{chosen, names_in, owners_in};
 
-/// Each certificate is valid for these.
+/// The loopback names, which every node's certificate contains.
 pub(super) const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
-/// The further names for the next certificate of `name`: those of its last one in `dir`, or else
-/// those of most others.
+/// Returns the additional hosts for the next certificate of `name`: those in its current
+/// certificate in `dir`, or, if it has none, those that most other certificates have.
 pub(super) fn inherited(dir: &Path, config: &Config, name: &str) -> Vec<String> {
     let names = names_in(dir, name);
     let mut hosts = match added(&names) {
@@ -24,14 +25,14 @@ pub(super) fn inherited(dir: &Path, config: &Config, name: &str) -> Vec<String> 
     hosts
 }
 
-/// The added names that most certificates of `config` have, such as that of a load balancer. The
-/// public address of one machine is not among them.
+/// Returns the additional hosts that more than half of the certificates of `config` have, such as
+/// the name of a load balancer. The majority rule excludes the public address of a single machine.
 fn shared(dir: &Path, config: &Config) -> Vec<String> {
     let of = |name: &str| Some(added(&names_in(dir, name))?.to_vec());
     let mut all: Vec<Vec<String>> =
         chosen(config, &[]).iter().filter_map(|it| of(it.name)).collect();
     if all.is_empty() {
-        // The only machine is being replaced.
+        // No machine of `config` has a certificate, as when the only machine is being replaced.
         all = owners_in(dir).iter().filter_map(|name| of(name)).collect();
     }
     let mut counts = BTreeMap::<&String, usize>::new();
@@ -43,8 +44,9 @@ fn shared(dir: &Path, config: &Config) -> Vec<String> {
     counts.into_keys().cloned().collect()
 }
 
-/// The `names` of a certificate that come after [`LOOPBACK`]. The host of the
-/// configuration comes before, and goes when the node moves. `None` if another program has made it.
+/// Returns the `names` that `--host` has added to a certificate. They follow [`LOOPBACK`]. The host
+/// from the configuration precedes it, and is dropped when the node moves. Returns `None` if
+/// another tool issued the certificate.
 fn added(names: &[String]) -> Option<&[String]> {
     let last = names.iter().rposition(|it| is_loopback(it))?;
     let is_ours = names.iter().filter(|it| is_loopback(it)).count() == LOOPBACK.len();

@@ -22,13 +22,14 @@ use crate::output::exit::{Exit, Failure};
 
 pub(crate) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// How long the authority is valid.
+/// How many days the CA's certificate is valid.
 pub(crate) const CA_DAYS: u32 = 10 * 365;
 
 pub(crate) const CA_FILE: &str = "ca.crt";
 pub(crate) const CA_KEY_FILE: &str = "ca.key";
 
-/// Makes certificates that are valid only for clients, so that none can be taken for a node's.
+/// Issues certificates for `callers`. They are valid only for client authentication, so none can
+/// pass as a node's certificate.
 pub(crate) fn make_for_callers(
     dir: &Path,
     config: &Config,
@@ -43,7 +44,8 @@ pub(crate) fn make_for_callers(
     })
 }
 
-/// Gives `nodes` the hosts of the earlier certificates in `dir`, and returns all of these.
+/// Gives each of `nodes` the additional hosts of the earlier certificates in `dir`. Returns the
+/// union of these hosts.
 pub(crate) fn inherit(dir: &Path, config: &Config, nodes: &mut [Named<'_>]) -> Vec<String> {
     let mut all = BTreeSet::new();
     for node in nodes {
@@ -53,7 +55,8 @@ pub(crate) fn inherit(dir: &Path, config: &Config, nodes: &mut [Named<'_>]) -> V
     all.into_iter().collect()
 }
 
-/// The alternative names in the certificate of `name`. That of a caller has none.
+/// Returns the subject alternative names in the certificate of `name`. The result is empty for a
+/// caller, or if the file is missing.
 pub(crate) fn names_in(dir: &Path, name: &str) -> Vec<String> {
     let text = text_of(dir, &format!("{name}.crt"), Content::Certificates);
     alternative_names(&text.unwrap_or_default())
@@ -67,19 +70,19 @@ pub(crate) fn owners_in(dir: &Path) -> BTreeSet<String> {
     names.filter(|name| name != "ca" && dir.join(format!("{name}.key")).exists()).collect()
 }
 
-/// The text of the file `name` in `dir`, which must have this `content`.
+/// Reads the PEM file `name` in `dir`, and checks that it has the expected kind of `content`.
 pub(crate) fn text_of(dir: &Path, name: &str, content: Content) -> Result<String, Failure> {
     let file = NamedFile::new("", &dir.join(name).display().to_string(), Some(content));
     let text = file.text().map_err(|error| Failure::new(Exit::Error, error))?;
     file.content_fault(&text).map_or(Ok(text), |fault| Err(Failure::new(Exit::Error, fault)))
 }
 
-/// The certificates for a cluster on this machine, and the settings that name them.
+/// Issues the certificates for `paxosd dev --tls`, and returns the settings that refer to them.
 pub(crate) fn for_dev(dir: &Path, config: &Config) -> Result<paxosd_config::Tls, Failure> {
     make(dir, config, &chosen(config, &[]), 365, &[])?;
     let file = |name: &str| dir.join(name).display().to_string();
     Ok(paxosd_config::Tls {
-        // Commands that know no CA still work.
+        // TLS is optional, so that commands without the CA's certificate still work.
         mode: TlsMode::Optional,
         ca_file: file(CA_FILE),
         certificate_file: file("{name}.crt"),
@@ -88,7 +91,8 @@ pub(crate) fn for_dev(dir: &Path, config: &Config) -> Result<paxosd_config::Tls,
     })
 }
 
-/// Makes the certificates that nodes of a local cluster lack, if it uses those of [`for_dev`].
+/// Issues the missing certificates for nodes that were added to a local cluster. Does nothing
+/// unless the cluster uses the certificates of [`for_dev`].
 pub(crate) fn for_added(dir: &Path, config: &Config) -> Result<(), Failure> {
     let mut added = chosen(config, &[]);
     added.retain(|it| !dir.join(format!("{}.crt", it.name)).exists());
@@ -113,18 +117,19 @@ pub(crate) fn for_machines(
     output::line(&format!("Like the others, the new certificates are valid for {shared}."))
 }
 
-/// A node or a machine, and the names and addresses at which others call it.
+/// The subject of a certificate: a node or a machine, with the names and addresses at which it is
+/// reached.
 pub(crate) struct Named<'a> {
     pub(crate) name: &'a str,
-    /// The nodes of a machine. Its certificate is theirs too.
+    /// The nodes of a machine, which share its certificate. Empty for a single node.
     nodes: Vec<String>,
     hosts: Vec<&'a str>,
     /// The hosts that `--host` has added to earlier certificates.
     earlier: Vec<String>,
 }
 
-/// The machines and nodes that `only` names. If it is empty: all machines of `config`, or all nodes
-/// if each node has files of its own.
+/// Returns the machines and nodes that `only` names. If `only` is empty, returns all machines of
+/// `config`, or all nodes if each node has its own certificate file.
 pub(crate) fn chosen<'a>(config: &'a Config, only: &'a [String]) -> Vec<Named<'a>> {
     let find = |name: &'a String| {
         let machine = config.machine(name);
@@ -141,6 +146,8 @@ pub(crate) fn chosen<'a>(config: &'a Config, only: &'a [String]) -> Vec<Named<'a
     }
 }
 
+/// Issues a certificate for each of `nodes`, valid for `days` days and also for `hosts`. Creates
+/// the CA if `dir` has none.
 pub(crate) fn make(
     dir: &Path,
     config: &Config,
@@ -162,6 +169,8 @@ pub(crate) fn make(
                 names.push(more);
             }
         }
+        // A node is identified by the names in its certificate, so no certificate may contain the
+        // name of another node.
         let is_other = |it: &&str| {
             it != name && !nodes.iter().any(|own| own == it) && config.named(it).is_some()
         };
@@ -218,7 +227,7 @@ mod tests {
         // A node that joins, and a host that is another node.
         let more = ["acceptor4".to_owned()];
         make(dir.path(), &config, &chosen(&config, &more), 1, &[]).unwrap();
-        // While the configuration does not list it, the others know only its host.
+        // While the configuration does not list the new node, the others know it only by its host.
         let mut joined = config.named("acceptor1").unwrap().clone();
         (joined.id, joined.name) = (NodeId::new(11).unwrap(), "acceptor4".to_owned());
         "acceptor4".clone_into(&mut joined.host);

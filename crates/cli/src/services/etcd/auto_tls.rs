@@ -11,11 +11,11 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, 
 use super::directory::write;
 use super::{DataDir, Flags};
 
-/// Begins an Ed25519 key in PKCS #8 (RFC 8410). Its 32 bytes follow.
+/// The PKCS #8 header of an Ed25519 private key (RFC 8410). The 32 bytes of the key follow it.
 const ED25519: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
 
-/// Names the files in the flags. As in etcd, a switch has no effect beside a certificate, or
-/// without https.
+/// Points the certificate flags at the files that `store` will generate. As in etcd, `--auto-tls`
+/// and `--peer-auto-tls` have no effect if a certificate is given, or if no listen URL uses https.
 pub(super) fn name_files(flags: &mut Flags, dir: &DataDir) {
     for (switch, urls, files) in [
         ("auto-tls", "listen-client-urls", &["cert-file", "key-file"][..]),
@@ -37,7 +37,8 @@ pub(super) fn name_files(flags: &mut Flags, dir: &DataDir) {
     }
 }
 
-/// Writes the files for the `own` machine. The key of the nodes must be there already.
+/// Generates and writes the certificates and keys of the machine `own`. The file with the key of
+/// the nodes must already exist.
 pub(super) fn store(flags: &Flags, dir: &DataDir, own: &MachineConfig) -> io::Result<()> {
     if flags.is_on("auto-tls") && !file(dir, "cert-file").exists() {
         let urls = flags.urls("advertise-client-urls").unwrap_or_default();
@@ -52,7 +53,8 @@ pub(super) fn store(flags: &Flags, dir: &DataDir, own: &MachineConfig) -> io::Re
         for (name, text) in of_peer(&keys, own).map_err(io::Error::other)? {
             write(&file(dir, name), &text)?;
         }
-        // The warning must last until a restart has replaced the CA too.
+        // If the CA derives from a guessable key, mark the CA file as guessable too. The warning
+        // about that key must continue until a restart has replaced the CA.
         let weak = fs::read_to_string(guessable_key_file(&dir.key_file())).ok();
         let note = guessable_key_file(&file(dir, "peer-trusted-ca-file"));
         write(&note, &weak.filter(|it| keys.contains(it)).unwrap_or_default())?;
@@ -60,7 +62,11 @@ pub(super) fn store(flags: &Flags, dir: &DataDir, own: &MachineConfig) -> io::Re
     Ok(())
 }
 
-/// Each of the `keys` stands for a CA, and the first one signs. The result is always the same.
+/// Derives the CA certificates, the private key and the certificate for the peer port. Returns the
+/// text of each file with the name of its flag.
+///
+/// Each line of `keys` is a key of the nodes and yields one CA. The first CA signs. The derivation
+/// is deterministic, so members with the same key trust each other.
 fn of_peer(keys: &str, own: &MachineConfig) -> Result<[(&'static str, String); 3], rcgen::Error> {
     let derive = |purpose: &str, key: &str| {
         KeyPair::try_from([ED25519, &hash(format!("{purpose} {key}").as_bytes())].concat())
@@ -84,7 +90,7 @@ fn of_peer(keys: &str, own: &MachineConfig) -> Result<[(&'static str, String); 3
     ])
 }
 
-/// The file that stands in for the flag `name`.
+/// Returns the path of the generated file that is used for the flag `name`.
 fn file(dir: &DataDir, name: &str) -> PathBuf {
     dir.path().join(format!("auto-{}.pem", name.trim_end_matches("-file")))
 }

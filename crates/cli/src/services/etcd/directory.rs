@@ -14,29 +14,34 @@ use super::restored::Restored;
 use super::{Flags, Members};
 use crate::output::exit::{Exit, Failure};
 
+/// The file that stores `Members`. It exists once a first start has completed.
 const MEMBERS: &str = "members.yaml";
 
-/// Begins the line of a join marker that has the members to ask.
+/// The prefix of the line in a join marker that records `--initial-cluster`.
 const LIST_LINE: &str = "initial-cluster: ";
 
-/// The image sets this variable.
+/// The environment variable that overrides the data directory. The container image sets it.
 const DATA_DIR: &str = "PAXOSD__DATA_DIR";
 
 const WITHOUT_DATA: &str =
     "this member has run before, but starts without data; version 0.2.0 kept that in";
 
+/// The directory that `--data-dir` names.
 pub(super) struct DataDir {
     path: PathBuf,
+    /// The restored etcd snapshot in this directory, if there is one.
     pub(super) restored: Option<Restored>,
-    /// Where version 0.2.0 may have put the data instead.
+    /// The value of `PAXOSD__DATA_DIR`. Version 0.2.0 may have stored the data there instead of in
+    /// `path`.
     of_variable: Option<PathBuf>,
 }
 
 impl DataDir {
-    /// The directory of the flags, unless an etcd has run in it.
+    /// Returns the data directory that the flags name. Fails if an etcd has run in that directory.
     pub(super) fn of(flags: &Flags) -> Result<Self, Failure> {
         let usual = || absolute(format!("{}.etcd", flags.text("name").unwrap_or("default")));
-        // The configuration is a text, and has this directory in its paths.
+        // Paths in the configuration contain the working directory, and the configuration must be
+        // UTF-8.
         if std::env::current_dir().is_ok_and(|dir| dir.to_str().is_none()) {
             return Err(super::wrong("the name of the working directory is not UTF-8"));
         }
@@ -49,7 +54,8 @@ impl DataDir {
         Self { of_variable: variable(env, DATA_DIR).map(PathBuf::from), ..self }
     }
 
-    /// Whether the machine `number` has data, or gets it from a restore.
+    /// Whether the machine with this `number` has data, or will import a restored snapshot at this
+    /// start.
     pub(super) fn has_data(&self, number: u64) -> bool {
         self.restored.is_some() && self.is_new()
             || self.of_variable.iter().chain([&self.path]).any(|it| roster::has_data(it, number))
@@ -59,8 +65,11 @@ impl DataDir {
         self.path.join(Config::ROSTER_OF_FLAGS)
     }
 
-    /// Takes the image's directory out of `env` if a flag names this one. Version 0.2.0 obeyed the
-    /// variable, so it stays while only its directory has data of the machine `own`.
+    /// Removes `PAXOSD__DATA_DIR` from `env` if `--data-dir` is given, so that the flag takes
+    /// precedence.
+    ///
+    /// Version 0.2.0 preferred the variable. So the variable stays in effect if only its directory
+    /// has data of the machine `own`. Fails if both directories have data.
     pub(super) fn win_over_variable(
         &self,
         env: &mut Env,
@@ -68,9 +77,9 @@ impl DataDir {
         config: &Config,
         own: &str,
     ) -> Result<(), Failure> {
-        let place = |dir: &Path| fs::metadata(dir).ok().map(|it| (it.dev(), it.ino()));
+        let file_id = |dir: &Path| fs::metadata(dir).ok().map(|it| (it.dev(), it.ino()));
         let is_same = |dir: &Path| {
-            dir == self.path || place(dir).is_some_and(|it| Some(it) == place(&self.path))
+            dir == self.path || file_id(dir).is_some_and(|it| Some(it) == file_id(&self.path))
         };
         let other = variable(env, DATA_DIR).map(PathBuf::from).filter(|it| !is_same(it));
         let nodes = config.machine(own).map(MachineConfig::node_names);
@@ -91,7 +100,9 @@ impl DataDir {
             }
             return Ok(());
         };
-        let (folders, here, there) = (stored_in(&other), self.path.display(), other.display());
+        let folders = stored_in(&other);
+        let here = self.path.display();
+        let there = other.display();
         match (stored_in(&self.path).is_empty(), folders.is_empty()) {
             (false, false) => {
                 let message =
@@ -122,7 +133,7 @@ impl DataDir {
         &self.path
     }
 
-    /// Each start writes it again.
+    /// Returns the path of the generated configuration. Each start rewrites that file.
     pub(super) fn config_file(&self) -> PathBuf {
         self.path.join(Config::FROM_FLAGS)
     }
@@ -131,41 +142,47 @@ impl DataDir {
         self.path.join("node.key")
     }
 
+    /// Whether no start has stored a member list in this directory yet.
     pub(super) fn is_new(&self) -> bool {
         !self.path.join(MEMBERS).exists()
     }
 
-    /// Whether a start has tried to join a cluster. Version 0.3.0 left only a guessed key.
+    /// Whether an earlier start has tried to join a cluster. Version 0.3.0 wrote no join marker, so
+    /// its attempt is recognised by a guessable node key without a configuration file.
     pub(super) fn has_begun_to_join(&self) -> bool {
         let has_guessed = self.key_file().exists() && guessable_key_file(&self.key_file()).exists();
         self.join_markers().next().is_some() || has_guessed && !self.config_file().exists()
     }
 
-    /// The `--initial-cluster` of that start. Some tools give it only while the directory is empty.
+    /// Returns the `--initial-cluster` that was recorded when this member began to join. Some tools
+    /// pass that flag only while the directory is empty.
     pub(super) fn join_list(&self) -> Option<String> {
         let mut texts = self.join_markers().flat_map(fs::read_to_string);
         texts.find_map(|text| Some(text.trim().strip_prefix(LIST_LINE)?.to_owned()))
     }
 
-    /// Stores that the machine `own` joins a cluster, so that it never forms an empty one.
+    /// Writes a join marker: a file which records that the machine `own` joins an existing cluster.
+    /// With that marker, the machine never forms a new, empty cluster.
     pub(super) fn mark_joining(&self, own: &str, flags: &Flags) -> io::Result<()> {
         let list = flags.text("initial-cluster").map(|list| format!("{LIST_LINE}{list}\n"));
         write(&self.path.join(Config::join_marker_name(own)), &list.unwrap_or_default())
     }
 
-    /// A member gets its name from the cluster, so there can be several.
+    /// Lists the join markers. A marker is named after the machine, and the cluster may assign the
+    /// machine another name, so there can be several.
     fn join_markers(&self) -> impl Iterator<Item = PathBuf> {
         let files = fs::read_dir(&self.path).into_iter().flatten().flatten().map(|it| it.path());
         files.filter(|it| it.to_string_lossy().ends_with(&Config::join_marker_name("")))
     }
 
-    /// The `limits.frame_bytes_max` of the last start, if that has raised it.
+    /// Returns `limits.frame_bytes_max` from the configuration of the previous start, or `None` if
+    /// that start used the default.
     pub(super) fn frame_bytes(&self) -> Option<u64> {
         let last: Value = serde_yaml::from_slice(&fs::read(self.config_file()).ok()?).ok()?;
         last.get("limits")?.get("frame_bytes_max")?.as_u64()
     }
 
-    /// The members of the first start, if there was one.
+    /// Reads the stored member list. Returns `None` before the first start.
     pub(super) fn members(&self) -> Result<Option<Members>, Failure> {
         let file = self.path.join(MEMBERS);
         let bytes = match fs::read(&file) {
@@ -179,12 +196,13 @@ impl DataDir {
         })
     }
 
-    /// Creates the directory. It belongs to this process while that has the result.
+    /// Creates and locks the directory. The lock is held until the returned file is dropped.
     pub(super) fn lock(&self) -> Result<File, Failure> {
         let failed = |error| self.unwritable(&error);
         DirBuilder::new().recursive(true).mode(0o700).create(&self.path).map_err(failed)?;
         let lock = File::open(&self.path).map_err(failed)?;
-        // Some file systems lock no directories. The nodes still lock their own files.
+        // Other errors are ignored: some file systems cannot lock directories, and the nodes still
+        // lock their own files.
         if let Err(TryLockError::WouldBlock) = lock.try_lock() {
             let message = format!("another process uses {}", self.path.display());
             return Err(Failure::new(Exit::Refused, message).hint("stop it, or change --data-dir"));
@@ -196,12 +214,14 @@ impl DataDir {
         Failure::io(format_args!("write in {}", self.path.display()), error)
     }
 
-    /// Writes what the nodes need.
+    /// Writes all files that the nodes need before they start, and imports a restored snapshot.
+    /// `config` is the text of the configuration.
     pub(super) fn store(
         &self,
         members: &Members,
         flags: &mut Flags,
-        (config, env): (&str, &Env),
+        config: &str,
+        env: &Env,
     ) -> Result<(), Failure> {
         let failed = |error| self.unwritable(&error);
         let own = members.own_machine();
@@ -214,13 +234,15 @@ impl DataDir {
             restored.import_once(self, &own, env, flags)?;
         }
         super::key::store(self, members, flags).map_err(failed)?;
-        // The list comes last, so an interrupted first start is repeated.
+        // The member list marks the first start as complete. Write it last, so that an interrupted
+        // first start is repeated.
         let list = serde_yaml::to_string(members).map_err(io::Error::other);
         list.and_then(|list| write(&self.path.join(MEMBERS), &list)).map_err(failed)
     }
 }
 
-/// Leaves a file alone that has this text, so that a machine with a full disk starts.
+/// Atomically writes a private file, unless the file already contains `text`. Skipping the write
+/// lets a machine with a full disk restart.
 pub(super) fn write(path: &Path, text: &str) -> io::Result<()> {
     if fs::read(path).is_ok_and(|old| old == text.as_bytes()) {
         return Ok(());

@@ -1,4 +1,5 @@
-//! Reads the directory and the flags as the facts of a start, and explains a refusal.
+//! Summarises the data directory and the flags as the input of the core's `Start::decide`, and
+//! turns a refusal to start into an error with hints.
 
 use paxosd_config::Url;
 use paxosd_core::paxos::machines::{
@@ -12,13 +13,15 @@ use crate::output::exit::{Exit, Failure};
 const NO_DATA: &str = "check --data-dir. If the cluster has grown, list today's members in \
     --initial-cluster, and copy node.key from one of them";
 
-/// The facts about a member whose flags have not moved anybody yet.
+/// Returns the state of the directory, and what the flags request. Call this before
+/// `Members::follow_flags` applies changed addresses.
 pub(super) fn gather(
     flags: &Flags,
     members: &Members,
     dir: &DataDir,
 ) -> Result<(Directory, Order), Failure> {
-    let (directory, given) = (directory(members, dir), Members::given(flags).ok());
+    let directory = directory(members, dir);
+    let given = Members::given(flags).ok();
     let listed = given.as_ref().filter(|_| flags.text("initial-cluster").is_some());
     let is_alone = if directory.has_data() {
         listed.is_none_or(Members::is_alone)
@@ -31,7 +34,8 @@ pub(super) fn gather(
         (false, false) => List::Strangers,
     };
     let (own, others) = members.addresses();
-    // Without an address, the name tells which member the operator means.
+    // If no flag gives this member's address, `--name` identifies the member that the operator
+    // means.
     let named = others
         .iter()
         .find(|(name, _)| flags.text("name") == Some(name) && directory == Directory::Restored);
@@ -65,6 +69,7 @@ fn directory(members: &Members, dir: &DataDir) -> Directory {
     }
 }
 
+/// Returns the error, with hints, for a start that the core has refused.
 pub(super) fn explain(why: StartRefusal, members: &Members, dir: &DataDir) -> Failure {
     let path = dir.path().display();
     match why {

@@ -13,18 +13,21 @@ use super::table::{Fate, Flag};
 use super::wrong;
 use crate::output::exit::Failure;
 
-/// The flags that say what to do. They count beside a file too.
+/// The flags that select an action instead of a setting. They apply even with `--config-file`, and
+/// cannot be set by an `ETCD_*` variable.
 const ORDERS: [&str; 2] = ["version", "print-config"];
 
-/// The flags that were given. An empty value counts as none.
+/// The flags that were given, by name. A flag with an empty value is treated as absent.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct Flags {
     values: BTreeMap<&'static str, String>,
-    /// What the user should know about the translation.
+    /// Warnings about the translation. They are logged when the machine starts.
     pub(super) warnings: Vec<String>,
 }
 
 impl Flags {
+    /// Reads the flags from the command line `words`, the environment and `--config-file`. Fails if
+    /// a flag is unknown, or if paxosd refuses it.
     pub(crate) fn read(words: &[String], env: &Env) -> Result<Self, Failure> {
         let mut flags = Self::default();
         flags.read_words(words)?;
@@ -38,8 +41,8 @@ impl Flags {
         for Flag { name, neutral, fate, .. } in Flag::all() {
             match flags.text(name).filter(|value| *value != neutral).map(|_| fate) {
                 Some(Fate::Ignored(why)) => flags.warn(format!("--{name} is ignored: {why}")),
-                Some(Fate::Refused(cure)) => {
-                    return Err(wrong(format!("paxosd does not take --{name}")).hint(cure));
+                Some(Fate::Refused(remedy)) => {
+                    return Err(wrong(format!("paxosd does not take --{name}")).hint(remedy));
                 }
                 Some(Fate::Translated | Fate::Restricts) | None => {}
             }
@@ -51,7 +54,7 @@ impl Flags {
         self.values.get(name).map(String::as_str).filter(|value| !value.is_empty())
     }
 
-    /// Gives a flag the value that follows from others.
+    /// Overrides a flag with a value that was derived from other flags.
     pub(super) fn replace(&mut self, name: &'static str, value: String) {
         self.values.insert(name, value);
     }
@@ -60,7 +63,8 @@ impl Flags {
         self.text(name) == Some("true")
     }
 
-    /// Whether the state is `existing`. Unlike the list of members, it counts at each start.
+    /// Whether `--initial-cluster-state` is `existing`. Unlike the member list, this flag applies
+    /// at every start.
     pub(super) fn joins(&self) -> Result<bool, Failure> {
         match self.text("initial-cluster-state") {
             Some("new") | None => Ok(false),
@@ -69,12 +73,12 @@ impl Flags {
         }
     }
 
-    /// The URL at which the other members call this one, if a flag names it.
+    /// Returns the URL at which the other members reach this member, if a flag gives it.
     pub(super) fn advertised(&self) -> Result<Option<Url>, Failure> {
         Ok(self.urls("initial-advertise-peer-urls")?.into_iter().max_by_key(Url::rank))
     }
 
-    /// The items between the commas of a value.
+    /// Splits the value of the flag `name` at commas, and drops empty items.
     pub(super) fn list(&self, name: &str) -> Vec<&str> {
         let items = self.text(name).unwrap_or_default().split(',');
         items.map(str::trim).filter(|item| !item.is_empty()).collect()
@@ -90,12 +94,13 @@ impl Flags {
         number.map_err(|_| self.invalid(name, "a whole number"))
     }
 
-    /// A path that is valid in any working directory.
+    /// Returns the value of the flag `name` as an absolute path.
     pub(super) fn path(&self, name: &str) -> Option<PathBuf> {
         self.text(name).map(|path| absolute(path).unwrap_or_else(|_| path.into()))
     }
 
-    /// The error for a flag whose value is not as `wanted`.
+    /// Returns the error for an invalid value of the flag `name`. `wanted` describes the valid
+    /// values.
     pub(super) fn invalid(&self, name: &str, wanted: &str) -> Failure {
         let value = self.text(name).unwrap_or_default();
         wrong(format!("--{name}: `{value}` is not valid; write {wanted}"))
@@ -105,7 +110,8 @@ impl Flags {
         self.warnings.push(text.into());
     }
 
-    /// As Go reads them: with one dash or two, and a switch takes its value only after `=`.
+    /// Parses the command line as Go's `flag` package does: a flag has one dash or two, and a
+    /// boolean flag takes a value only after `=`.
     fn read_words(&mut self, words: &[String]) -> Result<(), Failure> {
         let mut words = words.iter().map(String::as_str);
         while let Some(word) = words.next() {
@@ -118,7 +124,8 @@ impl Flags {
                     "a switch takes its value after `=`, as in --client-cert-auth=true"
                 })
             })?;
-            // The next flag must not be lost because a variable of the shell was empty.
+            // If an empty shell variable left this flag without a value, do not consume the next
+            // flag as its value.
             let next = || words.next().filter(|word| !word.starts_with("--"));
             let value = value.or(flag.is_switch.then_some("true")).or_else(next);
             self.set(flag, value.ok_or_else(|| wrong(format!("{name} needs a value")))?)?;
@@ -143,7 +150,7 @@ impl Flags {
         Ok(())
     }
 
-    /// As in etcd, a file replaces all flags and variables.
+    /// Reads the flags from `file`. As in etcd, the file replaces all flags and variables.
     fn replace_by_file(&mut self, file: &str) -> Result<(), Failure> {
         let text = NamedFile::new("--config-file", file, None).text().map_err(wrong)?;
         let document = serde_yaml::from_str(&text);
@@ -163,7 +170,8 @@ impl Flags {
         Ok(())
     }
 
-    /// Reads the top of the file, or a section whose flags have this `prefix`.
+    /// Reads one mapping of the file. `prefix` is `None` for the top level. For a section, it is
+    /// the text that turns the section's keys into flag names.
     fn read_section(&mut self, prefix: Option<&str>, section: Value) -> Result<(), Failure> {
         let refusal = |why: String| wrong(format!("--config-file: {why}"));
         let section = serde_yaml::from_value::<Option<BTreeMap<String, Value>>>(section);
@@ -190,7 +198,7 @@ impl Flags {
         Ok(())
     }
 
-    /// Returns the value that the flag had before.
+    /// Sets `flag`, and returns its previous value. A boolean is normalised to `true` or `false`.
     fn set(&mut self, flag: Flag, value: &str) -> Result<Option<String>, Failure> {
         let value = match &*value.to_ascii_lowercase() {
             _ if !flag.is_switch => value,
@@ -202,7 +210,8 @@ impl Flags {
     }
 }
 
-/// A value of the file as the command line would have it.
+/// Converts a YAML value to the text that the flag would have on the command line. Returns `None`
+/// for a mapping or a tagged value.
 fn text_of(value: &Value) -> Option<String> {
     Some(match value {
         Value::Null => String::new(),

@@ -1,4 +1,4 @@
-//! Makes the key of the nodes from etcd's cluster token.
+//! Derives the key with which the nodes authenticate each other from `--initial-cluster-token`.
 
 use std::{fs, io};
 
@@ -13,24 +13,29 @@ use super::{DataDir, Flags, Members};
 /// etcd's default of `--initial-cluster-token`.
 const TOKEN: &str = "etcd-cluster";
 
-/// The tokens in etcd's guides. A member may have had one only at its first start.
+/// The example tokens in etcd's guides. The stored key is compared with all of them, because a
+/// member may have been given its token only at its first start.
 const EXAMPLES: [&str; 5] = [TOKEN, "etcd-cluster-1", "token-01", "tkn", "my-etcd-token"];
 
-/// A shorter token is a label, and no secret.
+/// A token with fewer random-looking characters than this is considered guessable.
 const SECRET_CHARS_MIN: usize = 20;
 
+/// Creates the key file if it is missing, and records whether the stored key is guessable.
 pub(super) fn store(dir: &DataDir, members: &Members, flags: &mut Flags) -> io::Result<()> {
-    let (file, token) = (dir.key_file(), flags.text("initial-cluster-token").map(str::to_owned));
-    // Only members that must find each other need a key that follows from their flags.
+    let file = dir.key_file();
+    let token = flags.text("initial-cluster-token").map(str::to_owned);
+    // A single member gets a random key. Several members must all derive the same key from their
+    // flags.
     let random = members.is_alone().then(|| uuid::Uuid::new_v4().to_string());
     let key = key_of(random.as_deref().or(token.as_deref()).unwrap_or(TOKEN));
-    // A member with a new disk may have got a copy of the file. But a first start without the
-    // token may have been killed while it tried to join.
-    let is_guess = token.is_some()
+    // Keep an existing key file: it may have been copied to a member with a new disk. The exception
+    // is a key from the default token, left behind by a first start that had no token and was
+    // killed while it tried to join.
+    let is_leftover_default = token.is_some()
         && dir.is_new()
         && !dir.has_data(members.own_number())
         && fs::read_to_string(&file).is_ok_and(|it| it.trim() == key_of(TOKEN));
-    if !file.exists() || is_guess {
+    if !file.exists() || is_leftover_default {
         write(&file, &format!("{key}\n"))?;
     }
     let stored = String::from_utf8_lossy(&fs::read(&file)?).into_owned();
@@ -40,17 +45,19 @@ pub(super) fn store(dir: &DataDir, members: &Members, flags: &mut Flags) -> io::
     }
     let weak = token.as_deref().filter(|it| is_label(it)).into_iter().chain(EXAMPLES);
     if let Some(key) = weak.map(key_of).find(|key| stored.contains(key)) {
-        // Neither file is worth a failed start on a full disk.
+        // This write and the next one are optional. A full disk must not make the start fail.
         write(&guessable_key_file(&file), &key).ok();
     }
     if stored.is_ascii() && !stored.contains('\n') && !file.is_symlink() {
-        // Version 0.2.0 wrote no line end, so an appended key would join this one.
+        // Version 0.2.0 wrote no newline. Add one, or a key that is appended later would end up on
+        // the same line.
         write(&file, &format!("{stored}\n")).ok();
     }
     Ok(())
 }
 
-/// Whether the key that counts, or that a first start would store, follows from etcd's default.
+/// Whether the stored key, or the key that a first start would store, derives from etcd's default
+/// token.
 pub(super) fn is_default(dir: &DataDir, members: &Members, flags: &Flags) -> bool {
     match fs::read_to_string(dir.key_file()) {
         Ok(stored) => stored.contains(&key_of(TOKEN)),
@@ -64,7 +71,8 @@ fn key_of(token: &str) -> String {
     URL_SAFE_NO_PAD.encode(hash(token.as_bytes()))
 }
 
-/// Whether `token` is short, or consists of words such as in `etcd-cluster-production-1`.
+/// Whether `token` is guessable: it is short, or consists of words, as in
+/// `etcd-cluster-production-1`.
 fn is_label(token: &str) -> bool {
     let is_word = |part: &&str| {
         part.len() < 16 && part.chars().skip(1).all(char::is_lowercase)

@@ -1,4 +1,8 @@
-//! The members of the first start, and the machines that they become.
+//! Tracks the members of a cluster that runs with etcd's flags, and maps each member to a machine.
+//!
+//! As in etcd, `--initial-cluster` defines the members only at the first start, so that list is
+//! stored. Later starts take only changed addresses from the flags. Once the cluster keeps a table
+//! of machines in its log, the local copy of that table replaces the stored list.
 
 use std::collections::BTreeMap;
 
@@ -18,38 +22,47 @@ use crate::output::exit::Failure;
 /// Where etcd listens for its peers, unless a flag says otherwise.
 pub(super) const PEER_URL: &str = "http://localhost:2380";
 
+/// This member's view of the cluster. It is stored as `members.yaml` in the data directory.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Members {
     /// The name of this member.
     pub(super) name: String,
-    /// By the names of the members, whose order gives the machines their numbers.
+    /// The peer URL of each member of the first start, by name. The machines are numbered in the
+    /// order of these names.
     peer_urls: BTreeMap<String, String>,
-    /// What `--initial-cluster` last said. Version 0.2.0 did not store it.
+    /// The previous value of `--initial-cluster`, to detect which addresses the operator has
+    /// changed. Version 0.2.0 did not store it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     last_given: Option<BTreeMap<String, String>>,
-    /// What `--initial-advertise-peer-urls` last said.
+    /// The previous value of `--initial-advertise-peer-urls`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     last_advertised: Option<PeerAddress>,
-    /// What the cluster has told a member that joined by call. Its own list decides nothing.
+    /// The identity that the cluster assigned to this member in response to its join request. If it
+    /// is set, `peer_urls` no longer determines the cluster name or the machines.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     joined: Option<Joined>,
-    /// The machines of the log, which replace `peer_urls`. They have a file of their own.
+    /// The local copy of the table of machines in the log. It replaces `peer_urls`, and is stored
+    /// in a separate file.
     #[serde(skip)]
     pub(super) roster: Option<Roster>,
-    /// The members that `--initial-cluster` lists for the first time, and that this one never knew.
+    /// The addresses that are new in `--initial-cluster` and belong to no known machine.
     #[serde(skip)]
     pub(super) strangers: Vec<PeerAddress>,
 }
 
+/// The name of the cluster that this member has joined, and this member's entry in its table.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Joined {
     cluster: String,
     own: machines::Machine,
 }
 
-/// One member as a machine.
+/// A member of etcd's list, described as a machine of the configuration.
 pub(super) struct Machine {
+    /// The name of the machine. It differs from `member` if etcd's names are not valid machine
+    /// names.
     pub(super) name: String,
+    /// The name that etcd's flags and API use.
     pub(super) member: String,
     pub(super) number: u64,
     pub(super) ids: Option<[u64; 4]>,
@@ -57,7 +70,8 @@ pub(super) struct Machine {
 }
 
 impl Members {
-    /// The members that `dir` has stored, or else those of its restore or of the flags.
+    /// Returns the members that are stored in `dir`. Before the first start, returns those of the
+    /// restored snapshot, or else those of the flags.
     pub(super) fn of(flags: &Flags, dir: &DataDir) -> Result<Self, Failure> {
         let given =
             Self::given(flags).map(|it| Self { last_given: Some(it.peer_urls.clone()), ..it });
@@ -68,7 +82,8 @@ impl Members {
         stored.roster = roster::load(&dir.roster_file());
         if !dir.has_data(stored.own_number()) {
             stored.roster = None;
-            // It must ask again, and only the flags say whom.
+            // A member without data must join again, and only the flags list the members to
+            // contact.
             let lists_more = stored.is_alone() && given.as_ref().is_ok_and(|it| !it.is_alone());
             if stored.joined.is_some() || lists_more {
                 return given;
@@ -80,7 +95,7 @@ impl Members {
         Ok(stored)
     }
 
-    /// Takes the addresses that have changed in the flags since the last start.
+    /// Applies the addresses that have changed in the flags since the previous start.
     pub(super) fn follow_flags(&mut self, flags: &mut Flags) -> Result<(), Failure> {
         if flags.text("initial-cluster").is_some() {
             self.follow_list(Self::given(flags).ok(), flags);
@@ -93,6 +108,8 @@ impl Members {
         Ok(())
     }
 
+    /// Applies the changed addresses of `--initial-cluster`. `given` is `None` if that flag is
+    /// invalid.
     fn follow_list(&mut self, given: Option<Self>, flags: &mut Flags) {
         if self.roster.is_some() || self.joined.is_some() {
             if let Some(given) = given {
@@ -113,7 +130,8 @@ impl Members {
         self.name == other.name && self.peer_urls.keys().eq(other.peer_urls.keys())
     }
 
-    /// Takes the addresses that somebody has changed in the flags. Addresses decide no quorum.
+    /// Updates the stored list with the URLs in `given` that differ from the previous flags. This
+    /// is safe because quorums do not depend on addresses.
     fn move_to(&mut self, given: &BTreeMap<String, String>, flags: &mut Flags) {
         let Some(before) = self.last_given.replace(given.clone()) else { return };
         for (name, url) in given.iter().filter(|(name, url)| before.get(*name) != Some(url)) {
@@ -125,7 +143,8 @@ impl Members {
         }
     }
 
-    /// The same with a table. The other machines follow when most of them have the same change.
+    /// Applies the changed URLs in `given` to the local member table. The other machines adopt a
+    /// change once a majority of them has it in their flags.
     fn move_in_table(&mut self, given: Self, flags: &mut Flags) {
         let Some(roster) = &mut self.roster else { return };
         let last = self.last_given.get_or_insert_with(|| given.peer_urls.clone());
@@ -145,14 +164,16 @@ impl Members {
         }
     }
 
-    /// This member listens at `address`. That changes the table only if it is alone.
+    /// Records that this member is now at `address`. The table changes only if this member is the
+    /// only one.
     fn move_itself(&mut self, address: PeerAddress) {
         if let Some(roster) = &mut self.roster {
             roster.on_own_address(address);
         }
     }
 
-    /// A lone member calls itself at `address`. Loopback replaces no address that others can call.
+    /// Updates the address of a single-member cluster to `address`, where the member reaches its
+    /// own listener. A loopback address never replaces an address that other hosts can reach.
     pub(super) fn follow_listener(&mut self, address: PeerAddress) {
         let new = Url::at(&address, false);
         if let [old] = &self.machines(false)[..]
@@ -163,9 +184,11 @@ impl Members {
         }
     }
 
+    /// Finds the members in `given` that are new since the previous flags, and whose addresses
+    /// belong to no known machine.
     fn find_strangers(&mut self, given: &Self) {
-        let (known, last) =
-            (self.machines(false), self.last_given.as_ref().unwrap_or(&self.peer_urls));
+        let known = self.machines(false);
+        let last = self.last_given.as_ref().unwrap_or(&self.peer_urls);
         let is_new = |new: &Machine| {
             new.member != given.name
                 && last.get(&new.member) != Some(&new.url.to_string())
@@ -177,16 +200,18 @@ impl Members {
             given.first_machines().filter(is_new).map(|it| it.url.peer_address()).collect();
     }
 
-    /// Takes what the cluster has answered. A member with a roster keeps its notes.
-    pub(super) fn join(&mut self, told: Roster) {
+    /// Records the table that the cluster returned for a join request. If this member already has a
+    /// local table, that table is updated instead of replaced, so that it keeps its local state.
+    pub(super) fn join(&mut self, received: Roster) {
         self.joined =
-            Some(Joined { cluster: told.epoch().cluster.clone(), own: told.own().clone() });
+            Some(Joined { cluster: received.epoch().cluster.clone(), own: received.own().clone() });
         match &mut self.roster {
-            Some(roster) => roster.on_epoch(told.epoch()),
-            None => self.roster = Some(told),
+            Some(roster) => roster.on_epoch(received.epoch()),
+            None => self.roster = Some(received),
         }
     }
 
+    /// Returns the members as the flags list them, regardless of what is stored.
     pub(super) fn given(flags: &Flags) -> Result<Self, Failure> {
         let name = flags.text("name").unwrap_or("default").to_owned();
         let advertised = flags.urls("initial-advertise-peer-urls")?;
@@ -202,8 +227,8 @@ impl Members {
             let usual = PEER_URL.parse().map_err(wrong)?;
             listed.push((&name, advertised.first().cloned().unwrap_or(usual)));
         }
-        let is_mine = |(its, url): &(&str, Url)| {
-            *its == name
+        let is_mine = |(member, url): &(&str, Url)| {
+            *member == name
                 && (advertised.is_empty() || advertised.iter().any(|it| it.port == url.port))
         };
         if !listed.iter().any(is_mine) {
@@ -213,7 +238,8 @@ impl Members {
         Self::new(&name, listed)
     }
 
-    /// The members of a restore. As in etcd, the flags need not list them.
+    /// Returns the members that a restored snapshot lists. As in etcd, the flags need not list
+    /// them.
     fn restored(all: &[RestoredMember], flags: &Flags) -> Result<Self, Failure> {
         let own = all.iter().find(|it| it.is_own).map_or("default", |it| &it.name);
         // A lone member is often restored with the default name and URL.
@@ -226,7 +252,8 @@ impl Members {
         Self::new(own, urls.collect::<Result<_, String>>().map_err(wrong)?)
     }
 
-    /// Restored members, whose flags are `given`.
+    /// Combines these members of a restored snapshot with the members `given` by the flags. The
+    /// flags are used only if they list the same names.
     fn beside(self, given: Option<Self>, dir: &DataDir) -> Self {
         let Some(given) = given.filter(|it| !it.is_alone() && self.has_names_of(it)) else {
             return self;
@@ -250,7 +277,7 @@ impl Members {
         Ok(members)
     }
 
-    /// Whether a stored list can be used.
+    /// Whether a stored list is usable: it contains this member, and all its URLs parse.
     pub(super) fn is_sound(&self) -> bool {
         self.peer_urls.contains_key(&self.name)
             && self.first_machines().count() == self.peer_urls.len()
@@ -263,9 +290,11 @@ impl Members {
         }
     }
 
-    /// A table has no schemes, so its machines use TLS if this one does.
+    /// Returns the current machines. The table of machines stores no URL schemes, so its URLs get
+    /// https if `is_https` is set.
     pub(super) fn machines(&self, is_https: bool) -> Vec<Machine> {
-        // If the roster is lost, the acceptor and the learner still have the other machines.
+        // If the local member table is lost, list only this machine. Its acceptor and learner still
+        // store the other machines.
         let alone = || Some(vec![self.joined.as_ref()?.own.clone()]);
         let Some(lines) = self.roster.as_ref().map(Roster::machines).or_else(alone) else {
             return self.first_machines().collect();
@@ -280,7 +309,8 @@ impl Members {
         lines.iter().map(machine).collect()
     }
 
-    /// This member and the others, where they are now.
+    /// Returns the current name and address of this member, and those of all other members,
+    /// including members that were added but have not started.
     pub(super) fn addresses(&self) -> (Option<NamedAddress>, Vec<NamedAddress>) {
         let (mut all, number) = (self.machines(false), self.own_number());
         let own = all.extract_if(.., |it| it.number == number).next();
@@ -291,15 +321,18 @@ impl Members {
         (own.map(named), all.into_iter().map(named).chain(added).collect())
     }
 
+    /// Returns the names and addresses in the list of the first start.
     pub(super) fn first_list(&self) -> Vec<NamedAddress> {
         parsed(&self.peer_urls)
     }
 
-    /// The URL of this member in that list.
+    /// Returns the URL of this member in the list of the first start.
     pub(super) fn first_url(&self) -> &str {
         self.peer_urls.get(&self.name).map_or("", String::as_str)
     }
 
+    /// Returns the members of the first start as machines. If any member's name is not a valid
+    /// label or looks like a node's name, all machines are named `machineN`.
     fn first_machines(&self) -> impl Iterator<Item = Machine> {
         let is_a_node =
             |name: &str| name.trim_end_matches(char::is_numeric).parse::<Role>().is_ok();
@@ -324,12 +357,16 @@ impl Members {
 
     pub(super) fn own_number(&self) -> u64 {
         let listed = || Some(self.first_machines().find(|it| it.member == self.name)?.number);
-        let told = self.roster.as_ref().map(Roster::own).or(self.joined.as_ref().map(|it| &it.own));
-        told.map(|it| it.number).or_else(listed).unwrap_or(1)
+        let assigned =
+            self.roster.as_ref().map(Roster::own).or(self.joined.as_ref().map(|it| &it.own));
+        assigned.map(|it| it.number).or_else(listed).unwrap_or(1)
     }
 
-    /// With other names in its list, a member would give the machines other numbers. Then it counts
-    /// as a node of another cluster, and cannot take the place of one in this.
+    /// Returns the name of the cluster: the name received when joining, or else a hash of the
+    /// members' names.
+    ///
+    /// A member whose list has other names would number the machines differently. The hash puts
+    /// such a member into another cluster, so it cannot take the place of a machine in this one.
     pub(super) fn cluster_name(&self) -> String {
         if let Some(joined) = &self.joined {
             return joined.cluster.clone();

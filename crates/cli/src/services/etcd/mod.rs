@@ -1,9 +1,15 @@
-//! Turns the flags of etcd into a configuration, and runs one machine with it.
+//! Translates the flags of etcd into a configuration, and runs one machine with that configuration.
 //!
-//! - `table` says what happens to each flag, and `flags` reads them.
-//! - `members` has the list of the first start, and `directory` keeps it. `key` makes their key.
-//! - `restored` takes over what etcd's tools have restored. `facts` tells the core all this.
-//! - `ports` and `settings` translate the other flags, after `urls` and `auto_tls`.
+//! - `flags` reads the flags, and `table` lists whether each is translated, ignored or refused.
+//! - `members` tracks the members of the cluster, and `directory` stores them in the data
+//!   directory.
+//! - `key` derives the key with which the nodes authenticate each other.
+//! - `restored` imports a directory that etcd's tools have restored from a snapshot.
+//! - `facts` summarises all this for the core, which decides whether to form, join or resume a
+//!   cluster.
+//! - `urls` and `auto_tls` rewrite some flags. `ports` and `settings` then translate the flags into
+//!   settings.
+//! - `new_flags` generates flags for the members of a restored cluster.
 
 mod auto_tls;
 mod directory;
@@ -35,7 +41,7 @@ use crate::output::exit::{Exit, Failure};
 use crate::services::join::Joining;
 use crate::services::{daemon, start};
 
-/// The first lines of the file.
+/// The comment at the top of the generated configuration file.
 const HEAD: &str = "# Made from etcd's flags. Each machine has its own file, with its own URLs.";
 
 /// Runs the machine that `flags` describe until it is told to stop. With `--print-config`, only
@@ -49,14 +55,15 @@ pub(crate) fn run(mut flags: Flags, env: &Env) -> Result<(), Failure> {
     let mut lock = None;
     let mut members = decide(&mut flags, &dir, |flags, members| {
         if flags.is_on("print-config") {
-            // It calls nobody, and prints what the flags say.
+            // `--print-config` must not contact other members, so assume the result that leaves the
+            // flags in effect.
             return Ok(if dir.has_data(members.own_number()) {
                 Peers::Silent
             } else {
                 Peers::NoTable
             });
         }
-        ask_cluster(flags.clone(), members, (&dir, &mut lock), &env)
+        ask_cluster(flags.clone(), members, &dir, &mut lock, &env)
     })?;
     let config = configure(&mut flags, &members, &dir, &env)?;
     let text = config.text();
@@ -75,19 +82,21 @@ pub(crate) fn run(mut flags: Flags, env: &Env) -> Result<(), Failure> {
     if let Some(line) = own.and_then(MachineConfig::line) {
         members.follow_listener(line.address);
     }
-    dir.store(&members, &mut flags, (text, &env))?;
+    dir.store(&members, &mut flags, text, &env)?;
     if let Some(own) = own {
         auto_tls::store(&flags, &dir, own).map_err(|it| Failure::io("make a certificate", &it))?;
     }
-    let (config, name) = (Some(dir.config_file()), vec![members.own_machine()]);
+    let config = Some(dir.config_file());
+    let name = vec![members.own_machine()];
     daemon::run(&RunArgs { config, name, host: None, parent: None }, &env, &flags.warnings)
 }
 
-/// The members with which this one starts, if it may. `ask` calls them.
+/// Decides whether this member may start, and returns the member list to start with. `query_peers`
+/// is called if the decision depends on what the other members know.
 fn decide(
     flags: &mut Flags,
     dir: &DataDir,
-    mut ask: impl FnMut(&Flags, &mut Members) -> Result<Peers, Failure>,
+    mut query_peers: impl FnMut(&Flags, &mut Members) -> Result<Peers, Failure>,
 ) -> Result<Members, Failure> {
     let mut members = Members::of(flags, dir)?;
     let lacks_list = flags.text("initial-cluster").is_none() && !dir.has_data(members.own_number());
@@ -95,9 +104,9 @@ fn decide(
         flags.replace("initial-cluster", list);
         members = Members::of(flags, dir)?;
     }
-    let facts = facts::gather(flags, &members, dir)?;
+    let (directory, order) = facts::gather(flags, &members, dir)?;
     members.follow_flags(flags)?;
-    match start::decide(facts, || ask(flags, &mut members))? {
+    match start::decide(directory, order, || query_peers(flags, &mut members))? {
         Start::Refuse(why) => return Err(facts::explain(why, &members, dir)),
         Start::Join => flags.replace("initial-cluster-state", "existing".to_owned()),
         Start::Ask | Start::Form | Start::Resume => {}
@@ -105,12 +114,16 @@ fn decide(
     Ok(members)
 }
 
-/// Lets an empty member ask for its place, and one with data for members that it does not know.
-/// It takes the `lock` of the directory first.
+/// Sends a join request to the other members, and records their table of machines in `members`.
+///
+/// A member without data retries until it gets a definite response. A member with data makes a
+/// single attempt, to learn about members that only its flags list. This function writes to the
+/// data directory, so it first locks the directory and leaves the lock in `lock`.
 fn ask_cluster(
     mut flags: Flags,
     members: &mut Members,
-    (dir, lock): (&DataDir, &mut Option<File>),
+    dir: &DataDir,
+    lock: &mut Option<File>,
     env: &Env,
 ) -> Result<Peers, Failure> {
     let has_data = dir.has_data(members.own_number());
@@ -129,21 +142,27 @@ fn ask_cluster(
     key::store(dir, members, &mut flags)
         .and_then(|()| auto_tls::store(&flags, dir, own))
         .map_err(|it| dir.unwritable(&it))?;
-    let guessed = fs::read(dir.key_file()).ok().filter(|_| !had_key);
+    let derived_key = fs::read(dir.key_file()).ok().filter(|_| !had_key);
     let joining = Joining { config, own, has_number: has_data, peers: members.strangers.clone() };
-    let mut told = None;
-    let peers = if has_data { Ok(joining.try_once(&mut told)) } else { joining.join(&mut told) };
+    let mut received_table = None;
+    let peers = if has_data {
+        Ok(joining.try_once(&mut received_table))
+    } else {
+        joining.join(&mut received_table)
+    };
     let has_failed = !has_data && !matches!(peers, Ok(Peers::Listed | Peers::NoTable));
-    if has_failed && fs::read(dir.key_file()).is_ok_and(|it| Some(it) == guessed) {
-        // The next start may have the right token.
+    if has_failed && fs::read(dir.key_file()).is_ok_and(|it| Some(it) == derived_key) {
+        // Remove the key that this start has derived: the token may have been wrong, and the next
+        // start may have the right one.
         fs::remove_file(dir.key_file()).ok();
     }
-    if let Some(roster) = told {
-        members.join(roster);
+    if let Some(table) = received_table {
+        members.join(table);
     }
     peers
 }
 
+/// Translates the flags, and parses the result as a configuration.
 fn configure(
     flags: &mut Flags,
     members: &Members,
@@ -153,7 +172,7 @@ fn configure(
     Ok(Config::parse("(made from the flags)".to_owned(), translate(flags, members, dir)?, env)?)
 }
 
-/// The text of the configuration.
+/// Translates the flags into the YAML text of a configuration.
 fn translate(flags: &mut Flags, members: &Members, dir: &DataDir) -> Result<String, Failure> {
     let mut document = settings::Document::default();
     document.top("data_dir", dir.path());
@@ -165,13 +184,15 @@ fn translate(flags: &mut Flags, members: &Members, dir: &DataDir) -> Result<Stri
         let marker = Config::join_marker_name(&members.own_machine());
         flags.warn(format!("for the state `existing`, create {marker} beside this file"));
     } else if flags.joins()? {
-        // Whoever says so knows that the directory is empty on purpose.
+        // An operator who sets the state `existing` confirms that the directory is empty on
+        // purpose.
         document.set("acceptor", "replace_on_root_disk", true);
     }
     let run = format!("# paxosd run --config FILE --name {}", members.own_machine());
     Ok(format!("{HEAD}\n{run}\n{}", document.text()))
 }
 
+/// Returns the failure for an invalid flag, with exit code 2.
 fn wrong(message: impl Into<String>) -> Failure {
     Failure::new(Exit::Usage, message)
 }

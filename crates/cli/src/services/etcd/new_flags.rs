@@ -6,7 +6,9 @@ use paxosd_core::backup::archive::DRILL;
 use crate::output::exit::{Exit, Failure};
 use crate::services::token;
 
-/// The flags for the members of `list`. All but the first only join, so no empty cluster forms.
+/// Returns instructions with the flags for each member in `list`, which has the format of
+/// `--initial-cluster`. Only the first member gets the state `new`. The others join it, so they
+/// cannot form an empty cluster.
 pub(crate) fn new_flags(list: &str, is_drill: bool) -> Result<String, Failure> {
     let token = token::secret();
     let mut lines = vec![

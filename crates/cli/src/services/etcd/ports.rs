@@ -12,9 +12,11 @@ use crate::output::exit::Failure;
 
 const CLIENT_URL: &str = "http://localhost:2379";
 
-/// All that paxosd offers with TLS 1.2, after `TLS_ECDHE_RSA_WITH_` and `TLS_ECDHE_ECDSA_WITH_`.
+/// The ciphers that paxosd offers with TLS 1.2, without the prefixes `TLS_ECDHE_RSA_WITH_` and
+/// `TLS_ECDHE_ECDSA_WITH_`.
 const CIPHERS: [&str; 3] = ["AES_128_GCM_SHA256", "AES_256_GCM_SHA384", "CHACHA20_POLY1305"];
 
+/// Adds the machines, their ports and the TLS settings to `document`.
 pub(super) fn translate(
     flags: &mut Flags,
     members: &Members,
@@ -22,8 +24,8 @@ pub(super) fn translate(
     document: &mut Document,
 ) -> Result<(), Failure> {
     let sockets = take_sockets(flags);
-    let usual = sockets.is_empty().then_some(CLIENT_URL);
-    let mut callers = listen_urls(flags, "listen-client-urls", usual)?;
+    let default_url = sockets.is_empty().then_some(CLIENT_URL);
+    let mut callers = listen_urls(flags, "listen-client-urls", default_url)?;
     callers.extend(listen_urls(flags, "listen-client-http-urls", None)?);
     let peers = listen_urls(flags, "listen-peer-urls", Some(PEER_URL))?;
     let monitors = listen_urls(flags, "listen-metrics-urls", None)?;
@@ -34,7 +36,8 @@ pub(super) fn translate(
     let peers_encrypt = peers.iter().any(|url| url.is_https);
     let mut machines = Vec::new();
     for Machine { name, member, number, ids, url } in members.machines(peers_encrypt) {
-        // One member alone calls only itself, and may have moved since its first start.
+        // A single member connects only to itself, and may have moved since its first start. If its
+        // stored URL no longer reaches it, use its listen URL.
         let is_advertised = flags.advertised()?.as_ref() == Some(&url);
         let moved =
             peers.first().filter(|_| members.is_alone() && !leads_to(&url, is_advertised, &peers));
@@ -69,17 +72,19 @@ pub(super) fn translate(
     if peers_encrypt || callers.iter().chain(&monitors).any(|url| url.is_https) {
         document.set("tls", "cipher_suites", cipher_suites(flags)?);
     }
-    translate_callers(flags, (&callers, &monitors), document)?;
+    translate_callers(flags, &callers, &monitors, document)?;
     if !sockets.is_empty() && flags.text("trusted-ca-file").is_some() {
         flags.warn("callers need no certificate at a Unix socket, as in etcd");
     }
     document.set("callers", "sockets", Some(sockets).filter(|it| !it.is_empty()));
-    translate_peers(flags, (members, &peers), dir, document)
+    translate_peers(flags, members, &peers, dir, document)
 }
 
+/// Adds the settings that authenticate the peers: certificates, the key of the nodes, or both.
 fn translate_peers(
     flags: &mut Flags,
-    (members, peers): (&Members, &[Url]),
+    members: &Members,
+    peers: &[Url],
     dir: &DataDir,
     document: &mut Document,
 ) -> Result<(), Failure> {
@@ -113,7 +118,8 @@ fn translate_peers(
     Ok(())
 }
 
-/// Tries the ports. A first start beside a running etcd must not store its list of members.
+/// Checks that all ports can be opened. A first start beside a running etcd must fail before it
+/// stores its member list.
 pub(super) fn check_free(config: &Config) -> Result<(), Failure> {
     let lists = config.machines.iter().flat_map(|it| [&it.listen_urls, &it.peer_listen_urls]);
     for url in lists.flat_map(|urls| Url::all_in(urls)) {
@@ -124,9 +130,11 @@ pub(super) fn check_free(config: &Config) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Adds the settings for the client and metrics ports.
 fn translate_callers(
     flags: &mut Flags,
-    (callers, monitors): (&[Url], &[Url]),
+    callers: &[Url],
+    monitors: &[Url],
     document: &mut Document,
 ) -> Result<(), Failure> {
     document.set("callers", "separate", true);
@@ -152,7 +160,8 @@ fn translate_callers(
     Ok(())
 }
 
-/// Refuses the flags for TLS with this `prefix`, because no URL of the flag `urls` has it.
+/// Fails if a TLS flag with this `prefix` is set. Called when no URL in the flag `urls` uses https,
+/// so that such a flag would protect nothing.
 fn refuse_unused(flags: &Flags, prefix: &str, urls: &str) -> Result<(), Failure> {
     for name in [
         "client-cert-auth",
@@ -170,7 +179,7 @@ fn refuse_unused(flags: &Flags, prefix: &str, urls: &str) -> Result<(), Failure>
     Ok(())
 }
 
-/// The cipher suites that are left for TLS 1.2, if the flags limit them.
+/// Returns the cipher suites that the flags allow for TLS 1.2, or `None` if they set no limit.
 fn cipher_suites(flags: &Flags) -> Result<Option<Vec<String>>, Failure> {
     match flags.text("tls-min-version") {
         Some("TLS1.3") => return Ok(Some(vec!["none".to_owned()])),
@@ -180,7 +189,7 @@ fn cipher_suites(flags: &Flags) -> Result<Option<Vec<String>>, Failure> {
     let allowed: Vec<String> = flags.list("cipher-suites").into_iter().map(str::to_owned).collect();
     let of = |key| CIPHERS.map(|cipher| format!("TLS_ECDHE_{key}_WITH_{cipher}"));
     let offered = [of("ECDSA"), of("RSA")].concat();
-    // A list may have only those of TLS 1.3, whose names lack the key exchange.
+    // The list may contain only TLS 1.3 suites, whose names have no key exchange and no `_WITH_`.
     let is_usable = |it: &String| {
         offered.iter().any(|name| it.starts_with(name))
             || it.starts_with("TLS_") && !it.contains("_WITH_")
@@ -192,12 +201,12 @@ fn cipher_suites(flags: &Flags) -> Result<Option<Vec<String>>, Failure> {
         .hint(format!("add some of these:\n    {}", offered.join("\n    "))))
 }
 
-fn listen_urls(flags: &Flags, name: &str, usual: Option<&str>) -> Result<Vec<Url>, Failure> {
+fn listen_urls(flags: &Flags, name: &str, default_url: Option<&str>) -> Result<Vec<Url>, Failure> {
     let given = flags.urls(name)?;
-    let usual = usual.filter(|_| given.is_empty()).and_then(|url| url.parse().ok());
+    let default_url = default_url.filter(|_| given.is_empty()).and_then(|url| url.parse().ok());
     let mut urls = Vec::new();
-    for mut url in given.into_iter().chain(usual) {
-        // etcd takes the IPv4 address, whatever comes first in /etc/hosts.
+    for mut url in given.into_iter().chain(default_url) {
+        // etcd binds `localhost` to the IPv4 address, regardless of the order in /etc/hosts.
         if url.host == "localhost" {
             "127.0.0.1".clone_into(&mut url.host);
         }
@@ -208,27 +217,29 @@ fn listen_urls(flags: &Flags, name: &str, usual: Option<&str>) -> Result<Vec<Url
     Ok(urls)
 }
 
-/// `url` with an address that can be called.
+/// Returns `url` with a wildcard host such as 0.0.0.0 replaced by 127.0.0.1.
 fn reachable(url: &Url) -> Url {
     let host = if url.is_everywhere() { "127.0.0.1" } else { &url.host };
     Url { host: host.to_owned(), ..url.clone() }
 }
 
-/// Whether a call of `url` arrives at one of the `listeners` of this machine.
+/// Whether a connection to `url` arrives at one of the `listeners` of this machine. `is_advertised`
+/// is true if `--initial-advertise-peer-urls` has that URL.
 fn leads_to(url: &Url, is_advertised: bool, listeners: &[Url]) -> bool {
     let addresses = |url: &Url| -> Vec<SocketAddr> {
         (&*url.host, url.port).to_socket_addrs().into_iter().flatten().collect()
     };
-    let mut alike =
+    let mut same_port =
         listeners.iter().filter(|it| (it.is_https, it.port) == (url.is_https, url.port));
-    // A name may come into DNS later, or lead to a proxy. The member reaches itself without it.
+    // Accept an advertised host name without resolving it: it may appear in DNS later, or point to
+    // a proxy. The member does not need the name to reach itself.
     let is_trusted = is_advertised && url.host.parse::<IpAddr>().is_err() && !url.is_loopback();
-    let called = if is_trusted { Vec::new() } else { addresses(url) };
-    if called.is_empty() {
-        return alike.next().is_some();
+    let resolved = if is_trusted { Vec::new() } else { addresses(url) };
+    if resolved.is_empty() {
+        return same_port.next().is_some();
     }
-    let is_here = called.iter().any(|it| UdpSocket::bind((it.ip(), 0)).is_ok());
-    alike.any(|it| {
+    let is_local_address = resolved.iter().any(|it| UdpSocket::bind((it.ip(), 0)).is_ok());
+    same_port.any(|it| {
         it.is_everywhere() && is_here || addresses(it).iter().any(|it| called.contains(it))
     })
 }

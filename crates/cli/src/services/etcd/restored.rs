@@ -1,6 +1,8 @@
-//! Takes over a directory that `etcdutl snapshot restore` has made. It changes no file of etcd.
+//! Imports a directory that `etcdutl snapshot restore` has created, without changing any of etcd's
+//! files.
 //!
-//! A directory in which etcd has run is refused: one member's files may lack confirmed writes.
+//! A directory in which etcd has run is refused, because the files of a single member may be
+//! missing confirmed writes.
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read as _};
@@ -17,10 +19,11 @@ use crate::args::FounderArgs;
 use crate::output::exit::{Exit, Failure};
 use crate::services::restore::{Founder, import};
 
-/// Says which restore the nodes of this directory began with.
+/// The file that stores the `stamp` of the restore that was imported into this directory.
 const RECORD: &str = "imported";
 
-/// A restore writes far less into its log. The rest of the file is empty.
+/// How much of etcd's write-ahead log is read. A restore writes far less, and the rest of the file
+/// is empty.
 const LOG_BYTES_MAX: u64 = 1 << 20;
 
 const HOW_TO_MOVE: &str = "move the keys while etcd runs and nobody writes:
@@ -31,23 +34,27 @@ const HOW_TO_MOVE: &str = "move the keys while etcd runs and nobody writes:
     paxosd restore etcd.db --config cluster.yaml --name NAME
   Line 2 of cluster.yaml has the NAME. Start all members as a new cluster.";
 
+/// The files that `etcdutl snapshot restore` has written into a data directory.
 pub(super) struct Restored {
     pub(super) members: Vec<RestoredMember>,
     database: PathBuf,
-    /// Tells restores apart, also two of the same snapshot.
+    /// The size and modification time of the database. They distinguish restores, even two of the
+    /// same snapshot.
     stamp: String,
 }
 
 impl Restored {
-    /// `None` if the directory `dir` has no files of etcd.
+    /// Looks for a restored snapshot in `dir`. Returns `None` if `dir` has no files of etcd, and
+    /// fails if an etcd has run there.
     pub(super) fn find(dir: &Path, flags: &Flags) -> Result<Option<Self>, Failure> {
-        let apart = flags.path("wal-dir");
-        let folders = [dir.join("member/wal")].into_iter().chain(apart.clone());
+        let wal_dir = flags.path("wal-dir");
+        let folders = [dir.join("member/wal")].into_iter().chain(wal_dir.clone());
         let files = folders.flat_map(fs::read_dir).flatten().flatten().map(|it| it.path());
         let mut logs: Vec<_> =
             files.filter(|it| it.extension().is_some_and(|it| it == "wal")).collect();
         logs.dedup();
-        // After a restore as root, the member must not begin empty.
+        // Unreadable files, as after a restore by root, are an error. Ignoring them would start the
+        // member without its data.
         let database = dir.join("member/snap/db");
         for file in [&database, &dir.join("member/wal")].into_iter().chain(&logs) {
             if let Some(error) =
@@ -57,7 +64,7 @@ impl Restored {
             }
         }
         let is_used = ["member/snap", "member/wal"].iter().any(|it| dir.join(it).exists());
-        let place = is_used.then(|| dir.to_owned()).or(apart.filter(|_| !logs.is_empty()));
+        let place = is_used.then(|| dir.to_owned()).or(wal_dir.filter(|_| !logs.is_empty()));
         let Some(place) = place else { return Ok(None) };
         Self::read(database, &logs).map(Some).ok_or_else(|| {
             let message = format!("{} has the data of an etcd", place.display());
@@ -65,13 +72,16 @@ impl Restored {
         })
     }
 
-    /// Whether the nodes in `dir` began with a restore, whose files may be deleted by now.
+    /// Whether a restored snapshot was imported into `dir`. etcd's files may have been deleted
+    /// since.
     pub(super) fn is_recorded_in(dir: &DataDir) -> bool {
         dir.path().join(RECORD).exists()
     }
 
-    /// Gives the keys to the learner of `machine`, unless an earlier start has done so. The record
-    /// comes first, and the caller stores the members last. So each step can be interrupted.
+    /// Imports the keys into the learner of `machine`, unless an earlier start has done so.
+    ///
+    /// The stamp is written before the import, and the caller stores the member list after it. With
+    /// that order, a start may be interrupted at any step.
     pub(super) fn import_once(
         &self,
         dir: &DataDir,
@@ -79,9 +89,11 @@ impl Restored {
         env: &Env,
         flags: &mut Flags,
     ) -> Result<(), Failure> {
-        let (config, name) = (Some(dir.config_file()), Some(machine.to_owned()));
+        let config = Some(dir.config_file());
+        let name = Some(machine.to_owned());
         let args = FounderArgs { config, name, skip_to: None, keep_revisions: true, above: None };
-        let (founder, record) = (Founder::of(&args, env)?, dir.path().join(RECORD));
+        let founder = Founder::of(&args, env)?;
+        let record = dir.path().join(RECORD);
         let is_occupied = match founder.check(Index::ZERO) {
             Err(failure) if failure.exit != Exit::Refused => return Err(failure),
             checked => checked.is_err(),
@@ -90,7 +102,8 @@ impl Restored {
         let mut acceptors =
             folders.filter(|it| it.file_name().to_string_lossy().starts_with("acceptor"));
         if is_occupied || !dir.is_new() || acceptors.any(|it| it.path().join("segments").exists()) {
-            // Only other members can refill an empty learner.
+            // An empty learner can get its data back only from other members, so a single member
+            // has lost it.
             let is_lost = !is_occupied && founder.config.machines.len() == 1;
             let is_same = fs::read_to_string(&record).is_ok_and(|it| it == self.stamp);
             return if is_same && !is_lost { Ok(()) } else { Err(conflict(dir.path())) };
@@ -105,8 +118,11 @@ impl Restored {
         Ok(())
     }
 
+    /// Reads the members from etcd's write-ahead log. Returns `None` unless `logs` is exactly one
+    /// file that only a restore has written.
     fn read(database: PathBuf, logs: &[PathBuf]) -> Option<Self> {
-        let ([log], mut bytes) = (logs, Vec::new()) else { return None };
+        let [log] = logs else { return None };
+        let mut bytes = Vec::new();
         File::open(log).ok()?.take(LOG_BYTES_MAX).read_to_end(&mut bytes).ok()?;
         let file = fs::metadata(&database).ok()?;
         let stamp = format!("{} bytes, written at {}\n", file.len(), file.mtime());

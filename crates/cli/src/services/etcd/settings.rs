@@ -11,21 +11,25 @@ use crate::output::exit::Failure;
 
 const MIB: u64 = 1 << 20;
 
-/// The highest `keys.history_minutes`: ten years. The history then ends only by size.
+/// The maximum of `keys.history_minutes`: ten years. In practice only its size then limits the
+/// history.
 const FOR_EVER: u64 = 5_256_000;
 
 /// The highest `etcd.history_revisions`.
 const REVISIONS_MAX: u64 = 1_000_000_000_000;
 
-/// Settings in the order in which they are set. Those without a value are left out.
+/// A YAML configuration under construction. Settings keep their insertion order, and a setting
+/// whose value is `None` is left out.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Document(Mapping);
 
 impl Document {
+    /// Sets a top-level setting.
     pub(super) fn top(&mut self, key: &str, value: impl Serialize) {
         self.0.extend(entry(key, value));
     }
 
+    /// Sets `section.key`, and creates the section if necessary.
     pub(super) fn set(&mut self, section: &str, key: &str, value: impl Serialize) {
         let Some((key, value)) = entry(key, value) else { return };
         let section = self.0.entry(section.into()).or_insert_with(|| Mapping::new().into());
@@ -63,7 +67,7 @@ pub(super) fn translate(
     }
     let heartbeat = within(flags, "heartbeat-interval", 1..=60_000)?;
     let timeout = within(flags, "election-timeout", 2..=600_000)?;
-    // As long as etcd lets a call wait for slow disks.
+    // Match etcd's request timeout, which allows for slow disks: 5 s plus two election timeouts.
     document.set("client", "timeout_ms", 5000 + 2 * timeout.unwrap_or(1000));
     if heartbeat.or(timeout).is_some() {
         let (heartbeat, timeout) = (heartbeat.unwrap_or(100), timeout.unwrap_or(1000));
@@ -95,10 +99,11 @@ fn translate_sizes(
     document.set("txn", "answer_bytes", 64 * MIB);
     let write = within(flags, "max-request-bytes", 1..=32 * MIB)?;
     document.set("etcd", "write_bytes", write);
-    // A write must fit into a request in JSON, that into a message, and that into a segment.
+    // Each limit must contain the previous one: a write fits into a JSON request (base64 adds a
+    // third), the request into a frame, and the frame into a journal segment.
     let request = (write.unwrap_or(0) / 3 * 4).next_multiple_of(MIB) + MIB;
     let frame = Some(request + MIB).filter(|bytes| *bytes > 16 * MIB);
-    // The values of earlier starts must still fit.
+    // Never lower the frame size: values that were written under earlier flags must still fit.
     let frame = frame.max(dir.frame_bytes());
     document.set("limits", "request_bytes", Some(request).filter(|bytes| *bytes > 8 * MIB));
     document.set("limits", "frame_bytes_max", frame);
@@ -137,7 +142,8 @@ fn translate_history(flags: &mut Flags, document: &mut Document) -> Result<(), F
             document.set("etcd", "history_revisions", within(flags, RETENTION, 1..=REVISIONS_MAX)?);
             FOR_EVER
         }
-        // etcd takes the nanoseconds for revisions, and so never compacts.
+        // In this mode etcd reads a duration's nanoseconds as a number of revisions, and so never
+        // compacts.
         "revision" => {
             flags.warn(format!("--{RETENTION} is ignored: the mode `revision` needs a number"));
             FOR_EVER
@@ -148,7 +154,7 @@ fn translate_history(flags: &mut Flags, document: &mut Document) -> Result<(), F
     Ok(())
 }
 
-/// How long a login lasts, if a flag limits that.
+/// Returns the lifetime of a login token in seconds, or `None` if no flag sets it.
 fn login_s(flags: &mut Flags) -> Result<Option<u64>, Failure> {
     let options = flags.list("auth-token");
     match options.first() {
@@ -166,7 +172,7 @@ fn login_s(flags: &mut Flags) -> Result<Option<u64>, Failure> {
     }
 }
 
-/// The number of a flag, or the nearest one that paxosd takes.
+/// Returns the value of a numeric flag, clamped to `range`. Warns if clamping changes the value.
 fn within(
     flags: &mut Flags,
     name: &str,

@@ -1,30 +1,34 @@
-//! What happens to each flag of etcd 3.4 to 3.6.
+//! Lists the flags of etcd 3.4 to 3.6, and whether paxosd translates, ignores or refuses each.
 
 use self::Fate::{Ignored, Refused, Restricts, Translated};
 
+/// How paxosd handles a flag of etcd.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fate {
+    /// The flag is translated into a setting.
     Translated,
-    /// Translated too. It restricts access, so it must never go unused.
+    /// The flag is translated, and it restricts access. So it is an error if the flag would have no
+    /// effect.
     Restricts,
-    /// With the reason.
+    /// The flag is ignored with a warning that gives this reason.
     Ignored(&'static str),
-    /// With what to do instead.
+    /// The flag prevents the start. The text tells the user what to do instead.
     Refused(&'static str),
 }
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Flag {
-    /// Without dashes and `experimental-` before it.
+    /// The name without the leading dashes and without the prefix `experimental-`.
     pub(super) name: &'static str,
-    /// Whether it is true or false, and needs no value.
+    /// Whether the flag is boolean, and so needs no value.
     pub(super) is_switch: bool,
-    /// The value that asks for what paxosd does anyway.
+    /// A value that only requests what paxosd does anyway. It causes no warning or error.
     pub(super) neutral: &'static str,
     pub(super) fate: Fate,
 }
 
-/// A name is followed by `?` if it is a switch, and by `=` and its neutral value if it has one.
+/// The names of all flags, separated by spaces. `name?` marks a boolean flag, and `name=value`
+/// gives the flag's neutral value.
 const TABLE: &[(Fate, &str)] = &[
     (
         Translated,

@@ -1,4 +1,4 @@
-//! Tests of the translation, which start nothing.
+//! Tests the translation of etcd's flags, without starting any node.
 
 use std::fs;
 
@@ -154,8 +154,8 @@ fn the_manual_says_what_happens_to_each_flag() {
     assert_same(PAGE, &in_code, &in_table);
 }
 
-/// The configuration and the warnings for a `line` of flags and variables. A directory that it
-/// names is written as at a start.
+/// Returns the configuration and the warnings for a `line` of flags and variables. If the line has
+/// `--data-dir`, that directory is written as in a real start.
 fn translated(line: &str) -> Result<(Config, String), Failure> {
     let (variables, words): (Vec<_>, Vec<_>) =
         line.split_whitespace().map(str::to_owned).partition(|word| word.starts_with("ETCD_"));
@@ -167,7 +167,7 @@ fn translated(line: &str) -> Result<(Config, String), Failure> {
     let text = translate(&mut flags, &members, &dir)?;
     if flags.text("data-dir").is_some() {
         let _lock = dir.lock()?;
-        dir.store(&members, &mut flags, (&text, &Env::new()))?;
+        dir.store(&members, &mut flags, &text, &Env::new())?;
     }
     Ok((Config::parse(String::new(), text, &Env::new())?, flags.warnings.join("\n")))
 }

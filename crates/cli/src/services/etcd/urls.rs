@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, TcpListener};
 use super::Flags;
 use crate::output::exit::Failure;
 
-/// The flags of one group mean the same port. The first one listens there.
+/// Groups of flags that refer to the same port. The first flag of each group has the listen URLs.
 const GROUPS: [&[&str]; 4] = [
     &["listen-peer-urls", "initial-advertise-peer-urls", "initial-cluster"],
     &["listen-client-urls", "advertise-client-urls"],
@@ -13,14 +13,15 @@ const GROUPS: [&[&str]; 4] = [
     &["listen-metrics-urls"],
 ];
 
-/// Replaces port 0 with one that is free now.
+/// Replaces port 0 in the flags with a port that is currently free.
 pub(super) fn pick_ports(flags: &mut Flags) -> Result<(), Failure> {
-    let is_open = |url: &&str| url.ends_with(":0") && !url.starts_with("unix");
+    let has_port_zero = |url: &&str| url.ends_with(":0") && !url.starts_with("unix");
     let failed = |error| Failure::io("find a free port", &error);
-    // They stay open meanwhile, so that no port is picked twice.
+    // Keep the listeners open until the end, so that no port is picked twice.
     let mut picked = Vec::new();
     for group in GROUPS {
-        let Some(first) = group.first().filter(|it| flags.list(it).iter().any(is_open)) else {
+        let Some(first) = group.first().filter(|it| flags.list(it).iter().any(has_port_zero))
+        else {
             continue;
         };
         if *first == "listen-peer-urls" && flags.list("initial-cluster").len() > 1 {
@@ -30,7 +31,8 @@ pub(super) fn pick_ports(flags: &mut Flags) -> Result<(), Failure> {
         let port = listener.local_addr().map_err(failed)?.port();
         picked.push(listener);
         for name in group {
-            let with_port = |url: &str| match url.strip_suffix(":0").filter(|_| is_open(&url)) {
+            let with_port = |url: &str| match url.strip_suffix(":0").filter(|_| has_port_zero(&url))
+            {
                 Some(rest) => format!("{rest}:{port}"),
                 None => url.to_owned(),
             };
@@ -44,7 +46,7 @@ pub(super) fn pick_ports(flags: &mut Flags) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Takes the Unix sockets out of the URLs for callers, and returns the paths to listen at.
+/// Removes the Unix sockets from the client URL flags, and returns the socket paths to listen on.
 pub(super) fn take_sockets(flags: &mut Flags) -> Vec<String> {
     let mut take = |name| {
         let mut urls = flags.list(name);

@@ -1,5 +1,5 @@
-//! Asks a running cluster to let this machine in, before any of its nodes starts. The other side
-//! is in `node::machines::joins`.
+//! Requests admission to a running cluster for this machine, before any of its nodes starts. The
+//! members handle the request in `node::machines::joins`.
 
 mod ports;
 
@@ -32,13 +32,13 @@ use crate::output::exit::{Exit, Failure};
 use crate::process::wait_for;
 use crate::services::token;
 
-/// The pause between two rounds of questions, and between the questions to two peers.
+/// The pause between two rounds of join requests, and between the requests to two peers.
 const PAUSE: Duration = Duration::from_millis(300);
 
-/// How long a peer may be silent while another one says that there is no table.
+/// Once one peer has responded, how long a round waits for each further response.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
-/// How long the peers may say that the machine was not added. They may not have heard of it yet.
+/// How long refusals are retried. The peers may not have learned yet that this machine was added.
 const REFUSED_MAX: Duration = Duration::from_secs(5);
 
 const ASKS: &str = "it asks the other members";
@@ -51,37 +51,46 @@ const NOT_ADDED: &str = "the members do not know this machine yet";
 const AUTO_TLS: &str = "with --peer-auto-tls, copy node.key from the data directory of a member, \
                         and start again";
 
-/// A machine that asks for its place in the table.
+/// A machine that requests its entry in the cluster's table of machines.
 pub(crate) struct Joining<'a> {
     pub(crate) config: &'a Config,
     pub(crate) own: &'a MachineConfig,
-    /// Whether it can only be the machine with the number of `own`.
+    /// Whether this machine must get the entry with the number of `own`. If false, the cluster
+    /// assigns the number.
     pub(crate) has_number: bool,
     pub(crate) peers: Vec<PeerAddress>,
 }
 
-/// What the peers have said in one round, the most important last.
+/// The outcome of a join request. The variants are in ascending order of `weight`, and the highest
+/// one decides a round.
 enum Verdict {
+    /// The peer gave no usable response, for this reason.
     Silent(String),
+    /// The peer belongs to another cluster, or its entry for this machine does not match.
     OtherCluster,
+    /// The peer has no table of machines.
     NoTable,
+    /// The peer's table does not list this machine.
     NotAdded,
+    /// The peer cannot admit this machine at the moment, for this reason.
     NotNow(String),
+    /// The peer at this address has admitted this machine, and sent this table.
     Welcome(Box<Roster>, Address),
 }
 
 impl Joining<'_> {
-    /// Waits until a member answers for certain. If its table has this machine, sets `told`.
-    pub(crate) fn join(mut self, told: &mut Option<Roster>) -> Result<Peers, Failure> {
+    /// Repeats the join request until a member gives a definite response, or SIGTERM or SIGINT
+    /// arrives. If the member's table lists this machine, stores that table in `received_table`.
+    pub(crate) fn join(mut self, received_table: &mut Option<Roster>) -> Result<Peers, Failure> {
         let listed = self.config.lines().into_iter().flatten().map(|it| it.address);
         self.peers.extend(listed.filter(|it| !self.peers.contains(it)).collect::<Vec<_>>());
         wait_for(async {
-            // The first process of a container gets no signal that it does not ask for.
+            // PID 1 of a container receives only the signals for which it has installed a handler.
             let [terminate, interrupt] = [SignalKind::terminate(), SignalKind::interrupt()]
                 .map(|kind| signal(kind).map_err(|it| Failure::io("watch for signals", &it)));
             let (mut terminate, mut interrupt) = (terminate?, interrupt?);
             tokio::select! {
-                joined = Box::pin(self.insist()) => return joined.map(|it| it.into_fact(told)),
+                joined = Box::pin(self.insist()) => return joined.map(|it| it.into_fact(received_table)),
                 _ = terminate.recv() => {}
                 _ = interrupt.recv() => {}
             }
@@ -89,46 +98,59 @@ impl Joining<'_> {
         })
     }
 
-    /// Asks once. A machine with data starts in any case, because the quorum may need it.
-    pub(crate) fn try_once(self, told: &mut Option<Roster>) -> Peers {
+    /// Sends a single round of join requests. This is for a machine with data, which must start
+    /// regardless of the result, because the quorum may need it.
+    pub(crate) fn try_once(self, received_table: &mut Option<Roster>) -> Peers {
         let asked = wait_for(async {
             let request = self.listen(&watch::Sender::new(ASKS.to_owned())).await?;
             Ok(timeout(REFUSED_MAX, self.ask_all(&request)).await)
         });
-        if let Ok(Ok(Ok(verdict))) = asked { verdict.into_fact(told) } else { Peers::Silent }
+        if let Ok(Ok(Ok(verdict))) = asked {
+            verdict.into_fact(received_table)
+        } else {
+            Peers::Silent
+        }
     }
 
+    /// Repeats rounds of join requests until the outcome is definite, and reports the reason for
+    /// the wait.
     async fn insist(&self) -> Result<Verdict, Failure> {
         let reason = watch::Sender::new(ASKS.to_owned());
         let request = self.listen(&reason).await?;
-        let (mut told_at, mut refused_at, mut lacked_table) = (None::<Instant>, None, false);
+        let mut last_reported_at = None::<Instant>;
+        let mut first_refused_at = None;
+        let mut lacked_table = false;
         loop {
             let verdict = self.ask_all(&request).await?;
             let lacks_table = matches!(verdict, Verdict::NoTable);
-            let is_news = lacks_table && !lacked_table;
+            let is_newly_without_table = lacks_table && !lacked_table;
             lacked_table = lacks_table;
             let mut may_lag =
-                || refused_at.get_or_insert_with(Instant::now).elapsed() < REFUSED_MAX;
+                || first_refused_at.get_or_insert_with(Instant::now).elapsed() < REFUSED_MAX;
             let why = match verdict {
                 Verdict::Welcome(_, ref peer) => {
                     return self.check_key(peer).await.map(|()| verdict);
                 }
-                // A call has added it, so either that peer lags, or the cluster was restored.
+                // This machine was added to a table. So either the peer lags behind, or the cluster
+                // was restored.
                 Verdict::NoTable if self.has_number && may_lag() => NO_TABLE.to_owned(),
                 Verdict::NotAdded | Verdict::OtherCluster if may_lag() => NOT_ADDED.to_owned(),
                 Verdict::NoTable | Verdict::NotAdded | Verdict::OtherCluster => return Ok(verdict),
                 Verdict::Silent(why) | Verdict::NotNow(why) => why,
             };
-            if is_news || told_at.is_none_or(|at| at.elapsed() > CALL_TIMEOUT) {
+            if is_newly_without_table
+                || last_reported_at.is_none_or(|at| at.elapsed() > CALL_TIMEOUT)
+            {
                 output::complain(&format!("waiting to join the cluster: {why}"));
-                told_at = Some(Instant::now());
+                last_reported_at = Some(Instant::now());
             }
             reason.send_replace(why);
             sleep(PAUSE).await;
         }
     }
 
-    /// Serves the ports for as long as this runtime lives. They tell callers the `reason`.
+    /// Opens the ports of this machine, and returns the join request to send. The ports are served
+    /// until the runtime is dropped, and report `reason` to callers.
     async fn listen(&self, reason: &watch::Sender<String>) -> Result<JoinRequest, Failure> {
         let Self { config, own, has_number, .. } = *self;
         let line = own.line().ok_or_else(|| {
@@ -137,7 +159,7 @@ impl Joining<'_> {
         let key_file = Some(&config.api.node_key_file).filter(|it| !has_number && !it.is_empty());
         let secret = token::secret();
         let callback = Callback { secret: secret.clone(), key_file: key_file.map(PathBuf::from) };
-        ports::serve((config, own, &self.access()?), callback, reason).await?;
+        ports::serve(config, own, &self.access()?, callback, reason).await?;
         let name =
             if has_number { line.member_name.clone() } else { Some(line.etcd_name().to_owned()) };
         Ok(JoinRequest {
@@ -161,8 +183,8 @@ impl Joining<'_> {
             self.ask(tls.clone(), dialled(peer), request).await
         });
         let mut asked: FuturesUnordered<_> = asked.collect();
-        let (mut best, mut wait) =
-            (Verdict::Silent("it knows no other member".to_owned()), Duration::MAX);
+        let mut best = Verdict::Silent("it knows no other member".to_owned());
+        let mut wait = Duration::MAX;
         while let Ok(Some(verdict)) = timeout(wait, asked.next()).await {
             best = std::cmp::max_by_key(best, verdict, Verdict::weight);
             match best {
@@ -178,13 +200,14 @@ impl Joining<'_> {
     }
 
     async fn ask(&self, tls: Tls, peer: Address, request: &JoinRequest) -> Verdict {
-        let (path, body) = (format!("/proposer{PATH}"), json!(request).to_string());
+        let path = format!("/proposer{PATH}");
+        let body = json!(request).to_string();
         let mut post = Request::new(body.into());
         *post.method_mut() = Method::POST;
         post.headers_mut().insert(CONTENT_TYPE, paxosd_http::body::JSON);
         let reply = match anonymous_client(tls).exchange(&peer, &path, post, 3 * CALL_TIMEOUT).await
         {
-            // It runs an older version.
+            // The peer runs an older version, which has no route for joins.
             Ok(reply) if reply.status == StatusCode::NOT_FOUND => return Verdict::NoTable,
             Ok(reply) => reply,
             Err(fault) if fault.is_certificate && !self.has_number => {
@@ -201,13 +224,15 @@ impl Joining<'_> {
             Ok(JoinResponse::NotAdded) => Verdict::NotAdded,
             Ok(JoinResponse::NotNow(why)) => Verdict::NotNow(format!("{peer} says: {why}")),
             Err(_) => Verdict::Silent(match reason(&reply.body) {
-                // Its reason may quote that of this machine.
+                // Do not quote the peer's reason: it may in turn quote the reason of this machine.
                 Some(why) if why.contains(WAITS_BECAUSE) => format!("{peer} waits too"),
                 why => format!("{peer} says: {}", why.unwrap_or(reply.status.to_string())),
             }),
         }
     }
 
+    /// Builds the local member table from a peer's response, which assigns this machine `number`.
+    /// Returns `None` if that entry does not match this machine.
     fn roster(&self, epoch: &TableEpoch, number: u64) -> Option<Roster> {
         let own = epoch.table().numbered(number)?.machine.clone();
         if !self.has_number {
@@ -219,7 +244,8 @@ impl Joining<'_> {
         Roster::new(epoch.epoch().clone(), own, &self.config.lines()?).filter(|_| fits)
     }
 
-    /// A member that has lost its disk does not get the key again.
+    /// Fails if `peer` refuses this machine's key of the nodes. The cluster sends the key only
+    /// once, so a member that has lost its disk does not get it again.
     async fn check_key(&self, peer: &Address) -> Result<(), Failure> {
         if self.has_number || !self.config.tls.ca_file.is_empty() {
             return Ok(());
@@ -242,7 +268,8 @@ impl Joining<'_> {
         Ok(())
     }
 
-    /// Reads the files again, because a key may have arrived.
+    /// Loads the credentials from their files. They are not cached, because the cluster may have
+    /// delivered a key in the meantime.
     fn access(&self) -> Result<Access, Failure> {
         let found = access::read(self.config, self.config.named(&self.own.node_name(Role::Client)));
         found.map(Access::new).map_err(|why| Failure::new(Exit::Error, why))
@@ -250,13 +277,15 @@ impl Joining<'_> {
 }
 
 impl Verdict {
-    fn into_fact(self, told: &mut Option<Roster>) -> Peers {
+    /// Converts this outcome into the input of the core's `Start::decide`. A table that came with
+    /// the outcome is stored in `received_table`.
+    fn into_fact(self, received_table: &mut Option<Roster>) -> Peers {
         match self {
             Self::Silent(_) => Peers::Silent,
             Self::NoTable => Peers::NoTable,
             Self::OtherCluster | Self::NotAdded | Self::NotNow(_) => Peers::NotListed,
             Self::Welcome(roster, _) => {
-                *told = Some(*roster);
+                *received_table = Some(*roster);
                 Peers::Listed
             }
         }

@@ -1,5 +1,6 @@
-//! Serves the ports of a machine that waits to join: it answers probes, and the member that calls
-//! back. Without an answer to its liveness probe, Kubernetes would kill it while it waits.
+//! Serves the ports of a machine that is waiting to join. It responds to health probes, and to the
+//! member that calls back to verify this machine's address. Without a response to its liveness
+//! probe, Kubernetes would kill the waiting process.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -34,8 +35,9 @@ const LIMITS: ServerLimits = ServerLimits {
     drain_timeout: Duration::ZERO,
 };
 
-/// Answers the member that calls back.
+/// Handles the call with which a member verifies that the join request came from this address.
 pub(super) struct Callback {
+    /// The random secret in this machine's join request.
     pub(super) secret: String,
     /// Where to store the nodes' key, if the cluster sends it.
     pub(super) key_file: Option<PathBuf>,
@@ -45,13 +47,15 @@ struct Port {
     tls: Tls,
     /// Why the machine still waits.
     reason: watch::Receiver<String>,
-    /// Only the peer port has it.
+    /// The handler for the member's call back. It is set only on the peer port.
     callback: Option<Arc<Callback>>,
 }
 
-/// Serves all ports of `own` for as long as this runtime lives.
+/// Serves all ports of the machine `own` until the runtime is dropped.
 pub(super) async fn serve(
-    (config, own, access): (&Config, &MachineConfig, &Access),
+    config: &Config,
+    own: &MachineConfig,
+    access: &Access,
     callback: Callback,
     reason: &watch::Sender<String>,
 ) -> anyhow::Result<()> {
@@ -63,8 +67,9 @@ pub(super) async fn serve(
         ("api", caller_port, &own.listen_urls, None),
         ("monitor", own.monitor_port, &own.monitor_listen_urls, None),
     ] {
-        let usual = |port| Url { is_https: config.callers_encrypt(), host: host.to_owned(), port };
-        for url in Url::all_in(listed).chain(port.filter(|_| listed.is_empty()).map(usual)) {
+        let default_url =
+            |port| Url { is_https: config.callers_encrypt(), host: host.to_owned(), port };
+        for url in Url::all_in(listed).chain(port.filter(|_| listed.is_empty()).map(default_url)) {
             let tls = match (config.callers.separate && callback.is_none(), url.is_https) {
                 (false, _) => access.tls(),
                 (true, true) => access.callers_tls.clone(),
@@ -92,24 +97,31 @@ async fn bind(url: Url) -> Result<Listener, paxosd_http::BindError> {
 
 impl Port {
     fn serve(self, listener: Listener) {
-        let ends = (CancellationToken::new(), TaskTracker::new());
-        tokio::spawn(paxosd_http::serve_fairly(listener, || LIMITS, Arc::new(self), None, ends));
+        let shutdown = (CancellationToken::new(), TaskTracker::new());
+        tokio::spawn(paxosd_http::serve_fairly(
+            listener,
+            || LIMITS,
+            Arc::new(self),
+            None,
+            shutdown,
+        ));
     }
 
-    /// As a running node without a quorum answers. etcd's options leave the quorum out.
+    /// Responds to a health check like a running node without a quorum. With etcd's options that
+    /// exclude the quorum from the check, the machine is healthy.
     fn health(&self, query: Query<'_>) -> Response<Body> {
-        let is_well = query.get("serializable") == Some("true")
+        let is_healthy = query.get("serializable") == Some("true")
             || query.get("exclude") == Some("linearizable_read");
-        let (status, word) = if is_well {
+        let (status, word) = if is_healthy {
             (StatusCode::OK, "healthy")
         } else {
             (StatusCode::SERVICE_UNAVAILABLE, "unhealthy")
         };
         let checks = [json!({ "name": "quorum", "ok": false, "detail": self.detail() })];
-        let checks = if is_well { &[] } else { &checks[..] };
+        let checks = if is_healthy { &[] } else { &checks[..] };
         json_answer(
             status,
-            &json!({ "status": word, "health": is_well.to_string(), "checks": checks }),
+            &json!({ "status": word, "health": is_healthy.to_string(), "checks": checks }),
         )
     }
 
@@ -124,7 +136,7 @@ impl Service for Port {
             // A probe may name a role, as in `/learner/livez`.
             (path, _) if path.ends_with("/livez") => Ok(json_answer(StatusCode::OK, &json!({}))),
             ("/health" | "/readyz", _) => Ok(self.health(Query::of(request.uri()))),
-            // No node runs yet, so it has none.
+            // No node runs yet, so there are no metrics.
             ("/metrics", _) => Ok(Response::new(Body::empty())),
             (CHECK_PATH, Some(callback)) => callback.answer(&mut request).await,
             _ => Err(Problem::unavailable(WAITS, Duration::from_secs(1))
@@ -148,7 +160,8 @@ impl Callback {
         Ok(json_answer(StatusCode::OK, &proof(&self.secret)))
     }
 
-    /// The key is on disk before the response leaves, because the cluster sends it only once.
+    /// Stores the key of the nodes that the member delivers. The key must be on disk before the
+    /// response is sent, because the cluster sends it only once.
     async fn take_key(&self, request: &mut Request<Incoming>) -> Result<(), Problem> {
         let limit = BodyLimit {
             name: "the limit of this call",

@@ -17,7 +17,8 @@ use crate::output;
 use crate::output::exit::{Exit, Failure};
 use crate::services::backup_file::unusable;
 
-/// Whether `file` begins like a database of etcd. A pipe is not read, because that would use it up.
+/// Whether `file` is a regular file that begins like a database of etcd. A pipe is not inspected,
+/// because reading would consume its data.
 pub(crate) fn is_snapshot(file: &Path) -> bool {
     let mut head = Vec::new();
     file.is_file()
@@ -25,11 +26,12 @@ pub(crate) fn is_snapshot(file: &Path) -> bool {
         && paxosd_etcd::is_database(&head)
 }
 
-/// Gives the `founder` the keys and leases in `file`.
+/// Restores the keys and leases in the snapshot `file` into the directory of `founder`, and prints
+/// a summary.
 pub(crate) fn restore(file: &Path, founder: &Founder) -> Result<(), Failure> {
     let config = &founder.config;
     need(config, FormatVersion::JUMPS, "a cluster that begins with a snapshot of etcd")?;
-    // A large file takes long to read.
+    // Check the target first, because a large file takes long to read.
     founder.check(Index::ZERO)?;
     let store = read(file, founder, &mut |text| output::complain(&format!("warning: {text}")))?;
     let max_bytes = store.usage().total_bytes_max;
@@ -47,7 +49,8 @@ pub(crate) fn restore(file: &Path, founder: &Founder) -> Result<(), Failure> {
     output::line("etcd's users and roles are not taken over, because api.users is not set.")
 }
 
-/// The same for the start of a member, which prints nothing. `warn` gets what belongs in the log.
+/// Like `restore`, but prints nothing, for use while a member starts. Warnings are passed to
+/// `warn`.
 pub(crate) fn import(
     file: &Path,
     founder: &Founder,
@@ -66,7 +69,8 @@ fn read(file: &Path, founder: &Founder, warn: &mut dyn FnMut(String)) -> Result<
     if !saved.has_checksum() {
         warn(format!("{} has no checksum, so damage may go unnoticed", file.display()));
     }
-    // After a jump of the revisions, nobody could read the history.
+    // Import the history only if the revisions are kept. Otherwise they jump ahead, and all earlier
+    // revisions are compacted anyway.
     let has_history = founder.continuation.keeps_revisions;
     let mut store = match adopt(file, &mut saved, config, has_history) {
         Err(failure) if has_history => {
@@ -76,7 +80,8 @@ fn read(file: &Path, founder: &Founder, warn: &mut dyn FnMut(String)) -> Result<
         }
         adopted => adopted?,
     };
-    // No node before format version 8 takes a file with `api.users`.
+    // `api.users` implies that all nodes support format version 8, because older nodes refuse that
+    // setting.
     if config.api.users && config.cluster.format_max >= u64::from(FormatVersion::OWN_IDS.get()) {
         store.begin_with_own_id();
     }
@@ -92,7 +97,8 @@ fn read(file: &Path, founder: &Founder, warn: &mut dyn FnMut(String)) -> Result<
     store.with_users(users).map_err(|error| failure(file, &error).hint(hint))
 }
 
-/// Refuses `what` if the configuration does not allow the `format`.
+/// Fails if `cluster.format_max` is below `format`. `what` names the feature that needs this format
+/// version.
 fn need(config: &Config, format: FormatVersion, what: &str) -> Result<(), Failure> {
     if config.cluster.format_max >= u64::from(format.get()) {
         return Ok(());
@@ -101,6 +107,8 @@ fn need(config: &Config, format: FormatVersion, what: &str) -> Result<(), Failur
         .hint("remove cluster.format_max"))
 }
 
+/// Builds a store from the leases and keys in `saved`, with their earlier versions if `has_history`
+/// is set.
 fn adopt(
     file: &Path,
     saved: &mut Saved<File>,
@@ -130,13 +138,15 @@ fn adopt(
     adoption.finish(NamedQuota { max_bytes: config.keys.max_bytes, history_ms }).map_err(refused)
 }
 
-/// A key that no request can contain may not fit into a message to another learner either.
+/// Fails if a key and its value exceed the request limit `bytes_max`. Such an entry might not fit
+/// into a message to another learner either.
 fn check_length(file: &Path, key: &KeyValue, bytes_max: usize) -> Result<(), Failure> {
     let bytes = key.key.len() + key.value.len();
     if bytes <= bytes_max {
         return Ok(());
     }
-    let (file, name) = (file.display(), key.key.escape_ascii());
+    let file = file.display();
+    let name = key.key.escape_ascii();
     let message = format!("{file} cannot be restored: its key \"{name}\" has {bytes} bytes");
     Err(Failure::new(Exit::Refused, message)
         .hint(format!("raise limits.request_bytes, which is {bytes_max}")))

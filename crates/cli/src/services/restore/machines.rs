@@ -1,4 +1,4 @@
-//! Compares the configuration of a restore with the newest members that the data knows.
+//! Compares the configuration of a restored cluster with the newest members in the saved data.
 
 use paxosd_config::Config;
 use paxosd_core::backup::archive::is_drill;
@@ -7,12 +7,14 @@ use paxosd_core::types::{AcceptorId, Epoch, Role};
 
 use crate::output::printable;
 
-/// Each member has flags of its own, and the data does not tell whether the token is a new one.
+/// The note for every restore with etcd's flags. These conditions cannot be checked: each member
+/// has its own flags, and the data does not show whether the token is new.
 pub(crate) const FLAGS: &str = "note: all members need the same --initial-cluster, and a new
   --initial-cluster-token. The old token brings back the nodes' first key.
   Flags from `paxosd init --restore` have both.";
 
-/// A warning if the machines, or their secrets, may be those of an earlier day.
+/// Returns a warning if the machines or the secrets in `config` may be out of date. `has_flags` is
+/// true if `config` was generated from etcd's flags.
 pub(super) fn warning(config: &Config, has_flags: bool, epoch: &Epoch) -> Option<String> {
     other_machines(config, has_flags, epoch).or_else(|| has_flags.then(|| FLAGS.to_owned()))
 }
@@ -44,16 +46,17 @@ fn other_machines(config: &Config, has_flags: bool, epoch: &Epoch) -> Option<Str
     ))
 }
 
-/// How the `listed` machines differ. If all have other addresses, somebody has meant that.
+/// Describes how the `listed` machines differ from the `saved` ones, or returns `None` if they
+/// match. If all addresses have changed, the move is taken to be intentional and is not reported.
 fn differences(saved: &[&Machine], listed: &[Machine]) -> Option<String> {
     let line = |of: &Machine| listed.iter().find(|it| it.etcd_name() == of.etcd_name());
     let has_stayed = |it: &Machine| line(it).map(|line| line.address.is(&it.address));
     let with = |wanted| saved.iter().copied().filter(move |it| has_stayed(it) == wanted);
-    let is_more = |it: &&Machine| saved.iter().all(|old| old.etcd_name() != it.etcd_name());
+    let is_added = |it: &&Machine| saved.iter().all(|old| old.etcd_name() != it.etcd_name());
     let moved = with(Some(false)).filter(|_| with(Some(true)).next().is_some());
     let parts: [(_, Vec<_>); 3] = [
         ("lacks", with(None).map(Machine::etcd_name).collect()),
-        ("also lists", listed.iter().filter(is_more).map(Machine::etcd_name).collect()),
+        ("also lists", listed.iter().filter(is_added).map(Machine::etcd_name).collect()),
         ("has another address for", moved.map(Machine::etcd_name).collect()),
     ];
     let parts = parts.iter().filter(|(_, names)| !names.is_empty());
@@ -61,7 +64,8 @@ fn differences(saved: &[&Machine], listed: &[Machine]) -> Option<String> {
     (!parts.is_empty()).then(|| parts.join("; it "))
 }
 
-/// Without a table, the data has only the ids of its members.
+/// Returns a warning if the acceptors of `config` and `epoch` differ. This is the fallback for data
+/// without a table of machines, which has only the ids of its members.
 fn other_acceptors(config: &Config, epoch: &Epoch) -> Option<String> {
     let listed = || config.nodes.iter().filter(|it| it.role == Role::Acceptor);
     let more = listed().filter(|it| !epoch.acceptors.contains_key(&AcceptorId(it.id)));

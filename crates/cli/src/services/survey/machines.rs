@@ -10,8 +10,8 @@ use crate::output::{Cell, NOTHING, Table, Tone, printable};
 /// How many machines are healthy, in words. `None` if the configuration has no machines.
 pub(crate) fn health(cluster: &Cluster) -> Option<String> {
     let is_healthy = |it: &&Machine| nodes_of(cluster, it).iter().all(|node| node.healthy);
-    let (healthy, all) =
-        (cluster.machines.iter().filter(is_healthy).count(), cluster.machines.len());
+    let healthy = cluster.machines.iter().filter(is_healthy).count();
+    let all = cluster.machines.len();
     (all > 0).then(|| format!("{healthy} of {all} machines healthy"))
 }
 
@@ -30,7 +30,8 @@ pub(crate) fn table(cluster: &Cluster, colour: bool, width: Option<usize>) -> St
     }
     let is_alone = |node: &&Node| cluster.machines.iter().all(|it| !it.nodes.contains(&node.name));
     for node in cluster.nodes.iter().filter(is_alone) {
-        let (name, state) = (printable(&node.name), Cell::new(printable(&node.state), tone(node)));
+        let name = printable(&node.name);
+        let state = Cell::new(printable(&node.state), tone(node));
         table.row([name.into_owned().into(), address(Some(node)), state, Cell::number(node.slot)]);
     }
     table.render(colour, width) + &below_table(cluster, width)
@@ -45,15 +46,17 @@ fn address(node: Option<&Node>) -> Cell {
     printable(address.map_or(NOTHING, |(_, address)| address)).into_owned().into()
 }
 
-/// The state of a machine. If only some of its `nodes` have a problem, it names them.
+/// Returns the state of a machine as a table cell. If only some of its `nodes` have a problem, the
+/// cell names those nodes.
 fn state(nodes: &[&Node]) -> Cell {
     if nodes.iter().all(|node| SILENT.contains(&&*node.state)) {
         return Cell::new("down", Tone::Bad);
     }
-    let ill = nodes.iter().filter(|node| !node.healthy);
-    let ill: Vec<String> = ill.map(|node| format!("{} {}", node.name, node.state)).collect();
-    if !ill.is_empty() {
-        Cell::new(printable(&ill.join(", ")), Tone::Bad)
+    let unhealthy = nodes.iter().filter(|node| !node.healthy);
+    let unhealthy: Vec<String> =
+        unhealthy.map(|node| format!("{} {}", node.name, node.state)).collect();
+    if !unhealthy.is_empty() {
+        Cell::new(printable(&unhealthy.join(", ")), Tone::Bad)
     } else if nodes.iter().any(|node| node.state == "leader") {
         Cell::new("leader", Tone::Good)
     } else {

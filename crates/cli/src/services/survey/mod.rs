@@ -20,14 +20,17 @@ use crate::output::{Cell, NOTHING, Table, Tone, printable, wrapped};
 /// The states of a node that does not answer.
 pub(crate) const SILENT: [&str; 2] = ["down", "no answer"];
 
-/// The state of the cluster. One node answers for all. If it misses other nodes, or says that
-/// nothing can be written, the network between them may be cut; then this process asks all nodes
-/// itself.
+/// Returns the state of the cluster.
+///
+/// Normally one node reports on all nodes. If that node cannot reach some others, or reports that
+/// writes are impossible, the network may be partitioned. In that case this process queries every
+/// node itself.
 ///
 /// Fails if the nodes refuse the caller, because then nothing is known about the cluster.
 pub(crate) async fn state_of(nodes: &Nodes, env: &Env) -> Result<Cluster, Failure> {
     let mut cluster = told_or_seen(nodes, env).await?;
-    // Nodes whose links stand look up no names.
+    // Nodes with established links do no DNS lookups, so add the slow lookups that this process has
+    // seen.
     if !has(&cluster, Kind::HostUnresolved) {
         cluster.findings.extend(paxosd_survey::own_slow_lookups());
         cluster.findings.sort_by_key(|finding| finding.severity);
@@ -35,79 +38,92 @@ pub(crate) async fn state_of(nodes: &Nodes, env: &Env) -> Result<Cluster, Failur
     Ok(cluster)
 }
 
+/// Returns a node's report, or the result of querying all nodes directly if that is more accurate.
 async fn told_or_seen(nodes: &Nodes, env: &Env) -> Result<Cluster, Failure> {
-    let (told, mut plan) = match &nodes.source {
+    let (reported, mut plan) = match &nodes.source {
         FoundIn::File(config) => {
-            let (told, mut plan) = (told(nodes, config, env).await?, plan_of(config, env));
-            match told {
-                // The file may lag behind the log.
-                Some(told) if told.machines_in_log => {
-                    plan.nodes.retain(|target| told.nodes.iter().any(|it| it.name == target.name));
+            let reported = request_report(nodes, config, env).await?;
+            let mut plan = plan_of(config, env);
+            match reported {
+                // The table of machines in the log is authoritative, and the file may be out of
+                // date.
+                Some(reported) if reported.machines_in_log => {
+                    plan.nodes
+                        .retain(|target| reported.nodes.iter().any(|it| it.name == target.name));
                     plan.machines.clear();
-                    (Some(told), plan)
+                    (Some(reported), plan)
                 }
-                // The file is newer than that of the nodes. Those that it removes may still lead.
-                Some(told) if !lists(&told, config) => {
-                    if config.nodes.iter().any(|node| has_node(&told, node)) {
-                        add_joined(&mut plan, &told);
+                // The user's file is newer than the nodes' configuration. Also query the nodes that
+                // it no longer lists, because one of them may still be the leader.
+                Some(reported) if !lists(&reported, config) => {
+                    if config.nodes.iter().any(|node| has_node(&reported, node)) {
+                        add_joined(&mut plan, &reported);
                     }
                     (None, plan)
                 }
-                told => (told, plan),
+                reported => (reported, plan),
             }
         }
         FoundIn::Report(report) => (Some((**report).clone()), plan_for(nodes, &report.cluster)),
         FoundIn::Gossip(cluster) => (None, plan_for(nodes, cluster)),
     };
-    let Some(mut told) = told else {
+    let Some(mut reported) = reported else {
         return Ok(Surveyor::new(nodes.client.clone()).look(&plan).await);
     };
     if plan.machines.is_empty() {
-        plan.machines.clone_from(&told.machines);
+        plan.machines.clone_from(&reported.machines);
     }
-    // An older node counts the nodes of its file instead of the members.
-    let is_old = told.asked.is_some() && told.learners.is_none();
+    // An older version counts the nodes in its configuration file instead of the current members.
+    let is_old = reported.asked.is_some() && reported.learners.is_none();
     let is_silent = |node: &Node| SILENT.contains(&&*node.state) && !node.api.is_empty();
-    if told.can_write && !is_old && !told.nodes.iter().any(is_silent) {
-        told.findings.extend(closed_entrance(&nodes.client, &plan).await);
-        return Ok(told);
+    if reported.can_write && !is_old && !reported.nodes.iter().any(is_silent) {
+        reported.findings.extend(closed_entrance(&nodes.client, &plan).await);
+        return Ok(reported);
     }
-    add_joined(&mut plan, &told);
-    let mut seen = Surveyor::new(nodes.client.clone()).look(&plan).await;
-    if !is_better(&seen, &told, is_old) {
-        return Ok(told);
+    add_joined(&mut plan, &reported);
+    let mut observed = Surveyor::new(nodes.client.clone()).look(&plan).await;
+    if !is_better(&observed, &reported, is_old) {
+        return Ok(reported);
     }
-    // Only a node knows what happened in the last minutes, and how large journals may be.
+    // Keep these findings from the report: only a node knows the events of the last minutes, and
+    // the size limit of the journals.
     for kind in [Kind::Restarts, Kind::LeaderChanges, Kind::JournalsFilling] {
-        if !has(&seen, kind) {
-            seen.findings.extend(told.findings.iter().filter(|it| it.kind == kind.word()).cloned());
+        if !has(&observed, kind) {
+            observed
+                .findings
+                .extend(reported.findings.iter().filter(|it| it.kind == kind.word()).cloned());
         }
     }
-    seen.findings.sort_by_key(|finding| finding.severity);
-    Ok(Cluster { rates: told.rates, ..seen })
+    observed.findings.sort_by_key(|finding| finding.severity);
+    Ok(Cluster { rates: reported.rates, ..observed })
 }
 
-/// Whether what this process has `seen` is closer to the truth than what a node has `told`.
-fn is_better(seen: &Cluster, told: &Cluster, is_old: bool) -> bool {
-    let answers = |it: &Cluster| it.nodes.iter().filter(|it| !SILENT.contains(&&*it.state)).count();
+/// Whether the state that this process has `observed` is more accurate than the state that a node
+/// has `reported`. `is_old` is true if that node runs an older version.
+fn is_better(observed: &Cluster, reported: &Cluster, is_old: bool) -> bool {
+    let responding =
+        |it: &Cluster| it.nodes.iter().filter(|it| !SILENT.contains(&&*it.state)).count();
     let rank = |cluster: &Cluster| (cluster.can_choose(), cluster.healthy());
-    // If the nodes miss one that answers here, all is not well.
-    let hides = told.can_write
-        && answers(seen) > answers(told)
-        && seen.findings.iter().all(|finding| finding.severity == Severity::Info);
-    // Without a file, this process does not know when the journals are full.
-    let is_blind = has(told, Kind::JournalsFull) && !has(seen, Kind::JournalsFull);
-    let knows_more = rank(seen) > rank(told) || is_old && answers(seen) >= answers(told);
-    knows_more && !hides && !is_blind
+    // If the cluster cannot reach a node that responds to this process, a result without warnings
+    // would hide that problem.
+    let hides_partition = reported.can_write
+        && responding(observed) > responding(reported)
+        && observed.findings.iter().all(|finding| finding.severity == Severity::Info);
+    // Without a configuration file, this process cannot tell whether the journals are full.
+    let misses_full_journals =
+        has(reported, Kind::JournalsFull) && !has(observed, Kind::JournalsFull);
+    let knows_more =
+        rank(observed) > rank(reported) || is_old && responding(observed) >= responding(reported);
+    knows_more && !hides_partition && !misses_full_journals
 }
 
 fn has(cluster: &Cluster, kind: Kind) -> bool {
     cluster.findings.iter().any(|finding| finding.kind == kind.word())
 }
 
-/// Adds the nodes that `told` knows and `plan` does not, such as those that joined by gossip.
-fn add_joined(plan: &mut Plan, told: &Cluster) {
-    for node in &told.nodes {
+/// Adds to `plan` the nodes that only `reported` lists, such as those that joined by gossip.
+fn add_joined(plan: &mut Plan, reported: &Cluster) {
+    for node in &reported.nodes {
         let (Ok(id), Ok(api)) = (NodeId::new(node.id.into()), node.api.parse()) else { continue };
         if plan.nodes.iter().all(|target| target.id != id) {
             plan.nodes.push(Target { votes: false, ..target(id, &node.name, node.role, &api) });
@@ -115,7 +131,7 @@ fn add_joined(plan: &mut Plan, told: &Cluster) {
     }
 }
 
-/// A node of which only the API port is known.
+/// Returns the survey target for a node of which only the API port is known.
 fn target(id: NodeId, name: &str, role: Role, api: &Endpoint) -> Target {
     Target {
         id,
@@ -131,7 +147,7 @@ fn target(id: NodeId, name: &str, role: Role, api: &Endpoint) -> Target {
     }
 }
 
-/// Asks all nodes of `config`.
+/// Queries all nodes of `config` directly, and returns the state of the cluster.
 pub(crate) async fn survey(client: &HttpClient, config: &Config, env: &Env) -> Cluster {
     Surveyor::new(client.clone()).look(&plan_of(config, env)).await
 }
@@ -144,7 +160,7 @@ fn plan_of(config: &Config, env: &Env) -> Plan {
     plan
 }
 
-/// The plan for nodes that were found by a URL.
+/// Returns the survey plan for nodes that were discovered from a URL.
 fn plan_for(nodes: &Nodes, cluster: &str) -> Plan {
     let nodes = nodes.all.iter().map(|it| target(it.id, &it.name, it.role, &it.api)).collect();
     Plan { cluster: cluster.to_owned(), at: rfc3339(unix_ms()), nodes, ..Plan::default() }
@@ -155,15 +171,19 @@ pub(crate) fn unix_ms() -> u64 {
     u64::try_from(now.unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Asks one node after another until one answers for the whole cluster. Nodes of older versions
-/// cannot do that; `None` if there are no others.
-async fn told(nodes: &Nodes, config: &Config, env: &Env) -> Result<Option<Cluster>, Failure> {
+/// Requests a report on the whole cluster from one node after another. Returns `None` if no node
+/// sends one; older versions cannot.
+async fn request_report(
+    nodes: &Nodes,
+    config: &Config,
+    env: &Env,
+) -> Result<Option<Cluster>, Failure> {
     // If this process runs beside a node, such as in its container, that node is asked first.
     let beside = nodes.all.iter().filter(|node| variable(env, "PAXOSD_NAME") == Some(&node.name));
     let roles = [Role::Client, Role::Learner, Role::Proposer, Role::Acceptor];
     let others = roles.into_iter().flat_map(|role| nodes.with_role(role));
     let monitors = beside.chain(others).map(|node| node.monitor.clone()).collect();
-    // A removed machine may still answer.
+    // A removed machine may still respond, so keep trying until a report is current.
     let is_enough =
         |it: &Cluster| if it.machines_in_log { it.can_write } else { lists(it, config) };
     let mut answers = Answers::collect(&nodes.client, monitors, is_enough).await;
@@ -183,7 +203,8 @@ async fn told(nodes: &Nodes, config: &Config, env: &Env) -> Result<Option<Cluste
     Ok(Some(cluster))
 }
 
-/// Whether `cluster` has all nodes of the user's file. If not, the file is about other nodes.
+/// Whether `cluster` contains all nodes of `config`. If not, the report does not cover the user's
+/// file.
 fn lists(cluster: &Cluster, config: &Config) -> bool {
     !cluster.nodes.is_empty() && config.nodes.iter().all(|node| has_node(cluster, node))
 }
@@ -192,7 +213,8 @@ fn has_node(cluster: &Cluster, node: &NodeConfig) -> bool {
     cluster.nodes.iter().any(|it| it.id == node.id.get() && it.name == node.name)
 }
 
-/// Fails if the cluster cannot take writes, and says what to do. The headline says what is missing.
+/// Fails, with advice, if the cluster cannot accept writes. The message does not name the cause,
+/// because `headline` shows it.
 pub(crate) fn check_writes(cluster: &Cluster) -> Result<(), Failure> {
     if cluster.can_choose() {
         return Ok(());
@@ -218,7 +240,7 @@ pub(crate) fn all_down(cluster: &Cluster) -> Failure {
     }
 }
 
-/// Writes a sentence as a hint: it begins with a small letter and has no full stop.
+/// Converts a sentence to the style of a hint: a lowercase first letter and no full stop.
 fn as_hint(advice: &str) -> String {
     let mut letters = advice.strip_suffix('.').unwrap_or(advice).chars();
     let first = letters.next().map(|letter| letter.to_ascii_lowercase());
@@ -237,9 +259,10 @@ pub(crate) fn headline(cluster: &Cluster, colour: bool) -> String {
     };
     let votes = &cluster.quorum;
     let tone = if votes.have >= votes.need { Tone::Plain } else { Tone::Bad };
-    let (have, of) = (votes.have, votes.have + votes.missing.len());
+    let have = votes.have;
+    let total = votes.have + votes.missing.len();
     let votes =
-        tone.paint(&format!("{have} of {of} acceptors vote, {} needed", votes.need), colour);
+        tone.paint(&format!("{have} of {total} acceptors vote, {} needed", votes.need), colour);
     let health = machines::health(cluster).unwrap_or_else(|| {
         format!("{} of {} nodes healthy", cluster.healthy(), cluster.nodes.len())
     });
@@ -263,10 +286,11 @@ pub(crate) fn strangers(cluster: &Cluster) -> Option<String> {
     (!lines.is_empty()).then(|| format!("{lines}{advice}"))
 }
 
-/// The findings that the table does not show, each in a line with what to do.
+/// Returns a line with advice for each finding that the table does not already show.
 pub(crate) fn remarks(cluster: &Cluster) -> impl Iterator<Item = String> {
     let shown = [Kind::NodeUnhealthy, Kind::OtherCluster].map(Kind::word);
-    // If nothing can be written, the last line has the advice for the worst finding.
+    // If writes are impossible, omit the advice for the worst finding here: `check_writes` prints
+    // it last.
     let is_hint = |at: usize| at == 0 && !cluster.can_choose();
     let findings = cluster.findings.iter().enumerate();
     let findings = findings.filter(move |(_, finding)| !shown.contains(&finding.kind.as_str()));
@@ -277,7 +301,7 @@ pub(crate) fn remarks(cluster: &Cluster) -> impl Iterator<Item = String> {
     })
 }
 
-/// What a finding of this severity is called, and its colour.
+/// Returns the label and the colour for a finding of this severity.
 pub(crate) const fn word(severity: Severity) -> (&'static str, Tone) {
     match severity {
         Severity::Error => ("Error", Tone::Bad),
@@ -318,7 +342,8 @@ pub(crate) fn table(cluster: &Cluster, colour: bool, width: Option<usize>) -> St
     table.render(colour, width) + &below_table(cluster, width)
 }
 
-/// What follows a table of nodes or machines, after an empty line. It may be nothing.
+/// Returns the notes that follow a table of nodes or machines, after an empty line. The result may
+/// be empty.
 pub(crate) fn below_table(cluster: &Cluster, width: Option<usize>) -> String {
     let mut reasons = String::new();
     for node in &cluster.nodes {
@@ -345,7 +370,7 @@ pub(crate) fn below_table(cluster: &Cluster, width: Option<usize>) -> String {
     format!("{gap}{reasons}")
 }
 
-/// How many disks have a write at least.
+/// Returns a sentence with the minimum number of disks that store each write.
 fn copies(cluster: &Cluster) -> Option<String> {
     let learners = cluster.learners.as_ref().filter(|_| cluster.epoch.is_some())?;
     let [acceptors, learners] = [&cluster.quorum, learners]
