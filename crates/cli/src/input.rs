@@ -42,7 +42,7 @@ impl Lines {
         let line = self.line;
         let encoding = match self.encoding {
             Some(encoding) => encoding,
-            None => self.begin(&mut bytes)?,
+            None => self.detect_encoding(&mut bytes)?,
         };
         // A line that is too long was not read to its end; `as_text` refuses it.
         let is_long = u64::try_from(bytes.len()).is_ok_and(|length| length > INPUT_BYTES_MAX);
@@ -68,7 +68,7 @@ impl Lines {
     }
 
     /// Finds the encoding from the first line, and removes the byte order mark.
-    fn begin(&mut self, bytes: &mut Vec<u8>) -> Result<Encoding, Failure> {
+    fn detect_encoding(&mut self, bytes: &mut Vec<u8>) -> Result<Encoding, Failure> {
         let (encoding, mark) = Encoding::marked(bytes).unwrap_or((Encoding::Utf8, 0));
         self.encoding = Some(encoding);
         drop(bytes.drain(..mark));

@@ -87,12 +87,12 @@ mod tests {
     }
 
     #[test]
-    fn the_definition_is_sound() {
+    fn the_definition_is_valid() {
         Cli::definition().debug_assert();
     }
 
     #[test]
-    fn every_verb_shows_an_example_and_the_exit_codes() {
+    fn every_subcommand_shows_an_example_and_the_exit_codes() {
         let mut command = Cli::definition();
         for subcommand in command.get_subcommands_mut() {
             let name = subcommand.get_name().to_owned();
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn dev_takes_its_directory_before_and_after_an_order() {
+    fn dev_takes_its_directory_before_and_after_a_subcommand() {
         for args in [&["dev", "--data", "d", "kill", "a"][..], &["dev", "kill", "a", "--data", "d"]]
         {
             let CliSubcommand::Dev(dev) = parse(args).unwrap() else { panic!("not dev") };
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_at_all_gets_the_help() {
+    fn an_empty_command_line_prints_the_help() {
         let error = parse(&[]).unwrap_err();
         assert_eq!(error.exit_code(), 2);
         assert!(error.to_string().contains("Usage: paxosd"), "{error}");

@@ -3,10 +3,10 @@
 use clap::error::{ContextKind, ContextValue, Error, ErrorKind};
 
 /// A table of words that users often try, each group with the tip to show for it.
-type Words = &'static [(&'static [&'static str], &'static str)];
+type TipTable = &'static [(&'static [&'static str], &'static str)];
 
 /// Tips for an unknown top-level subcommand.
-const SUBCOMMANDS: Words = &[
+const SUBCOMMANDS: TipTable = &[
     (
         &["write", "put", "add", "append", "set", "propose"],
         "`paxosd send VALUE` appends to the list, and `paxosd keys put KEY VALUE` writes a key",
@@ -37,7 +37,7 @@ const SUBCOMMANDS: Words = &[
 ];
 
 /// Tips for an unknown subcommand of `paxosd keys`.
-const KEYS: Words = &[
+const KEYS: TipTable = &[
     (
         &["set", "write", "add", "create", "update", "send", "append"],
         "`paxosd keys put KEY VALUE` writes a key",
@@ -52,7 +52,7 @@ const KEYS: Words = &[
 ];
 
 /// Tips for an unknown subcommand of `paxosd leases`.
-const LEASES: Words = &[
+const LEASES: TipTable = &[
     (&["create", "add", "new", "put", "set"], "`paxosd leases grant 30` creates a lease of 30 s"),
     (&["ls"], "`paxosd leases list` prints the leases"),
     (&["get", "info", "timetolive", "ttl"], "`paxosd leases show 4711` prints a lease"),

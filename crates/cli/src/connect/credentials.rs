@@ -59,7 +59,11 @@ pub(crate) fn trusted(config: Option<&Config>, env: &Env) -> Result<Tls, Failure
     let file = |name, content| Some(NamedFile::new(name, variable(env, name)?, Some(content)));
     let own = (file(PAXOSD_CERT_FILE, Content::Certificates), file(PAXOSD_KEY_FILE, Content::Key));
     let found = found.map(|cas| {
-        own.0.is_none().then(|| as_machine(config?, &cas, env)).flatten().unwrap_or(cas)
+        own.0
+            .is_none()
+            .then(|| with_machine_certificate(config?, &cas, env))
+            .flatten()
+            .unwrap_or(cas)
     });
     let tls = Tls::default();
     // In a node's container, connect to that node at the address where it listens.
@@ -85,7 +89,11 @@ pub(crate) fn trusted(config: Option<&Config>, env: &Env) -> Result<Tls, Failure
 /// Returns `trusted` with the certificate of one of the machines in `config`, if this user may read
 /// its private key and has no token. A cluster from `paxosd init` needs this, because it has no key
 /// of the nodes.
-fn as_machine(config: &Config, trusted: &Certificates, env: &Env) -> Option<Arc<Certificates>> {
+fn with_machine_certificate(
+    config: &Config,
+    trusted: &Certificates,
+    env: &Env,
+) -> Option<Arc<Certificates>> {
     let has_token = [PAXOSD_TOKEN, PAXOSD_TOKEN_FILE].iter().any(|it| variable(env, it).is_some());
     config.machines.iter().filter(|_| !has_token).find_map(|machine| {
         let [chain, key] = [&config.tls.certificate_file, &config.tls.key_file]

@@ -23,8 +23,8 @@ use paxosd_config::{Config, Env};
 use paxosd_core::types::Role;
 
 use crate::args::{GatewayArgs, OverviewArgs};
-use crate::connect::client::{await_names, client_of, http_client};
-use crate::connect::config::{check_ca, cluster, endpoint_of, told_cluster, told_urls};
+use crate::connect::client::{client_of, http_client, resolve_hosts};
+use crate::connect::config::{check_ca, cluster, endpoint_of, expected_cluster, told_urls};
 use crate::connect::nodes::{FoundIn, Nodes};
 use crate::endpoint::Endpoint;
 use crate::output::exit::{Exit, Failure};
@@ -69,7 +69,7 @@ pub(crate) async fn find_gateways(
 ) -> Result<Gateways, Failure> {
     let Some(name) = &args.node else {
         let (endpoints, config) = clients(args, env)?;
-        await_names(&endpoints).await;
+        resolve_hosts(&endpoints).await;
         return Ok(Gateways { endpoints, role: Role::Client, config });
     };
     let nodes = Nodes::find(&args.urls, args.config.as_deref(), env).await?;
@@ -82,7 +82,7 @@ pub(crate) async fn find_gateways(
         return Err(Failure::new(Exit::Usage, message));
     }
     let endpoints = vec![node.api.clone()];
-    await_names(&endpoints).await;
+    resolve_hosts(&endpoints).await;
     let config = match nodes.source {
         FoundIn::File(config) => Some(*config),
         FoundIn::Report(_) | FoundIn::Gossip(_) => None,
@@ -97,7 +97,7 @@ fn clients(args: &GatewayArgs, env: &Env) -> Result<(Vec<Endpoint>, Option<Confi
         return Ok((urls, None));
     }
     let config = cluster(args.config.as_deref(), env)?;
-    let cluster = told_cluster(&config, args.config.as_deref(), env);
+    let cluster = expected_cluster(&config, args.config.as_deref(), env);
     let api_of = |node| endpoint_of(node, config.api_entrance(node), env).of(cluster.clone());
     let clients: Vec<Endpoint> = config.with_role(Role::Client).map(api_of).collect();
     if clients.is_empty() {

@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_of_somebody_else_does_not_drive_the_terminal() {
+    fn untrusted_text_cannot_control_the_terminal() {
         for (text, shown) in [
             ("größer ✓ 語", "größer ✓ 語"),
             ("\x1b[2J\u{7}", "\\u001b[2J\\u0007"),

@@ -6,7 +6,7 @@ use chrono::{
 };
 
 /// The error message for a time that cannot be parsed.
-const FORMS: &str = "write a time such as 14:05, 'yesterday 14:05:30', '10m ago', \
+const FORMAT_HELP: &str = "write a time such as 14:05, 'yesterday 14:05:30', '10m ago', \
                      '2026-12-29 14:05' or 2026-12-29T14:05:00Z; a zone is UTC or like -03:00";
 
 /// The zone abbreviations that `date` prints, with their usual offsets. CST and IST are left out
@@ -33,26 +33,26 @@ const ZONES: [(&str, &str); 16] = [
 /// Parses `text` into Unix time in milliseconds. A time without a zone is local time.
 pub(crate) fn parse(text: &str) -> Result<u64, &'static str> {
     let moment = parse_at(&text.trim().to_lowercase(), &Local::now())?;
-    u64::try_from(moment.timestamp_millis()).map_err(|_| FORMS)
+    u64::try_from(moment.timestamp_millis()).map_err(|_| FORMAT_HELP)
 }
 
 /// Formats the Unix time `at_ms` in the local zone, with milliseconds and the offset. [`parse`]
 /// reads the result back exactly.
 pub(crate) fn exact(at_ms: u64) -> String {
-    written(at_ms, "%F %T%.3f %:z")
+    format_local(at_ms, "%F %T%.3f %:z")
 }
 
 /// Formats the Unix time `at_ms` in the local zone, in whole seconds and without the offset.
 pub(crate) fn short(at_ms: u64) -> String {
-    written(at_ms, "%F %T")
+    format_local(at_ms, "%F %T")
 }
 
 /// Formats the offset that the local zone has at the Unix time `at_ms`, such as `+01:00`.
 pub(crate) fn zone(at_ms: u64) -> String {
-    written(at_ms, "%:z")
+    format_local(at_ms, "%:z")
 }
 
-fn written(at_ms: u64, format: &str) -> String {
+fn format_local(at_ms: u64, format: &str) -> String {
     let moment = i64::try_from(at_ms).ok().and_then(DateTime::from_timestamp_millis);
     moment.unwrap_or_default().with_timezone(&Local).format(format).to_string()
 }
@@ -61,7 +61,7 @@ fn parse_at(text: &str, now: &DateTime<impl TimeZone>) -> Result<DateTime<Utc>, 
     if let Some(ago) = text.strip_suffix("ago") {
         let ago =
             humantime::parse_duration(ago.trim()).ok().and_then(|it| TimeDelta::from_std(it).ok());
-        return ago.and_then(|ago| now.to_utc().checked_sub_signed(ago)).ok_or(FORMS);
+        return ago.and_then(|ago| now.to_utc().checked_sub_signed(ago)).ok_or(FORMAT_HELP);
     }
     // Unix time must have ten digits. A shorter number is more likely a mistyped time or date.
     let seconds = text.trim_start_matches('@');
@@ -70,24 +70,26 @@ fn parse_at(text: &str, now: &DateTime<impl TimeZone>) -> Result<DateTime<Utc>, 
     {
         return Ok(moment.to_utc());
     }
-    let text = &*with_numbers(text, now.date_naive()).ok_or(FORMS)?;
+    let text = &*normalize(text, now.date_naive()).ok_or(FORMAT_HELP)?;
     if let Some(text) = ["z", "utc", "gmt"].iter().find_map(|name| text.strip_suffix(name)) {
-        return in_zone(text, &now.to_utc());
+        return parse_in_zone(text, &now.to_utc());
     }
     // A minus before the first colon belongs to the date.
     let sign = text.rfind(['+', '-']).filter(|at| text.find(':').is_some_and(|colon| colon < *at));
-    let Some((text, offset)) = sign.map(|at| text.split_at(at)) else { return in_zone(text, now) };
+    let Some((text, offset)) = sign.map(|at| text.split_at(at)) else {
+        return parse_in_zone(text, now);
+    };
     let minutes = if offset.len() == "+00".len() { ":00" } else { "" };
     let zone = format!("{offset}{minutes}").parse::<FixedOffset>().ok();
-    in_zone(
+    parse_in_zone(
         text,
-        &now.with_timezone(&zone.filter(|_| offset.len() <= "+00:00".len()).ok_or(FORMS)?),
+        &now.with_timezone(&zone.filter(|_| offset.len() <= "+00:00".len()).ok_or(FORMAT_HELP)?),
     )
 }
 
 /// Normalises `text`: drops weekdays, replaces the names of months and zones by numbers, and moves
 /// the date to the front. A date without a year means its most recent occurrence.
-fn with_numbers(text: &str, today: NaiveDate) -> Option<String> {
+fn normalize(text: &str, today: NaiveDate) -> Option<String> {
     let mut month = None;
     let mut numbers = Vec::new();
     let mut rest = Vec::new();
@@ -122,7 +124,7 @@ fn with_numbers(text: &str, today: NaiveDate) -> Option<String> {
 
 /// Parses `text`, which has no zone, in the zone of `now`. A time without a date means its most
 /// recent occurrence.
-fn in_zone(text: &str, now: &DateTime<impl TimeZone>) -> Result<DateTime<Utc>, &'static str> {
+fn parse_in_zone(text: &str, now: &DateTime<impl TimeZone>) -> Result<DateTime<Utc>, &'static str> {
     let today = now.date_naive();
     let yesterday = now.date_naive() - Days::new(1);
     let named = [("today", today), ("yesterday", yesterday)];
@@ -131,8 +133,9 @@ fn in_zone(text: &str, now: &DateTime<impl TimeZone>) -> Result<DateTime<Utc>, &
     let time = rest.unwrap_or(text).trim().trim_start_matches('t');
     let formats = ["%T%.f", "%R", "%I:%M %p", "%I:%M:%S %p"];
     let parsed = formats.iter().find_map(|format| NaiveTime::parse_from_str(time, format).ok());
-    let time =
-        parsed.or((time.is_empty() && day.is_some()).then_some(NaiveTime::MIN)).ok_or(FORMS)?;
+    let time = parsed
+        .or((time.is_empty() && day.is_some()).then_some(NaiveTime::MIN))
+        .ok_or(FORMAT_HELP)?;
     let day = day.unwrap_or(if time > now.time() { yesterday } else { today });
     let moment = now.timezone().from_local_datetime(&day.and_time(time)).single();
     Ok(moment.ok_or("the clocks were changed at that time; add a zone, such as +01:00")?.to_utc())

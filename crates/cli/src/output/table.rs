@@ -15,7 +15,7 @@ const PADDED_WIDTH_MAX: usize = 512;
 pub(crate) const NOTHING: &str = "-";
 
 /// Marks the end of a text that was cut.
-const CUT: char = '…';
+const ELLIPSIS: char = '…';
 
 /// One field of a table.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -80,23 +80,27 @@ impl<const COLUMNS: usize> Table<COLUMNS> {
             *width = (*width).min(longest);
         }
         let widths = match width {
-            Some(width) => self.kept(widths, width),
+            Some(width) => self.choose_columns(widths, width),
             None => widths.map(Some),
         };
         let lines: Vec<String> =
-            self.rows.iter().map(|row| laid_out(row, &widths, colour)).collect();
+            self.rows.iter().map(|row| render_row(row, &widths, colour)).collect();
         lines.join("\n")
     }
 
     /// Whether no row has a value in the column with this index.
-    fn is_empty(&self, column: usize) -> bool {
+    fn is_column_empty(&self, column: usize) -> bool {
         let mut cells = self.rows.iter().skip(1).filter_map(|row| row.get(column));
         cells.all(|cell| cell.text == NOTHING)
     }
 
     /// Chooses the columns that fit into `width_max`, lowest rank first. Returns the width of each
     /// chosen column, and `None` for the others.
-    fn kept(&self, widths: [usize; COLUMNS], width_max: usize) -> [Option<usize>; COLUMNS] {
+    fn choose_columns(
+        &self,
+        widths: [usize; COLUMNS],
+        width_max: usize,
+    ) -> [Option<usize>; COLUMNS] {
         let mut columns: Vec<(u8, usize, usize)> = self
             .ranks
             .iter()
@@ -108,7 +112,7 @@ impl<const COLUMNS: usize> Table<COLUMNS> {
         let mut kept = [None; COLUMNS];
         let mut used = 0;
         for (rank, index, width) in columns {
-            if rank > 0 && self.is_empty(index) {
+            if rank > 0 && self.is_column_empty(index) {
                 continue;
             }
             let needed = if used == 0 { width } else { width + GAP.len() };
@@ -124,7 +128,7 @@ impl<const COLUMNS: usize> Table<COLUMNS> {
     }
 }
 
-fn laid_out(row: &[Cell], widths: &[Option<usize>], colour: bool) -> String {
+fn render_row(row: &[Cell], widths: &[Option<usize>], colour: bool) -> String {
     let mut line = String::new();
     let mut spaces = 0;
     for (cell, width) in row.iter().zip(widths) {
@@ -144,7 +148,7 @@ fn cut(text: &str, width: usize) -> Cow<'_, str> {
     if text.chars().count() <= width {
         return Cow::Borrowed(text);
     }
-    Cow::Owned(text.chars().take(width.saturating_sub(1)).chain([CUT]).collect())
+    Cow::Owned(text.chars().take(width.saturating_sub(1)).chain([ELLIPSIS]).collect())
 }
 
 #[cfg(test)]

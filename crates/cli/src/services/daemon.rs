@@ -20,7 +20,7 @@ use crate::services::start;
 const LOG_TARGET: &str = "paxosd_cli::daemon";
 
 /// How long the process may spend printing a fatal error before it is forced to exit.
-const LAST_WORDS_TIMEOUT: Duration = Duration::from_secs(2);
+const ERROR_OUTPUT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs the nodes that `args` select, until a signal stops them. `warnings` are logged first.
 pub(crate) fn run(args: &RunArgs, env: &Env, warnings: &[String]) -> Result<(), Failure> {
@@ -30,7 +30,7 @@ pub(crate) fn run(args: &RunArgs, env: &Env, warnings: &[String]) -> Result<(), 
     let huge_pages = HugePages::put_off();
     let file = config_file(args.config.as_deref(), env);
     let config = Config::load(&file, env)?;
-    let nodes = chosen(args, file, &config, env).map_err(|errors| {
+    let nodes = selected_nodes(args, file, &config, env).map_err(|errors| {
         Failure::from(errors).hint("`paxosd dev` runs all nodes on this machine")
     })?;
     let config = config.for_process(&nodes.iter().map(|(node, _)| node).collect::<Vec<_>>())?;
@@ -48,14 +48,14 @@ pub(crate) fn run(args: &RunArgs, env: &Env, warnings: &[String]) -> Result<(), 
     drop(last_lines);
     outcome.map_err(|error| {
         let failure = Failure::from(error);
-        end_soon(failure.exit);
+        force_exit_after_timeout(failure.exit);
         failure
     })
 }
 
 /// Returns the nodes that `args` select. Each comes with the `Origin` by which the node finds its
 /// own entry when the file is reloaded.
-fn chosen(
+fn selected_nodes(
     args: &RunArgs,
     file: PathBuf,
     config: &Config,
@@ -85,9 +85,9 @@ fn chosen(
 /// Starts a thread that terminates the process with `exit` after a short delay. Normally the
 /// process exits before that. But printing the error can block forever if standard error is a pipe
 /// that is not being read.
-fn end_soon(exit: Exit) {
+fn force_exit_after_timeout(exit: Exit) {
     let end = move || {
-        thread::sleep(LAST_WORDS_TIMEOUT);
+        thread::sleep(ERROR_OUTPUT_TIMEOUT);
         #[expect(clippy::exit, reason = "the main thread may hang for ever")]
         std::process::exit(exit.code().into());
     };

@@ -35,7 +35,7 @@ pub(crate) async fn call(
     call: MemberCall,
     timeout: Duration,
 ) -> Result<TableEpoch, CallFailure> {
-    let proposer = connected(client, proposers).await?;
+    let proposer = first_connected_proposer(client, proposers).await?;
     let path = proposer.path(&format!("{PATH}?timeout_ms={}", timeout.as_millis().max(1)));
     let body = json!(CallRequest { call, has_begun: None }).to_string();
     let reply =
@@ -76,7 +76,7 @@ pub(crate) async fn call(
 /// The client library's failover is not used here. The call goes to a single proposer and is never
 /// resent, so that `call` can tell whether the change may have been applied. Only this probe moves
 /// on to the next proposer.
-async fn connected<'e>(
+async fn first_connected_proposer<'e>(
     client: &HttpClient,
     proposers: &'e [Endpoint],
 ) -> Result<&'e Endpoint, CallFailure> {

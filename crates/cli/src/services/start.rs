@@ -64,7 +64,7 @@ pub(crate) fn prepare(config: &Config, own: &MachineConfig) -> Result<(), Failur
     let query_peers = || {
         Joining { config, own, has_number: true, peers: peers.clone() }.join(&mut received_table)
     };
-    match decide((directory, order), query_peers)? {
+    match decide(directory, order, query_peers)? {
         Start::Resume => Ok(()),
         Start::Refuse(StartRefusal::NotListed) => {
             Err(Failure::new(Exit::Refused, format!("the cluster does not list {}", own.name))

@@ -10,7 +10,7 @@ use uuid::Uuid;
 use crate::output::exit::{Exit, Failure};
 
 /// The comment at the top of a new token file.
-const HEAD: &str = "\
+const FILE_HEADER: &str = "\
 # Who may call the nodes of the cluster. The setting api.tokens_file names this file, and running
 # nodes follow it. `paxosd token` adds an entry; remove one, and its token is worth nothing.
 #
@@ -40,7 +40,7 @@ pub(crate) fn add(file: &Path, line: &str) -> Result<(), Failure> {
         Failure::new(Exit::Refused, format!("{}: {error}", file.display()))
     };
     Tokens::parse(&old).map_err(|error| refuse(&error))?;
-    let head = if old.is_empty() { HEAD } else { "" };
+    let head = if old.is_empty() { FILE_HEADER } else { "" };
     let gap = if old.is_empty() || old.ends_with('\n') { "" } else { "\n" };
     let new = format!("{head}{gap}{line}");
     Tokens::parse(&format!("{old}{new}")).map_err(|error| refuse(&error))?;
@@ -66,7 +66,7 @@ mod tests {
         let file = dir.path().join("tokens.yaml");
         add(&file, &Tokens::line("one", "1", &[Right::Read])).unwrap();
         let text = fs::read_to_string(&file).unwrap();
-        assert!(text.starts_with(HEAD), "{text}");
+        assert!(text.starts_with(FILE_HEADER), "{text}");
         // Simulate a manual edit that leaves no final newline.
         fs::write(&file, format!("{text}# mine")).unwrap();
         add(&file, &Tokens::line("two", "2", &[Right::Write])).unwrap();

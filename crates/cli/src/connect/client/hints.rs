@@ -12,7 +12,7 @@ pub(crate) const KEY: &str = "--key";
 
 /// Maps the name of an HTTP parameter in a hint to its option. If one name contains another, the
 /// longer one comes first.
-const NAMES: [(&str, &str); 4] = [
+const OPTION_BY_HTTP_NAME: [(&str, &str); 4] = [
     ("?consistency=stale", STALE),
     ("consistency=stale", STALE),
     ("timeout_ms", TIMEOUT),
@@ -73,7 +73,7 @@ fn options_in(hint: &str) -> impl Iterator<Item = (&'static str, &'static str)> 
         let mut before = hint.split(name).take(hint.matches(name).count());
         before.any(|text| !text.ends_with(['.', '_']))
     };
-    NAMES.into_iter().filter(move |(name, _)| is_named(*name))
+    OPTION_BY_HTTP_NAME.into_iter().filter(move |(name, _)| is_named(*name))
 }
 
 #[cfg(test)]

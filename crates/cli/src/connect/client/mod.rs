@@ -18,13 +18,13 @@ use paxosd_http::{ClientLimits, HttpClient, Tls, sse};
 
 use self::transport::Node;
 pub(crate) use self::transport::why;
-use crate::connect::config::told_cluster;
+use crate::connect::config::expected_cluster;
 use crate::connect::credentials::{bearer, trusted};
 use crate::endpoint::Endpoint;
 use crate::output::exit::Failure;
 
 /// The maximum size of a response in bytes: enough for ten thousand values of 25 KiB.
-const ANSWER_BYTES_MAX: usize = 256 << 20;
+const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
 /// How long a node may take to open a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -50,7 +50,7 @@ pub(crate) fn anonymous_client(tls: Tls) -> HttpClient {
         connect_timeout: CONNECT_TIMEOUT,
         idle_timeout: Duration::from_secs(5),
         idle_per_node_max: 2,
-        answer_bytes_max: ANSWER_BYTES_MAX,
+        answer_bytes_max: RESPONSE_BYTES_MAX,
     };
     HttpClient::with_tls(&limits, tls)
 }
@@ -69,13 +69,13 @@ pub(crate) fn http_client_of(
     env: &Env,
 ) -> Result<HttpClient, Failure> {
     let client = http_client(Some(config), env)?;
-    let cluster = told_cluster(config, flag, env);
+    let cluster = expected_cluster(config, flag, env);
     Ok(cluster.map_or(client.clone(), |cluster| client.within(cluster)))
 }
 
 /// Waits for the host names of `endpoints` to resolve, so that a slow name server does not use up
 /// the timeout of the first call.
-pub(super) async fn await_names(endpoints: &[Endpoint]) {
+pub(super) async fn resolve_hosts(endpoints: &[Endpoint]) {
     let hosts: Vec<&str> = endpoints.iter().map(|it| it.address.host.as_str()).collect();
     RESOLVER.await_any(&hosts).await;
 }

@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_without_an_answer_is_named_with_the_reason() {
+    fn a_node_without_a_response_is_named_with_the_reason() {
         let to = Address::new("127.0.0.1", 6001);
         let cause = "client error (Connect): tcp connect error: Connection refused (os error 111)";
         let error = ClientError::NotSent { to, cause: cause.to_owned() };

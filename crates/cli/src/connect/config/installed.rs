@@ -15,7 +15,7 @@ const EXAMPLE_HOSTS: [&str; 3] = ["machine1", "machine2", "machine3"];
 
 /// Returns the installed file, if a command without options should use its cluster. In the
 /// project's directory, and where a `paxosd dev` is running, the local cluster takes precedence.
-pub(super) fn of_cluster() -> Option<PathBuf> {
+pub(super) fn file_if_in_effect() -> Option<PathBuf> {
     let should_use =
         is_in_use(Path::new(FILE)) && !Path::new(USUAL_FILE).exists() && running_config().is_none();
     should_use.then(|| FILE.into())

@@ -22,7 +22,7 @@ use crate::endpoint::Endpoint;
 use crate::output::exit::{Exit, Failure};
 
 /// The configuration that is built into the binary.
-const SHIPPED: &str = include_str!("default.yaml");
+const BUILT_IN_CONFIG: &str = include_str!("default.yaml");
 
 const PAXOSD_CONFIG: &str = "PAXOSD_CONFIG";
 const PAXOSD_ENDPOINTS: &str = "PAXOSD_ENDPOINTS";
@@ -45,7 +45,7 @@ pub(crate) fn has_file(flag: Option<&Path>, env: &Env) -> bool {
 /// Returns the file of the cluster to contact: `flag` (the value of `--config`), else
 /// `PAXOSD_CONFIG`, else the installed file.
 fn cluster_file(flag: Option<&Path>, env: &Env) -> Option<PathBuf> {
-    named_file(flag, env).or_else(installed::of_cluster)
+    named_file(flag, env).or_else(installed::file_if_in_effect)
 }
 
 fn named_file(flag: Option<&Path>, env: &Env) -> Option<PathBuf> {
@@ -63,14 +63,15 @@ pub(crate) fn dev_base(
     if named_file(flag, env).is_some() || file.exists() {
         return Ok((Config::load(&file, env)?, Some(file)));
     }
-    let built_in = Config::parse(format!("{USUAL_FILE} (built in)"), SHIPPED.to_owned(), env)?;
+    let built_in =
+        Config::parse(format!("{USUAL_FILE} (built in)"), BUILT_IN_CONFIG.to_owned(), env)?;
     Ok((built_in, None))
 }
 
 /// Returns the configuration that `paxosd dev` derives from the built-in one.
 pub(crate) fn shipped_dev() -> Result<Config, Failure> {
     // Only the addresses matter here, and the environment does not change them.
-    Ok(Config::parse(USUAL_FILE.to_owned(), SHIPPED.to_owned(), &Env::new())?.for_dev()?)
+    Ok(Config::parse(USUAL_FILE.to_owned(), BUILT_IN_CONFIG.to_owned(), &Env::new())?.for_dev()?)
 }
 
 /// Returns a configuration with the nodes of the `paxosd dev` that runs in this directory, or else
@@ -87,7 +88,7 @@ fn local_cluster() -> Result<Config, Failure> {
 /// else the installed one, else that of `paxosd dev`. If a machine on this host has a local member
 /// table, that table replaces the machines of the file.
 pub(crate) fn cluster(flag: Option<&Path>, env: &Env) -> Result<Config, Failure> {
-    as_written(flag, env).map(|it| running::with_table(&it))
+    as_written(flag, env).map(|it| running::with_local_member_table(&it))
 }
 
 /// Like `cluster`, but keeps the machines that the file lists, even if a local member table
@@ -105,7 +106,11 @@ pub(crate) fn as_written(flag: Option<&Path>, env: &Env) -> Result<Config, Failu
 
 /// Returns the cluster that the nodes of `config` must belong to. Returns `None` if `config` does
 /// not come from a file, because `paxosd dev` may run a cluster with any name.
-pub(crate) fn told_cluster(config: &Config, flag: Option<&Path>, env: &Env) -> Option<ClusterId> {
+pub(crate) fn expected_cluster(
+    config: &Config,
+    flag: Option<&Path>,
+    env: &Env,
+) -> Option<ClusterId> {
     cluster_file(flag, env).map(|_| ClusterId::new(&config.cluster.name))
 }
 
@@ -119,7 +124,7 @@ pub(crate) fn told_urls(
     if !urls.is_empty() {
         return Ok(Some(urls.to_vec()));
     }
-    variable(env, PAXOSD_ENDPOINTS).filter(|_| flag.is_none()).map(listed).transpose()
+    variable(env, PAXOSD_ENDPOINTS).filter(|_| flag.is_none()).map(parse_endpoints).transpose()
 }
 
 /// Returns the machine that `flag` (the value of `--name`) or else `PAXOSD_NAME` names, or `None`
@@ -183,7 +188,7 @@ pub(crate) fn check_ca(endpoints: &[Endpoint], env: &Env) -> Result<(), Failure>
 }
 
 /// Parses the comma-separated URLs of `PAXOSD_ENDPOINTS`.
-fn listed(list: &str) -> Result<Vec<Endpoint>, Failure> {
+fn parse_endpoints(list: &str) -> Result<Vec<Endpoint>, Failure> {
     let entries = list.split(',').map(str::trim).filter(|entry| !entry.is_empty());
     let endpoints: Vec<Endpoint> = entries
         .map(|entry| {
@@ -218,7 +223,10 @@ mod tests {
             let config = Config::parse(String::new(), text.to_owned(), &Env::new());
             serde_json::to_value(config.unwrap()).unwrap()
         };
-        assert_eq!(values(SHIPPED), values(include_str!("../../../../../config/cluster.yaml")));
+        assert_eq!(
+            values(BUILT_IN_CONFIG),
+            values(include_str!("../../../../../config/cluster.yaml"))
+        );
     }
 
     const SEND: [Role; 2] = [Role::Client, Role::Proposer];
@@ -300,7 +308,7 @@ mod tests {
         assert_eq!(shown(&[], Some(file), &both), filed);
         assert_eq!(shown(&["c:3"], None, &both), "http://c:3");
         assert_eq!(shown(&[], None, &env(&[(PAXOSD_ENDPOINTS, "")])), dev);
-        assert_eq!(listed(",").unwrap_err().exit, Exit::Usage);
+        assert_eq!(parse_endpoints(",").unwrap_err().exit, Exit::Usage);
         let failure =
             gateways(&args(vec!["https://a".parse().unwrap()], None, None), &SEND, &Env::new());
         assert!(failure.unwrap_err().message.contains(PAXOSD_CA_FILE));

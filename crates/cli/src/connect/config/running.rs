@@ -67,7 +67,7 @@ fn accepted(
 
 /// Returns the configuration `file` with the machines from a local member table, if a machine on
 /// this host has one for this cluster.
-pub(super) fn with_table(file: &Config) -> Config {
+pub(super) fn with_local_member_table(file: &Config) -> Config {
     let mut copies =
         file.machines.iter().filter_map(|it| roster::load(&file.roster_file(&it.name)));
     applied(file, copies.find(|it| it.epoch().cluster == file.cluster.name).as_ref())

@@ -116,7 +116,7 @@ pub(crate) async fn serve(
                 let commands = commands.clone();
                 // Errors are ignored: they only mean that the caller has disconnected and gets no
                 // reply.
-                tasks.spawn(async move { drop(take(stream, commands).await) });
+                tasks.spawn(async move { drop(handle_connection(stream, commands).await) });
             }
             Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
         }
@@ -124,7 +124,7 @@ pub(crate) async fn serve(
 }
 
 /// Reads one command from `stream`, forwards it to the supervisor, and writes the reply.
-async fn take(stream: UnixStream, commands: mpsc::Sender<Asked>) -> io::Result<()> {
+async fn handle_connection(stream: UnixStream, commands: mpsc::Sender<Asked>) -> io::Result<()> {
     let (read, mut write) = stream.into_split();
     let mut line = String::new();
     let mut read = tokio::io::BufReader::new(read.take(LINE_BYTES_MAX));
@@ -179,7 +179,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_order_is_answered_however_long_the_path_is() {
+    async fn a_command_gets_a_reply_however_long_the_path_is() {
         let dir = tempfile::tempdir().unwrap();
         let folder = Folder::at(&dir.path().join("deep".repeat(40))).unwrap();
         assert_eq!(tell(&folder, &Request::Status).unwrap(), None);

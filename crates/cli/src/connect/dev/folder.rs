@@ -12,7 +12,7 @@ use crate::args::DATA_DEFAULT;
 use crate::output::exit::{Exit, Failure};
 
 /// The subdirectories that `paxosd dev` uses itself. No node may have one of these names.
-const OWN: [&str; 3] = [LOGS, RUN, TLS];
+const RESERVED_DIRS: [&str; 3] = [LOGS, RUN, TLS];
 
 const LOGS: &str = "logs";
 const RUN: &str = "run";
@@ -20,17 +20,17 @@ const RUN: &str = "run";
 pub(crate) const TLS: &str = "tls";
 
 /// How long `paxosd dev` may take to exit after its last reply.
-const END_TIMEOUT: Duration = Duration::from_secs(2);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How many lines of a node's log are shown when the node exits unexpectedly.
-const LAST_WORDS: usize = 5;
+const LOG_TAIL_LINES: usize = 5;
 
 /// How much of the end of a log is searched for its last lines, in bytes.
 const TAIL_BYTES: u64 = 8 << 10;
 
 /// Returns the comment at the top of the generated configuration. `file` is the configuration's
 /// source, or `None` for the built-in one.
-fn config_head(file: Option<&Path>) -> String {
+fn config_header(file: Option<&Path>) -> String {
     let keep = match file {
         Some(file) => format!("make it in {} too", file.display()),
         None => "start `paxosd dev` with a file of your own (--config)".to_owned(),
@@ -43,7 +43,7 @@ fn config_head(file: Option<&Path>) -> String {
 
 /// Checks that no node of `config` has the name of a directory that `paxosd dev` uses itself.
 pub(crate) fn check_names(config: &Config) -> Result<(), Failure> {
-    let Some(name) = OWN.into_iter().find(|name| config.named(name).is_some()) else {
+    let Some(name) = RESERVED_DIRS.into_iter().find(|name| config.named(name).is_some()) else {
         return Ok(());
     };
     let message =
@@ -135,7 +135,7 @@ impl Folder {
     /// # Errors
     /// When another process has the lock, or the disk fails.
     pub(crate) fn claim(&self) -> Result<Claim, Failure> {
-        for dir in OWN.map(|name| self.dir.join(name)) {
+        for dir in RESERVED_DIRS.map(|name| self.dir.join(name)) {
             fs::create_dir_all(&dir)
                 .map_err(|error| Failure::io(format_args!("make {}", dir.display()), &error))?;
         }
@@ -177,7 +177,7 @@ impl Folder {
     pub(crate) fn wait_until_free(&self) -> Result<(), Failure> {
         let path = self.lock_file();
         let started = Instant::now();
-        while started.elapsed() < END_TIMEOUT {
+        while started.elapsed() < EXIT_TIMEOUT {
             let Ok(file) = File::open(&path) else { return Ok(()) };
             if file.try_lock_shared().is_ok() {
                 return Ok(());
@@ -202,7 +202,7 @@ impl Folder {
             settings.retain(|_, value| !value.is_null());
         }
         let text = serde_yaml::to_string(&document).map_err(unwritable)?;
-        fs::write(&path, config_head(file) + &text)
+        fs::write(&path, config_header(file) + &text)
             .map_err(|error| Failure::io(format_args!("write {}", path.display()), &error))
     }
 
@@ -221,7 +221,7 @@ impl Folder {
         };
         let tail = tail().unwrap_or_default();
         let lines: Vec<&str> = tail.lines().collect();
-        let from = lines.len().saturating_sub(LAST_WORDS);
+        let from = lines.len().saturating_sub(LOG_TAIL_LINES);
         lines.into_iter().skip(from).map(str::to_owned).collect()
     }
 }
@@ -246,13 +246,13 @@ mod tests {
 
     #[test]
     fn the_file_of_the_nodes_says_where_a_change_is_kept() {
-        let head = config_head(Some(Path::new("config/cluster.yaml")));
+        let head = config_header(Some(Path::new("config/cluster.yaml")));
         assert!(head.ends_with("To keep a change,\n# make it in config/cluster.yaml too.\n"));
-        assert!(config_head(None).ends_with("a file of your own (--config).\n"));
+        assert!(config_header(None).ends_with("a file of your own (--config).\n"));
     }
 
     #[test]
-    fn the_last_words_are_the_last_lines_of_the_log() {
+    fn the_log_tail_has_the_last_lines_of_this_run() {
         let dir = tempfile::tempdir().unwrap();
         let folder = Folder::at(dir.path()).unwrap();
         assert!(folder.last_words("a", 0).is_empty());

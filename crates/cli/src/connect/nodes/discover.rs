@@ -65,7 +65,7 @@ pub(super) async fn from_report(
         Some((node, NodeId::new(node.id.into()).ok()?, node.api.parse::<Endpoint>().ok()?))
     });
     let listed: Vec<_> = listed.collect();
-    let reporter = listed.iter().find(|(node, ..)| report.reporter.as_ref() == Some(&node.name));
+    let reporter = listed.iter().find(|(node, ..)| report.asked.as_ref() == Some(&node.name));
     let reporter = reporter.map(|(.., api)| api);
     let mut routes = JoinSet::new();
     for (node, id, api) in &listed {
@@ -75,7 +75,7 @@ pub(super) async fn from_report(
             url: url.clone(),
             // The client node that sent the report also forwards requests to the other nodes of its
             // machine.
-            is_asked: reporter
+            is_reporter: reporter
                 .is_some_and(|it| it == api || it.address == api.address && it.prefix.is_empty()),
             is_client: node.role == Role::Client || !api.prefix.is_empty(),
             has_own_port: same_port.count() == 1,
@@ -98,7 +98,7 @@ struct Route {
     /// The URL from which the report came.
     url: Endpoint,
     /// Whether the report came from this node, or from the client node of its machine.
-    is_asked: bool,
+    is_reporter: bool,
     /// Whether the node is reached through the port of a client node.
     is_client: bool,
     /// Whether no other node has the same port.
@@ -116,7 +116,7 @@ impl Route {
             || !lookup().await.is_ok_and(|found| found.is_ok());
         // The URL of a client node may be a load balancer, which picks another client node next
         // time. So prefer a client node's listed address if it is reachable.
-        if self.is_asked && (is_internal || !self.is_client) {
+        if self.is_reporter && (is_internal || !self.is_client) {
             let has_prefix = url.prefix.ends_with(&self.listed.prefix);
             let prefix =
                 if has_prefix { url.prefix.clone() } else { url.path(&self.listed.prefix) };
@@ -203,7 +203,7 @@ mod tests {
     #[tokio::test]
     async fn an_address_that_works_only_inside_is_replaced_by_the_host_of_the_url() {
         // The node is listed at the first address, and the report came from the second.
-        for (listed, url, is_asked, is_client, has_own_port, reached) in [
+        for (listed, url, is_reporter, is_client, has_own_port, reached) in [
             ("10.0.0.2:5001", "10.0.0.1:6001", false, false, true, "10.0.0.2:5001"),
             ("127.0.0.2:5001", "127.0.0.1:6001", false, false, true, "127.0.0.2:5001"),
             ("127.0.0.1:5001", "10.0.0.1:6001", false, false, true, "10.0.0.1:5001"),
@@ -215,7 +215,7 @@ mod tests {
             ("127.0.0.1:6001/learner", "10.0.0.9:80/a", true, true, false, "10.0.0.9:80/a/learner"),
         ] {
             let (listed, url) = (listed.parse().unwrap(), url.parse().unwrap());
-            let route = Route { listed, url, is_asked, is_client, has_own_port };
+            let route = Route { listed, url, is_reporter, is_client, has_own_port };
             assert_eq!(route.endpoint().await.to_string(), format!("http://{reached}"));
         }
     }

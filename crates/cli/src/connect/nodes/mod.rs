@@ -17,7 +17,7 @@ use paxosd_survey::cluster::Machine;
 
 use self::reports::Answers;
 use crate::connect::client::{http_client, http_client_of};
-use crate::connect::config::{cluster, endpoint_of, has_file, told_cluster, told_urls};
+use crate::connect::config::{cluster, endpoint_of, expected_cluster, has_file, told_urls};
 use crate::endpoint::Endpoint;
 use crate::output::exit::{Exit, Failure};
 
@@ -74,7 +74,7 @@ impl Nodes {
         // It also provides the CA and the key of the nodes, and works while the nodes at the URLs
         // are down.
         let file = has_file(None, env).then(|| cluster(None, env).ok()).flatten();
-        match file.filter(|config| urls.iter().all(|url| lists(config, url))) {
+        match file.filter(|config| urls.iter().all(|url| is_api_port_in(config, url))) {
             Some(config) => Self::of(config, None, env),
             None => discover::nodes_at(urls, env).await,
         }
@@ -140,7 +140,7 @@ impl Nodes {
     }
 
     fn of(config: Config, flag: Option<&Path>, env: &Env) -> Result<Self, Failure> {
-        let cluster = told_cluster(&config, flag, env);
+        let cluster = expected_cluster(&config, flag, env);
         let node = |node: &NodeConfig| {
             let is_https = config.scheme() == "https";
             let endpoint_at = |entrance| Endpoint { is_https, ..endpoint_of(node, entrance, env) };
@@ -200,7 +200,7 @@ impl Nodes {
 }
 
 /// Whether `url` is the API port of a node of `config`.
-fn lists(config: &Config, url: &Endpoint) -> bool {
+fn is_api_port_in(config: &Config, url: &Endpoint) -> bool {
     let has_address = |node: &NodeConfig| url.address == Address::new(&node.host, node.api_port);
     let is_https = config.scheme() == "https";
     !config.callers.separate

@@ -8,7 +8,7 @@ use paxosd_client::{Error, ErrorKind};
 use paxosd_http::HttpClient;
 use paxosd_survey::Cluster;
 
-use crate::connect::client::{await_names, client_of};
+use crate::connect::client::{client_of, resolve_hosts};
 use crate::endpoint::Endpoint;
 use crate::output::exit::{Exit, Failure};
 use crate::output::printable;
@@ -18,10 +18,10 @@ use crate::output::printable;
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// If a node has not responded after this time, the request is also sent to the next node.
-const NEXT_NODE: Duration = Duration::from_millis(400);
+const HEDGE_DELAY: Duration = Duration::from_millis(400);
 
 /// Precedes the reason in the responses of a machine that is waiting to join its cluster.
-pub(crate) const WAITS_BECAUSE: &str = "this machine waits to join its cluster";
+pub(crate) const WAITING_TO_JOIN: &str = "this machine waits to join its cluster";
 
 /// The responses of the nodes to `GET /cluster`.
 #[derive(Debug, Default)]
@@ -44,10 +44,10 @@ impl Answers {
         endpoints: Vec<Endpoint>,
         is_sufficient: impl Fn(&Cluster) -> bool,
     ) -> Self {
-        await_names(&endpoints).await;
+        resolve_hosts(&endpoints).await;
         let mut responses = Self::default();
         let Ok(client) = client_of(client, &endpoints, TIMEOUT) else { return responses };
-        let mut turns = client.turns().hedge(Some(NEXT_NODE));
+        let mut turns = client.turns().hedge(Some(HEDGE_DELAY));
         let call = Call::get("/cluster?fresh=true").untimed();
         while !responses.reports.last().is_some_and(|(_, report)| is_sufficient(report))
             && let Some((node, result)) = turns.next(&call).await
@@ -84,7 +84,7 @@ impl Answers {
             // A machine that is waiting to join has no configuration file yet, so show its own
             // hint.
             let hint =
-                problem.hint.as_deref().filter(|_| why.contains(WAITS_BECAUSE)).unwrap_or(hint);
+                problem.hint.as_deref().filter(|_| why.contains(WAITING_TO_JOIN)).unwrap_or(hint);
             let failure = Failure::new(Exit::Unavailable, format!("{endpoint}: {why}"));
             self.refusal.get_or_insert(failure.hint(printable(hint)));
         } else {
@@ -100,7 +100,7 @@ impl Answers {
 /// Returns the failure for a `problem` with status 401 or 403 from `node`, and `None` for any other
 /// status.
 pub(crate) fn refusal(node: &str, problem: &Problem) -> Option<Failure> {
-    const TOKEN: &str = "set PAXOSD_TOKEN or PAXOSD_TOKEN_FILE to a token that may read; \
+    const TOKEN_HINT: &str = "set PAXOSD_TOKEN or PAXOSD_TOKEN_FILE to a token that may read; \
                          `paxosd token NAME --may read --file FILE` makes one, and so does \
                          a login of etcd";
     let Problem { detail, hint, .. } = problem.clone();
@@ -111,5 +111,5 @@ pub(crate) fn refusal(node: &str, problem: &Problem) -> Option<Failure> {
     };
     let detail = detail.unwrap_or_else(|| problem.http_status.to_string());
     let failure = Failure::new(Exit::Refused, format!("{node} {what}: {}", printable(&detail)));
-    Some(failure.hint(printable(hint.as_deref().unwrap_or(TOKEN))))
+    Some(failure.hint(printable(hint.as_deref().unwrap_or(TOKEN_HINT))))
 }

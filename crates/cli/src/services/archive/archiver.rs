@@ -49,9 +49,9 @@ struct Host<'a> {
     keep_ms: u64,
     events: SyncSender<Event>,
     /// The last warning about increments, kept so that it is not logged repeatedly.
-    behind: Option<String>,
+    last_increment_warning: Option<String>,
     /// The last warning about bases, kept for the same purpose.
-    baseless: Option<String>,
+    last_base_warning: Option<String>,
 }
 
 pub(crate) fn run(args: &RunArgs, env: &Env) -> Result<(), Failure> {
@@ -75,8 +75,8 @@ pub(crate) fn run(args: &RunArgs, env: &Env) -> Result<(), Failure> {
         clock: Clock::start(),
         keep_ms: args.keep_days * DAY_MS,
         events,
-        behind: None,
-        baseless: None,
+        last_increment_warning: None,
+        last_base_warning: None,
     };
     loop {
         host.begin_chain_if_due()?;
@@ -177,14 +177,17 @@ impl Host<'_> {
                 return Err(Failure::new(Exit::Refused, error.to_string()));
             }
             Err(error) => {
-                warn(&mut self.baseless, format!("no new chain can begin: {error}"));
+                warn_if_changed(
+                    &mut self.last_base_warning,
+                    format!("no new chain can begin: {error}"),
+                );
                 return Ok(());
             }
         };
         if let Err(error) = check_owner(&self.archive, &base.head) {
             return self.on_base(&base.chain, Err(error));
         }
-        if self.baseless.is_none() {
+        if self.last_base_warning.is_none() {
             complain(&format!("a new chain begins at revision {}", base.head.revision));
         }
         // Use the earlier of this machine's time and the cluster's time. Otherwise a single clock
@@ -218,13 +221,16 @@ impl Host<'_> {
         }
         match stored {
             Ok(_) => {
-                self.baseless = None;
+                self.last_base_warning = None;
                 complain(&format!("the chain {chain} is complete"));
             }
             Err(error) if self.is_fatal(&error) => return Err(self.archive.failure(&error)),
             Err(error) => {
                 self.cluster.try_another();
-                warn(&mut self.baseless, format!("a base was not stored: {error}"));
+                warn_if_changed(
+                    &mut self.last_base_warning,
+                    format!("a base was not stored: {error}"),
+                );
             }
         }
         Ok(())
@@ -235,15 +241,19 @@ impl Host<'_> {
         self.cluster.begin_round();
         let round = self.archiver.round(self.clock.now(), &mut self.cluster, &*self.archive);
         for chain in &round.ended {
-            self.behind = None;
+            self.last_increment_warning = None;
             let lost = self.archiver.lost_object(chain);
-            let why = lost.map_or_else(|| "no learner has its next slots".to_owned(), loss);
+            let why = lost
+                .map_or_else(|| "no learner has its next slots".to_owned(), lost_object_message);
             complain(&format!("warning: the chain {chain} ends: {why}"));
         }
         if let Some(error) = round.error {
             self.cluster.try_another();
-            warn(&mut self.behind, format!("the archive falls behind: {error}"));
-        } else if self.behind.take().is_some() && self.archiver.has_live_chain() {
+            warn_if_changed(
+                &mut self.last_increment_warning,
+                format!("the archive falls behind: {error}"),
+            );
+        } else if self.last_increment_warning.take().is_some() && self.archiver.has_live_chain() {
             complain("increments are stored again");
         }
         round.next_at
@@ -263,7 +273,7 @@ impl Host<'_> {
             let why = match shortfall {
                 Shortfall::NoChain => "it stopped without a complete chain".to_owned(),
                 Shortfall::Lost(name) => {
-                    return Failure::new(Exit::Error, loss(&name)).hint(
+                    return Failure::new(Exit::Error, lost_object_message(&name)).hint(
                         "a restore cannot get past it; start the archiver again, for a new chain",
                     );
                 }
@@ -282,7 +292,7 @@ impl Host<'_> {
     }
 }
 
-fn loss(object: &str) -> String {
+fn lost_object_message(object: &str) -> String {
     format!("a part is lost: {object}")
 }
 
@@ -296,7 +306,7 @@ fn delete_old(archive: &Archive, own: &str, before_ms: u64) {
 }
 
 /// Logs `text` as a warning unless it equals `last`, and stores it in `last`.
-fn warn(last: &mut Option<String>, text: String) {
+fn warn_if_changed(last: &mut Option<String>, text: String) {
     if last.as_ref() != Some(&text) {
         complain(&format!("warning: {text}"));
     }

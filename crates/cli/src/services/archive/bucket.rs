@@ -23,14 +23,14 @@ use crate::output::complain;
 use crate::output::exit::{Exit, Failure};
 
 /// How long a command that only reads the archive retries a failed request.
-const READER_RETRIES: Duration = Duration::from_secs(120);
+const READER_RETRY_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long the archiver retries a failed request. This is short because it tries again in its next
 /// round anyway.
-const WRITER_RETRIES: Duration = Duration::from_secs(15);
+const WRITER_RETRY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Prefetching is limited to this many objects, and to this many bytes in total.
-const AHEAD_MAX: usize = 32;
-const AHEAD_BYTES_MAX: u64 = 64 << 20;
+const PREFETCH_OBJECTS_MAX: usize = 32;
+const PREFETCH_BYTES_MAX: u64 = 64 << 20;
 
 /// The name, the size in bytes and the modification time in Unix milliseconds of each object.
 pub(crate) type Listing = Vec<(String, u64, u64)>;
@@ -42,7 +42,7 @@ pub(crate) struct Archive {
     store: Store,
     keys: Keys,
     /// The objects that will be read next, in order.
-    ahead: Mutex<VecDeque<Expected>>,
+    prefetch_queue: Mutex<VecDeque<Prefetch>>,
     /// The number of bytes uploaded or downloaded so far, for the progress display.
     pub(crate) moved: Arc<AtomicU64>,
     pub(crate) runtime: Runtime,
@@ -55,7 +55,7 @@ enum Store {
 }
 
 /// An object that will be read soon. `fetch` is set once its download has started.
-struct Expected {
+struct Prefetch {
     name: String,
     size: u64,
     fetch: Option<JoinHandle<io::Result<Bytes>>>,
@@ -72,19 +72,26 @@ impl Archive {
     ) -> Result<Self, Failure> {
         let keys = access.key_file.as_deref().map(Keys::read).transpose()?.unwrap_or_default();
         let (url, store) = if let Some(place) = url.strip_prefix("s3://") {
-            let retries = if writes { WRITER_RETRIES } else { READER_RETRIES };
+            let retries = if writes { WRITER_RETRY_TIMEOUT } else { READER_RETRY_TIMEOUT };
             (
                 url.trim_end_matches('/').to_owned(),
                 Store::S3(s3::open(place, access, retries, env)?.into()),
             )
         } else {
-            let folder = directory(url, writes)?;
+            let folder = open_directory(url, writes)?;
             (folder.path.display().to_string(), Store::Folder(folder.into()))
         };
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
         let runtime = runtime.map_err(|error| Failure::io("start the runtime", &error))?;
-        Ok(Self { url, store, keys, ahead: Mutex::default(), moved: Arc::default(), runtime })
+        Ok(Self {
+            url,
+            store,
+            keys,
+            prefetch_queue: Mutex::default(),
+            moved: Arc::default(),
+            runtime,
+        })
     }
 
     /// Converts an I/O error of this archive into a failure with an exit code and a hint.
@@ -112,17 +119,17 @@ impl Archive {
 
     /// If `name` is the next object in the prefetch queue, starts further downloads, and removes
     /// and returns the download of `name`, if one was started.
-    fn take_expected(&self, name: &str) -> Option<JoinHandle<io::Result<Bytes>>> {
-        let mut ahead = self.ahead.lock();
+    fn take_prefetched(&self, name: &str) -> Option<JoinHandle<io::Result<Bytes>>> {
+        let mut prefetch_queue = self.prefetch_queue.lock();
         let mut bytes = 0;
-        ahead.front().filter(|next| next.name == name)?;
-        for Expected { name, size, fetch } in ahead.iter_mut().take(AHEAD_MAX) {
+        prefetch_queue.front().filter(|next| next.name == name)?;
+        for Prefetch { name, size, fetch } in prefetch_queue.iter_mut().take(PREFETCH_OBJECTS_MAX) {
             bytes = size.saturating_add(bytes);
-            if bytes <= AHEAD_BYTES_MAX && fetch.is_none() {
+            if bytes <= PREFETCH_BYTES_MAX && fetch.is_none() {
                 *fetch = Some(self.fetch(name.clone()));
             }
         }
-        ahead.pop_front()?.fetch
+        prefetch_queue.pop_front()?.fetch
     }
 
     fn count(&self, bytes: &[u8]) {
@@ -141,7 +148,7 @@ impl Bucket for Archive {
     }
 
     fn get(&self, name: &str) -> io::Result<Bytes> {
-        let fetch = self.take_expected(name).unwrap_or_else(|| self.fetch(name.to_owned()));
+        let fetch = self.take_prefetched(name).unwrap_or_else(|| self.fetch(name.to_owned()));
         let object = match self.runtime.block_on(fetch)? {
             // Retry once: a new object may not have reached every server of the store yet.
             Err(error) if error.kind() == ErrorKind::NotFound => {
@@ -175,13 +182,17 @@ impl Bucket for Archive {
     }
 
     fn fetch_ahead(&self, objects: Vec<(String, u64)>) {
-        let mut ahead = self.ahead.lock();
-        ahead.drain(..).filter_map(|it| it.fetch).for_each(|fetch| fetch.abort());
-        ahead.extend(objects.into_iter().map(|(name, size)| Expected { name, size, fetch: None }));
+        let mut prefetch_queue = self.prefetch_queue.lock();
+        prefetch_queue.drain(..).filter_map(|it| it.fetch).for_each(|fetch| fetch.abort());
+        prefetch_queue.extend(objects.into_iter().map(|(name, size)| Prefetch {
+            name,
+            size,
+            fetch: None,
+        }));
     }
 }
 
-fn directory(place: &str, writes: bool) -> Result<Folder, Failure> {
+fn open_directory(place: &str, writes: bool) -> Result<Folder, Failure> {
     let path = Path::new(place);
     // Accept a name that looks remote if the directory exists: an earlier version may have created
     // it.

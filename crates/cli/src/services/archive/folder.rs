@@ -19,7 +19,7 @@ const MOUNTS: &str = "/proc/self/mounts";
 const FSTAB: &str = "/etc/fstab";
 
 /// The suffix of an object's file while it is being written.
-const UNFINISHED: &str = "#1";
+const UNFINISHED_SUFFIX: &str = "#1";
 
 pub(super) struct Folder {
     pub(super) path: PathBuf,
@@ -35,7 +35,7 @@ impl Folder {
         let existing = path.ancestors().find_map(|it| it.canonicalize().ok()).unwrap_or_default();
         // Access the directory first, to trigger an automount.
         drop(fs::read_dir(&existing));
-        let mount = mount_in(MOUNTS, &existing).max(mount_in(FSTAB, &existing));
+        let mount = mount_point_in(MOUNTS, &existing).max(mount_point_in(FSTAB, &existing));
         let folder = Self { path: existing, mount, has_warned: Once::new() };
         folder.check_mount()?;
         if writes {
@@ -47,7 +47,8 @@ impl Folder {
 
     pub(super) fn put(&self, name: &str, pieces: &[Bytes]) -> io::Result<()> {
         self.check_mount()?;
-        let [path, temporary] = ["", UNFINISHED].map(|end| self.path.join(format!("{name}{end}")));
+        let [path, temporary] =
+            ["", UNFINISHED_SUFFIX].map(|end| self.path.join(format!("{name}{end}")));
         let chain = path.parent().unwrap_or(&self.path);
         if !chain.is_dir() {
             DirBuilder::new().recursive(true).mode(0o700).create(&self.path)?;
@@ -100,7 +101,7 @@ impl Folder {
         let mut all = Vec::new();
         for name in names.filter(|name| **name > *after).take(count) {
             if let Some(file) =
-                present(self.path.join(&name).metadata())?.filter(fs::Metadata::is_file)
+                none_if_missing(self.path.join(&name).metadata())?.filter(fs::Metadata::is_file)
             {
                 let since = file.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
                 all.push((name, file.len(), since.as_millis().try_into().unwrap_or(u64::MAX)));
@@ -112,14 +113,14 @@ impl Folder {
     /// Deletes objects of one chain, and its folder with the last of them.
     pub(super) fn delete(&self, objects: &[String]) -> io::Result<()> {
         for name in objects {
-            present(fs::remove_file(self.path.join(name)))?;
+            none_if_missing(fs::remove_file(self.path.join(name)))?;
         }
         let Some((chain, _)) = objects.first().and_then(|it| it.split_once('/')) else {
             return Ok(());
         };
         let chain = self.path.join(chain);
-        for name in names(&chain)?.iter().filter(|it| it.ends_with(UNFINISHED)) {
-            present(fs::remove_file(chain.join(name)))?;
+        for name in names(&chain)?.iter().filter(|it| it.ends_with(UNFINISHED_SUFFIX)) {
+            none_if_missing(fs::remove_file(chain.join(name)))?;
         }
         drop(fs::remove_dir(chain));
         Ok(())
@@ -127,7 +128,7 @@ impl Folder {
 
     /// Fails if the file system that the archive needs is not mounted.
     fn check_mount(&self) -> io::Result<()> {
-        match self.mount.as_ref().zip(mount_in(MOUNTS, &self.path)) {
+        match self.mount.as_ref().zip(mount_point_in(MOUNTS, &self.path)) {
             Some((needed, found)) if !found.starts_with(needed) => Err(io::Error::new(
                 ErrorKind::NotConnected,
                 format!("nothing is mounted at {}; mount it", needed.display()),
@@ -164,7 +165,7 @@ pub(super) fn looks_remote(place: &str) -> bool {
 
 /// Returns the innermost mount point that contains `path`, according to the mount table in the file
 /// `table`.
-fn mount_in(table: &str, path: &Path) -> Option<PathBuf> {
+fn mount_point_in(table: &str, path: &Path) -> Option<PathBuf> {
     let table = String::from_utf8_lossy(&fs::read(table).ok()?).into_owned();
     let lines = table.lines().filter(|line| !line.trim_start().starts_with('#'));
     let points = lines.filter_map(|line| line.split_whitespace().nth(1));
@@ -173,7 +174,7 @@ fn mount_in(table: &str, path: &Path) -> Option<PathBuf> {
 
 /// Returns the sorted file names in `dir`. The result is empty if `dir` does not exist.
 fn names(dir: &Path) -> io::Result<Vec<String>> {
-    let entries = present(fs::read_dir(dir))?.into_iter().flatten();
+    let entries = none_if_missing(fs::read_dir(dir))?.into_iter().flatten();
     let names = entries.map(|it| Ok(it?.file_name().to_string_lossy().into_owned()));
     let mut names = names.collect::<io::Result<Vec<_>>>()?;
     names.sort_unstable();
@@ -182,7 +183,7 @@ fn names(dir: &Path) -> io::Result<Vec<String>> {
 
 /// Turns a "not found" error into `None`. Files can vanish at any time, because another archiver
 /// may delete a chain.
-fn present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+fn none_if_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
             Ok(None)
@@ -206,7 +207,7 @@ mod tests {
     fn the_innermost_mount_of_a_table_counts() {
         let table = tempfile::NamedTempFile::new().unwrap();
         fs::write(&table, "a / x\nb:/c\t/s\\040t/ nfs\n#d /s\\040t/u x\ne /s x\n").unwrap();
-        let found = mount_in(table.path().to_str().unwrap(), Path::new("/s t/u"));
+        let found = mount_point_in(table.path().to_str().unwrap(), Path::new("/s t/u"));
         assert_eq!(found, Some("/s t".into()));
     }
 }

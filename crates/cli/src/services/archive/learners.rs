@@ -28,10 +28,10 @@ const FIRST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The longest pause within a base. It is long because a learner pauses between the parts of a base
 /// while clients write.
-const BASE_SILENCE: Duration = Duration::from_secs(120);
+const BASE_SILENCE_MAX: Duration = Duration::from_secs(120);
 
 /// How often the members, the token and the certificates are read again.
-const REFRESH: Duration = Duration::from_secs(5);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The archiver's client for the learners of a cluster.
 pub(super) struct Cluster<'a> {
@@ -72,7 +72,7 @@ impl<'a> Cluster<'a> {
 
     /// Requests a base. The error is `PermissionDenied` if the learners refuse the token.
     pub(super) fn base(&mut self) -> io::Result<Response> {
-        self.ask(|| "/backup/base".to_owned(), TIMEOUT, BASE_SILENCE)?
+        self.ask(|| "/backup/base".to_owned(), TIMEOUT, BASE_SILENCE_MAX)?
             .ok_or_else(|| io::Error::other("no learner sends a base"))
     }
 
@@ -89,7 +89,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// Refreshes the list of nodes, and logs a change of the learners.
-    fn follow_members(&mut self) {
+    fn refresh_nodes(&mut self) {
         let urls = &self.args.cluster.urls;
         let config = self.args.config.as_deref();
         let found = self.runtime.block_on(self.nodes.find_again(urls, config, self.env));
@@ -114,8 +114,8 @@ impl<'a> Cluster<'a> {
         timeout: Duration,
         silence: Duration,
     ) -> io::Result<Option<Response>> {
-        if self.found_at.elapsed() > REFRESH {
-            self.follow_members();
+        if self.found_at.elapsed() > REFRESH_INTERVAL {
+            self.refresh_nodes();
             self.found_at = Instant::now();
         }
         let mut learners: Vec<_> = self.nodes.with_role(Role::Learner).collect();
@@ -144,13 +144,13 @@ impl<'a> Cluster<'a> {
                 result => errors.extend(result.err()),
             }
         }
-        obstacle(&errors).map_or(Ok(None), Err)
+        most_useful_error(&errors).map_or(Ok(None), Err)
     }
 }
 
 /// Picks the most useful of the learners' `errors`. Returns `None` if the data is gone for good:
 /// all learners respond with 410, apart from older versions that respond with 404.
-fn obstacle(errors: &[Error]) -> Option<io::Error> {
+fn most_useful_error(errors: &[Error]) -> Option<io::Error> {
     let status = |error: &Error| error.problem().and_then(|it| it.status).unwrap_or(0);
     let with_status = |statuses: &[u16]| errors.iter().find(|it| statuses.contains(&status(it)));
     if with_status(&[410]).is_some() && errors.iter().all(|it| matches!(status(it), 404 | 410)) {

@@ -84,7 +84,8 @@ pub(crate) fn replay<W: Write>(
     if let Some(id) = &moment.history {
         catalog.choose_history(id);
     }
-    let cluster = moment.cluster.as_deref().map(|id| cluster_called(id, &catalog)).transpose()?;
+    let cluster =
+        moment.cluster.as_deref().map(|id| cluster_with_id_prefix(id, &catalog)).transpose()?;
     let cluster = cluster.or(running.filter(|it| catalog.clusters().contains(it)));
     let target = moment.target();
     if let Some(at_ms) = moment.at_ms {
@@ -129,7 +130,7 @@ pub(crate) fn catalog_of(archive: &Archive) -> Result<Catalog, Failure> {
 
 /// Returns the cluster whose hexadecimal id begins with `id`. Fails unless exactly one cluster
 /// matches.
-fn cluster_called(id: &str, catalog: &Catalog) -> Result<u64, Failure> {
+fn cluster_with_id_prefix(id: &str, catalog: &Catalog) -> Result<u64, Failure> {
     let mut fitting =
         catalog.clusters().into_iter().filter(|it| format!("{it:016x}").starts_with(id));
     fitting.next().filter(|_| fitting.next().is_none()).ok_or_else(|| {

@@ -28,7 +28,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 const LISTINGS_MAX: usize = 8;
 
 /// The codes with which S3 refuses a caller.
-const REFUSALS: [&str; 6] = [
+const REFUSAL_CODES: [&str; 6] = [
     "AccessDenied",
     "ExpiredToken",
     "InvalidAccessKeyId",
@@ -47,22 +47,22 @@ pub(super) struct S3(PrefixStore<AmazonS3>);
 impl S3 {
     pub(super) async fn put(&self, name: &str, pieces: Vec<Bytes>) -> io::Result<()> {
         let stored = self.0.put(&name.into(), pieces.into_iter().collect()).await;
-        stored.map(drop).map_err(|error| match plain(&error) {
+        stored.map(drop).map_err(|error| match to_io_error(&error) {
             simplified if simplified.to_string().contains("Object Lock") => {
-                with_cure(&simplified, "set AWS_CHECKSUM_ALGORITHM=sha256")
+                with_hint(&simplified, "set AWS_CHECKSUM_ALGORITHM=sha256")
             }
             simplified => simplified,
         })
     }
 
     pub(super) async fn get(&self, name: &str) -> io::Result<Bytes> {
-        async { self.0.get(&name.into()).await?.bytes().await }.await.map_err(|it| plain(&it))
+        async { self.0.get(&name.into()).await?.bytes().await }.await.map_err(|it| to_io_error(&it))
     }
 
     pub(super) async fn list(&self) -> io::Result<Listing> {
-        let list = |chain| self.0.list(Some(&chain)).map_ok(listed).try_collect::<Listing>();
+        let list = |chain| self.0.list(Some(&chain)).map_ok(listing_entry).try_collect::<Listing>();
         let listings = stream::iter(self.chains().await?).map(list).buffered(LISTINGS_MAX);
-        listings.try_concat().await.map_err(|it| plain(&it))
+        listings.try_concat().await.map_err(|it| to_io_error(&it))
     }
 
     pub(super) async fn list_part(
@@ -81,19 +81,19 @@ impl S3 {
         } else {
             self.0.list_with_offset(Some(&chain), &after.into())
         };
-        objects.take(count).map_ok(listed).try_collect().await.map_err(|it| plain(&it))
+        objects.take(count).map_ok(listing_entry).try_collect().await.map_err(|it| to_io_error(&it))
     }
 
     pub(super) async fn delete(&self, names: &[String]) -> io::Result<()> {
         let paths: Vec<_> = names.iter().map(|name| Ok(Path::from(&**name))).collect();
         let mut results = self.0.delete_stream(stream::iter(paths).boxed());
         while let Some(result) = results.next().await {
-            match result.map_err(|it| plain(&it)) {
+            match result.map_err(|it| to_io_error(&it)) {
                 Err(error) if error.kind() == ErrorKind::PermissionDenied => return Err(error),
                 Err(error) if error.kind() != ErrorKind::NotFound => {
                     let hint =
                         "for a store without bulk deletion, set AWS_DISABLE_BULK_DELETE=true";
-                    return Err(with_cure(&error, hint));
+                    return Err(with_hint(&error, hint));
                 }
                 // Another archiver may have deleted the object already.
                 Ok(_) | Err(_) => {}
@@ -103,7 +103,7 @@ impl S3 {
     }
 
     async fn chains(&self) -> io::Result<Vec<Path>> {
-        let all = self.0.list_with_delimiter(None).await.map_err(|it| plain(&it))?;
+        let all = self.0.list_with_delimiter(None).await.map_err(|it| to_io_error(&it))?;
         Ok(all.common_prefixes.into_iter().filter(|it| Chain::is_name(it.as_ref())).collect())
     }
 }
@@ -127,17 +127,17 @@ pub(super) fn open(
         )
         .hint("set both; or add --cloud-credentials for the role of this machine or pod"));
     }
-    let wrong =
+    let usage_error =
         |why: String| Failure::new(Exit::Usage, format!("s3://{place} cannot be used: {why}"));
     let (bucket, folder) = place.split_once('/').unwrap_or((place, ""));
     if bucket.is_empty()
         || !bucket.chars().all(|it| it.is_ascii_alphanumeric() || "-._".contains(it))
     {
-        return Err(wrong("that is not the name of a bucket".to_owned()));
+        return Err(usage_error("that is not the name of a bucket".to_owned()));
     }
     let backoff = BackoffConfig { max_backoff: PAUSE_MAX, base: 3.0, ..BackoffConfig::default() };
     let mut builder = AmazonS3Builder::new()
-        .with_client_options(options(env).map_err(wrong)?)
+        .with_client_options(options(env).map_err(usage_error)?)
         .with_http_connector(Connector)
         .with_retry(RetryConfig { backoff, max_retries: usize::MAX, retry_timeout });
     for (name, value) in
@@ -153,10 +153,10 @@ pub(super) fn open(
                 .is_ok_and(|it| matches!(it.scheme_str(), Some("http" | "https")))
         };
         if is_endpoint && !is_url() {
-            return Err(wrong(format!("{name} is not a URL with https:// or http://")));
+            return Err(usage_error(format!("{name} is not a URL with https:// or http://")));
         }
         if value.contains(char::is_control) || name.ends_with("_REGION") && !is_region(value) {
-            return Err(wrong(format!("{name} has characters that it cannot have")));
+            return Err(usage_error(format!("{name} has characters that it cannot have")));
         }
         if is_endpoint && value.starts_with("http://") {
             // The library fails on a system without certificates, even if it needs none.
@@ -170,8 +170,11 @@ pub(super) fn open(
     let store = builder
         .with_bucket_name(bucket)
         .build()
-        .map_err(|error| wrong(plain(&error).to_string()))?;
-    Ok(S3(PrefixStore::new(store, Path::parse(folder).map_err(|error| wrong(error.to_string()))?)))
+        .map_err(|error| usage_error(to_io_error(&error).to_string()))?;
+    Ok(S3(PrefixStore::new(
+        store,
+        Path::parse(folder).map_err(|error| usage_error(error.to_string()))?,
+    )))
 }
 
 fn options(env: &Env) -> Result<ClientOptions, String> {
@@ -185,11 +188,13 @@ fn options(env: &Env) -> Result<ClientOptions, String> {
     Ok(roots.into_iter().fold(options, ClientOptions::with_root_certificate))
 }
 
-fn listed(ObjectMeta { location, size, last_modified, .. }: ObjectMeta) -> (String, u64, u64) {
+fn listing_entry(
+    ObjectMeta { location, size, last_modified, .. }: ObjectMeta,
+) -> (String, u64, u64) {
     (location.into(), size, last_modified.timestamp_millis().unsigned_abs())
 }
 
-fn with_cure(error: &io::Error, hint: &str) -> io::Error {
+fn with_hint(error: &io::Error, hint: &str) -> io::Error {
     io::Error::new(error.kind(), format!("{error}\n  hint: {hint}"))
 }
 
@@ -199,7 +204,7 @@ fn is_region(text: &str) -> bool {
 
 /// Converts an error of the library into a short I/O error. Its text is the `Message` of the
 /// server's response, or else the root cause.
-fn plain(error: &Error) -> io::Error {
+fn to_io_error(error: &Error) -> io::Error {
     let first: &(dyn std::error::Error + 'static) = error;
     let cause = std::iter::successors(Some(first), |it| it.source()).last().unwrap_or(first);
     let text = error.to_string();
@@ -208,7 +213,7 @@ fn plain(error: &Error) -> io::Error {
     if is_missing {
         return io::Error::new(ErrorKind::NotFound, "it is missing");
     }
-    let is_refused = tag("Code").is_some_and(|code| REFUSALS.contains(&code))
+    let is_refused = tag("Code").is_some_and(|code| REFUSAL_CODES.contains(&code))
         || matches!(error, Error::PermissionDenied { .. } | Error::Unauthenticated { .. });
     let kind = if is_refused { ErrorKind::PermissionDenied } else { ErrorKind::NotConnected };
     let message = tag("Message").map_or_else(|| cause.to_string(), str::to_owned);
@@ -217,7 +222,7 @@ fn plain(error: &Error) -> io::Error {
     }
     let simplified = io::Error::new(kind, message);
     if simplified.to_string().contains("UnknownIssuer") {
-        return with_cure(&simplified, "name the file with the server's CA in AWS_CA_BUNDLE");
+        return with_hint(&simplified, "name the file with the server's CA in AWS_CA_BUNDLE");
     }
     simplified
 }

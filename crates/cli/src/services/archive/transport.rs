@@ -25,13 +25,13 @@ const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// If the server has never responded, retries stop after this time, because its address is probably
 /// wrong.
-const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
+const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The timeout of an upload grows by one second for this many bytes.
 const UPLOAD_BYTES_PER_SECOND: usize = 100_000;
 
 /// The least time between two warnings.
-const QUIET: Duration = Duration::from_secs(60);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 pub(super) struct Connector;
@@ -40,7 +40,7 @@ pub(super) struct Connector;
 struct Transport {
     client: HttpClient,
     began: Instant,
-    has_answered: AtomicBool,
+    has_responded: AtomicBool,
     warned_at: Mutex<Option<Instant>>,
 }
 
@@ -49,7 +49,7 @@ impl HttpConnector for Connector {
         Ok(HttpClient::new(Transport {
             client: ReqwestConnector::default().connect(options)?,
             began: Instant::now(),
-            has_answered: AtomicBool::new(false),
+            has_responded: AtomicBool::new(false),
             warned_at: Mutex::default(),
         }))
     }
@@ -67,11 +67,12 @@ impl HttpService for Transport {
         Box::pin(async move {
             let is_listing = request.uri().query().is_some_and(|it| it.contains("list-type="));
             let is_get = request.method() == Method::GET;
-            let response = self.exchange(request).await.map_err(|error| self.on_error(&error))?;
+            let response =
+                self.exchange(request).await.map_err(|error| self.classify_error(&error))?;
             let status = response.status();
             let (head, body) = response.into_parts();
             if status == StatusCode::NOT_IMPLEMENTED {
-                return Err(lasting("the store does not implement this call"));
+                return Err(permanent_error("the store does not implement this call"));
             } else if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
                 self.warn(&format!("it answers {status}"));
             }
@@ -84,13 +85,15 @@ impl HttpService for Transport {
                 is_get && body.starts_with(b"<")
             };
             if status.is_success() && is_wrong {
-                return Err(self.passing("it answers with something else than was asked for"));
+                return Err(
+                    self.retryable_error("it answers with something else than was asked for")
+                );
             }
             if status == StatusCode::BAD_REQUEST && has("<Code>RequestTimeout<") {
-                return Err(self.passing("the request has timed out"));
+                return Err(self.retryable_error("the request has timed out"));
             }
             let body = if is_listing && status.is_success() {
-                checked(&String::from_utf8_lossy(&body))?.into()
+                sanitize_listing(&String::from_utf8_lossy(&body))?.into()
             } else {
                 body
             };
@@ -108,7 +111,7 @@ impl Transport {
         let upload_s = request.body().content_length() / UPLOAD_BYTES_PER_SECOND;
         let limit = SILENCE_MAX + Duration::from_secs(upload_s.try_into().unwrap_or(0));
         let response = timeout(limit, self.client.execute(request)).await.map_err(silent)??;
-        self.has_answered.store(true, Ordering::Relaxed);
+        self.has_responded.store(true, Ordering::Relaxed);
         let (head, body) = response.into_parts();
         let mut pieces = body.bytes_stream();
         let mut bytes = Vec::new();
@@ -121,29 +124,29 @@ impl Transport {
     /// Classifies `error` as retryable or permanent for the library. All requests of an archive are
     /// safe to retry, so only a certificate error or a server that has never responded is
     /// permanent.
-    fn on_error(&self, error: &HttpError) -> HttpError {
+    fn classify_error(&self, error: &HttpError) -> HttpError {
         let first: &(dyn Error + 'static) = error;
         let cause = std::iter::successors(Some(first), |&it| it.source())
             .last()
             .unwrap_or(first)
             .to_string();
-        let has_never_responded = !self.has_answered.load(Ordering::Relaxed)
-            && self.began.elapsed() > FIRST_ANSWER_TIMEOUT;
+        let has_never_responded = !self.has_responded.load(Ordering::Relaxed)
+            && self.began.elapsed() > FIRST_RESPONSE_TIMEOUT;
         if has_never_responded || cause.contains("certificate") {
-            return lasting(&cause);
+            return permanent_error(&cause);
         }
-        self.passing(&cause)
+        self.retryable_error(&cause)
     }
 
     /// Logs a warning, and returns an error that the library retries.
-    fn passing(&self, why: &str) -> HttpError {
+    fn retryable_error(&self, why: &str) -> HttpError {
         self.warn(why);
         HttpError::new(HttpErrorKind::Request, io::Error::other(why))
     }
 
     fn warn(&self, why: &str) {
         let mut warned_at = self.warned_at.lock();
-        if warned_at.is_none_or(|at| at.elapsed() >= QUIET) {
+        if warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
             *warned_at = Some(Instant::now());
             complain(&format!("warning: a request to S3 has failed, and is repeated: {why}"));
         }
@@ -151,18 +154,20 @@ impl Transport {
 }
 
 /// Returns an error that the library does not retry.
-fn lasting(why: &str) -> HttpError {
+fn permanent_error(why: &str) -> HttpError {
     HttpError::new(HttpErrorKind::Unknown, io::Error::other(why))
 }
 
 /// Returns the XML `listing` without the names that the library cannot parse. No archiver writes
 /// such names.
-fn checked(listing: &str) -> Result<String, HttpError> {
+fn sanitize_listing(listing: &str) -> Result<String, HttpError> {
     // The library would mistake a truncated page without a continuation token for the last page.
     if tag(listing, "IsTruncated") == Some("true")
         && tag(listing, "NextContinuationToken").is_none_or(str::is_empty)
     {
-        return Err(lasting("the store cuts its listings off; use one that has ListObjectsV2"));
+        return Err(permanent_error(
+            "the store cuts its listings off; use one that has ListObjectsV2",
+        ));
     }
     let without = |text: &str, element, field| -> String {
         let open = format!("<{element}>");

@@ -26,12 +26,12 @@ pub(super) fn issue(
     days: u32,
     ca: &Issuer<'_, KeyPair>,
 ) -> Result<(), Failure> {
-    params.distinguished_name = called(name);
+    params.distinguished_name = distinguished_name(name);
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.use_authority_key_identifier_extension = true;
-    last(&mut params, days);
+    set_validity(&mut params, days);
     let key = new_key()?;
-    let certificate = params.signed_by(&key, ca).map_err(|error| failed(&error))?;
+    let certificate = params.signed_by(&key, ca).map_err(|error| certificate_error(&error))?;
     write(dir, &format!("{name}.key"), &key.serialize_pem())?;
     write(dir, &format!("{name}.crt"), &certificate.pem())
 }
@@ -50,19 +50,19 @@ pub(crate) fn authority(dir: &Path, cluster: &str) -> Result<Issuer<'static, Key
         .map_err(|error| Failure::io(format_args!("make {}", dir.display()), &error))?;
     if !has_authority(dir) {
         let mut params = CertificateParams::default();
-        params.distinguished_name = called(&format!("paxosd CA of {cluster}"));
+        params.distinguished_name = distinguished_name(&format!("paxosd CA of {cluster}"));
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        last(&mut params, CA_DAYS);
+        set_validity(&mut params, CA_DAYS);
         let key = new_key()?;
-        let certificate = params.self_signed(&key).map_err(|error| failed(&error))?;
+        let certificate = params.self_signed(&key).map_err(|error| certificate_error(&error))?;
         write(dir, CA_KEY_FILE, &key.serialize_pem())?;
         write(dir, CA_FILE, &certificate.pem())?;
     }
     let key = text_of(dir, CA_KEY_FILE, Content::Key).map_err(|failure| {
         failure.hint(format!("renewing needs the {CA_KEY_FILE} that was made with {CA_FILE}"))
     })?;
-    let key = KeyPair::from_pem(&key).map_err(|error| failed(&error))?;
+    let key = KeyPair::from_pem(&key).map_err(|error| certificate_error(&error))?;
     let certificates = text_of(dir, CA_FILE, Content::Certificates).map_err(|failure| {
         failure.hint(format!(
             "copy {CA_FILE} from a node; if this CA was never used, delete {CA_KEY_FILE}"
@@ -83,16 +83,16 @@ pub(crate) fn authority(dir: &Path, cluster: &str) -> Result<Issuer<'static, Key
             .hint(format!("put the right {CA_KEY_FILE} into {}", dir.display()))
             .also_hint("with a new directory, `paxosd certs DIR` makes a new CA")
     })?;
-    Issuer::from_ca_cert_der(certificate, key).map_err(|error| failed(&error))
+    Issuer::from_ca_cert_der(certificate, key).map_err(|error| certificate_error(&error))
 }
 
 /// Generates a P-256 key. Every client supports this curve, and with TLS 1.2 some clients refuse
 /// other curves.
 fn new_key() -> Result<KeyPair, Failure> {
-    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|error| failed(&error))
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|error| certificate_error(&error))
 }
 
-fn called(name: &str) -> DistinguishedName {
+fn distinguished_name(name: &str) -> DistinguishedName {
     let mut names = DistinguishedName::new();
     names.push(DnType::CommonName, name);
     names
@@ -100,12 +100,12 @@ fn called(name: &str) -> DistinguishedName {
 
 /// Makes a certificate valid for `days` days from now. It is backdated by one day, to allow for
 /// clock skew.
-fn last(params: &mut CertificateParams, days: u32) {
+fn set_validity(params: &mut CertificateParams, days: u32) {
     let now = SystemTime::now();
     params.not_before = (now - DAY).into();
     params.not_after = (now + DAY * days).into();
 }
 
-pub(super) fn failed(error: &rcgen::Error) -> Failure {
+pub(super) fn certificate_error(error: &rcgen::Error) -> Failure {
     Failure::new(Exit::Error, format!("cannot make a certificate: {error}"))
 }

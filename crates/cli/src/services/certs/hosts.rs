@@ -16,7 +16,7 @@ pub(super) const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 pub(super) fn inherited(dir: &Path, config: &Config, name: &str) -> Vec<String> {
     let names = names_in(dir, name);
     let mut hosts = match added(&names) {
-        _ if names.is_empty() => shared(dir, config),
+        _ if names.is_empty() => majority_hosts(dir, config),
         Some(added) => added.to_vec(),
         None => names.into_iter().filter(|it| it != name && !is_loopback(it)).collect(),
     };
@@ -27,7 +27,7 @@ pub(super) fn inherited(dir: &Path, config: &Config, name: &str) -> Vec<String> 
 
 /// Returns the additional hosts that more than half of the certificates of `config` have, such as
 /// the name of a load balancer. The majority rule excludes the public address of a single machine.
-fn shared(dir: &Path, config: &Config) -> Vec<String> {
+fn majority_hosts(dir: &Path, config: &Config) -> Vec<String> {
     let of = |name: &str| Some(added(&names_in(dir, name))?.to_vec());
     let mut all: Vec<Vec<String>> =
         chosen(config, &[]).iter().filter_map(|it| of(it.name)).collect();

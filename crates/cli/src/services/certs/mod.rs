@@ -15,7 +15,7 @@ use paxosd_http::tls::pem::{Content, alternative_names};
 use paxosd_node::access::NamedFile;
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose};
 
-use self::authority::{authority, failed, issue};
+use self::authority::{authority, certificate_error, issue};
 use self::hosts::LOOPBACK;
 use crate::output;
 use crate::output::exit::{Exit, Failure};
@@ -49,8 +49,8 @@ pub(crate) fn make_for_callers(
 pub(crate) fn inherit(dir: &Path, config: &Config, nodes: &mut [Named<'_>]) -> Vec<String> {
     let mut all = BTreeSet::new();
     for node in nodes {
-        node.earlier = hosts::inherited(dir, config, node.name);
-        all.extend(node.earlier.iter().cloned());
+        node.inherited_hosts = hosts::inherited(dir, config, node.name);
+        all.extend(node.inherited_hosts.iter().cloned());
     }
     all.into_iter().collect()
 }
@@ -125,7 +125,7 @@ pub(crate) struct Named<'a> {
     nodes: Vec<String>,
     hosts: Vec<&'a str>,
     /// The hosts that `--host` has added to earlier certificates.
-    earlier: Vec<String>,
+    inherited_hosts: Vec<String>,
 }
 
 /// Returns the machines and nodes that `only` names. If `only` is empty, returns all machines of
@@ -135,7 +135,7 @@ pub(crate) fn chosen<'a>(config: &'a Config, only: &'a [String]) -> Vec<Named<'a
         let machine = config.machine(name);
         let host = machine.map(|it| &*it.host).or_else(|| Some(&config.named(name)?.host));
         let nodes = machine.map(|it| it.node_names().into()).unwrap_or_default();
-        Named { name, nodes, hosts: host.into_iter().collect(), earlier: Vec::new() }
+        Named { name, nodes, hosts: host.into_iter().collect(), inherited_hosts: Vec::new() }
     };
     if !only.is_empty() {
         only.iter().map(find).collect()
@@ -161,10 +161,10 @@ pub(crate) fn make(
         return Err(Failure::new(Exit::Refused, message).hint("give the node another name"));
     }
     let ca = authority(dir, &config.cluster.name)?;
-    for Named { name, nodes, hosts: own, earlier } in nodes {
+    for Named { name, nodes, hosts: own, inherited_hosts } in nodes {
         let mut names = vec![*name];
         let more = nodes.iter().map(String::as_str).chain(own.iter().copied()).chain(LOOPBACK);
-        for more in more.chain(earlier.iter().chain(hosts).map(String::as_str)) {
+        for more in more.chain(inherited_hosts.iter().chain(hosts).map(String::as_str)) {
             if !names.contains(&more) {
                 names.push(more);
             }
@@ -182,7 +182,8 @@ pub(crate) fn make(
             .hint("leave it out of --host, or give the node another name"));
         }
         let names: Vec<String> = names.into_iter().map(str::to_owned).collect();
-        let mut params = CertificateParams::new(names).map_err(|error| failed(&error))?;
+        let mut params =
+            CertificateParams::new(names).map_err(|error| certificate_error(&error))?;
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         issue(dir, name, params, days, &ca)?;

@@ -16,7 +16,7 @@ const ED25519: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x2
 
 /// Points the certificate flags at the files that `store` will generate. As in etcd, `--auto-tls`
 /// and `--peer-auto-tls` have no effect if a certificate is given, or if no listen URL uses https.
-pub(super) fn name_files(flags: &mut Flags, dir: &DataDir) {
+pub(super) fn set_certificate_flags(flags: &mut Flags, dir: &DataDir) {
     for (switch, urls, files) in [
         ("auto-tls", "listen-client-urls", &["cert-file", "key-file"][..]),
         (
@@ -50,7 +50,7 @@ pub(super) fn store(flags: &Flags, dir: &DataDir, own: &MachineConfig) -> io::Re
     }
     if flags.is_on("peer-auto-tls") {
         let keys = fs::read_to_string(dir.key_file())?;
-        for (name, text) in of_peer(&keys, own).map_err(io::Error::other)? {
+        for (name, text) in derive_peer_files(&keys, own).map_err(io::Error::other)? {
             write(&file(dir, name), &text)?;
         }
         // If the CA derives from a guessable key, mark the CA file as guessable too. The warning
@@ -67,7 +67,10 @@ pub(super) fn store(flags: &Flags, dir: &DataDir, own: &MachineConfig) -> io::Re
 ///
 /// Each line of `keys` is a key of the nodes and yields one CA. The first CA signs. The derivation
 /// is deterministic, so members with the same key trust each other.
-fn of_peer(keys: &str, own: &MachineConfig) -> Result<[(&'static str, String); 3], rcgen::Error> {
+fn derive_peer_files(
+    keys: &str,
+    own: &MachineConfig,
+) -> Result<[(&'static str, String); 3], rcgen::Error> {
     let derive = |purpose: &str, key: &str| {
         KeyPair::try_from([ED25519, &hash(format!("{purpose} {key}").as_bytes())].concat())
     };
@@ -103,7 +106,7 @@ mod tests {
     fn each_line_is_one_key_also_if_it_has_spaces() {
         let own = serde_yaml::from_str("{name: a, host: a}").unwrap();
         let [(_, trusted), ..] =
-            of_peer("a key of many short words\n\nanother-key\r\n", &own).unwrap();
+            derive_peer_files("a key of many short words\n\nanother-key\r\n", &own).unwrap();
         assert_eq!(trusted.matches("BEGIN CERTIFICATE").count(), 2);
     }
 }

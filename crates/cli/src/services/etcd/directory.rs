@@ -15,15 +15,15 @@ use super::{Flags, Members};
 use crate::output::exit::{Exit, Failure};
 
 /// The file that stores `Members`. It exists once a first start has completed.
-const MEMBERS: &str = "members.yaml";
+const MEMBERS_FILE: &str = "members.yaml";
 
 /// The prefix of the line in a join marker that records `--initial-cluster`.
 const LIST_LINE: &str = "initial-cluster: ";
 
 /// The environment variable that overrides the data directory. The container image sets it.
-const DATA_DIR: &str = "PAXOSD__DATA_DIR";
+const DATA_DIR_VARIABLE: &str = "PAXOSD__DATA_DIR";
 
-const WITHOUT_DATA: &str =
+const NO_DATA_WARNING: &str =
     "this member has run before, but starts without data; version 0.2.0 kept that in";
 
 /// The directory that `--data-dir` names.
@@ -33,7 +33,7 @@ pub(super) struct DataDir {
     pub(super) restored: Option<Restored>,
     /// The value of `PAXOSD__DATA_DIR`. Version 0.2.0 may have stored the data there instead of in
     /// `path`.
-    of_variable: Option<PathBuf>,
+    dir_from_env: Option<PathBuf>,
 }
 
 impl DataDir {
@@ -43,22 +43,22 @@ impl DataDir {
         // Paths in the configuration contain the working directory, and the configuration must be
         // UTF-8.
         if std::env::current_dir().is_ok_and(|dir| dir.to_str().is_none()) {
-            return Err(super::wrong("the name of the working directory is not UTF-8"));
+            return Err(super::usage_error("the name of the working directory is not UTF-8"));
         }
         let path = flags.path("data-dir").map_or_else(usual, Ok);
         let path = path.map_err(|error| Failure::io("find the working directory", &error))?;
-        Ok(Self { restored: Restored::find(&path, flags)?, path, of_variable: None })
+        Ok(Self { restored: Restored::find(&path, flags)?, path, dir_from_env: None })
     }
 
-    pub(super) fn with_variable(self, env: &Env) -> Self {
-        Self { of_variable: variable(env, DATA_DIR).map(PathBuf::from), ..self }
+    pub(super) fn with_dir_from_env(self, env: &Env) -> Self {
+        Self { dir_from_env: variable(env, DATA_DIR_VARIABLE).map(PathBuf::from), ..self }
     }
 
     /// Whether the machine with this `number` has data, or will import a restored snapshot at this
     /// start.
     pub(super) fn has_data(&self, number: u64) -> bool {
         self.restored.is_some() && self.is_new()
-            || self.of_variable.iter().chain([&self.path]).any(|it| roster::has_data(it, number))
+            || self.dir_from_env.iter().chain([&self.path]).any(|it| roster::has_data(it, number))
     }
 
     pub(super) fn roster_file(&self) -> PathBuf {
@@ -70,7 +70,7 @@ impl DataDir {
     ///
     /// Version 0.2.0 preferred the variable. So the variable stays in effect if only its directory
     /// has data of the machine `own`. Fails if both directories have data.
-    pub(super) fn win_over_variable(
+    pub(super) fn resolve_data_dir_variable(
         &self,
         env: &mut Env,
         flags: &mut Flags,
@@ -81,7 +81,7 @@ impl DataDir {
         let is_same = |dir: &Path| {
             dir == self.path || file_id(dir).is_some_and(|it| Some(it) == file_id(&self.path))
         };
-        let other = variable(env, DATA_DIR).map(PathBuf::from).filter(|it| !is_same(it));
+        let other = variable(env, DATA_DIR_VARIABLE).map(PathBuf::from).filter(|it| !is_same(it));
         let nodes = config.machine(own).map(MachineConfig::node_names);
         let stored_in = |dir: &Path| {
             // A folder that cannot be listed may have data.
@@ -92,11 +92,13 @@ impl DataDir {
             nodes.iter().flatten().filter(has_data).cloned().collect::<Vec<_>>().join(" and ")
         };
         let Some(other) = other.filter(|_| flags.path("data-dir").is_some()) else {
-            if variable(env, DATA_DIR).is_none()
+            if variable(env, DATA_DIR_VARIABLE).is_none()
                 && !self.is_new()
                 && stored_in(&self.path).is_empty()
             {
-                flags.warn(format!("{WITHOUT_DATA} the directory of {DATA_DIR}, if that was set"));
+                flags.warn(format!(
+                    "{NO_DATA_WARNING} the directory of {DATA_DIR_VARIABLE}, if that was set"
+                ));
             }
             return Ok(());
         };
@@ -106,26 +108,28 @@ impl DataDir {
         match (stored_in(&self.path).is_empty(), folders.is_empty()) {
             (false, false) => {
                 let message =
-                    format!("both {here} (--data-dir) and {there} ({DATA_DIR}) have data");
+                    format!("both {here} (--data-dir) and {there} ({DATA_DIR_VARIABLE}) have data");
                 let hint = format!("keep the data that ran last in {here}, and move the rest away");
                 return Err(Failure::new(Exit::Refused, message).hint(hint));
             }
             (true, false) => {
                 flags.warn(format!(
-                    "the data is in {there} ({DATA_DIR}), and is lost with a container unless \
-                     that is a volume; stop this member, and move {folders} to {here}"
+                    "the data is in {there} ({DATA_DIR_VARIABLE}), and is lost with a container \
+                     unless that is a volume; stop this member, and move {folders} to {here}"
                 ));
                 return Ok(());
             }
             (true, true) if !self.is_new() => {
-                flags.warn(format!("{WITHOUT_DATA} {there} ({DATA_DIR})"));
+                flags.warn(format!("{NO_DATA_WARNING} {there} ({DATA_DIR_VARIABLE})"));
             }
             (_, true) => {}
         }
         if flags.is_on("print-config") {
-            flags.warn(format!("unset {DATA_DIR} when you use this file, or it replaces data_dir"));
+            flags.warn(format!(
+                "unset {DATA_DIR_VARIABLE} when you use this file, or it replaces data_dir"
+            ));
         }
-        env.remove(DATA_DIR);
+        env.remove(DATA_DIR_VARIABLE);
         Ok(())
     }
 
@@ -144,7 +148,7 @@ impl DataDir {
 
     /// Whether no start has stored a member list in this directory yet.
     pub(super) fn is_new(&self) -> bool {
-        !self.path.join(MEMBERS).exists()
+        !self.path.join(MEMBERS_FILE).exists()
     }
 
     /// Whether an earlier start has tried to join a cluster. Version 0.3.0 wrote no join marker, so
@@ -184,12 +188,12 @@ impl DataDir {
 
     /// Reads the stored member list. Returns `None` before the first start.
     pub(super) fn members(&self) -> Result<Option<Members>, Failure> {
-        let file = self.path.join(MEMBERS);
+        let file = self.path.join(MEMBERS_FILE);
         let bytes = match fs::read(&file) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             read => read.map_err(|it| Failure::io(format_args!("read {}", file.display()), &it))?,
         };
-        serde_yaml::from_slice(&bytes).ok().filter(Members::is_sound).map(Some).ok_or_else(|| {
+        serde_yaml::from_slice(&bytes).ok().filter(Members::is_valid).map(Some).ok_or_else(|| {
             Failure::new(Exit::Error, format!("{} is damaged", file.display())).hint(
                 "delete it, and start with the --name and --initial-* flags of the first start",
             )
@@ -237,7 +241,7 @@ impl DataDir {
         // The member list marks the first start as complete. Write it last, so that an interrupted
         // first start is repeated.
         let list = serde_yaml::to_string(members).map_err(io::Error::other);
-        list.and_then(|list| write(&self.path.join(MEMBERS), &list)).map_err(failed)
+        list.and_then(|list| write(&self.path.join(MEMBERS_FILE), &list)).map_err(failed)
     }
 }
 

@@ -7,10 +7,10 @@ use paxosd_core::paxos::machines::{
 };
 use paxosd_storage::roster;
 
-use super::{DataDir, Flags, Members, wrong};
+use super::{DataDir, Flags, Members, usage_error};
 use crate::output::exit::{Exit, Failure};
 
-const NO_DATA: &str = "check --data-dir. If the cluster has grown, list today's members in \
+const NO_DATA_HINT: &str = "check --data-dir. If the cluster has grown, list today's members in \
     --initial-cluster, and copy node.key from one of them";
 
 /// Returns the state of the directory, and what the flags request. Call this before
@@ -28,7 +28,7 @@ pub(super) fn gather(
     } else {
         members.is_alone()
     };
-    let list = match (is_alone, members.strangers.is_empty()) {
+    let list = match (is_alone, members.unknown_peers.is_empty()) {
         (true, _) => List::Alone,
         (false, true) => List::Others,
         (false, false) => List::Strangers,
@@ -73,7 +73,7 @@ fn directory(members: &Members, dir: &DataDir) -> Directory {
 pub(super) fn explain(why: StartRefusal, members: &Members, dir: &DataDir) -> Failure {
     let path = dir.path().display();
     match why {
-        StartRefusal::NobodyToAsk => wrong(why.to_string()).hint(NO_DATA).also_hint(
+        StartRefusal::NobodyToAsk => usage_error(why.to_string()).hint(NO_DATA_HINT).also_hint(
             "only an empty directory with the state `new` begins another, empty cluster",
         ),
         StartRefusal::NotListed => {
@@ -82,16 +82,16 @@ pub(super) fn explain(why: StartRefusal, members: &Members, dir: &DataDir) -> Fa
                 format!("run `etcdctl member add NAME --peer-urls {url}`, and use what it prints"),
             )
         }
-        StartRefusal::AddressOfAnother => wrong(why.to_string())
+        StartRefusal::AddressOfAnother => usage_error(why.to_string())
             .hint(format!(
                 "{path} is the directory of {}; start it with the flags of that member",
                 members.name
             ))
             .also_hint("to move members, write all new URLs into --initial-cluster"),
-        StartRefusal::LoneRestore => wrong(why.to_string()).hint(
+        StartRefusal::LoneRestore => usage_error(why.to_string()).hint(
             "restore on each member with its --name, and with all members in --initial-cluster",
         ),
-        StartRefusal::FormedAlone => wrong(why.to_string())
+        StartRefusal::FormedAlone => usage_error(why.to_string())
             .hint("to join, give it an empty --data-dir; to grow, use `etcdctl member add`")
             .also_hint("if the others have joined this member, start it once with the state `new`"),
     }

@@ -9,13 +9,13 @@ use paxosd_config::{Env, Url, variable};
 use paxosd_node::access::NamedFile;
 use serde_yaml::Value;
 
-use super::table::{Fate, Flag};
-use super::wrong;
+use super::table::{Flag, Handling};
+use super::usage_error;
 use crate::output::exit::Failure;
 
 /// The flags that select an action instead of a setting. They apply even with `--config-file`, and
 /// cannot be set by an `ETCD_*` variable.
-const ORDERS: [&str; 2] = ["version", "print-config"];
+const ACTION_FLAGS: [&str; 2] = ["version", "print-config"];
 
 /// The flags that were given, by name. A flag with an empty value is treated as absent.
 #[derive(Debug, Default, Clone)]
@@ -38,13 +38,13 @@ impl Flags {
         if let Some(file) = flags.values.remove("config-file").filter(|it| !it.is_empty()) {
             flags.replace_by_file(&file)?;
         }
-        for Flag { name, neutral, fate, .. } in Flag::all() {
-            match flags.text(name).filter(|value| *value != neutral).map(|_| fate) {
-                Some(Fate::Ignored(why)) => flags.warn(format!("--{name} is ignored: {why}")),
-                Some(Fate::Refused(remedy)) => {
-                    return Err(wrong(format!("paxosd does not take --{name}")).hint(remedy));
+        for Flag { name, neutral, handling, .. } in Flag::all() {
+            match flags.text(name).filter(|value| *value != neutral).map(|_| handling) {
+                Some(Handling::Ignored(why)) => flags.warn(format!("--{name} is ignored: {why}")),
+                Some(Handling::Refused(remedy)) => {
+                    return Err(usage_error(format!("paxosd does not take --{name}")).hint(remedy));
                 }
-                Some(Fate::Translated | Fate::Restricts) | None => {}
+                Some(Handling::Translated | Handling::RestrictsAccess) | None => {}
             }
         }
         Ok(flags)
@@ -86,7 +86,7 @@ impl Flags {
 
     pub(super) fn urls(&self, name: &str) -> Result<Vec<Url>, Failure> {
         let urls: Result<_, String> = self.list(name).into_iter().map(str::parse).collect();
-        urls.map_err(|why| wrong(format!("--{name}: {why}")))
+        urls.map_err(|why| usage_error(format!("--{name}: {why}")))
     }
 
     pub(super) fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, Failure> {
@@ -103,7 +103,7 @@ impl Flags {
     /// values.
     pub(super) fn invalid(&self, name: &str, wanted: &str) -> Failure {
         let value = self.text(name).unwrap_or_default();
-        wrong(format!("--{name}: `{value}` is not valid; write {wanted}"))
+        usage_error(format!("--{name}: `{value}` is not valid; write {wanted}"))
     }
 
     pub(super) fn warn(&mut self, text: impl Into<String>) {
@@ -118,17 +118,19 @@ impl Flags {
             let (name, value) = word.split_once('=').map_or((word, None), |it| (it.0, Some(it.1)));
             let flag = name.strip_prefix("--").or(name.strip_prefix('-')).and_then(Flag::named);
             let flag = flag.ok_or_else(|| {
-                wrong(format!("`{name}` is not a flag of etcd")).hint(if name.starts_with('-') {
-                    "docs/operate/etcd-flags.md lists the flags"
-                } else {
-                    "a switch takes its value after `=`, as in --client-cert-auth=true"
-                })
+                usage_error(format!("`{name}` is not a flag of etcd")).hint(
+                    if name.starts_with('-') {
+                        "docs/operate/etcd-flags.md lists the flags"
+                    } else {
+                        "a switch takes its value after `=`, as in --client-cert-auth=true"
+                    },
+                )
             })?;
             // If an empty shell variable left this flag without a value, do not consume the next
             // flag as its value.
             let next = || words.next().filter(|word| !word.starts_with("--"));
             let value = value.or(flag.is_switch.then_some("true")).or_else(next);
-            self.set(flag, value.ok_or_else(|| wrong(format!("{name} needs a value")))?)?;
+            self.set(flag, value.ok_or_else(|| usage_error(format!("{name} needs a value")))?)?;
         }
         Ok(())
     }
@@ -139,12 +141,14 @@ impl Flags {
                 continue;
             };
             let flag = Flag::named(&name.to_ascii_lowercase().replace('_', "-"));
-            let Some(flag) = flag.filter(|flag| !ORDERS.contains(&flag.name)) else {
+            let Some(flag) = flag.filter(|flag| !ACTION_FLAGS.contains(&flag.name)) else {
                 self.warn(format!("{key} is ignored: it stands for no flag of etcd"));
                 continue;
             };
             if self.set(flag, value)?.is_some_and(|given| Some(&*given) != self.text(flag.name)) {
-                return Err(wrong(format!("{key} contradicts --{}", flag.name)).hint("remove one"));
+                return Err(
+                    usage_error(format!("{key} contradicts --{}", flag.name)).hint("remove one")
+                );
             }
         }
         Ok(())
@@ -152,16 +156,19 @@ impl Flags {
 
     /// Reads the flags from `file`. As in etcd, the file replaces all flags and variables.
     fn replace_by_file(&mut self, file: &str) -> Result<(), Failure> {
-        let text = NamedFile::new("--config-file", file, None).text().map_err(wrong)?;
+        let text = NamedFile::new("--config-file", file, None).text().map_err(usage_error)?;
         let document = serde_yaml::from_str(&text);
         let others = mem::take(&mut self.values);
-        self.read_section(None, document.map_err(|error| wrong(format!("{file}: {error}")))?)?;
-        for Flag { name, fate, .. } in Flag::all() {
+        self.read_section(
+            None,
+            document.map_err(|error| usage_error(format!("{file}: {error}")))?,
+        )?;
+        for Flag { name, handling, .. } in Flag::all() {
             let Some(value) = others.get(name).filter(|it| !it.is_empty()) else { continue };
-            if ORDERS.contains(&name) || self.text(name) == Some(value) {
+            if ACTION_FLAGS.contains(&name) || self.text(name) == Some(value) {
                 self.values.insert(name, value.clone());
-            } else if matches!(fate, Fate::Restricts | Fate::Refused(_)) {
-                return Err(wrong(format!("--{name} has no effect beside --config-file"))
+            } else if matches!(handling, Handling::RestrictsAccess | Handling::Refused(_)) {
+                return Err(usage_error(format!("--{name} has no effect beside --config-file"))
                     .hint("move it into the file, or remove the flag or its variable"));
             } else {
                 self.warn(format!("--{name} is ignored: only --config-file counts"));
@@ -173,7 +180,7 @@ impl Flags {
     /// Reads one mapping of the file. `prefix` is `None` for the top level. For a section, it is
     /// the text that turns the section's keys into flag names.
     fn read_section(&mut self, prefix: Option<&str>, section: Value) -> Result<(), Failure> {
-        let refusal = |why: String| wrong(format!("--config-file: {why}"));
+        let refusal = |why: String| usage_error(format!("--config-file: {why}"));
         let section = serde_yaml::from_value::<Option<BTreeMap<String, Value>>>(section);
         for (key, value) in section.map_err(|it| refusal(it.to_string()))?.unwrap_or_default() {
             let name = format!("{}{key}", prefix.unwrap_or_default());
@@ -204,7 +211,12 @@ impl Flags {
             _ if !flag.is_switch => value,
             "true" | "t" | "1" | "yes" | "on" => "true",
             "false" | "f" | "0" | "no" | "off" => "false",
-            _ => return Err(wrong(format!("--{}: write true or false, not `{value}`", flag.name))),
+            _ => {
+                return Err(usage_error(format!(
+                    "--{}: write true or false, not `{value}`",
+                    flag.name
+                )));
+            }
         };
         Ok(self.values.insert(flag.name, value.to_owned()))
     }

@@ -11,11 +11,12 @@ use super::directory::write;
 use super::{DataDir, Flags, Members};
 
 /// etcd's default of `--initial-cluster-token`.
-const TOKEN: &str = "etcd-cluster";
+const DEFAULT_TOKEN: &str = "etcd-cluster";
 
 /// The example tokens in etcd's guides. The stored key is compared with all of them, because a
 /// member may have been given its token only at its first start.
-const EXAMPLES: [&str; 5] = [TOKEN, "etcd-cluster-1", "token-01", "tkn", "my-etcd-token"];
+const EXAMPLE_TOKENS: [&str; 5] =
+    [DEFAULT_TOKEN, "etcd-cluster-1", "token-01", "tkn", "my-etcd-token"];
 
 /// A token with fewer random-looking characters than this is considered guessable.
 const SECRET_CHARS_MIN: usize = 20;
@@ -27,14 +28,14 @@ pub(super) fn store(dir: &DataDir, members: &Members, flags: &mut Flags) -> io::
     // A single member gets a random key. Several members must all derive the same key from their
     // flags.
     let random = members.is_alone().then(|| uuid::Uuid::new_v4().to_string());
-    let key = key_of(random.as_deref().or(token.as_deref()).unwrap_or(TOKEN));
+    let key = key_from_token(random.as_deref().or(token.as_deref()).unwrap_or(DEFAULT_TOKEN));
     // Keep an existing key file: it may have been copied to a member with a new disk. The exception
     // is a key from the default token, left behind by a first start that had no token and was
     // killed while it tried to join.
     let is_leftover_default = token.is_some()
         && dir.is_new()
         && !dir.has_data(members.own_number())
-        && fs::read_to_string(&file).is_ok_and(|it| it.trim() == key_of(TOKEN));
+        && fs::read_to_string(&file).is_ok_and(|it| it.trim() == key_from_token(DEFAULT_TOKEN));
     if !file.exists() || is_leftover_default {
         write(&file, &format!("{key}\n"))?;
     }
@@ -43,8 +44,8 @@ pub(super) fn store(dir: &DataDir, members: &Members, flags: &mut Flags) -> io::
         let file = file.display();
         flags.warn(format!("--initial-cluster-token is ignored: the key in {file} counts"));
     }
-    let weak = token.as_deref().filter(|it| is_label(it)).into_iter().chain(EXAMPLES);
-    if let Some(key) = weak.map(key_of).find(|key| stored.contains(key)) {
+    let weak = token.as_deref().filter(|it| is_guessable(it)).into_iter().chain(EXAMPLE_TOKENS);
+    if let Some(key) = weak.map(key_from_token).find(|key| stored.contains(key)) {
         // This write and the next one are optional. A full disk must not make the start fail.
         write(&guessable_key_file(&file), &key).ok();
     }
@@ -60,20 +61,21 @@ pub(super) fn store(dir: &DataDir, members: &Members, flags: &mut Flags) -> io::
 /// token.
 pub(super) fn is_default(dir: &DataDir, members: &Members, flags: &Flags) -> bool {
     match fs::read_to_string(dir.key_file()) {
-        Ok(stored) => stored.contains(&key_of(TOKEN)),
+        Ok(stored) => stored.contains(&key_from_token(DEFAULT_TOKEN)),
         Err(_) => {
-            !members.is_alone() && flags.text("initial-cluster-token").is_none_or(|it| it == TOKEN)
+            !members.is_alone()
+                && flags.text("initial-cluster-token").is_none_or(|it| it == DEFAULT_TOKEN)
         }
     }
 }
 
-fn key_of(token: &str) -> String {
+fn key_from_token(token: &str) -> String {
     URL_SAFE_NO_PAD.encode(hash(token.as_bytes()))
 }
 
 /// Whether `token` is guessable: it is short, or consists of words, as in
 /// `etcd-cluster-production-1`.
-fn is_label(token: &str) -> bool {
+fn is_guessable(token: &str) -> bool {
     let is_word = |part: &&str| {
         part.len() < 16 && part.chars().skip(1).all(char::is_lowercase)
             || ["etcd", "cluster"].iter().any(|it| part.to_lowercase().contains(it))
@@ -91,8 +93,11 @@ mod tests {
         assert!(
             ["x9", "our-production-store-in-europe-1", "EtcdProductionEuropeWest1"]
                 .into_iter()
-                .all(is_label)
+                .all(is_guessable)
         );
-        assert!(!is_label(&key_of("a")) && !is_label("etcd-5f0c1d7e-93ab-4c55-8e21-07d6b3a9f412"));
+        assert!(
+            !is_guessable(&key_from_token("a"))
+                && !is_guessable("etcd-5f0c1d7e-93ab-4c55-8e21-07d6b3a9f412")
+        );
     }
 }

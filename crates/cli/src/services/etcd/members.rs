@@ -16,11 +16,11 @@ use paxosd_storage::roster;
 use serde::{Deserialize, Serialize};
 
 use super::restored::Restored;
-use super::{DataDir, Flags, wrong};
+use super::{DataDir, Flags, usage_error};
 use crate::output::exit::Failure;
 
 /// Where etcd listens for its peers, unless a flag says otherwise.
-pub(super) const PEER_URL: &str = "http://localhost:2380";
+pub(super) const DEFAULT_PEER_URL: &str = "http://localhost:2380";
 
 /// This member's view of the cluster. It is stored as `members.yaml` in the data directory.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,7 +47,7 @@ pub(super) struct Members {
     pub(super) roster: Option<Roster>,
     /// The addresses that are new in `--initial-cluster` and belong to no known machine.
     #[serde(skip)]
-    pub(super) strangers: Vec<PeerAddress>,
+    pub(super) unknown_peers: Vec<PeerAddress>,
 }
 
 /// The name of the cluster that this member has joined, and this member's entry in its table.
@@ -77,7 +77,7 @@ impl Members {
             Self::given(flags).map(|it| Self { last_given: Some(it.peer_urls.clone()), ..it });
         let Some(mut stored) = dir.members()? else {
             let Some(restored) = &dir.restored else { return given };
-            return Ok(Self::restored(&restored.members, flags)?.beside(given.ok(), dir));
+            return Ok(Self::restored(&restored.members, flags)?.merge_with_flags(given.ok(), dir));
         };
         stored.roster = roster::load(&dir.roster_file());
         if !dir.has_data(stored.own_number()) {
@@ -90,7 +90,7 @@ impl Members {
             }
         }
         if let Ok(given) = &given {
-            stored.find_strangers(given);
+            stored.find_unknown_peers(given);
         }
         Ok(stored)
     }
@@ -103,7 +103,7 @@ impl Members {
         if let Some(new) = flags.advertised()?.map(Url::peer_address)
             && self.last_advertised.replace(new.clone()).is_some_and(|old| old != new)
         {
-            self.move_itself(new);
+            self.update_own_address(new);
         }
         Ok(())
     }
@@ -113,13 +113,13 @@ impl Members {
     fn follow_list(&mut self, given: Option<Self>, flags: &mut Flags) {
         if self.roster.is_some() || self.joined.is_some() {
             if let Some(given) = given {
-                self.move_in_table(given, flags);
+                self.update_table_urls(given, flags);
             }
             return;
         }
         let given = given.filter(|it| self.has_names_of(it));
         if let Some(given) = &given {
-            self.move_to(&given.peer_urls, flags);
+            self.update_stored_urls(&given.peer_urls, flags);
         }
         if given.is_none_or(|it| it.peer_urls != self.peer_urls) {
             flags.warn("--name and --initial-cluster are ignored: those of the first start count");
@@ -132,7 +132,7 @@ impl Members {
 
     /// Updates the stored list with the URLs in `given` that differ from the previous flags. This
     /// is safe because quorums do not depend on addresses.
-    fn move_to(&mut self, given: &BTreeMap<String, String>, flags: &mut Flags) {
+    fn update_stored_urls(&mut self, given: &BTreeMap<String, String>, flags: &mut Flags) {
         let Some(before) = self.last_given.replace(given.clone()) else { return };
         for (name, url) in given.iter().filter(|(name, url)| before.get(*name) != Some(url)) {
             if let Some(old) =
@@ -145,10 +145,11 @@ impl Members {
 
     /// Applies the changed URLs in `given` to the local member table. The other machines adopt a
     /// change once a majority of them has it in their flags.
-    fn move_in_table(&mut self, given: Self, flags: &mut Flags) {
+    fn update_table_urls(&mut self, given: Self, flags: &mut Flags) {
         let Some(roster) = &mut self.roster else { return };
         let last = self.last_given.get_or_insert_with(|| given.peer_urls.clone());
-        let Some(moved) = roster.on_list(&given.name, &parsed(last), &given.first_list()) else {
+        let Some(moved) = roster.on_list(&given.name, &parse_addresses(last), &given.first_list())
+        else {
             return flags.warn(
                 "--initial-cluster is ignored: it gives a member the name or the URL of another",
             );
@@ -166,7 +167,7 @@ impl Members {
 
     /// Records that this member is now at `address`. The table changes only if this member is the
     /// only one.
-    fn move_itself(&mut self, address: PeerAddress) {
+    fn update_own_address(&mut self, address: PeerAddress) {
         if let Some(roster) = &mut self.roster {
             roster.on_own_address(address);
         }
@@ -180,13 +181,13 @@ impl Members {
             && old.url != new
             && (old.url.is_loopback() || !new.is_loopback())
         {
-            self.move_itself(address);
+            self.update_own_address(address);
         }
     }
 
     /// Finds the members in `given` that are new since the previous flags, and whose addresses
     /// belong to no known machine.
-    fn find_strangers(&mut self, given: &Self) {
+    fn find_unknown_peers(&mut self, given: &Self) {
         let known = self.machines(false);
         let last = self.last_given.as_ref().unwrap_or(&self.peer_urls);
         let is_new = |new: &Machine| {
@@ -196,7 +197,7 @@ impl Members {
                     .iter()
                     .all(|it| (&it.url.host, it.url.port) != (&new.url.host, new.url.port))
         };
-        self.strangers =
+        self.unknown_peers =
             given.first_machines().filter(is_new).map(|it| it.url.peer_address()).collect();
     }
 
@@ -224,7 +225,7 @@ impl Members {
             );
         }
         if listed.is_empty() {
-            let usual = PEER_URL.parse().map_err(wrong)?;
+            let usual = DEFAULT_PEER_URL.parse().map_err(usage_error)?;
             listed.push((&name, advertised.first().cloned().unwrap_or(usual)));
         }
         let is_mine = |(member, url): &(&str, Url)| {
@@ -232,8 +233,10 @@ impl Members {
                 && (advertised.is_empty() || advertised.iter().any(|it| it.port == url.port))
         };
         if !listed.iter().any(is_mine) {
-            return Err(wrong(format!("--initial-cluster does not list this member, `{name}`"))
-                .hint("it must have --name with the URL of --initial-advertise-peer-urls"));
+            return Err(usage_error(format!(
+                "--initial-cluster does not list this member, `{name}`"
+            ))
+            .hint("it must have --name with the URL of --initial-advertise-peer-urls"));
         }
         Self::new(&name, listed)
     }
@@ -249,12 +252,12 @@ impl Members {
         }
         let urls =
             all.iter().flat_map(|it| it.peer_urls.iter().map(|url| Ok((&*it.name, url.parse()?))));
-        Self::new(own, urls.collect::<Result<_, String>>().map_err(wrong)?)
+        Self::new(own, urls.collect::<Result<_, String>>().map_err(usage_error)?)
     }
 
     /// Combines these members of a restored snapshot with the members `given` by the flags. The
     /// flags are used only if they list the same names.
-    fn beside(self, given: Option<Self>, dir: &DataDir) -> Self {
+    fn merge_with_flags(self, given: Option<Self>, dir: &DataDir) -> Self {
         let Some(given) = given.filter(|it| !it.is_alone() && self.has_names_of(it)) else {
             return self;
         };
@@ -272,13 +275,13 @@ impl Members {
         let members =
             Self { peer_urls: peer_urls.collect(), name: name.to_owned(), ..Self::default() };
         if members.first_machines().any(|machine| machine.number > MachineConfig::NUMBER_MAX) {
-            return Err(wrong("--initial-cluster has too many members; five are enough"));
+            return Err(usage_error("--initial-cluster has too many members; five are enough"));
         }
         Ok(members)
     }
 
     /// Whether a stored list is usable: it contains this member, and all its URLs parse.
-    pub(super) fn is_sound(&self) -> bool {
+    pub(super) fn is_valid(&self) -> bool {
         self.peer_urls.contains_key(&self.name)
             && self.first_machines().count() == self.peer_urls.len()
     }
@@ -323,7 +326,7 @@ impl Members {
 
     /// Returns the names and addresses in the list of the first start.
     pub(super) fn first_list(&self) -> Vec<NamedAddress> {
-        parsed(&self.peer_urls)
+        parse_addresses(&self.peer_urls)
     }
 
     /// Returns the URL of this member in the list of the first start.
@@ -376,7 +379,7 @@ impl Members {
     }
 }
 
-fn parsed(urls: &BTreeMap<String, String>) -> Vec<NamedAddress> {
+fn parse_addresses(urls: &BTreeMap<String, String>) -> Vec<NamedAddress> {
     let address = |url: &String| url.parse().ok().map(Url::peer_address);
     urls.iter().filter_map(|(name, url)| Some((name.clone(), address(url)?))).collect()
 }

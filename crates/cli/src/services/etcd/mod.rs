@@ -42,7 +42,8 @@ use crate::services::join::Joining;
 use crate::services::{daemon, start};
 
 /// The comment at the top of the generated configuration file.
-const HEAD: &str = "# Made from etcd's flags. Each machine has its own file, with its own URLs.";
+const FILE_HEADER: &str =
+    "# Made from etcd's flags. Each machine has its own file, with its own URLs.";
 
 /// Runs the machine that `flags` describe until it is told to stop. With `--print-config`, only
 /// prints the configuration of that machine.
@@ -51,7 +52,7 @@ pub(crate) fn run(mut flags: Flags, env: &Env) -> Result<(), Failure> {
     let mut env = env.clone();
     env.retain(|name, _| name.starts_with("PAXOSD__"));
     urls::pick_ports(&mut flags)?;
-    let dir = DataDir::of(&flags)?.with_variable(&env);
+    let dir = DataDir::of(&flags)?.with_dir_from_env(&env);
     let mut lock = None;
     let mut members = decide(&mut flags, &dir, |flags, members| {
         if flags.is_on("print-config") {
@@ -63,11 +64,11 @@ pub(crate) fn run(mut flags: Flags, env: &Env) -> Result<(), Failure> {
                 Peers::NoTable
             });
         }
-        ask_cluster(flags.clone(), members, &dir, &mut lock, &env)
+        request_join(flags.clone(), members, &dir, &mut lock, &env)
     })?;
     let config = configure(&mut flags, &members, &dir, &env)?;
     let text = config.text();
-    dir.win_over_variable(&mut env, &mut flags, &config, &members.own_machine())?;
+    dir.resolve_data_dir_variable(&mut env, &mut flags, &config, &members.own_machine())?;
     if flags.is_on("print-config") {
         for warning in &flags.warnings {
             output::complain(&format!("warning: {warning}"));
@@ -119,7 +120,7 @@ fn decide(
 /// A member without data retries until it gets a definite response. A member with data makes a
 /// single attempt, to learn about members that only its flags list. This function writes to the
 /// data directory, so it first locks the directory and leaves the lock in `lock`.
-fn ask_cluster(
+fn request_join(
     mut flags: Flags,
     members: &mut Members,
     dir: &DataDir,
@@ -143,7 +144,8 @@ fn ask_cluster(
         .and_then(|()| auto_tls::store(&flags, dir, own))
         .map_err(|it| dir.unwritable(&it))?;
     let derived_key = fs::read(dir.key_file()).ok().filter(|_| !had_key);
-    let joining = Joining { config, own, has_number: has_data, peers: members.strangers.clone() };
+    let joining =
+        Joining { config, own, has_number: has_data, peers: members.unknown_peers.clone() };
     let mut received_table = None;
     let peers = if has_data {
         Ok(joining.try_once(&mut received_table))
@@ -175,8 +177,8 @@ fn configure(
 /// Translates the flags into the YAML text of a configuration.
 fn translate(flags: &mut Flags, members: &Members, dir: &DataDir) -> Result<String, Failure> {
     let mut document = settings::Document::default();
-    document.top("data_dir", dir.path());
-    auto_tls::name_files(flags, dir);
+    document.set_top_level("data_dir", dir.path());
+    auto_tls::set_certificate_flags(flags, dir);
     ports::translate(flags, members, dir, &mut document)?;
     settings::translate(flags, dir, &mut document)?;
     document.set("cluster", "name", members.cluster_name());
@@ -189,10 +191,10 @@ fn translate(flags: &mut Flags, members: &Members, dir: &DataDir) -> Result<Stri
         document.set("acceptor", "replace_on_root_disk", true);
     }
     let run = format!("# paxosd run --config FILE --name {}", members.own_machine());
-    Ok(format!("{HEAD}\n{run}\n{}", document.text()))
+    Ok(format!("{FILE_HEADER}\n{run}\n{}", document.text()))
 }
 
 /// Returns the failure for an invalid flag, with exit code 2.
-fn wrong(message: impl Into<String>) -> Failure {
+fn usage_error(message: impl Into<String>) -> Failure {
     Failure::new(Exit::Usage, message)
 }

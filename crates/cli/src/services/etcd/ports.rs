@@ -4,13 +4,13 @@ use std::net::{IpAddr, SocketAddr, TcpListener, ToSocketAddrs as _, UdpSocket};
 
 use paxosd_config::{Config, Url};
 
-use super::members::{Machine, PEER_URL};
+use super::members::{DEFAULT_PEER_URL, Machine};
 use super::settings::Document;
 use super::urls::take_sockets;
-use super::{DataDir, Flags, Members, key, wrong};
+use super::{DataDir, Flags, Members, key, usage_error};
 use crate::output::exit::Failure;
 
-const CLIENT_URL: &str = "http://localhost:2379";
+const DEFAULT_CLIENT_URL: &str = "http://localhost:2379";
 
 /// The ciphers that paxosd offers with TLS 1.2, without the prefixes `TLS_ECDHE_RSA_WITH_` and
 /// `TLS_ECDHE_ECDSA_WITH_`.
@@ -24,10 +24,10 @@ pub(super) fn translate(
     document: &mut Document,
 ) -> Result<(), Failure> {
     let sockets = take_sockets(flags);
-    let default_url = sockets.is_empty().then_some(CLIENT_URL);
+    let default_url = sockets.is_empty().then_some(DEFAULT_CLIENT_URL);
     let mut callers = listen_urls(flags, "listen-client-urls", default_url)?;
     callers.extend(listen_urls(flags, "listen-client-http-urls", None)?);
-    let peers = listen_urls(flags, "listen-peer-urls", Some(PEER_URL))?;
+    let peers = listen_urls(flags, "listen-peer-urls", Some(DEFAULT_PEER_URL))?;
     let monitors = listen_urls(flags, "listen-metrics-urls", None)?;
     let mut advertised = flags.urls("advertise-client-urls")?;
     if advertised.is_empty() {
@@ -39,23 +39,24 @@ pub(super) fn translate(
         // A single member connects only to itself, and may have moved since its first start. If its
         // stored URL no longer reaches it, use its listen URL.
         let is_advertised = flags.advertised()?.as_ref() == Some(&url);
-        let moved =
-            peers.first().filter(|_| members.is_alone() && !leads_to(&url, is_advertised, &peers));
+        let moved = peers
+            .first()
+            .filter(|_| members.is_alone() && !reaches_listener(&url, is_advertised, &peers));
         let url = reachable(moved.unwrap_or(&url));
         if peers.iter().chain([&url]).any(|url| url.is_https != peers_encrypt) {
-            return Err(wrong(format!(
+            return Err(usage_error(format!(
                 "the peer URLs mix http and https; that of {member} is {url}"
             ))
             .hint("use one of them in --listen-peer-urls and --initial-cluster")
             .also_hint("the stored URLs count unless that list has the names of the first start"));
         }
         let mut entry = Document::default();
-        entry.top("name", &name);
-        entry.top("number", number);
-        entry.top("ids", ids);
-        entry.top("host", url.host);
-        entry.top("peer_port", url.port);
-        entry.top("member_name", (name != member).then_some(member));
+        entry.set_top_level("name", &name);
+        entry.set_top_level("number", number);
+        entry.set_top_level("ids", ids);
+        entry.set_top_level("host", url.host);
+        entry.set_top_level("peer_port", url.port);
+        entry.set_top_level("member_name", (name != member).then_some(member));
         for (key, urls) in [
             ("client_urls", &advertised),
             ("listen_urls", &callers),
@@ -63,12 +64,12 @@ pub(super) fn translate(
             ("monitor_listen_urls", &monitors),
         ] {
             if number == members.own_number() && !urls.is_empty() {
-                entry.top(key, urls.iter().map(Url::to_string).collect::<Vec<_>>());
+                entry.set_top_level(key, urls.iter().map(Url::to_string).collect::<Vec<_>>());
             }
         }
         machines.push(entry);
     }
-    document.top("machines", machines);
+    document.set_top_level("machines", machines);
     if peers_encrypt || callers.iter().chain(&monitors).any(|url| url.is_https) {
         document.set("tls", "cipher_suites", cipher_suites(flags)?);
     }
@@ -94,7 +95,7 @@ fn translate_peers(
             ("certificate_file", "peer-cert-file"),
             ("key_file", "peer-key-file"),
         ] {
-            let missing = || wrong(format!("a peer URL with https needs --{flag}"));
+            let missing = || usage_error(format!("a peer URL with https needs --{flag}"));
             document.set("tls", key, flags.path(flag).ok_or_else(missing)?);
         }
         for (key, flag) in [
@@ -107,7 +108,7 @@ fn translate_peers(
             return Ok(());
         }
     } else {
-        refuse_unused(flags, "peer-", "listen-peer-urls")?;
+        refuse_unused_tls_flags(flags, "peer-", "listen-peer-urls")?;
     }
     if key::is_default(dir, members, flags) && !peers.iter().all(Url::is_loopback) {
         flags.warn(
@@ -141,10 +142,10 @@ fn translate_callers(
     let only_grpc = flags.text("enable-grpc-gateway") == Some("false");
     document.set("callers", "only_grpc", only_grpc.then_some(true));
     if !callers.iter().chain(monitors).any(|url| url.is_https) {
-        return refuse_unused(flags, "", "listen-client-urls");
+        return refuse_unused_tls_flags(flags, "", "listen-client-urls");
     }
     for (key, flag) in [("certificate_file", "cert-file"), ("key_file", "key-file")] {
-        let missing = || wrong(format!("a URL with https needs --{flag}"));
+        let missing = || usage_error(format!("a URL with https needs --{flag}"));
         document.set("callers", key, flags.path(flag).ok_or_else(missing)?);
     }
     let common_names = flags.is_on("client-cert-auth");
@@ -155,14 +156,14 @@ fn translate_callers(
             flags.warn(format!("callers need no certificate at {url}, as in etcd"));
         }
     } else if common_names {
-        return Err(wrong("--client-cert-auth needs --trusted-ca-file"));
+        return Err(usage_error("--client-cert-auth needs --trusted-ca-file"));
     }
     Ok(())
 }
 
 /// Fails if a TLS flag with this `prefix` is set. Called when no URL in the flag `urls` uses https,
 /// so that such a flag would protect nothing.
-fn refuse_unused(flags: &Flags, prefix: &str, urls: &str) -> Result<(), Failure> {
+fn refuse_unused_tls_flags(flags: &Flags, prefix: &str, urls: &str) -> Result<(), Failure> {
     for name in [
         "client-cert-auth",
         "trusted-ca-file",
@@ -172,7 +173,7 @@ fn refuse_unused(flags: &Flags, prefix: &str, urls: &str) -> Result<(), Failure>
         "cert-allowed-hostname",
     ] {
         if flags.text(&format!("{prefix}{name}")).is_some_and(|value| value != "false") {
-            return Err(wrong(format!("--{prefix}{name} would protect nothing"))
+            return Err(usage_error(format!("--{prefix}{name} would protect nothing"))
                 .hint(format!("write https in --{urls}, or remove the flag")));
         }
     }
@@ -197,7 +198,7 @@ fn cipher_suites(flags: &Flags) -> Result<Option<Vec<String>>, Failure> {
     if allowed.is_empty() || allowed.iter().any(is_usable) {
         return Ok(Some(allowed).filter(|it| !it.is_empty()));
     }
-    Err(wrong("--cipher-suites has none that paxosd offers")
+    Err(usage_error("--cipher-suites has none that paxosd offers")
         .hint(format!("add some of these:\n    {}", offered.join("\n    "))))
 }
 
@@ -225,7 +226,7 @@ fn reachable(url: &Url) -> Url {
 
 /// Whether a connection to `url` arrives at one of the `listeners` of this machine. `is_advertised`
 /// is true if `--initial-advertise-peer-urls` has that URL.
-fn leads_to(url: &Url, is_advertised: bool, listeners: &[Url]) -> bool {
+fn reaches_listener(url: &Url, is_advertised: bool, listeners: &[Url]) -> bool {
     let addresses = |url: &Url| -> Vec<SocketAddr> {
         (&*url.host, url.port).to_socket_addrs().into_iter().flatten().collect()
     };
@@ -240,6 +241,7 @@ fn leads_to(url: &Url, is_advertised: bool, listeners: &[Url]) -> bool {
     }
     let is_local_address = resolved.iter().any(|it| UdpSocket::bind((it.ip(), 0)).is_ok());
     same_port.any(|it| {
-        it.is_everywhere() && is_here || addresses(it).iter().any(|it| called.contains(it))
+        it.is_everywhere() && is_local_address
+            || addresses(it).iter().any(|address| resolved.contains(address))
     })
 }

@@ -20,7 +20,7 @@ use crate::output::exit::{Exit, Failure};
 use crate::services::restore::{Founder, import};
 
 /// The file that stores the `stamp` of the restore that was imported into this directory.
-const RECORD: &str = "imported";
+const STAMP_FILE: &str = "imported";
 
 /// How much of etcd's write-ahead log is read. A restore writes far less, and the rest of the file
 /// is empty.
@@ -75,7 +75,7 @@ impl Restored {
     /// Whether a restored snapshot was imported into `dir`. etcd's files may have been deleted
     /// since.
     pub(super) fn is_recorded_in(dir: &DataDir) -> bool {
-        dir.path().join(RECORD).exists()
+        dir.path().join(STAMP_FILE).exists()
     }
 
     /// Imports the keys into the learner of `machine`, unless an earlier start has done so.
@@ -93,7 +93,7 @@ impl Restored {
         let name = Some(machine.to_owned());
         let args = FounderArgs { config, name, skip_to: None, keep_revisions: true, above: None };
         let founder = Founder::of(&args, env)?;
-        let record = dir.path().join(RECORD);
+        let record = dir.path().join(STAMP_FILE);
         let is_occupied = match founder.check(Index::ZERO) {
             Err(failure) if failure.exit != Exit::Refused => return Err(failure),
             checked => checked.is_err(),

@@ -13,7 +13,7 @@ const MIB: u64 = 1 << 20;
 
 /// The maximum of `keys.history_minutes`: ten years. In practice only its size then limits the
 /// history.
-const FOR_EVER: u64 = 5_256_000;
+const HISTORY_MINUTES_MAX: u64 = 5_256_000;
 
 /// The highest `etcd.history_revisions`.
 const REVISIONS_MAX: u64 = 1_000_000_000_000;
@@ -25,7 +25,7 @@ pub(super) struct Document(Mapping);
 
 impl Document {
     /// Sets a top-level setting.
-    pub(super) fn top(&mut self, key: &str, value: impl Serialize) {
+    pub(super) fn set_top_level(&mut self, key: &str, value: impl Serialize) {
         self.0.extend(entry(key, value));
     }
 
@@ -65,14 +65,14 @@ pub(super) fn translate(
     } else {
         document.set("api", "cors_origins", Some(flags.list("cors")).filter(|it| !it.is_empty()));
     }
-    let heartbeat = within(flags, "heartbeat-interval", 1..=60_000)?;
-    let timeout = within(flags, "election-timeout", 2..=600_000)?;
+    let heartbeat = clamped_number(flags, "heartbeat-interval", 1..=60_000)?;
+    let timeout = clamped_number(flags, "election-timeout", 2..=600_000)?;
     // Match etcd's request timeout, which allows for slow disks: 5 s plus two election timeouts.
     document.set("client", "timeout_ms", 5000 + 2 * timeout.unwrap_or(1000));
     if heartbeat.or(timeout).is_some() {
         let (heartbeat, timeout) = (heartbeat.unwrap_or(100), timeout.unwrap_or(1000));
         if timeout < 2 * heartbeat {
-            return Err(super::wrong(
+            return Err(super::usage_error(
                 "--election-timeout must be at least twice --heartbeat-interval",
             ));
         }
@@ -92,12 +92,12 @@ fn translate_sizes(
     let quota = match flags.number::<i64>("quota-backend-bytes")? {
         Some(..0) => Some(MIB * MIB),
         Some(0) | None => None,
-        Some(_) => within(flags, "quota-backend-bytes", MIB..=MIB * MIB)?,
+        Some(_) => clamped_number(flags, "quota-backend-bytes", MIB..=MIB * MIB)?,
     };
     document.set("keys", "max_bytes", quota);
-    document.set("txn", "operations", within(flags, "max-txn-ops", 1..=16_384)?);
+    document.set("txn", "operations", clamped_number(flags, "max-txn-ops", 1..=16_384)?);
     document.set("txn", "answer_bytes", 64 * MIB);
-    let write = within(flags, "max-request-bytes", 1..=32 * MIB)?;
+    let write = clamped_number(flags, "max-request-bytes", 1..=32 * MIB)?;
     document.set("etcd", "write_bytes", write);
     // Each limit must contain the previous one: a write fits into a JSON request (base64 adds a
     // third), the request into a frame, and the frame into a journal segment.
@@ -136,17 +136,21 @@ fn translate_history(flags: &mut Flags, document: &mut Document) -> Result<(), F
     let ms = ms.map_err(|_| flags.invalid(RETENTION, "a number, or a duration such as 30m"))?;
     let is_count = retention.parse::<u64>().is_ok();
     let minutes = match flags.text("auto-compaction-mode").unwrap_or("periodic") {
-        "periodic" | "revision" if ms == 0 => FOR_EVER,
-        "periodic" => ms.div_ceil(60_000).min(FOR_EVER),
+        "periodic" | "revision" if ms == 0 => HISTORY_MINUTES_MAX,
+        "periodic" => ms.div_ceil(60_000).min(HISTORY_MINUTES_MAX),
         "revision" if is_count => {
-            document.set("etcd", "history_revisions", within(flags, RETENTION, 1..=REVISIONS_MAX)?);
-            FOR_EVER
+            document.set(
+                "etcd",
+                "history_revisions",
+                clamped_number(flags, RETENTION, 1..=REVISIONS_MAX)?,
+            );
+            HISTORY_MINUTES_MAX
         }
         // In this mode etcd reads a duration's nanoseconds as a number of revisions, and so never
         // compacts.
         "revision" => {
             flags.warn(format!("--{RETENTION} is ignored: the mode `revision` needs a number"));
-            FOR_EVER
+            HISTORY_MINUTES_MAX
         }
         _ => return Err(flags.invalid("auto-compaction-mode", "periodic or revision")),
     };
@@ -159,7 +163,7 @@ fn login_s(flags: &mut Flags) -> Result<Option<u64>, Failure> {
     let options = flags.list("auth-token");
     match options.first() {
         Some(&"simple") | None if flags.text("auth-token-ttl") == Some("0") => Ok(None),
-        Some(&"simple") | None => within(flags, "auth-token-ttl", 1..=31_536_000),
+        Some(&"simple") | None => clamped_number(flags, "auth-token-ttl", 1..=31_536_000),
         Some(&"jwt") => {
             let ttl = options.iter().find_map(|it| it.strip_prefix("ttl=")).unwrap_or("5m");
             let ttl = Unit::Seconds
@@ -173,7 +177,7 @@ fn login_s(flags: &mut Flags) -> Result<Option<u64>, Failure> {
 }
 
 /// Returns the value of a numeric flag, clamped to `range`. Warns if clamping changes the value.
-fn within(
+fn clamped_number(
     flags: &mut Flags,
     name: &str,
     range: RangeInclusive<u64>,

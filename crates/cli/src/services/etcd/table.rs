@@ -1,15 +1,15 @@
 //! Lists the flags of etcd 3.4 to 3.6, and whether paxosd translates, ignores or refuses each.
 
-use self::Fate::{Ignored, Refused, Restricts, Translated};
+use self::Handling::{Ignored, Refused, RestrictsAccess, Translated};
 
 /// How paxosd handles a flag of etcd.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum Handling {
     /// The flag is translated into a setting.
     Translated,
     /// The flag is translated, and it restricts access. So it is an error if the flag would have no
     /// effect.
-    Restricts,
+    RestrictsAccess,
     /// The flag is ignored with a warning that gives this reason.
     Ignored(&'static str),
     /// The flag prevents the start. The text tells the user what to do instead.
@@ -24,12 +24,12 @@ pub(super) struct Flag {
     pub(super) is_switch: bool,
     /// A value that only requests what paxosd does anyway. It causes no warning or error.
     pub(super) neutral: &'static str,
-    pub(super) fate: Fate,
+    pub(super) handling: Handling,
 }
 
 /// The names of all flags, separated by spaces. `name?` marks a boolean flag, and `name=value`
 /// gives the flag's neutral value.
-const TABLE: &[(Fate, &str)] = &[
+const TABLE: &[(Handling, &str)] = &[
     (
         Translated,
         "name data-dir config-file version? print-config? initial-cluster initial-cluster-state \
@@ -38,7 +38,7 @@ const TABLE: &[(Fate, &str)] = &[
          auto-compaction-mode auto-compaction-retention log-level log-format debug? cors",
     ),
     (
-        Restricts,
+        RestrictsAccess,
         "listen-client-urls listen-client-http-urls listen-peer-urls listen-metrics-urls \
          cert-file key-file trusted-ca-file client-cert-auth? peer-cert-file peer-key-file \
          peer-trusted-ca-file peer-client-cert-auth? cipher-suites auth-token auth-token-ttl \
@@ -105,11 +105,11 @@ const TABLE: &[(Fate, &str)] = &[
 
 impl Flag {
     pub(super) fn all() -> impl Iterator<Item = Self> {
-        TABLE.iter().flat_map(|&(fate, names)| {
+        TABLE.iter().flat_map(|&(handling, names)| {
             names.split(' ').map(move |entry| {
                 let (name, neutral) = entry.split_once('=').unwrap_or((entry, ""));
                 let is_switch = name.ends_with('?');
-                Self { name: name.trim_end_matches('?'), is_switch, neutral, fate }
+                Self { name: name.trim_end_matches('?'), is_switch, neutral, handling }
             })
         })
     }

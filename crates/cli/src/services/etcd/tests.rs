@@ -4,7 +4,7 @@ use std::fs;
 
 use testkit::documents::{assert_same, codes, read, rows};
 
-use super::table::{Fate, Flag};
+use super::table::{Flag, Handling};
 use super::*;
 
 const THREE: &str = "--initial-cluster c=http://h:3,a=http://h:1,b=http://h:2";
@@ -139,12 +139,13 @@ fn files_of_etcd_that_cannot_be_read_stop_the_start() {
 #[test]
 fn the_manual_says_what_happens_to_each_flag() {
     const PAGE: &str = "docs/operate/etcd-flags.md";
-    let word = |fate| match fate {
-        Fate::Translated | Fate::Restricts => "translated",
-        Fate::Ignored(_) => "ignored",
-        Fate::Refused(_) => "refused",
+    let word = |handling| match handling {
+        Handling::Translated | Handling::RestrictsAccess => "translated",
+        Handling::Ignored(_) => "ignored",
+        Handling::Refused(_) => "refused",
     };
-    let in_code: Vec<_> = Flag::all().map(|it| format!("{} {}", it.name, word(it.fate))).collect();
+    let in_code: Vec<_> =
+        Flag::all().map(|it| format!("{} {}", it.name, word(it.handling))).collect();
     let mut in_table = Vec::new();
     for row in rows(&read(PAGE), &["flags"]) {
         in_table.extend(codes(row[0]).into_iter().map(|name| format!("{name} {}", row[1])));

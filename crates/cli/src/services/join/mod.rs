@@ -26,7 +26,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use self::ports::Callback;
 use crate::connect::client::anonymous_client;
-use crate::connect::nodes::reports::WAITS_BECAUSE;
+use crate::connect::nodes::reports::WAITING_TO_JOIN;
 use crate::output;
 use crate::output::exit::{Exit, Failure};
 use crate::process::wait_for;
@@ -39,17 +39,17 @@ const PAUSE: Duration = Duration::from_millis(300);
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 /// How long refusals are retried. The peers may not have learned yet that this machine was added.
-const REFUSED_MAX: Duration = Duration::from_secs(5);
+const REFUSAL_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
-const ASKS: &str = "it asks the other members";
+const ASKING_REASON: &str = "it asks the other members";
 
-const NO_TABLE: &str = "the members have no table of machines, as after a restore; this machine \
-                        starts from its file in a few seconds";
+const NO_TABLE_REASON: &str = "the members have no table of machines, as after a restore; this \
+    machine starts from its file in a few seconds";
 
-const NOT_ADDED: &str = "the members do not know this machine yet";
+const NOT_ADDED_REASON: &str = "the members do not know this machine yet";
 
-const AUTO_TLS: &str = "with --peer-auto-tls, copy node.key from the data directory of a member, \
-                        and start again";
+const AUTO_TLS_HINT: &str = "with --peer-auto-tls, copy node.key from the data directory of a \
+    member, and start again";
 
 /// A machine that requests its entry in the cluster's table of machines.
 pub(crate) struct Joining<'a> {
@@ -90,7 +90,9 @@ impl Joining<'_> {
                 .map(|kind| signal(kind).map_err(|it| Failure::io("watch for signals", &it)));
             let (mut terminate, mut interrupt) = (terminate?, interrupt?);
             tokio::select! {
-                joined = Box::pin(self.insist()) => return joined.map(|it| it.into_fact(received_table)),
+                joined = Box::pin(self.retry_until_definite()) => {
+                    return joined.map(|verdict| verdict.into_peers(received_table));
+                }
                 _ = terminate.recv() => {}
                 _ = interrupt.recv() => {}
             }
@@ -102,11 +104,11 @@ impl Joining<'_> {
     /// regardless of the result, because the quorum may need it.
     pub(crate) fn try_once(self, received_table: &mut Option<Roster>) -> Peers {
         let asked = wait_for(async {
-            let request = self.listen(&watch::Sender::new(ASKS.to_owned())).await?;
-            Ok(timeout(REFUSED_MAX, self.ask_all(&request)).await)
+            let request = self.listen(&watch::Sender::new(ASKING_REASON.to_owned())).await?;
+            Ok(timeout(REFUSAL_GRACE_PERIOD, self.ask_all(&request)).await)
         });
         if let Ok(Ok(Ok(verdict))) = asked {
-            verdict.into_fact(received_table)
+            verdict.into_peers(received_table)
         } else {
             Peers::Silent
         }
@@ -114,8 +116,8 @@ impl Joining<'_> {
 
     /// Repeats rounds of join requests until the outcome is definite, and reports the reason for
     /// the wait.
-    async fn insist(&self) -> Result<Verdict, Failure> {
-        let reason = watch::Sender::new(ASKS.to_owned());
+    async fn retry_until_definite(&self) -> Result<Verdict, Failure> {
+        let reason = watch::Sender::new(ASKING_REASON.to_owned());
         let request = self.listen(&reason).await?;
         let mut last_reported_at = None::<Instant>;
         let mut first_refused_at = None;
@@ -125,16 +127,19 @@ impl Joining<'_> {
             let lacks_table = matches!(verdict, Verdict::NoTable);
             let is_newly_without_table = lacks_table && !lacked_table;
             lacked_table = lacks_table;
-            let mut may_lag =
-                || first_refused_at.get_or_insert_with(Instant::now).elapsed() < REFUSED_MAX;
+            let mut may_lag = || {
+                first_refused_at.get_or_insert_with(Instant::now).elapsed() < REFUSAL_GRACE_PERIOD
+            };
             let why = match verdict {
                 Verdict::Welcome(_, ref peer) => {
                     return self.check_key(peer).await.map(|()| verdict);
                 }
                 // This machine was added to a table. So either the peer lags behind, or the cluster
                 // was restored.
-                Verdict::NoTable if self.has_number && may_lag() => NO_TABLE.to_owned(),
-                Verdict::NotAdded | Verdict::OtherCluster if may_lag() => NOT_ADDED.to_owned(),
+                Verdict::NoTable if self.has_number && may_lag() => NO_TABLE_REASON.to_owned(),
+                Verdict::NotAdded | Verdict::OtherCluster if may_lag() => {
+                    NOT_ADDED_REASON.to_owned()
+                }
                 Verdict::NoTable | Verdict::NotAdded | Verdict::OtherCluster => return Ok(verdict),
                 Verdict::Silent(why) | Verdict::NotNow(why) => why,
             };
@@ -211,7 +216,7 @@ impl Joining<'_> {
             Ok(reply) if reply.status == StatusCode::NOT_FOUND => return Verdict::NoTable,
             Ok(reply) => reply,
             Err(fault) if fault.is_certificate && !self.has_number => {
-                return Verdict::Silent(format!("{}\n  hint: {AUTO_TLS}", fault.error));
+                return Verdict::Silent(format!("{}\n  hint: {AUTO_TLS_HINT}", fault.error));
             }
             Err(fault) => return Verdict::Silent(fault.error.to_string()),
         };
@@ -225,7 +230,7 @@ impl Joining<'_> {
             Ok(JoinResponse::NotNow(why)) => Verdict::NotNow(format!("{peer} says: {why}")),
             Err(_) => Verdict::Silent(match reason(&reply.body) {
                 // Do not quote the peer's reason: it may in turn quote the reason of this machine.
-                Some(why) if why.contains(WAITS_BECAUSE) => format!("{peer} waits too"),
+                Some(why) if why.contains(WAITING_TO_JOIN) => format!("{peer} waits too"),
                 why => format!("{peer} says: {}", why.unwrap_or(reply.status.to_string())),
             }),
         }
@@ -279,7 +284,7 @@ impl Joining<'_> {
 impl Verdict {
     /// Converts this outcome into the input of the core's `Start::decide`. A table that came with
     /// the outcome is stored in `received_table`.
-    fn into_fact(self, received_table: &mut Option<Roster>) -> Peers {
+    fn into_peers(self, received_table: &mut Option<Roster>) -> Peers {
         match self {
             Self::Silent(_) => Peers::Silent,
             Self::NoTable => Peers::NoTable,

@@ -11,7 +11,7 @@ use hyper::body::Incoming;
 use hyper::{Method, Request, Response, StatusCode};
 use paxosd_config::{Config, MachineConfig, Url};
 use paxosd_core::types::Role;
-use paxosd_http::body::{json as json_answer, parse_json, read_json};
+use paxosd_http::body::{json as json_response, parse_json, read_json};
 use paxosd_http::{
     self, Address, Body, BodyLimit, Listener, Problem, Query, ServerLimits, Service, Tls,
 };
@@ -24,9 +24,9 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::PAUSE;
-use crate::connect::nodes::reports::WAITS_BECAUSE;
+use crate::connect::nodes::reports::WAITING_TO_JOIN;
 
-const WAITS: &str = "This machine waits to join its cluster";
+const WAITING_TITLE: &str = "This machine waits to join its cluster";
 
 const LIMITS: ServerLimits = ServerLimits {
     connections_max: 256,
@@ -119,14 +119,14 @@ impl Port {
         };
         let checks = [json!({ "name": "quorum", "ok": false, "detail": self.detail() })];
         let checks = if is_healthy { &[] } else { &checks[..] };
-        json_answer(
+        json_response(
             status,
             &json!({ "status": word, "health": is_healthy.to_string(), "checks": checks }),
         )
     }
 
     fn detail(&self) -> String {
-        format!("{WAITS_BECAUSE}: {}", *self.reason.borrow())
+        format!("{WAITING_TO_JOIN}: {}", *self.reason.borrow())
     }
 }
 
@@ -134,12 +134,12 @@ impl Service for Port {
     async fn call(self: Arc<Self>, mut request: Request<Incoming>) -> Response<Body> {
         let result = match (request.uri().path(), &self.callback) {
             // A probe may name a role, as in `/learner/livez`.
-            (path, _) if path.ends_with("/livez") => Ok(json_answer(StatusCode::OK, &json!({}))),
+            (path, _) if path.ends_with("/livez") => Ok(json_response(StatusCode::OK, &json!({}))),
             ("/health" | "/readyz", _) => Ok(self.health(Query::of(request.uri()))),
             // No node runs yet, so there are no metrics.
             ("/metrics", _) => Ok(Response::new(Body::empty())),
-            (CHECK_PATH, Some(callback)) => callback.answer(&mut request).await,
-            _ => Err(Problem::unavailable(WAITS, Duration::from_secs(1))
+            (CHECK_PATH, Some(callback)) => callback.respond(&mut request).await,
+            _ => Err(Problem::unavailable(WAITING_TITLE, Duration::from_secs(1))
                 .member("joining", true)
                 .detail(self.detail())
                 .hint("start the other members, or correct their addresses on this machine")),
@@ -153,16 +153,16 @@ impl Service for Port {
 }
 
 impl Callback {
-    async fn answer(&self, request: &mut Request<Incoming>) -> Result<Response<Body>, Problem> {
+    async fn respond(&self, request: &mut Request<Incoming>) -> Result<Response<Body>, Problem> {
         if request.method() == Method::POST {
-            self.take_key(request).await?;
+            self.store_delivered_key(request).await?;
         }
-        Ok(json_answer(StatusCode::OK, &proof(&self.secret)))
+        Ok(json_response(StatusCode::OK, &proof(&self.secret)))
     }
 
     /// Stores the key of the nodes that the member delivers. The key must be on disk before the
     /// response is sent, because the cluster sends it only once.
-    async fn take_key(&self, request: &mut Request<Incoming>) -> Result<(), Problem> {
+    async fn store_delivered_key(&self, request: &mut Request<Incoming>) -> Result<(), Problem> {
         let limit = BodyLimit {
             name: "the limit of this call",
             bytes_max: 16 << 10,

@@ -30,7 +30,7 @@ pub(crate) fn is_snapshot(file: &Path) -> bool {
 /// a summary.
 pub(crate) fn restore(file: &Path, founder: &Founder) -> Result<(), Failure> {
     let config = &founder.config;
-    need(config, FormatVersion::JUMPS, "a cluster that begins with a snapshot of etcd")?;
+    require_format(config, FormatVersion::JUMPS, "a cluster that begins with a snapshot of etcd")?;
     // Check the target first, because a large file takes long to read.
     founder.check(Index::ZERO)?;
     let store = read(file, founder, &mut |text| output::complain(&format!("warning: {text}")))?;
@@ -89,9 +89,13 @@ fn read(file: &Path, founder: &Founder, warn: &mut dyn FnMut(String)) -> Result<
     if users == Table::default() {
         return Ok(store);
     }
-    need(config, FormatVersion::USERS, "a cluster that begins with the users of an etcd")?;
+    require_format(
+        config,
+        FormatVersion::USERS,
+        "a cluster that begins with the users of an etcd",
+    )?;
     if users.users.values().any(|it| it.credential.tokens().len() > 1) {
-        need(config, FormatVersion::ROTATIONS, "a user with two tokens")?;
+        require_format(config, FormatVersion::ROTATIONS, "a user with two tokens")?;
     }
     let hint = "without api.users, the users and roles are left out";
     store.with_users(users).map_err(|error| failure(file, &error).hint(hint))
@@ -99,7 +103,7 @@ fn read(file: &Path, founder: &Founder, warn: &mut dyn FnMut(String)) -> Result<
 
 /// Fails if `cluster.format_max` is below `format`. `what` names the feature that needs this format
 /// version.
-fn need(config: &Config, format: FormatVersion, what: &str) -> Result<(), Failure> {
+fn require_format(config: &Config, format: FormatVersion, what: &str) -> Result<(), Failure> {
     if config.cluster.format_max >= u64::from(format.get()) {
         return Ok(());
     }

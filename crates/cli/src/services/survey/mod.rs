@@ -28,10 +28,10 @@ pub(crate) const SILENT: [&str; 2] = ["down", "no answer"];
 ///
 /// Fails if the nodes refuse the caller, because then nothing is known about the cluster.
 pub(crate) async fn state_of(nodes: &Nodes, env: &Env) -> Result<Cluster, Failure> {
-    let mut cluster = told_or_seen(nodes, env).await?;
+    let mut cluster = reported_or_observed(nodes, env).await?;
     // Nodes with established links do no DNS lookups, so add the slow lookups that this process has
     // seen.
-    if !has(&cluster, Kind::HostUnresolved) {
+    if !has_finding(&cluster, Kind::HostUnresolved) {
         cluster.findings.extend(paxosd_survey::own_slow_lookups());
         cluster.findings.sort_by_key(|finding| finding.severity);
     }
@@ -39,7 +39,7 @@ pub(crate) async fn state_of(nodes: &Nodes, env: &Env) -> Result<Cluster, Failur
 }
 
 /// Returns a node's report, or the result of querying all nodes directly if that is more accurate.
-async fn told_or_seen(nodes: &Nodes, env: &Env) -> Result<Cluster, Failure> {
+async fn reported_or_observed(nodes: &Nodes, env: &Env) -> Result<Cluster, Failure> {
     let (reported, mut plan) = match &nodes.source {
         FoundIn::File(config) => {
             let reported = request_report(nodes, config, env).await?;
@@ -55,7 +55,7 @@ async fn told_or_seen(nodes: &Nodes, env: &Env) -> Result<Cluster, Failure> {
                 }
                 // The user's file is newer than the nodes' configuration. Also query the nodes that
                 // it no longer lists, because one of them may still be the leader.
-                Some(reported) if !lists(&reported, config) => {
+                Some(reported) if !lists_all_nodes(&reported, config) => {
                     if config.nodes.iter().any(|node| has_node(&reported, node)) {
                         add_joined(&mut plan, &reported);
                     }
@@ -88,7 +88,7 @@ async fn told_or_seen(nodes: &Nodes, env: &Env) -> Result<Cluster, Failure> {
     // Keep these findings from the report: only a node knows the events of the last minutes, and
     // the size limit of the journals.
     for kind in [Kind::Restarts, Kind::LeaderChanges, Kind::JournalsFilling] {
-        if !has(&observed, kind) {
+        if !has_finding(&observed, kind) {
             observed
                 .findings
                 .extend(reported.findings.iter().filter(|it| it.kind == kind.word()).cloned());
@@ -111,13 +111,13 @@ fn is_better(observed: &Cluster, reported: &Cluster, is_old: bool) -> bool {
         && observed.findings.iter().all(|finding| finding.severity == Severity::Info);
     // Without a configuration file, this process cannot tell whether the journals are full.
     let misses_full_journals =
-        has(reported, Kind::JournalsFull) && !has(observed, Kind::JournalsFull);
+        has_finding(reported, Kind::JournalsFull) && !has_finding(observed, Kind::JournalsFull);
     let knows_more =
         rank(observed) > rank(reported) || is_old && responding(observed) >= responding(reported);
     knows_more && !hides_partition && !misses_full_journals
 }
 
-fn has(cluster: &Cluster, kind: Kind) -> bool {
+fn has_finding(cluster: &Cluster, kind: Kind) -> bool {
     cluster.findings.iter().any(|finding| finding.kind == kind.word())
 }
 
@@ -185,7 +185,7 @@ async fn request_report(
     let monitors = beside.chain(others).map(|node| node.monitor.clone()).collect();
     // A removed machine may still respond, so keep trying until a report is current.
     let is_enough =
-        |it: &Cluster| if it.machines_in_log { it.can_write } else { lists(it, config) };
+        |it: &Cluster| if it.machines_in_log { it.can_write } else { lists_all_nodes(it, config) };
     let mut answers = Answers::collect(&nodes.client, monitors, is_enough).await;
     let Some((_, mut cluster)) = answers.reports.pop() else {
         return answers.refusal.map_or(Ok(None), Err);
@@ -205,7 +205,7 @@ async fn request_report(
 
 /// Whether `cluster` contains all nodes of `config`. If not, the report does not cover the user's
 /// file.
-fn lists(cluster: &Cluster, config: &Config) -> bool {
+fn lists_all_nodes(cluster: &Cluster, config: &Config) -> bool {
     !cluster.nodes.is_empty() && config.nodes.iter().all(|node| has_node(cluster, node))
 }
 
@@ -362,7 +362,7 @@ pub(crate) fn below_table(cluster: &Cluster, width: Option<usize>) -> String {
     }
     let place = cluster.archives.first().map(|it| format!(" It is in {}", printable(&it.url)));
     let archive = cluster.archive.map(|it| it.sentence() + &place.unwrap_or_default());
-    for line in copies(cluster).into_iter().chain(archive).chain(store_size(cluster)) {
+    for line in replication_summary(cluster).into_iter().chain(archive).chain(store_size(cluster)) {
         reasons.push('\n');
         reasons.push_str(&wrapped(&line, width));
     }
@@ -371,7 +371,7 @@ pub(crate) fn below_table(cluster: &Cluster, width: Option<usize>) -> String {
 }
 
 /// Returns a sentence with the minimum number of disks that store each write.
-fn copies(cluster: &Cluster) -> Option<String> {
+fn replication_summary(cluster: &Cluster) -> Option<String> {
     let learners = cluster.learners.as_ref().filter(|_| cluster.epoch.is_some())?;
     let [acceptors, learners] = [&cluster.quorum, learners]
         .map(|it| format!("{} of {}", it.need, it.have + it.missing.len()));
@@ -541,7 +541,7 @@ mod tests {
     }
 
     #[test]
-    fn deleted_values_are_told_below_the_table() {
+    fn deleted_values_are_reported_below_the_table() {
         let mut cluster = cluster(&[("learner1", "learning", 12, Some(17))]);
         assert!(!table(&cluster, false, None).contains("keeps"));
         let learner = cluster.nodes.iter_mut().find(|node| node.name == "learner1").unwrap();
@@ -551,7 +551,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_of_another_cluster_is_told_with_its_reason() {
+    fn a_node_of_another_cluster_is_reported_with_its_reason() {
         let mut cluster = cluster(&[]);
         assert_eq!(strangers(&cluster), None);
         cluster.nodes[3].state = "other cluster".to_owned();
@@ -563,12 +563,12 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_knows_other_nodes_does_not_answer_for_the_file() {
+    fn a_report_with_missing_nodes_does_not_cover_the_file() {
         let config = shipped_dev().unwrap();
         let mut cluster = cluster(&[]);
-        assert!(lists(&cluster, &config));
+        assert!(lists_all_nodes(&cluster, &config));
         cluster.nodes.pop();
-        assert!(!lists(&cluster, &config));
-        assert!(!lists(&Cluster::default(), &config));
+        assert!(!lists_all_nodes(&cluster, &config));
+        assert!(!lists_all_nodes(&Cluster::default(), &config));
     }
 }
