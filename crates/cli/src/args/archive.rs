@@ -137,12 +137,13 @@ pub struct MomentArgs {
 
 impl MomentArgs {
     pub(crate) fn target(&self) -> Target {
-        let revision = self.revision.or(self.before.map(|it| it - 1)).map(Revision::new);
+        let revision = self.revision.or(self.before.map(|before| before - 1)).map(Revision::new);
         self.at_ms.map(Target::Time).or(revision.map(Target::Revision)).unwrap_or(Target::Newest)
     }
 }
 
 fn revision(text: &str) -> Result<u64, &'static str> {
-    let number = text.trim().trim_start_matches("revision=").parse().ok().filter(|it| *it > 0);
+    let number =
+        text.trim().trim_start_matches("revision=").parse().ok().filter(|number| *number > 0);
     number.ok_or("write the number after `revision=` in the audit line; its time is too late")
 }

@@ -138,6 +138,6 @@ fn index(text: &str) -> Result<u64, &'static str> {
         let index = Jump::index_at(Clock::start().unix_ms());
         return index.ok_or("the clock is wrong; set it, or write a number");
     }
-    let index = text.parse().ok().filter(|it| (1..=1 << 53).contains(it));
+    let index = text.parse().ok().filter(|index| (1..=1 << 53).contains(index));
     index.ok_or("write `auto`, or a number from 1 to 2^53")
 }

@@ -296,7 +296,8 @@ pub struct OverviewArgs {
 
 /// Reads the id of a lease: a decimal number, or a hexadecimal one after `0x`.
 fn lease_id(text: &str) -> Result<i64, String> {
-    let id = text.strip_prefix("0x").map_or_else(|| text.parse(), |it| i64::from_str_radix(it, 16));
+    let id =
+        text.strip_prefix("0x").map_or_else(|| text.parse(), |hex| i64::from_str_radix(hex, 16));
     id.ok().filter(|id| *id != 0).ok_or_else(|| {
         "write a number other than 0, with 0x before it if it is hexadecimal".to_owned()
     })

@@ -94,7 +94,8 @@ fn with_machine_certificate(
     trusted: &Certificates,
     env: &Env,
 ) -> Option<Arc<Certificates>> {
-    let has_token = [PAXOSD_TOKEN, PAXOSD_TOKEN_FILE].iter().any(|it| variable(env, it).is_some());
+    let has_token =
+        [PAXOSD_TOKEN, PAXOSD_TOKEN_FILE].iter().any(|name| variable(env, name).is_some());
     config.machines.iter().filter(|_| !has_token).find_map(|machine| {
         let [chain, key] = [&config.tls.certificate_file, &config.tls.key_file]
             .map(|path| NamedFile::new("", &path.replace("{machine}", &machine.name), None));

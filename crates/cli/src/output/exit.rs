@@ -90,7 +90,7 @@ impl Failure {
 
     /// Whether this failure was caused by a client error of this `kind`.
     pub(crate) fn is(&self, kind: ErrorKind) -> bool {
-        self.cause.as_ref().is_some_and(|it| it.kind() == kind)
+        self.cause.as_ref().is_some_and(|error| error.kind() == kind)
     }
 
     /// Returns the body of the node's error response, if there was one.

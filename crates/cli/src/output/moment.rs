@@ -59,13 +59,14 @@ fn format_local(at_ms: u64, format: &str) -> String {
 
 fn parse_at(text: &str, now: &DateTime<impl TimeZone>) -> Result<DateTime<Utc>, &'static str> {
     if let Some(ago) = text.strip_suffix("ago") {
-        let ago =
-            humantime::parse_duration(ago.trim()).ok().and_then(|it| TimeDelta::from_std(it).ok());
+        let ago = humantime::parse_duration(ago.trim())
+            .ok()
+            .and_then(|duration| TimeDelta::from_std(duration).ok());
         return ago.and_then(|ago| now.to_utc().checked_sub_signed(ago)).ok_or(FORMAT_HELP);
     }
     // Unix time must have ten digits. A shorter number is more likely a mistyped time or date.
     let seconds = text.trim_start_matches('@');
-    if seconds.split('.').next().is_some_and(|it| it.len() == 10)
+    if seconds.split('.').next().is_some_and(|digits| digits.len() == 10)
         && let Ok(moment) = DateTime::parse_from_str(seconds, "%s%.f")
     {
         return Ok(moment.to_utc());
@@ -108,7 +109,7 @@ fn normalize(text: &str, today: NaiveDate) -> Option<String> {
     let day = match numbers[..] {
         [day, year] if year >= 1970 => date_in(year.into(), day)?,
         [day] => date_in(today.year(), day)
-            .filter(|it| *it <= today)
+            .filter(|date| *date <= today)
             .or_else(|| date_in(today.year() - 1, day))?,
         // Accept a weekday only together with a date. On its own, it does not identify a day.
         [] if month.is_none()

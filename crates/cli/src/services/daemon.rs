@@ -38,7 +38,9 @@ pub(crate) fn run(args: &RunArgs, env: &Env, warnings: &[String]) -> Result<(), 
     for (node, _) in
         nodes.iter().filter(|(it, _)| it.role == Role::Client && !config.is_from_flags())
     {
-        config.sharing_machine(&node.name).map_or(Ok(()), |it| start::prepare(&config, it))?;
+        config
+            .sharing_machine(&node.name)
+            .map_or(Ok(()), |machine| start::prepare(&config, machine))?;
     }
     let (log, last_lines) = telemetry::init(&config.log).context("start the log")?;
     for warning in warnings {

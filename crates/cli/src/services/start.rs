@@ -44,14 +44,14 @@ pub(crate) fn prepare(config: &Config, own: &MachineConfig) -> Result<(), Failur
     let file = config.roster_file(&own.name);
     let directory = if roster::has_data(&config.data_dir, own.number()) {
         Directory::Member
-    } else if roster::load(&file).is_some_and(|it| it.machines().len() > 1) {
+    } else if roster::load(&file).is_some_and(|table| table.machines().len() > 1) {
         Directory::Wiped
     } else {
         Directory::Empty
     };
     let marker = config.join_marker(&own.node_name(Role::Learner));
-    let text = marker.as_ref().and_then(|it| fs::read_to_string(it).ok()).unwrap_or_default();
-    let urls = text.lines().filter_map(|it| it.strip_prefix(PEER_LINE)?.parse().ok());
+    let text = marker.as_ref().and_then(|path| fs::read_to_string(path).ok()).unwrap_or_default();
+    let urls = text.lines().filter_map(|line| line.strip_prefix(PEER_LINE)?.parse().ok());
     let peers: Vec<_> = urls.map(Url::peer_address).collect();
     let intent = match marker {
         None => Intent::New,
@@ -76,6 +76,6 @@ pub(crate) fn prepare(config: &Config, own: &MachineConfig) -> Result<(), Failur
         // Replace or delete the stored table. An old table is invalid, because a restored cluster
         // may be about to form.
         Start::Ask | Start::Form | Start::Join => roster::store(&file, received_table.as_ref())
-            .map_err(|it| anyhow::Error::new(it).into()),
+            .map_err(|error| anyhow::Error::new(error).into()),
     }
 }

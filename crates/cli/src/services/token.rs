@@ -46,8 +46,11 @@ pub(crate) fn add(file: &Path, line: &str) -> Result<(), Failure> {
     Tokens::parse(&format!("{old}{new}")).map_err(|error| refuse(&error))?;
     // Append in a single write, so that a node that reads the file concurrently sees it with or
     // without the new line.
-    let mut opened =
-        File::options().append(true).create(true).open(file).map_err(|it| failure("open", it))?;
+    let mut opened = File::options()
+        .append(true)
+        .create(true)
+        .open(file)
+        .map_err(|error| failure("open", error))?;
     opened
         .write_all(new.as_bytes())
         .and_then(|()| opened.sync_all())

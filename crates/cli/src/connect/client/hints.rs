@@ -27,7 +27,7 @@ impl Failure {
     /// `options` of this command. This replaces the current hint, so call it before adding other
     /// hints.
     pub(crate) fn offering(self, options: &[&str]) -> Self {
-        match self.cause.as_ref().and_then(|it| with_options(it.hint()?, options)) {
+        match self.cause.as_ref().and_then(|error| with_options(error.hint()?, options)) {
             Some(hint) => self.hint(hint),
             None => self,
         }

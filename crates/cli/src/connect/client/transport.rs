@@ -29,7 +29,7 @@ pub(super) struct Node {
 
 impl Node {
     pub(super) fn new(http: &HttpClient, endpoint: &Endpoint) -> Self {
-        let http = endpoint.cluster.clone().map_or_else(|| http.clone(), |it| http.within(it));
+        let http = endpoint.cluster.clone().map_or_else(|| http.clone(), |id| http.within(id));
         Self { http, endpoint: endpoint.clone(), url: endpoint.to_string() }
     }
 }

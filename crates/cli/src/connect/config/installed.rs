@@ -27,7 +27,10 @@ fn is_in_use(file: &Path) -> bool {
     let is_example = |config: Config| {
         let is_unused = |node| !config.node_dir(node).exists();
         config.machines.is_empty()
-            && config.nodes.iter().all(|it| EXAMPLE_HOSTS.contains(&&*it.host) && is_unused(it))
+            && config
+                .nodes
+                .iter()
+                .all(|node| EXAMPLE_HOSTS.contains(&&*node.host) && is_unused(node))
     };
     file.exists() && !Config::load(file, &Env::new()).is_ok_and(is_example)
 }

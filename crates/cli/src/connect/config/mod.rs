@@ -32,7 +32,7 @@ const PAXOSD_LISTEN_ADDRESS: &str = "PAXOSD__LISTEN_ADDRESS";
 /// Returns the configuration file for running a node: `flag` (the value of `--config`), else
 /// `PAXOSD_CONFIG`, else config/cluster.yaml or the installed file, whichever exists.
 pub(crate) fn config_file(flag: Option<&Path>, env: &Env) -> PathBuf {
-    let found = || [USUAL_FILE, installed::FILE].into_iter().find(|it| Path::new(it).exists());
+    let found = || [USUAL_FILE, installed::FILE].into_iter().find(|path| Path::new(path).exists());
     named_file(flag, env).unwrap_or_else(|| found().unwrap_or(USUAL_FILE).into())
 }
 
@@ -88,7 +88,7 @@ fn local_cluster() -> Result<Config, Failure> {
 /// else the installed one, else that of `paxosd dev`. If a machine on this host has a local member
 /// table, that table replaces the machines of the file.
 pub(crate) fn cluster(flag: Option<&Path>, env: &Env) -> Result<Config, Failure> {
-    as_written(flag, env).map(|it| running::with_local_member_table(&it))
+    as_written(flag, env).map(|config| running::with_local_member_table(&config))
 }
 
 /// Like `cluster`, but keeps the machines that the file lists, even if a local member table

@@ -18,7 +18,8 @@ pub(crate) fn load_running(file: &Path, env: &Env) -> Result<Config, ConfigError
     let loaded = Config::load(file, env);
     // Even a valid file may be rejected by the local node: it may omit that node, or name another
     // cluster.
-    let has_local_node = ["PAXOSD_NAME", "NODE_ID"].iter().any(|it| variable(env, it).is_some());
+    let has_local_node =
+        ["PAXOSD_NAME", "NODE_ID"].iter().any(|name| variable(env, name).is_some());
     if loaded.is_ok() && !has_local_node {
         return loaded;
     }
@@ -69,6 +70,6 @@ fn accepted(
 /// this host has one for this cluster.
 pub(super) fn with_local_member_table(file: &Config) -> Config {
     let mut copies =
-        file.machines.iter().filter_map(|it| roster::load(&file.roster_file(&it.name)));
-    applied(file, copies.find(|it| it.epoch().cluster == file.cluster.name).as_ref())
+        file.machines.iter().filter_map(|machine| roster::load(&file.roster_file(&machine.name)));
+    applied(file, copies.find(|table| table.epoch().cluster == file.cluster.name).as_ref())
 }

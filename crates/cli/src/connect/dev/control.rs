@@ -94,7 +94,7 @@ pub(crate) fn listen(folder: &Folder) -> Result<UnixListener, Failure> {
         UnixListener::bind(&path)
     };
     open().map_err(|error| {
-        Failure::io(format_args!("take orders in {}", folder.run_dir().display()), &error)
+        Failure::io(format_args!("open a socket in {}", folder.run_dir().display()), &error)
     })
 }
 

@@ -58,7 +58,7 @@ pub(super) async fn from_report(
     report: Cluster,
 ) -> Option<Nodes> {
     let cluster = cluster_id(&report.cluster)?;
-    if let Some(epoch) = report.epoch.as_deref().and_then(|it| u64::from_str_radix(it, 16).ok()) {
+    if let Some(epoch) = report.epoch.as_deref().and_then(|hex| u64::from_str_radix(hex, 16).ok()) {
         cluster.set_epoch(EpochDigest(epoch));
     }
     let listed = report.nodes.iter().filter_map(|node| {
@@ -75,8 +75,10 @@ pub(super) async fn from_report(
             url: url.clone(),
             // The client node that sent the report also forwards requests to the other nodes of its
             // machine.
-            is_reporter: reporter
-                .is_some_and(|it| it == api || it.address == api.address && it.prefix.is_empty()),
+            is_reporter: reporter.is_some_and(|reporter_api| {
+                reporter_api == api
+                    || reporter_api.address == api.address && reporter_api.prefix.is_empty()
+            }),
             is_client: node.role == Role::Client || !api.prefix.is_empty(),
             has_own_port: same_port.count() == 1,
         };

@@ -92,10 +92,10 @@ impl Nodes {
         // A drill (a trial restore) may run at the address of a former machine. Do not switch to
         // it.
         let found = Self::find(urls, flag, env).await.ok();
-        let found = found.filter(|it| !it.is_drill() || self.is_drill());
+        let found = found.filter(|nodes| !nodes.is_drill() || self.is_drill());
         let has_same_epoch =
             |new: &Cluster| !matches!(&self.source, FoundIn::Report(old) if old.epoch != new.epoch);
-        let (client, is_file) = match found.as_ref().map(|it| (&it.source, &it.client)) {
+        let (client, is_file) = match found.as_ref().map(|nodes| (&nodes.source, &nodes.client)) {
             Some((FoundIn::Report(report), _)) if report.can_write && has_same_epoch(report) => {
                 return found;
             }

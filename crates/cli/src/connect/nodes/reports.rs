@@ -53,7 +53,7 @@ impl Answers {
             && let Some((node, result)) = turns.next(&call).await
             && let Some(endpoint) = endpoints.get(node).cloned()
         {
-            match result.map(|it| serde_json::from_slice::<Cluster>(&it.body)) {
+            match result.map(|response| serde_json::from_slice::<Cluster>(&response.body)) {
                 Ok(Ok(report)) if !report.nodes.is_empty() => {
                     responses.reports.push((endpoint, report));
                 }

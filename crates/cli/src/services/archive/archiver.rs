@@ -91,7 +91,7 @@ pub(crate) fn run(args: &RunArgs, env: &Env) -> Result<(), Failure> {
 /// Warns if all users can read `directory`. The archiver restricts the permissions only of a
 /// directory that it creates, because other processes may need access to an existing one.
 fn warn_if_public(directory: &str) {
-    if fs::metadata(directory).is_ok_and(|it| it.mode() & 0o005 == 0o005) {
+    if fs::metadata(directory).is_ok_and(|metadata| metadata.mode() & 0o005 == 0o005) {
         complain(
             "warning: the archive is not encrypted, and its directory is open to all users\n  \
              hint: close it with `chmod o-rx`",
@@ -107,7 +107,7 @@ fn check_key(archive: &Archive) -> Result<(), Failure> {
     // leave another unusable base behind.
     if chains.iter().all(|it| it.completed_ms.is_none())
         && let Some(Err(error)) =
-            chains.iter().find_map(Chain::smallest_object).map(|it| archive.get(&it))
+            chains.iter().find_map(Chain::smallest_object).map(|object| archive.get(&object))
         && lacks_permission(&error)
     {
         return Err(archive.failure(&error));
@@ -124,7 +124,7 @@ fn check_key(archive: &Archive) -> Result<(), Failure> {
 /// Fails if the cluster of `head` is a restored copy of the cluster that this archive belongs to. A
 /// copy must not write into the archive of its original.
 fn check_owner(archive: &Archive, head: &Head) -> io::Result<()> {
-    if Chain::all(archive)?.iter().all(|it| it.cluster == head.tip.cluster) {
+    if Chain::all(archive)?.iter().all(|chain| chain.cluster == head.tip.cluster) {
         return Ok(());
     }
     Catalog::read(archive)?.original_of(head).map_or(Ok(()), |other| {
@@ -171,7 +171,11 @@ impl Host<'_> {
             return Ok(());
         }
         let random = paxosd_node::start::rng().next_u64();
-        let base = match self.cluster.base().and_then(|it| self.archiver.begin(now, it, random)) {
+        let base = match self
+            .cluster
+            .base()
+            .and_then(|response| self.archiver.begin(now, response, random))
+        {
             Ok(base) => base,
             Err(error) if self.is_fatal(&error) => {
                 return Err(Failure::new(Exit::Refused, error.to_string()));
@@ -296,7 +300,8 @@ fn lost_object_message(object: &str) -> String {
     format!("a part is lost: {object}")
 }
 
-/// Deletes the chains that expired before the Unix time `before_ms`, except the chain `own`.
+/// Deletes this cluster's chains that have had no upload since the Unix time `before_ms`. `own` is
+/// the chain that this archiver writes.
 fn delete_old(archive: &Archive, own: &str, before_ms: u64) {
     match expire(archive, own, before_ms) {
         Ok(chains) if chains.is_empty() => {}

@@ -56,7 +56,7 @@ impl Folder {
             self.sync(&self.path)?;
         }
         let mut new = Replacement::begin(&path, &temporary)?;
-        pieces.iter().try_for_each(|it| new.file.write_all(it))?;
+        pieces.iter().try_for_each(|piece| new.file.write_all(piece))?;
         new.sync()?.rename()?;
         self.sync(chain)
     }
@@ -66,8 +66,8 @@ impl Folder {
         // Retry with pauses: while its server is down, a network share can return the same error as
         // a bad sector.
         for pause_s in [1, 3, 9] {
-            if read.as_ref().is_err_and(|it| {
-                ![ErrorKind::NotFound, ErrorKind::PermissionDenied].contains(&it.kind())
+            if read.as_ref().is_err_and(|error| {
+                ![ErrorKind::NotFound, ErrorKind::PermissionDenied].contains(&error.kind())
             }) {
                 std::thread::sleep(Duration::from_secs(pause_s));
                 read = fs::read(self.path.join(name));
@@ -90,14 +90,15 @@ impl Folder {
     pub(super) fn list(&self) -> io::Result<Listing> {
         self.check_mount()?;
         let mut all = Vec::new();
-        for chain in names(&self.path)?.iter().filter(|it| Chain::is_name(it)) {
+        for chain in names(&self.path)?.iter().filter(|name| Chain::is_name(name)) {
             all.extend(self.list_part(chain, "", usize::MAX)?);
         }
         Ok(all)
     }
 
     pub(super) fn list_part(&self, chain: &str, after: &str, count: usize) -> io::Result<Listing> {
-        let names = names(&self.path.join(chain))?.into_iter().map(|it| format!("{chain}/{it}"));
+        let names =
+            names(&self.path.join(chain))?.into_iter().map(|file| format!("{chain}/{file}"));
         let mut all = Vec::new();
         for name in names.filter(|name| **name > *after).take(count) {
             if let Some(file) =
@@ -169,13 +170,16 @@ fn mount_point_in(table: &str, path: &Path) -> Option<PathBuf> {
     let table = String::from_utf8_lossy(&fs::read(table).ok()?).into_owned();
     let lines = table.lines().filter(|line| !line.trim_start().starts_with('#'));
     let points = lines.filter_map(|line| line.split_whitespace().nth(1));
-    points.map(|it| PathBuf::from(it.replace("\\040", " "))).filter(|it| path.starts_with(it)).max()
+    points
+        .map(|point| PathBuf::from(point.replace("\\040", " ")))
+        .filter(|point| path.starts_with(point))
+        .max()
 }
 
 /// Returns the sorted file names in `dir`. The result is empty if `dir` does not exist.
 fn names(dir: &Path) -> io::Result<Vec<String>> {
     let entries = none_if_missing(fs::read_dir(dir))?.into_iter().flatten();
-    let names = entries.map(|it| Ok(it?.file_name().to_string_lossy().into_owned()));
+    let names = entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
     let mut names = names.collect::<io::Result<Vec<_>>>()?;
     names.sort_unstable();
     Ok(names)

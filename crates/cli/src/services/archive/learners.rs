@@ -152,8 +152,11 @@ impl<'a> Cluster<'a> {
 /// all learners respond with 410, apart from older versions that respond with 404.
 fn most_useful_error(errors: &[Error]) -> Option<io::Error> {
     let status = |error: &Error| error.problem().and_then(|it| it.status).unwrap_or(0);
-    let with_status = |statuses: &[u16]| errors.iter().find(|it| statuses.contains(&status(it)));
-    if with_status(&[410]).is_some() && errors.iter().all(|it| matches!(status(it), 404 | 410)) {
+    let with_status =
+        |statuses: &[u16]| errors.iter().find(|error| statuses.contains(&status(error)));
+    if with_status(&[410]).is_some()
+        && errors.iter().all(|error| matches!(status(error), 404 | 410))
+    {
         return None;
     }
     if let Some(refusal) = with_status(&[401, 403]).cloned() {
@@ -176,7 +179,7 @@ impl Learners for Cluster<'_> {
         let round_at = self.round_at;
         let to = URL_SAFE_NO_PAD.encode(&self.destination);
         let path = || {
-            let age_ms = age_ms.map(|it| u128::from(it) + round_at.elapsed().as_millis());
+            let age_ms = age_ms.map(|age| u128::from(age) + round_at.elapsed().as_millis());
             let report =
                 age_ms.map(|age_ms| format!("&age_ms={age_ms}&to={to}")).unwrap_or_default();
             format!("/backup/increment?after={tip}{report}")

@@ -86,7 +86,7 @@ pub(crate) fn replay<W: Write>(
     }
     let cluster =
         moment.cluster.as_deref().map(|id| cluster_with_id_prefix(id, &catalog)).transpose()?;
-    let cluster = cluster.or(running.filter(|it| catalog.clusters().contains(it)));
+    let cluster = cluster.or(running.filter(|id| catalog.clusters().contains(id)));
     let target = moment.target();
     if let Some(at_ms) = moment.at_ms {
         output::line(&format!("Going back to {}.", moment::exact(at_ms)))?;
@@ -96,7 +96,7 @@ pub(crate) fn replay<W: Write>(
     let error = extract.as_ref().err().map(ToString::to_string);
     let avoided = extract.iter().flat_map(|it| &it.avoided);
     let faults = avoided.chain(catalog.spans.iter().flat_map(|it| &it.fault));
-    for fault in faults.filter(|it| Some(*it) != error.as_ref()).collect::<BTreeSet<_>>() {
+    for fault in faults.filter(|text| Some(*text) != error.as_ref()).collect::<BTreeSet<_>>() {
         output::complain(&format!("warning: {fault}"));
     }
     let mut extract = extract.map_err(|error| failure(archive, &catalog, &error))?;
@@ -132,7 +132,7 @@ pub(crate) fn catalog_of(archive: &Archive) -> Result<Catalog, Failure> {
 /// matches.
 fn cluster_with_id_prefix(id: &str, catalog: &Catalog) -> Result<u64, Failure> {
     let mut fitting =
-        catalog.clusters().into_iter().filter(|it| format!("{it:016x}").starts_with(id));
+        catalog.clusters().into_iter().filter(|cluster| format!("{cluster:016x}").starts_with(id));
     fitting.next().filter(|_| fitting.next().is_none()).ok_or_else(|| {
         Failure::new(
             Exit::Usage,
@@ -143,16 +143,17 @@ fn cluster_with_id_prefix(id: &str, catalog: &Catalog) -> Result<u64, Failure> {
 
 /// Lists the clusters in `catalog` for an error message, each on a new line.
 fn clusters(catalog: &Catalog) -> String {
-    let lines = catalog.clusters().into_iter().map(|it| format!("\n  {}", described(it, catalog)));
+    let lines = catalog.clusters().into_iter().map(|id| format!("\n  {}", described(id, catalog)));
     lines.collect::<Vec<_>>().concat()
 }
 
 /// Describes `cluster` in one line: its id, its name and the time of its newest data.
 pub(crate) fn described(cluster: u64, catalog: &Catalog) -> String {
-    let own = catalog.spans.iter().filter(|it| it.chain.cluster == cluster && it.first.is_some());
+    let own =
+        catalog.spans.iter().filter(|span| span.chain.cluster == cluster && span.first.is_some());
     let newest = own.flat_map(|span| &span.last).max_by_key(|head| head.at_ms);
-    let more =
-        newest.map(|it| format!(" `{}`, until {}", printable(&it.name), moment::exact(it.at_ms)));
+    let more = newest
+        .map(|head| format!(" `{}`, until {}", printable(&head.name), moment::exact(head.at_ms)));
     format!("{cluster:016x}{}", more.unwrap_or_default())
 }
 

@@ -56,13 +56,15 @@ impl S3 {
     }
 
     pub(super) async fn get(&self, name: &str) -> io::Result<Bytes> {
-        async { self.0.get(&name.into()).await?.bytes().await }.await.map_err(|it| to_io_error(&it))
+        async { self.0.get(&name.into()).await?.bytes().await }
+            .await
+            .map_err(|error| to_io_error(&error))
     }
 
     pub(super) async fn list(&self) -> io::Result<Listing> {
         let list = |chain| self.0.list(Some(&chain)).map_ok(listing_entry).try_collect::<Listing>();
         let listings = stream::iter(self.chains().await?).map(list).buffered(LISTINGS_MAX);
-        listings.try_concat().await.map_err(|it| to_io_error(&it))
+        listings.try_concat().await.map_err(|error| to_io_error(&error))
     }
 
     pub(super) async fn list_part(
@@ -73,7 +75,8 @@ impl S3 {
     ) -> io::Result<Listing> {
         // Look the chain up as a restore would: its objects are useless unless the chain itself is
         // listed.
-        let Some(chain) = self.chains().await?.into_iter().find(|it| it.as_ref() == chain) else {
+        let Some(chain) = self.chains().await?.into_iter().find(|path| path.as_ref() == chain)
+        else {
             return Ok(Vec::new());
         };
         let objects = if after.is_empty() {
@@ -81,14 +84,19 @@ impl S3 {
         } else {
             self.0.list_with_offset(Some(&chain), &after.into())
         };
-        objects.take(count).map_ok(listing_entry).try_collect().await.map_err(|it| to_io_error(&it))
+        objects
+            .take(count)
+            .map_ok(listing_entry)
+            .try_collect()
+            .await
+            .map_err(|error| to_io_error(&error))
     }
 
     pub(super) async fn delete(&self, names: &[String]) -> io::Result<()> {
         let paths: Vec<_> = names.iter().map(|name| Ok(Path::from(&**name))).collect();
         let mut results = self.0.delete_stream(stream::iter(paths).boxed());
         while let Some(result) = results.next().await {
-            match result.map_err(|it| to_io_error(&it)) {
+            match result.map_err(|error| to_io_error(&error)) {
                 Err(error) if error.kind() == ErrorKind::PermissionDenied => return Err(error),
                 Err(error) if error.kind() != ErrorKind::NotFound => {
                     let hint =
@@ -103,8 +111,8 @@ impl S3 {
     }
 
     async fn chains(&self) -> io::Result<Vec<Path>> {
-        let all = self.0.list_with_delimiter(None).await.map_err(|it| to_io_error(&it))?;
-        Ok(all.common_prefixes.into_iter().filter(|it| Chain::is_name(it.as_ref())).collect())
+        let all = self.0.list_with_delimiter(None).await.map_err(|error| to_io_error(&error))?;
+        Ok(all.common_prefixes.into_iter().filter(|path| Chain::is_name(path.as_ref())).collect())
     }
 }
 
@@ -117,7 +125,7 @@ pub(super) fn open(
     env: &Env,
 ) -> Result<S3, Failure> {
     let has_keys =
-        ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"].map(|it| variable(env, it).is_some());
+        ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"].map(|name| variable(env, name).is_some());
     // Without both variables, the library would call the cloud's metadata address. That needs an
     // explicit option.
     if has_keys != [true; 2] && !access.cloud_credentials {
@@ -131,7 +139,7 @@ pub(super) fn open(
         |why: String| Failure::new(Exit::Usage, format!("s3://{place} cannot be used: {why}"));
     let (bucket, folder) = place.split_once('/').unwrap_or((place, ""));
     if bucket.is_empty()
-        || !bucket.chars().all(|it| it.is_ascii_alphanumeric() || "-._".contains(it))
+        || !bucket.chars().all(|letter| letter.is_ascii_alphanumeric() || "-._".contains(letter))
     {
         return Err(usage_error("that is not the name of a bucket".to_owned()));
     }
@@ -150,13 +158,13 @@ pub(super) fn open(
         let is_url = || {
             value
                 .parse::<hyper::Uri>()
-                .is_ok_and(|it| matches!(it.scheme_str(), Some("http" | "https")))
+                .is_ok_and(|uri| matches!(uri.scheme_str(), Some("http" | "https")))
         };
         if is_endpoint && !is_url() {
             return Err(usage_error(format!("{name} is not a URL with https:// or http://")));
         }
         if value.contains(char::is_control) || name.ends_with("_REGION") && !is_region(value) {
-            return Err(usage_error(format!("{name} has characters that it cannot have")));
+            return Err(usage_error(format!("{name} contains invalid characters")));
         }
         if is_endpoint && value.starts_with("http://") {
             // The library fails on a system without certificates, even if it needs none.
@@ -199,7 +207,7 @@ fn with_hint(error: &io::Error, hint: &str) -> io::Error {
 }
 
 fn is_region(text: &str) -> bool {
-    text.chars().all(|it| it.is_ascii_alphanumeric() || "-_".contains(it))
+    text.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_".contains(letter))
 }
 
 /// Converts an error of the library into a short I/O error. Its text is the `Message` of the

@@ -72,8 +72,8 @@ pub(crate) fn authority(dir: &Path, cluster: &str) -> Result<Issuer<'static, Key
     let found = CertificateDer::pem_slice_iter(certificates.as_bytes())
         .collect::<Result<Vec<_>, _>>()
         .map_err(|error| Failure::new(Exit::Error, format!("{CA_FILE} is damaged: {error}")))?;
-    let is_of_key = |it: &&CertificateDer<'_>| {
-        parse_x509_certificate(it).is_ok_and(|(_, certificate)| {
+    let is_of_key = |der: &&CertificateDer<'_>| {
+        parse_x509_certificate(der).is_ok_and(|(_, certificate)| {
             *certificate.public_key().subject_public_key.data == *key.public_key_raw()
         })
     };

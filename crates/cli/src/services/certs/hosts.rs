@@ -18,7 +18,7 @@ pub(super) fn inherited(dir: &Path, config: &Config, name: &str) -> Vec<String> 
     let mut hosts = match added(&names) {
         _ if names.is_empty() => majority_hosts(dir, config),
         Some(added) => added.to_vec(),
-        None => names.into_iter().filter(|it| it != name && !is_loopback(it)).collect(),
+        None => names.into_iter().filter(|host| host != name && !is_loopback(host)).collect(),
     };
     // A former host may be the name of a node by now.
     hosts.retain(|host| config.named(host).is_none());
@@ -30,7 +30,7 @@ pub(super) fn inherited(dir: &Path, config: &Config, name: &str) -> Vec<String> 
 fn majority_hosts(dir: &Path, config: &Config) -> Vec<String> {
     let of = |name: &str| Some(added(&names_in(dir, name))?.to_vec());
     let mut all: Vec<Vec<String>> =
-        chosen(config, &[]).iter().filter_map(|it| of(it.name)).collect();
+        chosen(config, &[]).iter().filter_map(|subject| of(subject.name)).collect();
     if all.is_empty() {
         // No machine of `config` has a certificate, as when the only machine is being replaced.
         all = owners_in(dir).iter().filter_map(|name| of(name)).collect();
@@ -48,8 +48,8 @@ fn majority_hosts(dir: &Path, config: &Config) -> Vec<String> {
 /// from the configuration precedes it, and is dropped when the node moves. Returns `None` if
 /// another tool issued the certificate.
 fn added(names: &[String]) -> Option<&[String]> {
-    let last = names.iter().rposition(|it| is_loopback(it))?;
-    let is_ours = names.iter().filter(|it| is_loopback(it)).count() == LOOPBACK.len();
+    let last = names.iter().rposition(|name| is_loopback(name))?;
+    let is_ours = names.iter().filter(|name| is_loopback(name)).count() == LOOPBACK.len();
     names.get(last + 1..).filter(|_| is_ours)
 }
 

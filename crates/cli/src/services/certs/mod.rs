@@ -66,7 +66,7 @@ pub(crate) fn names_in(dir: &Path, name: &str) -> Vec<String> {
 pub(crate) fn owners_in(dir: &Path) -> BTreeSet<String> {
     let files = fs::read_dir(dir).into_iter().flatten().flatten();
     let names =
-        files.filter_map(|it| Some(it.file_name().to_str()?.strip_suffix(".crt")?.to_owned()));
+        files.filter_map(|file| Some(file.file_name().to_str()?.strip_suffix(".crt")?.to_owned()));
     names.filter(|name| name != "ca" && dir.join(format!("{name}.key")).exists()).collect()
 }
 
@@ -95,7 +95,7 @@ pub(crate) fn for_dev(dir: &Path, config: &Config) -> Result<paxosd_config::Tls,
 /// unless the cluster uses the certificates of [`for_dev`].
 pub(crate) fn for_added(dir: &Path, config: &Config) -> Result<(), Failure> {
     let mut added = chosen(config, &[]);
-    added.retain(|it| !dir.join(format!("{}.crt", it.name)).exists());
+    added.retain(|node| !dir.join(format!("{}.crt", node.name)).exists());
     if added.is_empty() || Path::new(&config.tls.certificate_file) != dir.join("{name}.crt") {
         return Ok(());
     }
@@ -155,7 +155,7 @@ pub(crate) fn make(
     days: u32,
     hosts: &[String],
 ) -> Result<(), Failure> {
-    if nodes.iter().any(|it| it.name == "ca") {
+    if nodes.iter().any(|node| node.name == "ca") {
         let message =
             format!("no node can be called `ca`: {CA_FILE} and {CA_KEY_FILE} are the CA's");
         return Err(Failure::new(Exit::Refused, message).hint("give the node another name"));
@@ -171,13 +171,13 @@ pub(crate) fn make(
         }
         // A node is identified by the names in its certificate, so no certificate may contain the
         // name of another node.
-        let is_other = |it: &&str| {
-            it != name && !nodes.iter().any(|own| own == it) && config.named(it).is_some()
+        let is_other = |host: &&str| {
+            host != name && !nodes.iter().any(|own| own == host) && config.named(host).is_some()
         };
         if let Some(other) = names.iter().copied().find(is_other) {
             return Err(Failure::new(
                 Exit::Refused,
-                format!("with the host {other}, {name} could play the node {other}"),
+                format!("with the host {other}, {name} could pose as the node {other}"),
             )
             .hint("leave it out of --host, or give the node another name"));
         }
@@ -241,7 +241,7 @@ mod tests {
         assert!(refused.starts_with("tls: the certificate of this node is that of acceptor2 ("));
         let host = ["client1".to_owned()];
         let refused = make(dir.path(), &config, &chosen(&config, &more), 1, &host).unwrap_err();
-        assert!(refused.message.contains("acceptor4 could play the node client1"), "{refused}");
+        assert!(refused.message.contains("acceptor4 could pose as the node client1"), "{refused}");
         // A node whose files would be those of the CA.
         let like_ca = ["acceptor4".to_owned(), "ca".to_owned()];
         let new = dir.path().join("new");

@@ -26,7 +26,7 @@ pub(super) fn set_certificate_flags(flags: &mut Flags, dir: &DataDir) {
         ),
     ] {
         let is_needed = flags.list(urls).iter().any(|it| it.starts_with("https"))
-            && files.iter().all(|it| flags.text(it).is_none());
+            && files.iter().all(|flag| flags.text(flag).is_none());
         if !is_needed {
             flags.replace(switch, String::new());
         } else if flags.is_on(switch) {
@@ -57,7 +57,7 @@ pub(super) fn store(flags: &Flags, dir: &DataDir, own: &MachineConfig) -> io::Re
         // about that key must continue until a restart has replaced the CA.
         let weak = fs::read_to_string(guessable_key_file(&dir.key_file())).ok();
         let note = guessable_key_file(&file(dir, "peer-trusted-ca-file"));
-        write(&note, &weak.filter(|it| keys.contains(it)).unwrap_or_default())?;
+        write(&note, &weak.filter(|key| keys.contains(key)).unwrap_or_default())?;
     }
     Ok(())
 }

@@ -58,7 +58,7 @@ impl DataDir {
     /// start.
     pub(super) fn has_data(&self, number: u64) -> bool {
         self.restored.is_some() && self.is_new()
-            || self.dir_from_env.iter().chain([&self.path]).any(|it| roster::has_data(it, number))
+            || self.dir_from_env.iter().chain([&self.path]).any(|dir| roster::has_data(dir, number))
     }
 
     pub(super) fn roster_file(&self) -> PathBuf {
@@ -77,11 +77,12 @@ impl DataDir {
         config: &Config,
         own: &str,
     ) -> Result<(), Failure> {
-        let file_id = |dir: &Path| fs::metadata(dir).ok().map(|it| (it.dev(), it.ino()));
+        let file_id =
+            |dir: &Path| fs::metadata(dir).ok().map(|metadata| (metadata.dev(), metadata.ino()));
         let is_same = |dir: &Path| {
-            dir == self.path || file_id(dir).is_some_and(|it| Some(it) == file_id(&self.path))
+            dir == self.path || file_id(dir).is_some_and(|id| Some(id) == file_id(&self.path))
         };
-        let other = variable(env, DATA_DIR_VARIABLE).map(PathBuf::from).filter(|it| !is_same(it));
+        let other = variable(env, DATA_DIR_VARIABLE).map(PathBuf::from).filter(|dir| !is_same(dir));
         let nodes = config.machine(own).map(MachineConfig::node_names);
         let stored_in = |dir: &Path| {
             // A folder that cannot be listed may have data.
@@ -176,7 +177,7 @@ impl DataDir {
     /// machine another name, so there can be several.
     fn join_markers(&self) -> impl Iterator<Item = PathBuf> {
         let files = fs::read_dir(&self.path).into_iter().flatten().flatten().map(|it| it.path());
-        files.filter(|it| it.to_string_lossy().ends_with(&Config::join_marker_name("")))
+        files.filter(|path| path.to_string_lossy().ends_with(&Config::join_marker_name("")))
     }
 
     /// Returns `limits.frame_bytes_max` from the configuration of the previous start, or `None` if
@@ -191,7 +192,9 @@ impl DataDir {
         let file = self.path.join(MEMBERS_FILE);
         let bytes = match fs::read(&file) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-            read => read.map_err(|it| Failure::io(format_args!("read {}", file.display()), &it))?,
+            read => {
+                read.map_err(|error| Failure::io(format_args!("read {}", file.display()), &error))?
+            }
         };
         serde_yaml::from_slice(&bytes).ok().filter(Members::is_valid).map(Some).ok_or_else(|| {
             Failure::new(Exit::Error, format!("{} is damaged", file.display())).hint(

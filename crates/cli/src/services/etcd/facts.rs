@@ -62,7 +62,7 @@ fn directory(members: &Members, dir: &DataDir) -> Directory {
         }
     } else if dir.has_begun_to_join() {
         Directory::Joining
-    } else if roster::load(&dir.roster_file()).is_some_and(|it| it.machines().len() > 1) {
+    } else if roster::load(&dir.roster_file()).is_some_and(|table| table.machines().len() > 1) {
         Directory::Wiped
     } else {
         Directory::Empty

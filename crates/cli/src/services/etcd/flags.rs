@@ -115,7 +115,8 @@ impl Flags {
     fn read_words(&mut self, words: &[String]) -> Result<(), Failure> {
         let mut words = words.iter().map(String::as_str);
         while let Some(word) = words.next() {
-            let (name, value) = word.split_once('=').map_or((word, None), |it| (it.0, Some(it.1)));
+            let (name, value) =
+                word.split_once('=').map_or((word, None), |pair| (pair.0, Some(pair.1)));
             let flag = name.strip_prefix("--").or(name.strip_prefix('-')).and_then(Flag::named);
             let flag = flag.ok_or_else(|| {
                 usage_error(format!("`{name}` is not a flag of etcd")).hint(
@@ -182,7 +183,8 @@ impl Flags {
     fn read_section(&mut self, prefix: Option<&str>, section: Value) -> Result<(), Failure> {
         let refusal = |why: String| usage_error(format!("--config-file: {why}"));
         let section = serde_yaml::from_value::<Option<BTreeMap<String, Value>>>(section);
-        for (key, value) in section.map_err(|it| refusal(it.to_string()))?.unwrap_or_default() {
+        for (key, value) in section.map_err(|error| refusal(error.to_string()))?.unwrap_or_default()
+        {
             let name = format!("{}{key}", prefix.unwrap_or_default());
             let flag = Flag::named(&name.replace("peer-allowed-", "peer-cert-allowed-"));
             match (&*key, flag, text_of(&value)) {

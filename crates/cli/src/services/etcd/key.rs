@@ -35,7 +35,8 @@ pub(super) fn store(dir: &DataDir, members: &Members, flags: &mut Flags) -> io::
     let is_leftover_default = token.is_some()
         && dir.is_new()
         && !dir.has_data(members.own_number())
-        && fs::read_to_string(&file).is_ok_and(|it| it.trim() == key_from_token(DEFAULT_TOKEN));
+        && fs::read_to_string(&file)
+            .is_ok_and(|stored| stored.trim() == key_from_token(DEFAULT_TOKEN));
     if !file.exists() || is_leftover_default {
         write(&file, &format!("{key}\n"))?;
     }
@@ -44,7 +45,7 @@ pub(super) fn store(dir: &DataDir, members: &Members, flags: &mut Flags) -> io::
         let file = file.display();
         flags.warn(format!("--initial-cluster-token is ignored: the key in {file} counts"));
     }
-    let weak = token.as_deref().filter(|it| is_guessable(it)).into_iter().chain(EXAMPLE_TOKENS);
+    let weak = token.as_deref().filter(|text| is_guessable(text)).into_iter().chain(EXAMPLE_TOKENS);
     if let Some(key) = weak.map(key_from_token).find(|key| stored.contains(key)) {
         // This write and the next one are optional. A full disk must not make the start fail.
         write(&guessable_key_file(&file), &key).ok();
@@ -64,7 +65,7 @@ pub(super) fn is_default(dir: &DataDir, members: &Members, flags: &Flags) -> boo
         Ok(stored) => stored.contains(&key_from_token(DEFAULT_TOKEN)),
         Err(_) => {
             !members.is_alone()
-                && flags.text("initial-cluster-token").is_none_or(|it| it == DEFAULT_TOKEN)
+                && flags.text("initial-cluster-token").is_none_or(|token| token == DEFAULT_TOKEN)
         }
     }
 }
@@ -78,7 +79,7 @@ fn key_from_token(token: &str) -> String {
 fn is_guessable(token: &str) -> bool {
     let is_word = |part: &&str| {
         part.len() < 16 && part.chars().skip(1).all(char::is_lowercase)
-            || ["etcd", "cluster"].iter().any(|it| part.to_lowercase().contains(it))
+            || ["etcd", "cluster"].iter().any(|word| part.to_lowercase().contains(word))
     };
     let others = token.split(['-', '_', '.', ' ']).filter(|part| !is_word(part));
     others.map(str::len).sum::<usize>() < SECRET_CHARS_MIN

@@ -73,8 +73,8 @@ impl Members {
     /// Returns the members that are stored in `dir`. Before the first start, returns those of the
     /// restored snapshot, or else those of the flags.
     pub(super) fn of(flags: &Flags, dir: &DataDir) -> Result<Self, Failure> {
-        let given =
-            Self::given(flags).map(|it| Self { last_given: Some(it.peer_urls.clone()), ..it });
+        let given = Self::given(flags)
+            .map(|members| Self { last_given: Some(members.peer_urls.clone()), ..members });
         let Some(mut stored) = dir.members()? else {
             let Some(restored) = &dir.restored else { return given };
             return Ok(Self::restored(&restored.members, flags)?.merge_with_flags(given.ok(), dir));
@@ -117,11 +117,11 @@ impl Members {
             }
             return;
         }
-        let given = given.filter(|it| self.has_names_of(it));
+        let given = given.filter(|members| self.has_names_of(members));
         if let Some(given) = &given {
             self.update_stored_urls(&given.peer_urls, flags);
         }
-        if given.is_none_or(|it| it.peer_urls != self.peer_urls) {
+        if given.is_none_or(|members| members.peer_urls != self.peer_urls) {
             flags.warn("--name and --initial-cluster are ignored: those of the first start count");
         }
     }
@@ -136,7 +136,7 @@ impl Members {
         let Some(before) = self.last_given.replace(given.clone()) else { return };
         for (name, url) in given.iter().filter(|(name, url)| before.get(*name) != Some(url)) {
             if let Some(old) =
-                self.peer_urls.insert(name.clone(), url.clone()).filter(|it| it != url)
+                self.peer_urls.insert(name.clone(), url.clone()).filter(|previous| previous != url)
             {
                 flags.warn(format!("by --initial-cluster, {name} has moved from {old} to {url}"));
             }
@@ -156,10 +156,10 @@ impl Members {
         };
         let known = roster.machines();
         for (name, url) in given.peer_urls {
-            if moved.iter().any(|it| it.etcd_name() == name) {
+            if moved.iter().any(|machine| machine.etcd_name() == name) {
                 flags.warn(format!("by --initial-cluster, {name} has moved to {url}"));
             }
-            if known.iter().any(|it| it.etcd_name() == name) {
+            if known.iter().any(|machine| machine.etcd_name() == name) {
                 last.insert(name, url);
             }
         }
@@ -195,7 +195,7 @@ impl Members {
                 && last.get(&new.member) != Some(&new.url.to_string())
                 && known
                     .iter()
-                    .all(|it| (&it.url.host, it.url.port) != (&new.url.host, new.url.port))
+                    .all(|old| (&old.url.host, old.url.port) != (&new.url.host, new.url.port))
         };
         self.unknown_peers =
             given.first_machines().filter(is_new).map(|it| it.url.peer_address()).collect();
@@ -230,7 +230,7 @@ impl Members {
         }
         let is_mine = |(member, url): &(&str, Url)| {
             *member == name
-                && (advertised.is_empty() || advertised.iter().any(|it| it.port == url.port))
+                && (advertised.is_empty() || advertised.iter().any(|own| own.port == url.port))
         };
         if !listed.iter().any(is_mine) {
             return Err(usage_error(format!(
@@ -250,15 +250,17 @@ impl Members {
             let name = flags.text("name").unwrap_or(own);
             return Self::new(name, vec![(name, url)]);
         }
-        let urls =
-            all.iter().flat_map(|it| it.peer_urls.iter().map(|url| Ok((&*it.name, url.parse()?))));
+        let urls = all.iter().flat_map(|member| {
+            member.peer_urls.iter().map(|url| Ok((&*member.name, url.parse()?)))
+        });
         Self::new(own, urls.collect::<Result<_, String>>().map_err(usage_error)?)
     }
 
     /// Combines these members of a restored snapshot with the members `given` by the flags. The
     /// flags are used only if they list the same names.
     fn merge_with_flags(self, given: Option<Self>, dir: &DataDir) -> Self {
-        let Some(given) = given.filter(|it| !it.is_alone() && self.has_names_of(it)) else {
+        let Some(given) = given.filter(|members| !members.is_alone() && self.has_names_of(members))
+        else {
             return self;
         };
         // If the stored list was deleted, members may have moved since the restore.
@@ -302,12 +304,12 @@ impl Members {
         let Some(lines) = self.roster.as_ref().map(Roster::machines).or_else(alone) else {
             return self.first_machines().collect();
         };
-        let machine = |it: &machines::Machine| Machine {
-            name: it.name.clone(),
-            member: it.etcd_name().to_owned(),
-            number: it.number,
-            ids: MachineConfig::ids_for(it),
-            url: Url::at(&it.address, is_https),
+        let machine = |line: &machines::Machine| Machine {
+            name: line.name.clone(),
+            member: line.etcd_name().to_owned(),
+            number: line.number,
+            ids: MachineConfig::ids_for(line),
+            url: Url::at(&line.address, is_https),
         };
         lines.iter().map(machine).collect()
     }
@@ -316,11 +318,11 @@ impl Members {
     /// including members that were added but have not started.
     pub(super) fn addresses(&self) -> (Option<NamedAddress>, Vec<NamedAddress>) {
         let (mut all, number) = (self.machines(false), self.own_number());
-        let own = all.extract_if(.., |it| it.number == number).next();
-        let named = |it: Machine| (it.member, it.url.peer_address());
+        let own = all.extract_if(.., |machine| machine.number == number).next();
+        let named = |machine: Machine| (machine.member, machine.url.peer_address());
         let added =
             self.roster.iter().flat_map(|it| &it.table().entries).filter(|it| !it.has_started);
-        let added = added.map(|it| (it.machine.name.clone(), it.machine.address.clone()));
+        let added = added.map(|entry| (entry.machine.name.clone(), entry.machine.address.clone()));
         (own.map(named), all.into_iter().map(named).chain(added).collect())
     }
 
@@ -340,7 +342,7 @@ impl Members {
         let is_a_node =
             |name: &str| name.trim_end_matches(char::is_numeric).parse::<Role>().is_ok();
         let keeps_names =
-            self.peer_urls.keys().all(|it| not_a_label(it).is_none() && !is_a_node(it));
+            self.peer_urls.keys().all(|name| not_a_label(name).is_none() && !is_a_node(name));
         (1..).zip(&self.peer_urls).filter_map(move |(number, (member, url))| {
             let name = if keeps_names { member.clone() } else { format!("machine{number}") };
             Some(Machine {
@@ -354,12 +356,14 @@ impl Members {
     }
 
     pub(super) fn own_machine(&self) -> String {
-        let own = self.machines(false).into_iter().find(|it| it.number == self.own_number());
+        let own =
+            self.machines(false).into_iter().find(|machine| machine.number == self.own_number());
         own.map(|it| it.name).unwrap_or_default()
     }
 
     pub(super) fn own_number(&self) -> u64 {
-        let listed = || Some(self.first_machines().find(|it| it.member == self.name)?.number);
+        let listed =
+            || Some(self.first_machines().find(|machine| machine.member == self.name)?.number);
         let assigned =
             self.roster.as_ref().map(Roster::own).or(self.joined.as_ref().map(|it| &it.own));
         assigned.map(|it| it.number).or_else(listed).unwrap_or(1)

@@ -85,7 +85,8 @@ pub(crate) fn run(mut flags: Flags, env: &Env) -> Result<(), Failure> {
     }
     dir.store(&members, &mut flags, text, &env)?;
     if let Some(own) = own {
-        auto_tls::store(&flags, &dir, own).map_err(|it| Failure::io("make a certificate", &it))?;
+        auto_tls::store(&flags, &dir, own)
+            .map_err(|error| Failure::io("make a certificate", &error))?;
     }
     let config = Some(dir.config_file());
     let name = vec![members.own_machine()];
@@ -133,7 +134,7 @@ fn request_join(
     let had_key = dir.key_file().exists();
     *lock = Some(lock.take().map_or_else(|| dir.lock(), Ok)?);
     if !has_data {
-        dir.mark_joining(&own.name, &flags).map_err(|it| dir.unwritable(&it))?;
+        dir.mark_joining(&own.name, &flags).map_err(|error| dir.unwritable(&error))?;
         if !flags.joins()? {
             output::complain(
                 "this member has begun to join; a new cluster needs an empty --data-dir",
@@ -142,7 +143,7 @@ fn request_join(
     }
     key::store(dir, members, &mut flags)
         .and_then(|()| auto_tls::store(&flags, dir, own))
-        .map_err(|it| dir.unwritable(&it))?;
+        .map_err(|error| dir.unwritable(&error))?;
     let derived_key = fs::read(dir.key_file()).ok().filter(|_| !had_key);
     let joining =
         Joining { config, own, has_number: has_data, peers: members.unknown_peers.clone() };
@@ -153,7 +154,7 @@ fn request_join(
         joining.join(&mut received_table)
     };
     let has_failed = !has_data && !matches!(peers, Ok(Peers::Listed | Peers::NoTable));
-    if has_failed && fs::read(dir.key_file()).is_ok_and(|it| Some(it) == derived_key) {
+    if has_failed && fs::read(dir.key_file()).is_ok_and(|stored| Some(stored) == derived_key) {
         // Remove the key that this start has derived: the token may have been wrong, and the next
         // start may have the right one.
         fs::remove_file(dir.key_file()).ok();

@@ -122,7 +122,10 @@ fn translate_peers(
 /// Checks that all ports can be opened. A first start beside a running etcd must fail before it
 /// stores its member list.
 pub(super) fn check_free(config: &Config) -> Result<(), Failure> {
-    let lists = config.machines.iter().flat_map(|it| [&it.listen_urls, &it.peer_listen_urls]);
+    let lists = config
+        .machines
+        .iter()
+        .flat_map(|machine| [&machine.listen_urls, &machine.peer_listen_urls]);
     for url in lists.flat_map(|urls| Url::all_in(urls)) {
         let host = if url.is_everywhere() { "0.0.0.0" } else { &url.host };
         let bound = TcpListener::bind((host, url.port));
@@ -191,9 +194,9 @@ fn cipher_suites(flags: &Flags) -> Result<Option<Vec<String>>, Failure> {
     let of = |key| CIPHERS.map(|cipher| format!("TLS_ECDHE_{key}_WITH_{cipher}"));
     let offered = [of("ECDSA"), of("RSA")].concat();
     // The list may contain only TLS 1.3 suites, whose names have no key exchange and no `_WITH_`.
-    let is_usable = |it: &String| {
-        offered.iter().any(|name| it.starts_with(name))
-            || it.starts_with("TLS_") && !it.contains("_WITH_")
+    let is_usable = |suite: &String| {
+        offered.iter().any(|name| suite.starts_with(name))
+            || suite.starts_with("TLS_") && !suite.contains("_WITH_")
     };
     if allowed.is_empty() || allowed.iter().any(is_usable) {
         return Ok(Some(allowed).filter(|it| !it.is_empty()));
@@ -230,8 +233,9 @@ fn reaches_listener(url: &Url, is_advertised: bool, listeners: &[Url]) -> bool {
     let addresses = |url: &Url| -> Vec<SocketAddr> {
         (&*url.host, url.port).to_socket_addrs().into_iter().flatten().collect()
     };
-    let mut same_port =
-        listeners.iter().filter(|it| (it.is_https, it.port) == (url.is_https, url.port));
+    let mut same_port = listeners
+        .iter()
+        .filter(|listener| (listener.is_https, listener.port) == (url.is_https, url.port));
     // Accept an advertised host name without resolving it: it may appear in DNS later, or point to
     // a proxy. The member does not need the name to reach itself.
     let is_trusted = is_advertised && url.host.parse::<IpAddr>().is_err() && !url.is_loopback();
@@ -239,9 +243,10 @@ fn reaches_listener(url: &Url, is_advertised: bool, listeners: &[Url]) -> bool {
     if resolved.is_empty() {
         return same_port.next().is_some();
     }
-    let is_local_address = resolved.iter().any(|it| UdpSocket::bind((it.ip(), 0)).is_ok());
-    same_port.any(|it| {
-        it.is_everywhere() && is_local_address
-            || addresses(it).iter().any(|address| resolved.contains(address))
+    let is_local_address =
+        resolved.iter().any(|address| UdpSocket::bind((address.ip(), 0)).is_ok());
+    same_port.any(|listener| {
+        listener.is_everywhere() && is_local_address
+            || addresses(listener).iter().any(|address| resolved.contains(address))
     })
 }

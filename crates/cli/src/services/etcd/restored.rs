@@ -50,20 +50,21 @@ impl Restored {
         let wal_dir = flags.path("wal-dir");
         let folders = [dir.join("member/wal")].into_iter().chain(wal_dir.clone());
         let files = folders.flat_map(fs::read_dir).flatten().flatten().map(|it| it.path());
-        let mut logs: Vec<_> =
-            files.filter(|it| it.extension().is_some_and(|it| it == "wal")).collect();
+        let mut logs: Vec<_> = files
+            .filter(|path| path.extension().is_some_and(|extension| extension == "wal"))
+            .collect();
         logs.dedup();
         // Unreadable files, as after a restore by root, are an error. Ignoring them would start the
         // member without its data.
         let database = dir.join("member/snap/db");
         for file in [&database, &dir.join("member/wal")].into_iter().chain(&logs) {
             if let Some(error) =
-                File::open(file).err().filter(|it| it.kind() != ErrorKind::NotFound)
+                File::open(file).err().filter(|cause| cause.kind() != ErrorKind::NotFound)
             {
                 return Err(Failure::io(format_args!("read {}", file.display()), &error));
             }
         }
-        let is_used = ["member/snap", "member/wal"].iter().any(|it| dir.join(it).exists());
+        let is_used = ["member/snap", "member/wal"].iter().any(|folder| dir.join(folder).exists());
         let place = is_used.then(|| dir.to_owned()).or(wal_dir.filter(|_| !logs.is_empty()));
         let Some(place) = place else { return Ok(None) };
         Self::read(database, &logs).map(Some).ok_or_else(|| {
@@ -100,16 +101,19 @@ impl Restored {
         };
         let folders = fs::read_dir(&founder.config.data_dir).into_iter().flatten().flatten();
         let mut acceptors =
-            folders.filter(|it| it.file_name().to_string_lossy().starts_with("acceptor"));
-        if is_occupied || !dir.is_new() || acceptors.any(|it| it.path().join("segments").exists()) {
+            folders.filter(|folder| folder.file_name().to_string_lossy().starts_with("acceptor"));
+        if is_occupied
+            || !dir.is_new()
+            || acceptors.any(|folder| folder.path().join("segments").exists())
+        {
             // An empty learner can get its data back only from other members, so a single member
             // has lost it.
             let is_lost = !is_occupied && founder.config.machines.len() == 1;
-            let is_same = fs::read_to_string(&record).is_ok_and(|it| it == self.stamp);
+            let is_same = fs::read_to_string(&record).is_ok_and(|stamp| stamp == self.stamp);
             return if is_same && !is_lost { Ok(()) } else { Err(conflict(dir.path())) };
         }
         let written = write(&record, &self.stamp);
-        written.map_err(|it| Failure::io(format_args!("write {}", record.display()), &it))?;
+        written.map_err(|error| Failure::io(format_args!("write {}", record.display()), &error))?;
         import(&self.database, &founder, &mut |text| flags.warn(text))?;
         flags.warn(
             "this member begins with a restored snapshot, and keeps its revisions. Unless the \

@@ -20,7 +20,7 @@ pub(super) fn pick_ports(flags: &mut Flags) -> Result<(), Failure> {
     // Keep the listeners open until the end, so that no port is picked twice.
     let mut picked = Vec::new();
     for group in GROUPS {
-        let Some(first) = group.first().filter(|it| flags.list(it).iter().any(has_port_zero))
+        let Some(first) = group.first().filter(|flag| flags.list(flag).iter().any(has_port_zero))
         else {
             continue;
         };

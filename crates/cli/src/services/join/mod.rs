@@ -83,11 +83,11 @@ impl Joining<'_> {
     /// arrives. If the member's table lists this machine, stores that table in `received_table`.
     pub(crate) fn join(mut self, received_table: &mut Option<Roster>) -> Result<Peers, Failure> {
         let listed = self.config.lines().into_iter().flatten().map(|it| it.address);
-        self.peers.extend(listed.filter(|it| !self.peers.contains(it)).collect::<Vec<_>>());
+        self.peers.extend(listed.filter(|peer| !self.peers.contains(peer)).collect::<Vec<_>>());
         wait_for(async {
             // PID 1 of a container receives only the signals for which it has installed a handler.
             let [terminate, interrupt] = [SignalKind::terminate(), SignalKind::interrupt()]
-                .map(|kind| signal(kind).map_err(|it| Failure::io("watch for signals", &it)));
+                .map(|kind| signal(kind).map_err(|error| Failure::io("watch for signals", &error)));
             let (mut terminate, mut interrupt) = (terminate?, interrupt?);
             tokio::select! {
                 joined = Box::pin(self.retry_until_definite()) => {
@@ -161,7 +161,8 @@ impl Joining<'_> {
         let line = own.line().ok_or_else(|| {
             Failure::new(Exit::Usage, "a machine with `api_ports` cannot join by call")
         })?;
-        let key_file = Some(&config.api.node_key_file).filter(|it| !has_number && !it.is_empty());
+        let key_file =
+            Some(&config.api.node_key_file).filter(|path| !has_number && !path.is_empty());
         let secret = token::secret();
         let callback = Callback { secret: secret.clone(), key_file: key_file.map(PathBuf::from) };
         ports::serve(config, own, &self.access()?, callback, reason).await?;
@@ -182,7 +183,7 @@ impl Joining<'_> {
     /// may refuse a machine that another peer already admits.
     async fn ask_all(&self, request: &JoinRequest) -> Result<Verdict, Failure> {
         let tls = &self.access()?.tls();
-        let others = self.peers.iter().filter(|it| !it.is(&request.address));
+        let others = self.peers.iter().filter(|peer| !peer.is(&request.address));
         let asked = (0..).zip(others).map(|(turn, peer)| async move {
             sleep(PAUSE * turn).await;
             self.ask(tls.clone(), dialled(peer), request).await
@@ -223,7 +224,7 @@ impl Joining<'_> {
         match serde_json::from_slice(&reply.body) {
             Ok(JoinResponse::Welcome(epoch, number)) => self
                 .roster(&epoch, number)
-                .map_or(Verdict::OtherCluster, |it| Verdict::Welcome(Box::new(it), peer)),
+                .map_or(Verdict::OtherCluster, |table| Verdict::Welcome(Box::new(table), peer)),
             Ok(JoinResponse::NoTable(name)) if name == self.config.cluster.name => Verdict::NoTable,
             Ok(JoinResponse::NoTable(_)) => Verdict::OtherCluster,
             Ok(JoinResponse::NotAdded) => Verdict::NotAdded,
@@ -259,7 +260,7 @@ impl Joining<'_> {
         if client
             .get(peer, "/peer/users", CALL_TIMEOUT)
             .await
-            .is_ok_and(|it| it.status == StatusCode::FORBIDDEN)
+            .is_ok_and(|reply| reply.status == StatusCode::FORBIDDEN)
         {
             return Err(Failure::new(
                 Exit::Refused,

@@ -60,7 +60,7 @@ pub(super) async fn serve(
     reason: &watch::Sender<String>,
 ) -> anyhow::Result<()> {
     let client = config.named(&own.node_name(Role::Client));
-    let host = client.and_then(|it| config.listen_host(it)).unwrap_or("::");
+    let host = client.and_then(|node| config.listen_host(node)).unwrap_or("::");
     let caller_port = config.callers.sockets.is_empty().then(|| own.caller_port());
     for (name, port, listed, callback) in [
         ("peer", own.open_peer_port(), &own.peer_listen_urls, Some(Arc::new(callback))),

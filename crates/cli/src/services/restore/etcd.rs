@@ -94,7 +94,7 @@ fn read(file: &Path, founder: &Founder, warn: &mut dyn FnMut(String)) -> Result<
         FormatVersion::USERS,
         "a cluster that begins with the users of an etcd",
     )?;
-    if users.users.values().any(|it| it.credential.tokens().len() > 1) {
+    if users.users.values().any(|user| user.credential.tokens().len() > 1) {
         require_format(config, FormatVersion::ROTATIONS, "a user with two tokens")?;
     }
     let hint = "without api.users, the users and roles are left out";

@@ -35,8 +35,9 @@ fn other_machines(config: &Config, has_flags: bool, epoch: &Epoch) -> Option<Str
             printable(&text)
         ));
     }
-    let list =
-        saved.iter().map(|it| format!("{}={}", it.etcd_name(), config.peer_url(&it.address)));
+    let list = saved
+        .iter()
+        .map(|machine| format!("{}={}", machine.etcd_name(), config.peer_url(&machine.address)));
     Some(format!(
         "warning: {}\n  hint: all need the same --initial-cluster, and a new \
          --initial-cluster-token. Unless they have that, restore with the flags from\n    \
@@ -49,10 +50,12 @@ fn other_machines(config: &Config, has_flags: bool, epoch: &Epoch) -> Option<Str
 /// Describes how the `listed` machines differ from the `saved` ones, or returns `None` if they
 /// match. If all addresses have changed, the move is taken to be intentional and is not reported.
 fn differences(saved: &[&Machine], listed: &[Machine]) -> Option<String> {
-    let line = |of: &Machine| listed.iter().find(|it| it.etcd_name() == of.etcd_name());
-    let has_stayed = |it: &Machine| line(it).map(|line| line.address.is(&it.address));
-    let with = |wanted| saved.iter().copied().filter(move |it| has_stayed(it) == wanted);
-    let is_added = |it: &&Machine| saved.iter().all(|old| old.etcd_name() != it.etcd_name());
+    let line = |of: &Machine| listed.iter().find(|machine| machine.etcd_name() == of.etcd_name());
+    let has_stayed =
+        |machine: &Machine| line(machine).map(|line| line.address.is(&machine.address));
+    let with = |wanted| saved.iter().copied().filter(move |machine| has_stayed(machine) == wanted);
+    let is_added =
+        |machine: &&Machine| saved.iter().all(|old| old.etcd_name() != machine.etcd_name());
     let moved = with(Some(false)).filter(|_| with(Some(true)).next().is_some());
     let parts: [(_, Vec<_>); 3] = [
         ("lacks", with(None).map(Machine::etcd_name).collect()),
@@ -67,9 +70,9 @@ fn differences(saved: &[&Machine], listed: &[Machine]) -> Option<String> {
 /// Returns a warning if the acceptors of `config` and `epoch` differ. This is the fallback for data
 /// without a table of machines, which has only the ids of its members.
 fn other_acceptors(config: &Config, epoch: &Epoch) -> Option<String> {
-    let listed = || config.nodes.iter().filter(|it| it.role == Role::Acceptor);
-    let more = listed().filter(|it| !epoch.acceptors.contains_key(&AcceptorId(it.id)));
-    let lacking = epoch.acceptors.keys().filter(|id| listed().all(|it| it.id != id.node()));
+    let listed = || config.nodes.iter().filter(|node| node.role == Role::Acceptor);
+    let more = listed().filter(|node| !epoch.acceptors.contains_key(&AcceptorId(node.id)));
+    let lacking = epoch.acceptors.keys().filter(|id| listed().all(|node| node.id != id.node()));
     let lacking = lacking.map(|id| format!("the one with id {}", id.node()));
     let names: Vec<String> = more.map(|it| it.name.clone()).chain(lacking).collect();
     (epoch.number() > 1 && !names.is_empty()).then(|| {

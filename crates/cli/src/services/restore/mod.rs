@@ -109,7 +109,7 @@ impl Founder {
             return "The keys continue with the next revision, which callers may have seen before."
                 .to_owned();
         }
-        let above = seen.map(|it| format!(" above {it}")).unwrap_or_default();
+        let above = seen.map(|revision| format!(" above {revision}")).unwrap_or_default();
         let mut text = format!(
             "The keys continue at a far higher revision{above}, and all earlier ones are compacted."
         );

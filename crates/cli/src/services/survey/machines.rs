@@ -9,7 +9,8 @@ use crate::output::{Cell, NOTHING, Table, Tone, printable};
 
 /// How many machines are healthy, in words. `None` if the configuration has no machines.
 pub(crate) fn health(cluster: &Cluster) -> Option<String> {
-    let is_healthy = |it: &&Machine| nodes_of(cluster, it).iter().all(|node| node.healthy);
+    let is_healthy =
+        |machine: &&Machine| nodes_of(cluster, machine).iter().all(|node| node.healthy);
     let healthy = cluster.machines.iter().filter(is_healthy).count();
     let all = cluster.machines.len();
     (all > 0).then(|| format!("{healthy} of {all} machines healthy"))
@@ -28,7 +29,8 @@ pub(crate) fn table(cluster: &Cluster, colour: bool, width: Option<usize>) -> St
             Cell::number(with_role(Role::Learner).and_then(|learner| learner.slot)),
         ]);
     }
-    let is_alone = |node: &&Node| cluster.machines.iter().all(|it| !it.nodes.contains(&node.name));
+    let is_alone =
+        |node: &&Node| cluster.machines.iter().all(|machine| !machine.nodes.contains(&node.name));
     for node in cluster.nodes.iter().filter(is_alone) {
         let name = printable(&node.name);
         let state = Cell::new(printable(&node.state), tone(node));

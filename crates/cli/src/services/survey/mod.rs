@@ -48,8 +48,9 @@ async fn reported_or_observed(nodes: &Nodes, env: &Env) -> Result<Cluster, Failu
                 // The table of machines in the log is authoritative, and the file may be out of
                 // date.
                 Some(reported) if reported.machines_in_log => {
-                    plan.nodes
-                        .retain(|target| reported.nodes.iter().any(|it| it.name == target.name));
+                    plan.nodes.retain(|target| {
+                        reported.nodes.iter().any(|node| node.name == target.name)
+                    });
                     plan.machines.clear();
                     (Some(reported), plan)
                 }
@@ -89,9 +90,9 @@ async fn reported_or_observed(nodes: &Nodes, env: &Env) -> Result<Cluster, Failu
     // the size limit of the journals.
     for kind in [Kind::Restarts, Kind::LeaderChanges, Kind::JournalsFilling] {
         if !has_finding(&observed, kind) {
-            observed
-                .findings
-                .extend(reported.findings.iter().filter(|it| it.kind == kind.word()).cloned());
+            observed.findings.extend(
+                reported.findings.iter().filter(|finding| finding.kind == kind.word()).cloned(),
+            );
         }
     }
     observed.findings.sort_by_key(|finding| finding.severity);
@@ -101,8 +102,9 @@ async fn reported_or_observed(nodes: &Nodes, env: &Env) -> Result<Cluster, Failu
 /// Whether the state that this process has `observed` is more accurate than the state that a node
 /// has `reported`. `is_old` is true if that node runs an older version.
 fn is_better(observed: &Cluster, reported: &Cluster, is_old: bool) -> bool {
-    let responding =
-        |it: &Cluster| it.nodes.iter().filter(|it| !SILENT.contains(&&*it.state)).count();
+    let responding = |cluster: &Cluster| {
+        cluster.nodes.iter().filter(|node| !SILENT.contains(&&*node.state)).count()
+    };
     let rank = |cluster: &Cluster| (cluster.can_choose(), cluster.healthy());
     // If the cluster cannot reach a node that responds to this process, a result without warnings
     // would hide that problem.
@@ -162,7 +164,8 @@ fn plan_of(config: &Config, env: &Env) -> Plan {
 
 /// Returns the survey plan for nodes that were discovered from a URL.
 fn plan_for(nodes: &Nodes, cluster: &str) -> Plan {
-    let nodes = nodes.all.iter().map(|it| target(it.id, &it.name, it.role, &it.api)).collect();
+    let nodes =
+        nodes.all.iter().map(|node| target(node.id, &node.name, node.role, &node.api)).collect();
     Plan { cluster: cluster.to_owned(), at: rfc3339(unix_ms()), nodes, ..Plan::default() }
 }
 
@@ -184,8 +187,9 @@ async fn request_report(
     let others = roles.into_iter().flat_map(|role| nodes.with_role(role));
     let monitors = beside.chain(others).map(|node| node.monitor.clone()).collect();
     // A removed machine may still respond, so keep trying until a report is current.
-    let is_enough =
-        |it: &Cluster| if it.machines_in_log { it.can_write } else { lists_all_nodes(it, config) };
+    let is_enough = |report: &Cluster| {
+        if report.machines_in_log { report.can_write } else { lists_all_nodes(report, config) }
+    };
     let mut answers = Answers::collect(&nodes.client, monitors, is_enough).await;
     let Some((_, mut cluster)) = answers.reports.pop() else {
         return answers.refusal.map_or(Ok(None), Err);
@@ -210,7 +214,7 @@ fn lists_all_nodes(cluster: &Cluster, config: &Config) -> bool {
 }
 
 fn has_node(cluster: &Cluster, node: &NodeConfig) -> bool {
-    cluster.nodes.iter().any(|it| it.id == node.id.get() && it.name == node.name)
+    cluster.nodes.iter().any(|other| other.id == node.id.get() && other.name == node.name)
 }
 
 /// Fails, with advice, if the cluster cannot accept writes. The message does not name the cause,
@@ -232,7 +236,7 @@ pub(crate) fn check_writes(cluster: &Cluster) -> Result<(), Failure> {
 
 /// The failure if no node of `cluster` answers.
 pub(crate) fn all_down(cluster: &Cluster) -> Failure {
-    match cluster.findings.iter().find(|it| it.kind == Kind::HostUnresolved.word()) {
+    match cluster.findings.iter().find(|finding| finding.kind == Kind::HostUnresolved.word()) {
         Some(finding) => Failure::new(Exit::Unavailable, printable(&finding.text))
             .about("no node answers")
             .hint(as_hint(&finding.advice)),
@@ -251,7 +255,8 @@ fn as_hint(advice: &str) -> String {
 pub(crate) fn headline(cluster: &Cluster, colour: bool) -> String {
     let leader = match &cluster.leader {
         Some(leader) => {
-            let machine = cluster.machines.iter().find(|it| it.nodes.contains(&leader.name));
+            let machine =
+                cluster.machines.iter().find(|candidate| candidate.nodes.contains(&leader.name));
             let name = machine.map_or(&leader.name, |machine| &machine.name);
             Tone::Good.paint(&format!("leader: {name}"), colour)
         }
@@ -272,10 +277,12 @@ pub(crate) fn headline(cluster: &Cluster, colour: bool) -> String {
 /// The nodes that belong to other clusters, one per line, and what to do about them. `None` if
 /// there are none.
 pub(crate) fn strangers(cluster: &Cluster) -> Option<String> {
-    let mixed = cluster.findings.iter().find(|it| it.kind == Kind::MixedDirectories.word());
-    let is_explained = |node: &Node| mixed.is_some_and(|it| it.nodes.contains(&node.name));
+    let mixed =
+        cluster.findings.iter().find(|finding| finding.kind == Kind::MixedDirectories.word());
+    let is_explained =
+        |node: &Node| mixed.is_some_and(|finding| finding.nodes.contains(&node.name));
     let strangers =
-        cluster.nodes.iter().filter(|it| it.state == "other cluster" && !is_explained(it));
+        cluster.nodes.iter().filter(|node| node.state == "other cluster" && !is_explained(node));
     let line = |node: &Node| {
         let reason = node.reason.as_deref().unwrap_or_default();
         let reason = reason.strip_prefix("the node there ").unwrap_or(reason);
@@ -332,7 +339,12 @@ pub(crate) fn table(cluster: &Cluster, colour: bool, width: Option<usize>) -> St
             node.id.to_string().into(),
             node.role.as_str().into(),
             printable(node.api.split_once("://").map_or(NOTHING, |(_, it)| it)).into_owned().into(),
-            monitor.map_or_else(|| NOTHING.to_owned(), |it| format!(":{}", it.address.port)).into(),
+            monitor
+                .map_or_else(
+                    || NOTHING.to_owned(),
+                    |endpoint| format!(":{}", endpoint.address.port),
+                )
+                .into(),
             Cell::new(printable(&node.state), tone(node)),
             leader.unwrap_or_else(|| NOTHING.to_owned()).into(),
             Cell::number(node.slot),
@@ -360,8 +372,9 @@ pub(crate) fn below_table(cluster: &Cluster, width: Option<usize>) -> String {
             reasons.push_str(&wrapped(&kept, width));
         }
     }
-    let place = cluster.archives.first().map(|it| format!(" It is in {}", printable(&it.url)));
-    let archive = cluster.archive.map(|it| it.sentence() + &place.unwrap_or_default());
+    let place =
+        cluster.archives.first().map(|archive| format!(" It is in {}", printable(&archive.url)));
+    let archive = cluster.archive.map(|state| state.sentence() + &place.unwrap_or_default());
     for line in replication_summary(cluster).into_iter().chain(archive).chain(store_size(cluster)) {
         reasons.push('\n');
         reasons.push_str(&wrapped(&line, width));
@@ -374,7 +387,7 @@ pub(crate) fn below_table(cluster: &Cluster, width: Option<usize>) -> String {
 fn replication_summary(cluster: &Cluster) -> Option<String> {
     let learners = cluster.learners.as_ref().filter(|_| cluster.epoch.is_some())?;
     let [acceptors, learners] = [&cluster.quorum, learners]
-        .map(|it| format!("{} of {}", it.need, it.have + it.missing.len()));
+        .map(|votes| format!("{} of {}", votes.need, votes.have + votes.missing.len()));
     Some(format!(
         "Copies of a write: at least {acceptors} acceptors at first, later {learners} learners."
     ))
