@@ -14,29 +14,22 @@
 //! The host asks `admission` and `read_queue` which reads it may answer and when, `verdict` what
 //! became of a write, and `entries` what to send to a learner that catches up.
 
-mod admission;
 mod audit;
 mod catch_up;
-mod delivery;
-mod deputy;
-mod entries;
-mod epoch;
-mod hashes;
 mod history;
-mod holds;
 mod invariants;
-mod joining;
-mod long;
-mod offers;
-mod read_queue;
+mod long_slots;
 mod reads;
+mod renewal_responder;
 mod repair;
+mod replica;
 mod reports;
-mod snapshots;
+mod state;
 mod tally;
 #[cfg(test)]
 mod tests;
 mod ticks;
+mod upload;
 mod verdict;
 
 use std::collections::BTreeSet;
@@ -52,17 +45,17 @@ use crate::types::{
 
 use self::audit::Audit;
 use self::catch_up::CatchUp;
-use self::hashes::Hashes;
+use self::catch_up::download::Arriving;
 use self::history::History;
-use self::holds::Holds;
-use self::joining::Joining;
-use self::offers::Offers;
 use self::reads::Reads;
 use self::repair::RepairState;
+use self::replica::checkpoints::Hashes;
 use self::reports::Reports;
-use self::snapshots::Arriving;
+use self::state::joining::Joining;
 use self::tally::Votes;
 use self::ticks::Ticks;
+use self::upload::holds::Holds;
+use self::upload::offers::Offers;
 use super::codec::snapshot::Snapshot;
 use super::epochs::{EpochAnnouncer, ask};
 use super::event::Event;
@@ -70,14 +63,14 @@ use super::message::{Accepted, Outbound, SnapshotPart, ToAcceptor, ToLearner, To
 use super::reminders::HighWaterMarks;
 use super::state_machine::{Delivered, StateMachine, UnreadableSlot};
 
-pub use self::admission::{ReadKind, ReadRefusal, Readiness};
-pub use self::deputy::Deputy;
-pub use self::entries::{DiskEntries, EntriesSource};
-pub use self::read_queue::ReadQueue;
+pub use self::catch_up::download::Arrived;
 pub use self::reads::ReadToken;
+pub use self::reads::admission::{ReadKind, ReadRefusal, Readiness};
+pub use self::reads::queue::ReadQueue;
+pub use self::renewal_responder::Deputy;
 pub use self::repair::Duty;
-pub use self::snapshots::Arrived;
 pub use self::ticks::DueTick;
+pub use self::upload::entries::{DiskEntries, EntriesSource};
 pub use self::verdict::{Inquiry, Known, Undecided, Verdict};
 
 /// Settings of a learner.

@@ -2,6 +2,7 @@
 //! chosen, asks the leader to decide. `plan` decides whom to ask and when, at the `pace` that
 //! leaves room for writes.
 
+pub(super) mod download;
 mod pace;
 mod plan;
 

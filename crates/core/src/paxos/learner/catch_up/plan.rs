@@ -28,7 +28,7 @@ const FAR_RESENDS: u32 = 16;
 
 /// The slots that are missing, and the plan to get them.
 #[derive(Debug)]
-pub(in crate::paxos::learner) struct CatchUp {
+pub(crate) struct CatchUp {
     /// The highest slot that the learner knows of.
     target: Slot,
     /// The highest index that another learner has reported.
@@ -106,7 +106,7 @@ pub(super) struct Progress {
 }
 
 impl CatchUp {
-    pub(in crate::paxos::learner) fn new(now: Instant) -> Self {
+    pub(crate) fn new(now: Instant) -> Self {
         Self {
             target: Slot::ZERO,
             target_index: Index::ZERO,
@@ -129,11 +129,11 @@ impl CatchUp {
         }
     }
 
-    pub(in crate::paxos::learner) fn aim(&mut self, slot: Slot) {
+    pub(crate) fn aim(&mut self, slot: Slot) {
         self.target = self.target.max(slot);
     }
 
-    pub(in crate::paxos::learner) fn on_heartbeat(&mut self, ballot: Ballot, first_unchosen: Slot) {
+    pub(crate) fn on_heartbeat(&mut self, ballot: Ballot, first_unchosen: Slot) {
         self.aim(first_unchosen.previous());
         if self.leader.is_some_and(|before| before < ballot) && !planted(Bug::AwaitOldLeader) {
             self.inherited = first_unchosen.previous();
@@ -144,23 +144,23 @@ impl CatchUp {
     }
 
     /// A later epoch has begun after `seal`. Its acceptors know nothing of what was before.
-    pub(in crate::paxos::learner) fn on_epoch(&mut self, seal: Slot) {
+    pub(crate) fn on_epoch(&mut self, seal: Slot) {
         self.trimmed = self.trimmed.max(seal);
         self.aim(seal);
     }
 
     /// Another learner has delivered `index`.
-    pub(in crate::paxos::learner) fn aim_index(&mut self, index: Index) {
+    pub(crate) fn aim_index(&mut self, index: Index) {
         self.target_index = self.target_index.max(index);
     }
 
-    pub(in crate::paxos::learner) fn deadline(&self) -> Instant {
+    pub(crate) fn deadline(&self) -> Instant {
         let at = self.fetch_at.min(self.fill_at);
         self.pages.next.map_or(at, |(next_page, _)| at.min(next_page))
     }
 
     /// Slots are missing from now on. They may still be on their way.
-    pub(in crate::paxos::learner) fn on_lag(&mut self, now: Instant, settings: &LearnerSettings) {
+    pub(crate) fn on_lag(&mut self, now: Instant, settings: &LearnerSettings) {
         self.stuck_since = now;
         self.fetch_at = now + settings.gap;
         self.expects_until = now + settings.gap;
@@ -169,16 +169,12 @@ impl CatchUp {
     }
 
     /// The leader has sent a new value of this size.
-    pub(in crate::paxos::learner) fn on_live(&mut self, bytes: usize) {
+    pub(crate) fn on_live(&mut self, bytes: usize) {
         self.pace.on_live(bytes);
     }
 
     /// Applies new settings. Waits that would now be too long are shortened.
-    pub(in crate::paxos::learner) fn shorten_waits(
-        &mut self,
-        now: Instant,
-        settings: &LearnerSettings,
-    ) {
+    pub(crate) fn shorten_waits(&mut self, now: Instant, settings: &LearnerSettings) {
         self.fetch_at = self.fetch_at.min(now + settings.gap.max(settings.resend));
         self.fill_at = self.fill_at.min(now + settings.fill_after);
         self.stuck_since = self.stuck_since.min(now);
@@ -198,7 +194,7 @@ impl CatchUp {
     }
 
     /// A node is back, so earlier failures say nothing about the next fetch.
-    pub(in crate::paxos::learner) fn on_link_up(&mut self, now: Instant, resend: Duration) {
+    pub(crate) fn on_link_up(&mut self, now: Instant, resend: Duration) {
         self.attempts %= FETCHES_PER_ROUND;
         self.fetch_at = self.fetch_at.min(now + resend);
         (self.pages.wanted_since, self.pages.votes_wanted_since) = (None, None);
@@ -206,13 +202,13 @@ impl CatchUp {
     }
 
     /// Votes have brought the next slots.
-    pub(in crate::paxos::learner) fn on_voted(&mut self, now: Instant) {
+    pub(crate) fn on_voted(&mut self, now: Instant) {
         self.pages.of_learner = None;
         self.pages.wanted_since = self.pages.votes_wanted_since.or(self.pages.wanted_since);
         self.on_progress(now);
     }
 
-    pub(in crate::paxos::learner) fn on_progress(&mut self, now: Instant) {
+    pub(crate) fn on_progress(&mut self, now: Instant) {
         if let Some(since) = self.pages.wanted_since.take() {
             self.pages.last_took = now.since(since);
         }
@@ -226,7 +222,7 @@ impl CatchUp {
         self.fill_at = self.fill_at.min(now);
     }
 
-    pub(in crate::paxos::learner) const fn target(&self) -> Slot {
+    pub(crate) const fn target(&self) -> Slot {
         self.target
     }
 
@@ -257,7 +253,7 @@ impl CatchUp {
     }
 
     /// Ends the wait for slots that nobody will send, unless the learner is fetching already.
-    pub(in crate::paxos::learner) fn hasten(&mut self, now: Instant, delivered: Slot) {
+    pub(crate) fn hasten(&mut self, now: Instant, delivered: Slot) {
         if self.lacks_inherited(delivered) {
             self.fetch_at = now;
         }

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use super::{Effect, Event, HighWaterMarks, Learner, StateMachine, Votes};
 use crate::paxos::epochs;
+use crate::paxos::learner::{Effect, Event, HighWaterMarks, Learner, StateMachine, Votes};
 use crate::paxos::message::{Identity, Outbound, ToLearner, ToProposer};
 use crate::types::{
     AcceptorId, Bug, Epoch, Instant, LearnerId, Membership, NodeId, ProposerId, Role, planted,
 };
 
 impl Learner {
-    pub(super) fn on_identity(&mut self, now: Instant, identity: Identity, out: &mut Vec<Effect>) {
+    pub(crate) fn on_identity(&mut self, now: Instant, identity: Identity, out: &mut Vec<Effect>) {
         if let Some(membership) = &self.membership {
             if identity.epoch.as_ref() == Some(membership.epoch()) {
                 // It may have joined with an old copy of its directory.
@@ -35,7 +35,7 @@ impl Learner {
     }
 
     /// Another node has named the epoch that it is in.
-    pub(super) fn on_epoch(&mut self, now: Instant, epoch: Option<Epoch>, out: &mut Vec<Effect>) {
+    pub(crate) fn on_epoch(&mut self, now: Instant, epoch: Option<Epoch>, out: &mut Vec<Effect>) {
         let Some(epoch) = epoch else { return };
         let Some(membership) = &self.membership else {
             self.joining.hint(&epoch);
@@ -50,7 +50,7 @@ impl Learner {
         }
     }
 
-    pub(super) fn on_ask_epoch(&self, from: NodeId, out: &mut Vec<Effect>) {
+    pub(crate) fn on_ask_epoch(&self, from: NodeId, out: &mut Vec<Effect>) {
         let epoch = self.formed().cloned();
         let is_acceptor = self.acceptors.contains(&AcceptorId(from))
             || epoch.as_ref().is_some_and(|it| it.acceptors.contains_key(&AcceptorId(from)));
@@ -77,7 +77,7 @@ impl Learner {
 
     /// Counts by another epoch from now on. Votes that were not counted yet do not count in it, and
     /// everything through its seal comes from the other learners.
-    pub(super) fn enter(&mut self, next: Membership, out: &mut Vec<Effect>) {
+    pub(crate) fn enter(&mut self, next: Membership, out: &mut Vec<Effect>) {
         let is_later = self.epoch().is_none_or(|epoch| epoch.number < next.id().number);
         assert!(is_later, "a learner only enters a later epoch");
         out.push(Effect::Event(Event::EpochKnown { epoch: next.id() }));
@@ -93,14 +93,14 @@ impl Learner {
     }
 
     /// The acceptors that may know the epoch.
-    pub(super) fn acceptors_to_ask(&self) -> BTreeSet<AcceptorId> {
+    pub(crate) fn acceptors_to_ask(&self) -> BTreeSet<AcceptorId> {
         let known = self.config.acceptors.iter().chain(&self.acceptors);
         known.chain(self.joining.hinted()).copied().collect()
     }
 
     /// Whether this learner must not pass on its restored backup yet. With a copy, the others could
     /// change the members. After a crash, it could not tell that their cluster began with it.
-    pub(super) fn withholds_backup(&self) -> bool {
+    pub(crate) fn withholds_backup(&self) -> bool {
         self.repairs.condition().awaits_epoch && !planted(Bug::ShareBackupEarly)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Effect, Event, Learner, Outbound, StateMachine, ToLearner};
+use crate::paxos::learner::{Effect, Event, Learner, Outbound, StateMachine, ToLearner};
 use crate::types::{Index, LearnerId};
 
 /// How many state hashes to keep for comparison.
@@ -10,7 +10,7 @@ const CHECKPOINTS_KEPT: usize = 16;
 
 /// The state hashes at the newest checkpoints, by the position of the log.
 #[derive(Debug, Default)]
-pub(super) struct Hashes {
+pub(crate) struct Hashes {
     /// Each with its index.
     own: BTreeMap<Index, (Index, u128)>,
     /// The last position that was sent to the other learners.
@@ -23,7 +23,7 @@ impl Hashes {
     /// Stores the state hash each time the log's position passes a multiple of `every`. So all
     /// learners have hashes for the same positions, wherever they started. The position is the
     /// index, unless there are requests to the keys.
-    pub(super) fn note(&mut self, every: u64, before: Index, log: &StateMachine) {
+    pub(crate) fn note(&mut self, every: u64, before: Index, log: &StateMachine) {
         let every = every.max(1);
         if log.position().get() / every == before.get() / every {
             return;
@@ -35,13 +35,13 @@ impl Hashes {
     }
 
     /// The learner has taken another one's state.
-    pub(super) fn forget_own(&mut self) {
+    pub(crate) fn forget_own(&mut self) {
         self.own.clear();
     }
 }
 
 impl Learner {
-    pub(super) fn share_checkpoints(&mut self, out: &mut Vec<Effect>) {
+    pub(crate) fn share_checkpoints(&mut self, out: &mut Vec<Effect>) {
         let foreign = std::mem::take(&mut self.hashes.foreign);
         for (at, (learner, theirs)) in foreign {
             self.compare(learner, at, theirs, out);
@@ -58,7 +58,7 @@ impl Learner {
         }
     }
 
-    pub(super) fn compare(
+    pub(crate) fn compare(
         &mut self,
         learner: LearnerId,
         position: Index,

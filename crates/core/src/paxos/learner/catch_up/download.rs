@@ -20,7 +20,7 @@ use bytes::Bytes;
 use crate::kv::Store;
 use crate::types::{Bug, Instant, LearnerId, Membership, Slot, planted};
 
-use super::{Effect, Event, Learner};
+use crate::paxos::learner::{Effect, Event, Learner};
 use crate::paxos::log_file::Unpacked;
 use crate::paxos::message::{SnapshotPart, ToLearner};
 use crate::paxos::state_machine::StateMachine;
@@ -34,7 +34,7 @@ const MORE_REQUESTS_MAX: u64 = 40;
 
 /// A snapshot of which some parts have arrived.
 #[derive(Debug)]
-pub(super) struct Arriving {
+pub(crate) struct Arriving {
     from: LearnerId,
     slot: Slot,
     length: u64,
@@ -47,7 +47,7 @@ pub(super) struct Arriving {
 }
 
 impl Arriving {
-    pub(super) fn is_after(&self, slot: Slot) -> bool {
+    pub(crate) fn is_after(&self, slot: Slot) -> bool {
         self.slot > slot
     }
 }
@@ -88,14 +88,14 @@ impl Learner {
 
     /// The learner whose snapshot is arriving, if it still answers. If it does not, its parts stay
     /// until another snapshot begins.
-    pub(super) fn snapshot_source(&self) -> Option<LearnerId> {
+    pub(crate) fn snapshot_source(&self) -> Option<LearnerId> {
         let arriving = self.arriving.as_ref().filter(|it| it.slot > self.delivered_slot())?;
         let most = u64::from(REQUESTS_MAX) + (arriving.offset >> 20).min(MORE_REQUESTS_MAX);
         (u64::from(arriving.requests) < most).then_some(arriving.from)
     }
 
     /// Drops the snapshot that is arriving, if its slots have come in another way.
-    pub(super) fn drop_overtaken(&mut self, out: &mut Vec<Effect>) {
+    pub(crate) fn drop_overtaken(&mut self, out: &mut Vec<Effect>) {
         let delivered = self.delivered_slot();
         let is_overtaken =
             |it: &mut Arriving| it.slot <= delivered && !planted(Bug::RestoreOldSnapshot);
@@ -109,13 +109,13 @@ impl Learner {
     }
 
     /// The part that `learner` should send next.
-    pub(super) fn next_part(&mut self, learner: LearnerId) -> Option<SnapshotPart> {
+    pub(crate) fn next_part(&mut self, learner: LearnerId) -> Option<SnapshotPart> {
         let arriving = self.arriving.as_mut().filter(|it| it.from == learner)?;
         arriving.requests = arriving.requests.saturating_add(1);
         Some(SnapshotPart { slot: arriving.slot, offset: arriving.offset })
     }
 
-    pub(super) fn on_snapshot(
+    pub(crate) fn on_snapshot(
         &mut self,
         now: Instant,
         (from, part, length): (LearnerId, SnapshotPart, u64),

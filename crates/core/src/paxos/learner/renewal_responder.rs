@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::delivery::tell;
+use super::replica::delivery::tell;
 use super::tally::Votes;
 use super::{Effect, Learner, StateMachine};
 use crate::kv::Answer;

@@ -4,19 +4,19 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::{Effect, Event, Learner};
+use crate::paxos::learner::{Effect, Event, Learner};
 use crate::paxos::message::{Notice, Outbound, ToGateway};
 use crate::types::{Ballot, Batch, Bug, Instant, LearnerId, NodeId, planted};
 
 /// Maximum number of notices in one message. Each has about 100 bytes.
-pub(super) const NOTICES_PER_MESSAGE: usize = 4096;
+pub(crate) const NOTICES_PER_MESSAGE: usize = 4096;
 
 /// Maximum bytes of answers in one message, if it has more than one notice.
 const ANSWERS_PER_MESSAGE_BYTES: usize = 1 << 20;
 
 impl Learner {
     /// Delivers all slots that are ready, in order.
-    pub(super) fn deliver(&mut self, now: Instant, out: &mut Vec<Effect>) {
+    pub(crate) fn deliver(&mut self, now: Instant, out: &mut Vec<Effect>) {
         let mut notices: BTreeMap<NodeId, Vec<Notice>> = BTreeMap::new();
         let mut advanced = false;
         while let Some(chosen) = self.next_chosen() {
@@ -55,7 +55,7 @@ impl Learner {
 
     /// Delivers the batch that was chosen for the next slot. Returns whether this program can read
     /// it.
-    pub(super) fn deliver_one(
+    pub(crate) fn deliver_one(
         &mut self,
         now: Instant,
         (ballot, batch): (Ballot, Batch),
@@ -102,7 +102,7 @@ impl Learner {
     }
 
     /// Tells the gateways their outcomes, unless these come from a state that may be wrong.
-    pub(super) fn confirm(&self, notices: BTreeMap<NodeId, Vec<Notice>>, out: &mut Vec<Effect>) {
+    pub(crate) fn confirm(&self, notices: BTreeMap<NodeId, Vec<Notice>>, out: &mut Vec<Effect>) {
         if !self.is_faulty() || planted(Bug::ConfirmInDispute) {
             tell(self.config.me, notices, out);
         }
@@ -110,7 +110,7 @@ impl Learner {
 }
 
 /// Notifies each gateway of the outcomes of its commands, in messages of limited size.
-pub(super) fn tell(
+pub(crate) fn tell(
     learner: LearnerId,
     notices: BTreeMap<NodeId, Vec<Notice>>,
     out: &mut Vec<Effect>,

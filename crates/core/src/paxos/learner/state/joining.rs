@@ -7,7 +7,7 @@ use crate::paxos::message::Identity;
 use crate::types::{AcceptorId, Bug, Epoch, Membership, planted};
 
 #[derive(Debug, Default)]
-pub(super) struct Joining {
+pub(crate) struct Joining {
     discovery: Discovery,
     /// Whether a message of an epoch has come.
     has_heard_of_epoch: bool,
@@ -19,43 +19,43 @@ pub(super) struct Joining {
 
 impl Joining {
     /// For a learner that has the epoch `kept` on its disk.
-    pub(super) fn after(kept: &Epoch) -> Self {
+    pub(crate) fn after(kept: &Epoch) -> Self {
         Self { restored: (!kept.has_members()).then(|| kept.clone()), ..Self::default() }
     }
 
-    pub(super) const fn restored(&self) -> Option<&Epoch> {
+    pub(crate) const fn restored(&self) -> Option<&Epoch> {
         self.restored.as_ref()
     }
 
-    pub(super) const fn only_joins(&self) -> bool {
+    pub(crate) const fn only_joins(&self) -> bool {
         self.only_joins
     }
 
-    pub(super) const fn only_join(&mut self) {
+    pub(crate) const fn only_join(&mut self) {
         self.only_joins = true;
     }
 
     /// The acceptors that other nodes have named.
-    pub(super) fn hinted(&self) -> &BTreeSet<AcceptorId> {
+    pub(crate) fn hinted(&self) -> &BTreeSet<AcceptorId> {
         self.discovery.hinted()
     }
 
-    pub(super) fn hint(&mut self, epoch: &Epoch) {
+    pub(crate) fn hint(&mut self, epoch: &Epoch) {
         self.discovery.hint(epoch);
     }
 
     /// Returns whether this is the first message of an epoch.
-    pub(super) const fn on_message_of_epoch(&mut self) -> bool {
+    pub(crate) const fn on_message_of_epoch(&mut self) -> bool {
         !std::mem::replace(&mut self.has_heard_of_epoch, true)
     }
 
     /// Returns the epoch of `cluster`, once enough acceptors have named it.
-    pub(super) fn hear(&mut self, identity: Identity, cluster: &str) -> Option<Membership> {
+    pub(crate) fn hear(&mut self, identity: Identity, cluster: &str) -> Option<Membership> {
         self.discovery.hear(identity);
         self.discovery.found(cluster)
     }
 
-    pub(super) fn on_joined(&mut self) {
+    pub(crate) fn on_joined(&mut self) {
         self.restored = None;
     }
 
@@ -64,7 +64,7 @@ impl Joining {
     /// Only the first epoch names its backup. A learner that has lost its segments to damage is
     /// back at the checkpoint of its restore, and may have the only copy. So it joins a later
     /// epoch, and the comparison of the hashes decides.
-    pub(super) fn is_restored_unlike(&self, found: &Epoch, has_caught_up: bool) -> bool {
+    pub(crate) fn is_restored_unlike(&self, found: &Epoch, has_caught_up: bool) -> bool {
         let Some(restored) = &self.restored else { return false };
         if found.number() > 1 && !has_caught_up && !planted(Bug::DisownRestored) {
             return found.limits != restored.limits || found.seal() <= restored.seal();

@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::Learner;
 use crate::paxos::codec::snapshot::Snapshot;
+use crate::paxos::learner::Learner;
 use crate::paxos::log_file::{LogStart, Search, StateStream};
 use crate::paxos::message::SnapshotPart;
 use crate::paxos::state_machine::Delivered;
@@ -24,7 +24,7 @@ const STEP_BYTES: usize = 1 << 20;
 const STEPS_MAX: usize = 1 << 14;
 
 #[derive(Debug, Default)]
-pub(super) struct Offers {
+pub(crate) struct Offers {
     /// The most bytes in a part. Absent if the host cannot send the current state.
     part_bytes_max: Option<usize>,
     /// No later slot has a request to the keys.
@@ -54,7 +54,7 @@ enum Stage {
 }
 
 impl Offers {
-    pub(super) fn count(&mut self, delivered: &Delivered) {
+    pub(crate) fn count(&mut self, delivered: &Delivered) {
         if !delivered.deliveries.iter().any(|it| it.outcome.is_of_keys()) {
             return;
         }
@@ -73,13 +73,13 @@ impl Offers {
     }
 
     /// The learner gives up its state, and continues with one whose requests end at this slot.
-    pub(super) fn restart(&mut self, last_request: Slot) {
+    pub(crate) fn restart(&mut self, last_request: Slot) {
         self.all.clear();
         self.last_request = last_request;
     }
 
     /// `learner` has got damaged bytes.
-    pub(super) fn withdraw(&mut self, now: Instant, learner: LearnerId) {
+    pub(crate) fn withdraw(&mut self, now: Instant, learner: LearnerId) {
         if let Some(offer) = self.all.get_mut(&learner) {
             (offer.reached, offer.stage) = ((0, now), Stage::Failed);
         }
@@ -128,7 +128,7 @@ impl Learner {
     }
 
     /// The part of the current state that answers a request for slots, if it is the best answer.
-    pub(super) fn offer(
+    pub(crate) fn offer(
         &mut self,
         now: Instant,
         (to, from_slot): (LearnerId, Slot),
@@ -158,7 +158,7 @@ impl Learner {
         Some(SnapshotPart { slot: offer.slot, offset })
     }
 
-    pub(super) fn expire_offers(&mut self, now: Instant) {
+    pub(crate) fn expire_offers(&mut self, now: Instant) {
         self.offers.all.retain(|to, Offer { reached: (offset, at), stage, .. }| {
             if *offset == 0 && matches!(stage, Stage::Lent(_)) {
                 // It takes a while to measure a large state.

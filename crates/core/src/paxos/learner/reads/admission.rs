@@ -1,6 +1,6 @@
 //! Decides which reads a learner lets in.
 
-use super::Learner;
+use crate::paxos::learner::Learner;
 use crate::types::{Bug, planted};
 
 /// The facts about a learner that decide which reads it may answer.

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::Learner;
+use crate::paxos::learner::Learner;
 use crate::paxos::message::SnapshotPart;
 use crate::types::{Bug, Instant, LearnerId, Slot, planted};
 
@@ -23,7 +23,7 @@ const INSTALL_SECONDS_MAX: u64 = 6 * 3600;
 /// For each learner that has taken a snapshot: the furthest place that it has asked for, and when
 /// the hold expires.
 #[derive(Debug, Default)]
-pub(super) struct Holds(BTreeMap<LearnerId, (Place, Instant)>);
+pub(crate) struct Holds(BTreeMap<LearnerId, (Place, Instant)>);
 
 /// The slot after which a learner needs the log, and what it asks for.
 type Place = (Slot, Asked);
@@ -38,7 +38,7 @@ enum Asked {
 
 impl Holds {
     /// Lets the hold of `learner` last longer, unless it has expired.
-    pub(super) fn prolong(&mut self, now: Instant, learner: LearnerId, by: Duration) {
+    pub(crate) fn prolong(&mut self, now: Instant, learner: LearnerId, by: Duration) {
         if let Some((_, until)) = self.0.get_mut(&learner).filter(|(_, until)| now < *until) {
             *until = *until + by;
         }
@@ -54,12 +54,12 @@ impl Learner {
     }
 
     /// A part of a snapshot is sent to `learner`.
-    pub(super) fn hold_part(&mut self, now: Instant, learner: LearnerId, part: SnapshotPart) {
+    pub(crate) fn hold_part(&mut self, now: Instant, learner: LearnerId, part: SnapshotPart) {
         self.renew(now, learner, (part.slot, Asked::Part(part.offset)));
     }
 
     /// `learner` asks for the slots from `from_slot` on, which are not deleted.
-    pub(super) fn hold_slots(&mut self, now: Instant, learner: LearnerId, from_slot: Slot) {
+    pub(crate) fn hold_slots(&mut self, now: Instant, learner: LearnerId, from_slot: Slot) {
         if self.holds.0.get(&learner).is_some_and(|(_, until)| now < *until) {
             self.renew(now, learner, (from_slot.previous(), Asked::Slots));
         }

@@ -6,6 +6,9 @@
 //! A learner that began with an empty directory makes one such read for itself. Until a read is
 //! answered it has not caught up, and must not answer stale reads either.
 
+pub(super) mod admission;
+pub(super) mod queue;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 

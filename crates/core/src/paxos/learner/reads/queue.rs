@@ -5,13 +5,13 @@
 
 use std::collections::BTreeMap;
 
-use super::{Input, ReadToken};
+use crate::paxos::learner::{Input, ReadToken};
 use crate::types::{Bug, Index, planted};
 
 /// The reads that wait. `T` is what the host needs to answer one.
 #[derive(Debug)]
 pub struct ReadQueue<T> {
-    /// The reads that wait for [`Effect::Ready`](super::Effect::Ready), each with its index.
+    /// The reads that wait for `Effect::Ready`, each with its index.
     until_ready: BTreeMap<ReadToken, (Index, T)>,
     /// The reads that wait only for their index.
     until_delivered: BTreeMap<(Index, ReadToken), T>,
@@ -42,7 +42,7 @@ impl<T> ReadQueue<T> {
         self.until_delivered.insert((after, token), read);
     }
 
-    /// Handles [`Effect::Ready`](super::Effect::Ready). Returns the read if it may be answered now.
+    /// Handles `Effect::Ready`. Returns the read if it may be answered now.
     pub fn on_ready(&mut self, token: ReadToken, index: Index) -> Option<T> {
         let (after, read) = self.until_ready.remove(&token)?;
         if after <= index {

@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::{Effect, Learner};
 use crate::paxos::journal::JournalError;
+use crate::paxos::learner::{Effect, Learner};
 use crate::paxos::log_file::{LogReader, Mark, Marks, StoredEntry};
 use crate::paxos::message::{Accepted, Outbound, SnapshotPart, ToLearner};
 use crate::types::{Bug, Index, Instant, LearnerId, Slot, planted};
@@ -63,7 +63,7 @@ impl Learner {
 
     /// Another learner asks for the slots from `from_slot` on. If a snapshot is on its way there,
     /// `part` is the next part of it.
-    pub(super) fn on_fetch_entries(
+    pub(crate) fn on_fetch_entries(
         &mut self,
         now: Instant,
         to: LearnerId,

@@ -1,0 +1,4 @@
+//! The replicated state of a learner.
+
+pub(super) mod checkpoints;
+pub(super) mod delivery;

@@ -1,0 +1,4 @@
+//! The states of a learner.
+
+mod epoch;
+pub(super) mod joining;
