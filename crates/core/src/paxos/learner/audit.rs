@@ -4,22 +4,22 @@
 //! slot. If a majority has its hash, all is well. If a majority has another one, it is *outvoted*,
 //! and begins again. If some differ and there is no majority, it stops serving until there is one.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
-use super::{Duty, Effect, Event, Learner, StateMachine};
+use super::context::Context;
+use super::repair::RepairState;
+use super::replica::{Replica, hash_of};
+use super::{Duty, Effect};
+use crate::paxos::event::Event;
 use crate::paxos::message::Repair;
-use crate::types::{Bug, Epoch, FormatVersion, Index, Instant, LearnerId, Slot, planted};
-
-/// For how many slots a learner remembers its hash.
-const HASHES_KEPT: usize = 4096;
+use crate::paxos::state_machine::StateMachine;
+use crate::types::{Bug, Epoch, Index, Instant, LearnerId, Slot, planted};
 
 /// A round lasts for so many reports.
 const REPORTS_A_ROUND: u32 = 10;
 
 #[derive(Debug, Default)]
 pub(super) struct Audit {
-    /// The hashes after the newest slots, in ascending order.
-    hashes: VecDeque<(Slot, u128)>,
     /// The questions of other learners about slots that are not delivered yet.
     questions: BTreeMap<LearnerId, Slot>,
     round: Option<Round>,
@@ -46,14 +46,6 @@ struct Dispute {
 }
 
 impl Audit {
-    /// Remembers the hash of `log`, which has reached a later slot.
-    pub(super) fn note(&mut self, log: &StateMachine) {
-        if self.hashes.len() == HASHES_KEPT {
-            self.hashes.pop_front();
-        }
-        self.hashes.push_back((log.slot(), hash_of(log)));
-    }
-
     pub(super) fn on_question(&mut self, from: LearnerId, slot: Slot) {
         self.questions.insert(from, slot);
     }
@@ -68,35 +60,59 @@ impl Audit {
         self.opponent.is_none_or(|opponent| opponent == learner)
     }
 
-    /// Answers the questions about slots that `log` has reached by now.
-    pub(super) fn answer(&mut self, log: &StateMachine, out: &mut Vec<Effect>) {
-        let Self { hashes, questions, .. } = self;
-        questions.retain(|learner, slot| {
-            let earlier = hashes.binary_search_by_key(slot, |(its, _)| *its).ok();
-            let earlier = earlier.and_then(|at| hashes.get(at)).map(|(_, hash)| *hash);
-            let hash = earlier.or_else(|| (*slot == log.slot()).then(|| hash_of(log)));
-            out.extend(hash.map(|hash| Repair::Hash(*slot, hash).to(*learner)));
-            *slot > log.slot()
+    /// Replies to the requests for slots that are delivered by now. A request for a slot whose hash
+    /// is no longer remembered is dropped. Its sender asks about a newer slot once it has one.
+    pub(super) fn answer(&mut self, replica: &Replica, out: &mut Vec<Effect>) {
+        self.questions.retain(|&learner, &mut slot| {
+            out.extend(replica.hash_after(slot).map(|hash| Repair::Hash(slot, hash).to(learner)));
+            slot > replica.log().slot()
         });
     }
 
-    fn is_due(&self, now: Instant) -> bool {
+    /// Whether it is time for [`Audit::next_round`].
+    pub(super) fn is_due(&self, now: Instant) -> bool {
         now >= self.next_round_at
     }
 
-    /// `counted` is this learner, if it counts.
-    fn begin_round(&mut self, log: &StateMachine, counted: Option<LearnerId>, next_at: Instant) {
+    /// Judges the current round by the replies that have arrived, and begins the next round.
+    pub(super) fn next_round(
+        &mut self,
+        now: Instant,
+        context: &Context,
+        epoch: &Epoch,
+        log: &StateMachine,
+        repair: &mut RepairState,
+        out: &mut Vec<Effect>,
+    ) {
+        if let Some(dispute) = self.judge(epoch, true) {
+            dispute.report(repair, out);
+        }
+        let me = context.me();
+        let others = epoch.learners.iter().filter(|learner| **learner != me);
+        out.extend(others.map(|learner| Repair::AskHash(log.slot()).to(*learner)));
         let own = hash_of(log);
-        let answers = counted.map(|me| (me, own)).into_iter().collect();
+        // This learner's own hash counts only if the epoch lists this learner.
+        let answers = epoch.learners.contains(&me).then_some((me, own)).into_iter().collect();
         self.round = Some(Round { slot: log.slot(), index: log.index(), own, answers });
-        self.next_round_at = next_at;
+        self.next_round_at = now + context.settings().report * REPORTS_A_ROUND;
     }
 
-    /// Returns whether the answer belongs to the round.
-    fn on_answer(&mut self, from: LearnerId, slot: Slot, hash: u128) -> bool {
-        let Some(round) = self.round.as_mut().filter(|it| it.slot == slot) else { return false };
+    /// Handles the `hash` that the learner `from` has after `slot`.
+    pub(super) fn on_hash(
+        &mut self,
+        epoch: &Epoch,
+        from: LearnerId,
+        slot: Slot,
+        hash: u128,
+        repair: &mut RepairState,
+        out: &mut Vec<Effect>,
+    ) {
+        // A hash for any other slot is a late reply, and cannot be compared with this round's.
+        let Some(round) = self.round.as_mut().filter(|round| round.slot == slot) else { return };
         round.answers.insert(from, hash);
-        true
+        if let Some(dispute) = self.judge(epoch, false) {
+            dispute.report(repair, out);
+        }
     }
 
     /// Ends the round if its answers allow that, or if its time `is_over`.
@@ -121,61 +137,17 @@ impl Audit {
     }
 }
 
-impl Learner {
-    /// Whether the state may be wrong.
-    pub(super) const fn is_faulty(&self) -> bool {
-        self.diverged || self.audit.is_disputed()
-    }
-
-    /// Whether all learners know these rounds.
-    pub(super) fn audits(&self) -> bool {
-        self.format() >= FormatVersion::REPAIRS
-    }
-
-    /// Ends a round, and begins the next one, if that is due.
-    pub(super) fn tick_audit(&mut self, now: Instant, out: &mut Vec<Effect>) {
-        if !self.audit.is_due(now) || !self.audits() {
-            return;
-        }
-        self.judge(true, out);
-        let (Some(log), Some(membership)) = (&self.log, &self.membership) else { return };
-        let (me, learners) = (self.config.me, &membership.epoch().learners);
-        let others = learners.iter().filter(|learner| **learner != me);
-        out.extend(others.map(|learner| Repair::AskHash(log.slot()).to(*learner)));
-        let next_at = now + self.config.settings.report * REPORTS_A_ROUND;
-        self.audit.begin_round(log, learners.get(&me).copied(), next_at);
-        // The repeated reports then leave in the same write as these questions.
-        self.reports.repeat_next();
-    }
-
-    pub(super) fn on_hash(
-        &mut self,
-        from: LearnerId,
-        slot: Slot,
-        hash: u128,
-        out: &mut Vec<Effect>,
-    ) {
-        if self.audit.on_answer(from, slot, hash) {
-            self.judge(false, out);
-        }
-    }
-
-    fn judge(&mut self, is_over: bool, out: &mut Vec<Effect>) {
-        let Some(membership) = &self.membership else { return };
-        let Some(dispute) = self.audit.judge(membership.epoch(), is_over) else { return };
-        let Dispute { learner, index, is_new, is_outvoted } = dispute;
+impl Dispute {
+    /// Tells the host what to do about the dispute.
+    fn report(self, repair: &mut RepairState, out: &mut Vec<Effect>) {
+        let Self { learner, index, is_new, is_outvoted } = self;
         if is_new {
-            self.repairs.ask_host(Duty::Scrub);
+            repair.ask_host(Duty::Scrub);
             out.push(Effect::Event(Event::Diverged { learner, index }));
             out.push(Effect::Diverged { learner, index });
         }
         if is_outvoted {
-            self.repairs.ask_host(Duty::BeginAgain);
+            repair.ask_host(Duty::BeginAgain);
         }
     }
-}
-
-/// The chained hashes cover what was written. The sum covers what a store has loaded.
-fn hash_of(log: &StateMachine) -> u128 {
-    log.hash() ^ u128::from(log.store().sum())
 }

@@ -7,9 +7,12 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::kv::{Request, Store};
-use crate::types::{Bug, Instant, Revision, planted};
+use crate::types::{Bug, Instant, ProposerId, Revision, planted};
 
-use super::{Effect, Learner};
+use super::Effect;
+use super::context::Context;
+use super::replica::Replica;
+use super::ticks::Ticks;
 
 /// The age of revisions is known to one of so many parts of the time for which they are kept.
 const MARKS: u32 = 64;
@@ -38,6 +41,10 @@ pub(super) struct History {
 }
 
 impl History {
+    pub(super) const fn set_revisions_max(&mut self, revisions: u64) {
+        self.revisions_max = revisions;
+    }
+
     pub(super) const fn deadline(&self) -> Option<Instant> {
         self.free_at
     }
@@ -45,6 +52,36 @@ impl History {
     /// Looks at the keys after something was delivered or freed.
     pub(super) fn follow(&mut self, now: Instant, keys: &Store) {
         self.free_at = keys.has_unfreed().then(|| self.free_at.unwrap_or(now + FREE_PAUSE));
+    }
+
+    /// Records the age of the newest revision, and proposes to `leader` that expired history be
+    /// compacted. Call this once per report interval.
+    pub(super) fn tick(
+        &mut self,
+        now: Instant,
+        context: &Context,
+        keys: &Store,
+        leader: Option<ProposerId>,
+        ticks: &mut Ticks,
+        out: &mut Vec<Effect>,
+    ) {
+        // This comes first, because revisions also age while there is no leader.
+        let Some(expired) = self.expired(now, keys) else { return };
+        let Some(leader) = leader else { return };
+        if now < self.propose_at {
+            // The previous proposal may still be in flight.
+            return;
+        }
+        self.propose_at = now + context.settings().fill_after;
+        self.count_at = now + COUNT_PAUSE;
+        out.push(Effect::Send(ticks.submit(context.me(), leader, &Request::Expire(expired))));
+    }
+
+    /// Frees some of the memory of compacted history, if that is due.
+    pub(super) fn free_if_due(&mut self, now: Instant, replica: &mut Replica) {
+        if self.free_at.take_if(|at| *at <= now).is_some() {
+            replica.free(FREE_STEPS);
+        }
     }
 
     /// The revision before which the history is old, if compacting it would drop anything.
@@ -65,37 +102,6 @@ impl History {
         let old =
             by_age.max(by_count.filter(|_| !planted(Bug::KeepAllRevisions)).map(Revision::new))?;
         (old > keys.compacted() && keys.reserved_from() > keys.compacted()).then_some(old)
-    }
-}
-
-impl Learner {
-    /// Lets the history end after so many `revisions` too. With 0, only age and size count.
-    #[doc(hidden)]
-    pub const fn keep_revisions(&mut self, revisions: u64) {
-        self.history.revisions_max = revisions;
-    }
-
-    /// Proposes to compact old history, if there is any.
-    pub(super) fn expire_history(&mut self, now: Instant, out: &mut Vec<Effect>) {
-        let Some(log) = &self.log else { return };
-        let Some(old) = self.history.expired(now, log.store()) else { return };
-        let Some(leader) = self.leader.filter(|_| !self.is_far_behind()) else { return };
-        if now < self.history.propose_at {
-            return;
-        }
-        self.history.propose_at = now + self.config.settings.fill_after;
-        self.history.count_at = now + COUNT_PAUSE;
-        let route = (self.config.me.node(), leader.proposer);
-        out.push(Effect::Send(self.ticks.submit(route, &Request::Expire(old))));
-    }
-
-    /// Frees some memory of compacted history, if that is due.
-    pub(super) fn free_history(&mut self, now: Instant) {
-        if let Some(log) = &mut self.log
-            && self.history.free_at.take_if(|at| *at <= now).is_some()
-        {
-            log.free(FREE_STEPS);
-        }
     }
 }
 

@@ -1,12 +1,12 @@
 //! Answers renewals of leases while the learner applies a long slot on another thread.
 
-use std::collections::BTreeMap;
-
-use super::replica::delivery::tell;
-use super::tally::Votes;
-use super::{Effect, Learner, StateMachine};
+use super::Effect;
+use super::context::Context;
+use super::notices::Notices;
+use super::tally::{Chosen, Votes};
 use crate::kv::Answer;
 use crate::paxos::message::{Notice, ToLearner};
+use crate::paxos::state_machine::StateMachine;
 use crate::types::{EpochId, LearnerId, Membership, Relation};
 
 /// Follows the chosen slots ahead of its learner, without the keys. It confirms only renewals that
@@ -24,23 +24,23 @@ pub struct Deputy {
     log: Option<StateMachine>,
 }
 
-impl Learner {
-    /// A deputy that begins with this learner's state. `None` if it could answer nothing.
-    #[must_use]
-    pub fn deputy(&self) -> Option<Deputy> {
-        let (membership, log) = (self.membership.as_ref()?, self.log.as_ref()?);
-        let counts_votes = log.slot() >= membership.epoch().seal();
-        (counts_votes && log.store().has_leases() && !self.is_faulty()).then(|| Deputy {
-            me: self.config.me,
-            membership: membership.clone(),
-            window_slots: self.window_slots(),
-            votes: self.votes.clone(),
-            log: Some(log.for_renewals()),
-        })
-    }
-}
-
 impl Deputy {
+    /// Creates a responder that starts with a copy of a member's `votes` and `log`.
+    pub(super) fn new(
+        context: &Context,
+        membership: &Membership,
+        votes: &Votes,
+        log: &StateMachine,
+    ) -> Self {
+        Self {
+            me: context.me(),
+            membership: membership.clone(),
+            window_slots: context.window_slots(),
+            votes: votes.clone(),
+            log: Some(log.for_renewals()),
+        }
+    }
+
     /// The epoch of its messages.
     #[must_use]
     pub fn epoch(&self) -> EpochId {
@@ -69,10 +69,11 @@ impl Deputy {
 
     /// Ends a round of messages, and sends the notices of the renewals that are chosen.
     pub fn flush(&mut self, out: &mut Vec<Effect>) {
-        let mut notices = BTreeMap::<_, Vec<_>>::new();
+        let mut notices = Notices::default();
         while let Some(log) = &mut self.log
             && let slot = log.slot().next()
-            && let Some((ballot, batch)) = self.votes.take_chosen(slot, self.membership.quorum())
+            && let Some(Chosen { ballot, batch }) =
+                self.votes.take_chosen(slot, self.membership.quorum())
         {
             // Votes above a seal are void.
             let delivered = log.deliver(slot, ballot, batch).ok().filter(|it| it.begins.is_none());
@@ -84,10 +85,10 @@ impl Deputy {
                 if let Some(answer @ Answer::Lease(1..)) = delivery.answer.as_deref() {
                     let (id, outcome, keys) = (delivery.id, delivery.outcome, answer.to_bytes());
                     let notice = Notice { id, outcome, slot, ballot, keys };
-                    notices.entry(delivery.origin).or_default().push(notice);
+                    notices.push(delivery.origin, notice);
                 }
             }
         }
-        tell(self.me, notices, out);
+        notices.send(self.me, out);
     }
 }

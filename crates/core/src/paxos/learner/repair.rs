@@ -1,109 +1,250 @@
-//! The learner's part in the repair of logs: it fetches lost values from the other learners by
-//! their indices, reports a damaged snapshot to its sender, and pauses while its disk is full.
+//! The learner's part in repairing a damaged log (ADR 0049).
+//!
+//! Damage to a file leaves *holes*: ranges of indices whose values this learner has lost. Its state
+//! machine is unaffected, so it keeps delivering slots while it requests the lost values from the
+//! other learners, one hole and one learner at a time. The learner does not touch files itself. It
+//! queues repair actions, which the host carries out.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::time::Duration;
 
-use super::{Accepted, Arrived, Effect, Learner, Outbound, ToLearner};
+use super::Effect;
+use super::context::Context;
 use crate::paxos::log_file::{Condition, StoredEntry, Supply};
-use crate::paxos::message::Repair;
+use crate::paxos::message::{Outbound, Repair, ToLearner};
 use crate::paxos::scrub::FileId;
 use crate::paxos::standby::Rereads;
 use crate::types::{Bug, Index, Instant, LearnerId, planted};
 
-/// So many bytes of fetched values go into one volume.
+/// Fetched values are passed to the log, which writes them as one value file, once they have
+/// reached this many bytes.
 const GATHERED_BYTES_MAX: usize = 16 << 20;
 
-/// After a damaged snapshot, its sender is passed over for so many repeated questions. It needs
-/// that time to write a new one.
-const SHUNNED_RESENDS: u32 = 10;
-
-/// The wait for values, or for the log to store them, is at most so many times the configured one.
+/// The learner waits at most this many resend intervals for values, or for the log to store them.
 const WAIT_FACTOR_MAX: u32 = 8;
 
-/// The most duties that wait. A host that never takes them must not run out of memory.
+/// Limits the queue of repair actions, so that a host that never takes them keeps its memory.
 const DUTIES_MAX: usize = 256;
 
-/// What the host must do so that damage gets repaired.
+/// A repair action: something that the host must do so that damage gets repaired.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[doc(alias = "repair action")]
 pub enum Duty {
     /// Read the values from the first index through the second, and send them to this learner in a
     /// [`Repair::Values`].
     SendValues(LearnerId, Index, Index),
-    /// Pass this on to the log.
+    /// Pass these values or this information on to the log.
     Supply(Supply),
-    /// Check the memory and all files now: another learner has got damaged bytes, or differs.
+    /// Check the memory and all files now, because another learner has received damaged bytes from
+    /// this one, or has a different state.
     Scrub,
-    /// A majority has another state. Keep the files for the operator, and start with none.
+    /// A majority of the learners has a different state. Keep the files for the operator, and start
+    /// again with an empty directory.
     BeginAgain,
 }
 
-/// What the log lacks, and the search for it.
+/// The search for lost values, and the repair actions that the host has not taken yet.
 #[derive(Debug, Default)]
 pub(super) struct RepairState {
-    condition: Condition,
     duties: Vec<Duty>,
-    /// Whether the host cannot keep more slots.
-    is_paused: bool,
-    has_told_caught_up: bool,
-    /// Present while files are set aside, and the log lacks something.
+    /// Whether [`Supply::CaughtUp`] has been queued.
+    has_reported_caught_up: bool,
+    /// When to read the quarantined files again. `None` unless there are such files, and the log is
+    /// missing something that they might contain.
     rereads: Option<Rereads>,
-    /// The learner that was asked last, and for which indices.
-    asked: Option<(LearnerId, Index, Index)>,
-    ask_at: Instant,
-    /// A message that begins to arrive until then may be the answer.
-    expects_until: Instant,
-    /// How many questions have got no answer in time. Each makes the next wait longer.
-    unanswered: u32,
-    /// Counts the questions, so that each learner is asked for each hole in turn.
+    /// The last request for values, until a reply to it brings values.
+    request: Option<ValuesRequest>,
+    /// The earliest time for the next request.
+    next_request_at: Instant,
+    /// A message that begins to arrive by this time may be the reply to the last request.
+    reply_expected_until: Instant,
+    /// The timeout for a reply, in resend intervals. Each request raises it, and each timely reply
+    /// lowers it.
+    wait_factor: u32,
+    /// Counts the turns, so that each learner is asked for each hole in rotation.
     turn: usize,
+    /// Fetched values that were not passed to the log yet.
     gathered: Vec<StoredEntry>,
-    /// Through which index each learner has deleted its values.
-    deleted: BTreeMap<LearnerId, Index>,
-    /// The learners that have no value for a hole, with the first index of that hole.
-    lacking: BTreeSet<(LearnerId, Index)>,
-    /// Until when the snapshots of some learners are ignored.
-    shunned: BTreeMap<LearnerId, Instant>,
+    /// The index through which each other learner has deleted its values.
+    deleted_elsewhere: BTreeMap<LearnerId, Index>,
+    /// The learners that have replied that they cannot fill a hole, with the hole's first index.
+    empty_replies: BTreeSet<(LearnerId, Index)>,
+}
+
+/// A request to `learner` for the values from `first` through `last`.
+#[derive(Debug, Clone, Copy)]
+struct ValuesRequest {
+    learner: LearnerId,
+    first: Index,
+    last: Index,
 }
 
 impl RepairState {
-    pub(super) const fn condition(&self) -> &Condition {
-        &self.condition
-    }
-
-    pub(super) const fn is_paused(&self) -> bool {
-        self.is_paused
-    }
-
+    /// Queues a repair action for the host.
     pub(super) fn ask_host(&mut self, duty: Duty) {
         self.duties.push(duty);
     }
 
-    pub(super) fn shuns(&self, now: Instant, learner: LearnerId) -> bool {
-        self.is_paused || self.shunned.get(&learner).is_some_and(|until| now < *until)
+    pub(super) fn take_duties(&mut self) -> Vec<Duty> {
+        std::mem::take(&mut self.duties)
     }
 
-    /// Whether `learner` may have values that this one has lost.
-    pub(super) fn needs(&self, learner: LearnerId) -> bool {
-        let Condition { damaged, holes, .. } = &self.condition;
-        let mut firsts = holes.iter().map(|hole| *hole.start());
-        // A damaged file becomes a hole only with its repair.
-        let may_help = damaged.iter().any(|file| matches!(file, FileId::Log(_)))
-            || firsts.any(|first| !self.lacking.contains(&(learner, first)));
-        may_help && !planted(Bug::StoredWithHoles)
+    /// Drops the repair actions beyond [`DUTIES_MAX`]. Call this before handling a peer's message.
+    pub(super) fn limit_duties(&mut self) {
+        self.duties.truncate(DUTIES_MAX);
     }
 
-    /// A message that `began` to arrive is not complete. If it may be the answer, waits `until`.
-    pub(super) fn on_arriving(&mut self, began: Instant, until: Instant) {
-        if self.asked.is_some()
-            && began <= self.expects_until
-            && !planted(Bug::AskValuesWhileArriving)
-        {
-            self.ask_at = self.ask_at.max(until);
+    /// Tells the log, once, that it has every write that was confirmed before it was opened.
+    pub(super) fn on_caught_up(&mut self) {
+        if !std::mem::replace(&mut self.has_reported_caught_up, true) {
+            self.duties.push(Duty::Supply(Supply::CaughtUp));
         }
     }
 
-    fn hand_over(&mut self) {
+    /// Whether `learner` may have values that this learner has lost.
+    pub(super) fn needs(&self, condition: &Condition, learner: LearnerId) -> bool {
+        // A damaged log file turns into a hole only when it is repaired, so count it in advance.
+        let has_damaged_log = condition.damaged.iter().any(|file| matches!(file, FileId::Log(_)));
+        let may_fill =
+            |hole: &RangeInclusive<Index>| !self.empty_replies.contains(&(learner, *hole.start()));
+        (has_damaged_log || condition.holes.iter().any(may_fill)) && !planted(Bug::StoredWithHoles)
+    }
+
+    /// Handles a report of the log's `holes`. `before` are those of the previous report.
+    pub(super) fn on_holes(
+        &mut self,
+        before: &[RangeInclusive<Index>],
+        holes: &[RangeInclusive<Index>],
+    ) {
+        self.empty_replies.retain(|(_, first)| holes.iter().any(|hole| hole.start() == first));
+        if self.request.is_none() && before != holes {
+            // The log has stored the last values, or found new damage. There is no need to wait.
+            self.next_request_at = Instant::default();
+        }
+    }
+
+    /// Handles a long message that began to arrive at `began_at`, and is still incomplete. If it
+    /// may be the reply, the next request is postponed `until` then.
+    pub(super) fn on_arriving(&mut self, began_at: Instant, until: Instant) {
+        if self.request.is_some()
+            && began_at <= self.reply_expected_until
+            && !planted(Bug::AskValuesWhileArriving)
+        {
+            self.next_request_at = self.next_request_at.max(until);
+        }
+    }
+
+    /// Asks the next learner for the values of the next hole, unless a reply may still arrive.
+    pub(super) fn tick(
+        &mut self,
+        now: Instant,
+        context: &Context,
+        is_stranded: bool,
+        out: &mut Vec<Effect>,
+    ) {
+        let condition = &context.disk.condition;
+        self.tick_rereads(now, condition, is_stranded);
+        if now < self.next_request_at {
+            return;
+        }
+        // If the last learner stopped replying in the middle of a hole, keep what it has sent.
+        self.pass_gathered_to_log();
+        let holes = &condition.holes;
+        let learners = &context.peers.learners;
+        // Without `needs_others`, the log may still fill its holes from its own files.
+        if holes.is_empty() || learners.is_empty() || !condition.needs_others {
+            return;
+        }
+        self.turn = self.turn.wrapping_add(1);
+        let learner = learners.iter().nth(self.turn % learners.len());
+        let hole = holes.get(self.turn / learners.len() % holes.len());
+        if let (Some(&learner), Some(hole)) = (learner, hole) {
+            let request = ValuesRequest { learner, first: *hole.start(), last: *hole.end() };
+            self.send_request(now, context.settings().resend, request, out);
+        }
+    }
+
+    /// Handles the reply of `learner` to a request for the values from the index `first` on.
+    pub(super) fn on_values(
+        &mut self,
+        now: Instant,
+        context: &Context,
+        learner: LearnerId,
+        first: Index,
+        entries: Vec<StoredEntry>,
+        out: &mut Vec<Effect>,
+    ) {
+        let Some((_, reached)) = entries.last().and_then(StoredEntry::list_only) else {
+            // That learner does not have the values, so it need not stay in the cluster for them.
+            self.empty_replies.insert((learner, first));
+            self.wait_factor = 0;
+            return;
+        };
+        self.empty_replies.remove(&(learner, first));
+        let matches =
+            |request: &mut ValuesRequest| request.learner == learner && request.first == first;
+        let Some(request) = self.request.take_if(matches) else {
+            // The reply is to an earlier request, but its values are just as good.
+            self.duties.push(Duty::Supply(Supply::Values(entries)));
+            return;
+        };
+        self.wait_factor = self.wait_factor.saturating_sub(1);
+        self.gathered.extend(entries);
+        let bytes: usize = self.gathered.iter().map(|entry| entry.batch.len()).sum();
+        let resend = context.settings().resend;
+        if reached < request.last && bytes < GATHERED_BYTES_MAX {
+            self.send_request(now, resend, ValuesRequest { first: reached.next(), ..request }, out);
+        } else {
+            self.pass_gathered_to_log();
+            // The hole remains until the log has stored the values. Do not fetch them again.
+            self.next_request_at = now + resend * WAIT_FACTOR_MAX;
+        }
+    }
+
+    /// Records that `learner` has deleted its values through `index`. Once all other learners have
+    /// deleted a value, the log is told so, because no learner can supply that value any more.
+    pub(super) fn on_deleted_elsewhere(
+        &mut self,
+        context: &Context,
+        learner: LearnerId,
+        index: Index,
+    ) {
+        self.deleted_elsewhere.insert(learner, index);
+        // `None` is the minimum, so a learner that has not replied yet prevents any conclusion.
+        let deleted_by = |learner| self.deleted_elsewhere.get(learner).copied();
+        let deleted_by_all = context.peers.learners.iter().map(deleted_by).min().flatten();
+        if let Some(index) = deleted_by_all.filter(|index| *index > Index::ZERO) {
+            self.duties.push(Duty::Supply(Supply::Forgotten(index)));
+        }
+    }
+
+    /// Lets the log read its quarantined files again from time to time, while values or slots are
+    /// missing. The damage may have been a temporary read error.
+    fn tick_rereads(&mut self, now: Instant, condition: &Condition, is_stranded: bool) {
+        if !condition.has_aside || condition.holes.is_empty() && !is_stranded {
+            self.rereads = None;
+        } else if self.rereads.get_or_insert_with(|| Rereads::after(now)).begins(now) {
+            self.duties.push(Duty::Supply(Supply::Stuck));
+        }
+    }
+
+    fn send_request(
+        &mut self,
+        now: Instant,
+        resend: Duration,
+        request: ValuesRequest,
+        out: &mut Vec<Effect>,
+    ) {
+        self.wait_factor = (self.wait_factor + 1).min(WAIT_FACTOR_MAX);
+        let timeout_at = now + resend * self.wait_factor;
+        self.request = Some(request);
+        self.next_request_at = timeout_at;
+        self.reply_expected_until = timeout_at;
+        out.push(Repair::FetchValues(request.first, request.last).to(request.learner));
+    }
+
+    fn pass_gathered_to_log(&mut self) {
         if !self.gathered.is_empty() {
             self.duties.push(Duty::Supply(Supply::Values(std::mem::take(&mut self.gathered))));
         }
@@ -111,191 +252,8 @@ impl RepairState {
 }
 
 impl Repair {
+    /// Returns the effect that sends this message to `learner`.
     pub(super) const fn to(self, learner: LearnerId) -> Effect {
         Effect::Send(Outbound::Learner(learner, ToLearner::Repair(self)))
-    }
-}
-
-impl Learner {
-    /// The state of the files has changed.
-    pub fn on_condition(&mut self, condition: Condition) {
-        let is_open = |first: &Index| condition.holes.iter().any(|hole| hole.start() == first);
-        self.repairs.lacking.retain(|(_, first)| is_open(first));
-        if self.repairs.asked.is_none() && self.repairs.condition.holes != condition.holes {
-            self.repairs.ask_at = Instant::default();
-        }
-        self.repairs.condition = condition;
-    }
-
-    /// What the host must do for repairs. Call this after [`Learner::flush`].
-    pub fn take_duties(&mut self) -> Vec<Duty> {
-        std::mem::take(&mut self.repairs.duties)
-    }
-
-    /// Whether this learner certainly lacks the value at `index`. Only then may it answer a request
-    /// for values with none, because such an answer allows its removal. A failed read is no proof.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn lacks_value(&self, index: Index) -> bool {
-        let Condition { holes, needs_others, .. } = &self.repairs.condition;
-        let is_kept = (self.deleted.1.next()..=self.delivered_index()).contains(&index);
-        *needs_others && (!is_kept || holes.iter().any(|hole| hole.contains(&index)))
-    }
-
-    /// Takes no more slots while the disk is full, and too many wait for it.
-    pub const fn pause(&mut self, is_paused: bool) {
-        self.repairs.is_paused = is_paused;
-    }
-
-    /// Delivers slots that were found in the learner's own damaged files.
-    pub fn on_salvaged(&mut self, now: Instant, entries: Vec<StoredEntry>, out: &mut Vec<Effect>) {
-        let accepted = |StoredEntry { slot, ballot, batch, .. }| Accepted { slot, ballot, batch };
-        if let Some(last) = entries.last().map(|entry| entry.slot) {
-            self.on_entries(
-                now,
-                self.config.me,
-                entries.into_iter().map(accepted).collect(),
-                last,
-                out,
-            );
-        }
-    }
-
-    /// The snapshot that has arrived is damaged. Tells its sender, and turns to other learners.
-    pub fn refuse_arrived(&mut self, now: Instant, arrived: Arrived, out: &mut Vec<Effect>) {
-        if !planted(Bug::RetrySameSender) {
-            self.put_off_arrived(now, arrived);
-            out.push(Repair::BadSnapshot.to(arrived.from));
-        }
-    }
-
-    /// The snapshot that has arrived is of no use now. Asks for it again after a while.
-    pub fn put_off_arrived(&mut self, now: Instant, Arrived { from, .. }: Arrived) {
-        self.repairs.shunned.insert(from, now + self.config.settings.resend * SHUNNED_RESENDS);
-    }
-
-    /// How many slots after the delivered ones the learner keeps.
-    pub(super) const fn window_slots(&self) -> u64 {
-        if self.repairs.is_paused { 0 } else { self.config.settings.window_slots }
-    }
-
-    pub(super) fn on_repair(
-        &mut self,
-        now: Instant,
-        from: LearnerId,
-        repair: Repair,
-        out: &mut Vec<Effect>,
-    ) {
-        self.repairs.duties.truncate(DUTIES_MAX);
-        match repair {
-            Repair::AskHash(slot) => self.audit.on_question(from, slot),
-            Repair::Hash(slot, hash) => self.on_hash(from, slot, hash, out),
-            Repair::FetchValues(..) if self.is_faulty() => {}
-            Repair::FetchValues(first, last) => {
-                self.repairs.duties.push(Duty::SendValues(from, first, last));
-            }
-            Repair::Values { from: first, deleted, entries } => {
-                self.on_deleted_elsewhere(from, deleted);
-                self.on_values(now, (from, first), entries, out);
-            }
-            Repair::BadSnapshot => {
-                self.offers.withdraw(now, from);
-                self.repairs.duties.push(Duty::Scrub);
-            }
-        }
-    }
-
-    pub(super) fn note_caught_up(&mut self) {
-        if self.has_stored_catch_up()
-            && !std::mem::replace(&mut self.repairs.has_told_caught_up, true)
-        {
-            self.repairs.duties.push(Duty::Supply(Supply::CaughtUp));
-        }
-    }
-
-    /// Asks the next learner for the next hole, unless an answer may still come.
-    pub(super) fn tick_repair(&mut self, now: Instant, out: &mut Vec<Effect>) {
-        self.tick_rereads(now);
-        if now < self.repairs.ask_at {
-            return;
-        }
-        self.repairs.hand_over();
-        let RepairState { condition: Condition { holes, needs_others, .. }, turn, .. } =
-            &mut self.repairs;
-        if holes.is_empty() || self.learners.is_empty() || !*needs_others {
-            return;
-        }
-        *turn = turn.wrapping_add(1);
-        let learner = self.learners.iter().nth(*turn % self.learners.len());
-        let hole = holes.get(*turn / self.learners.len() % holes.len());
-        if let (Some(&learner), Some(hole)) = (learner, hole.cloned()) {
-            self.ask_values(now, (learner, *hole.start(), *hole.end()), out);
-        }
-    }
-
-    /// Lets the log read its old files again, because their damage may have been a read error.
-    fn tick_rereads(&mut self, now: Instant) {
-        let is_stranded = self.is_stranded();
-        let RepairState { condition, rereads, duties, .. } = &mut self.repairs;
-        if !condition.has_aside || condition.holes.is_empty() && !is_stranded {
-            *rereads = None;
-        } else if rereads.get_or_insert_with(|| Rereads::after(now)).begins(now) {
-            duties.push(Duty::Supply(Supply::Stuck));
-        }
-    }
-
-    fn ask_values(
-        &mut self,
-        now: Instant,
-        asked: (LearnerId, Index, Index),
-        out: &mut Vec<Effect>,
-    ) {
-        let (learner, from, last) = asked;
-        let repairs = &mut self.repairs;
-        repairs.unanswered = (repairs.unanswered + 1).min(WAIT_FACTOR_MAX);
-        let until = now + self.config.settings.resend * repairs.unanswered;
-        (repairs.asked, repairs.ask_at, repairs.expects_until) = (Some(asked), until, until);
-        out.push(Repair::FetchValues(from, last).to(learner));
-    }
-
-    fn on_values(
-        &mut self,
-        now: Instant,
-        answered: (LearnerId, Index),
-        entries: Vec<StoredEntry>,
-        out: &mut Vec<Effect>,
-    ) {
-        let repairs = &mut self.repairs;
-        let Some((_, reached)) = entries.last().and_then(StoredEntry::list_only) else {
-            repairs.lacking.insert(answered);
-            repairs.unanswered = 0;
-            return;
-        };
-        repairs.lacking.remove(&answered);
-        let Some((learner, _, last)) =
-            repairs.asked.take_if(|(to, from, _)| (*to, *from) == answered)
-        else {
-            // A late answer is as good.
-            return repairs.duties.push(Duty::Supply(Supply::Values(entries)));
-        };
-        repairs.unanswered = repairs.unanswered.saturating_sub(1);
-        repairs.gathered.extend(entries);
-        let bytes: usize = repairs.gathered.iter().map(|entry| entry.batch.len()).sum();
-        if reached < last && bytes < GATHERED_BYTES_MAX {
-            self.ask_values(now, (learner, reached.next(), last), out);
-        } else {
-            repairs.hand_over();
-            // The hole stays until the log has stored them.
-            repairs.ask_at = now + self.config.settings.resend * WAIT_FACTOR_MAX;
-        }
-    }
-
-    fn on_deleted_elsewhere(&mut self, learner: LearnerId, index: Index) {
-        let RepairState { deleted, duties, .. } = &mut self.repairs;
-        deleted.insert(learner, index);
-        let of_all = self.learners.iter().map(|it| deleted.get(it).copied()).min().flatten();
-        duties.extend(
-            of_all.filter(|it| *it > Index::ZERO).map(|it| Duty::Supply(Supply::Forgotten(it))),
-        );
     }
 }

@@ -1,44 +1,41 @@
-//! Tells the acceptors and proposers how far a learner has got.
+//! Reports a learner's progress to the acceptors and proposers.
+//!
+//! Acceptors may trim a slot from their journals only when a majority of the learners has it on
+//! disk, so they need each learner's *durable* slot. Proposers keep no state machine, so they learn
+//! the format version, the quota and the applied configuration file from the report of the
+//! *delivered* slot. Before a leader changes the members, it also asks to be notified as soon as a
+//! particular slot is durable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::{Effect, Learner, Outbound, StateMachine, ToAcceptor, ToProposer, ask};
-use crate::types::{
-    Ballot, Bug, FormatVersion, Instant, LearnerId, ProposerId, Role, Slot, planted,
-};
+use super::Effect;
+use super::context::Context;
+use super::repair::RepairState;
+use crate::paxos::message::{Outbound, ToAcceptor, ToProposer};
+use crate::paxos::state_machine::StateMachine;
+use crate::types::{Ballot, Bug, Epoch, Instant, LearnerId, ProposerId, Slot, planted};
 
-/// After this many reports without progress, tell the acceptors and proposers again.
-const REPORTS_A_REPEAT: u32 = 10;
+/// Without progress, the reports are repeated after this many report intervals.
+const INTERVALS_PER_REPEAT: u32 = 10;
 
-/// What the learner has reported, and what it still owes.
+/// The timer for the reports, and for the other periodic work that is done with them.
 #[derive(Debug)]
-pub(super) struct Reports {
+pub(super) struct ReportTimer {
     due_at: Instant,
-    until_repeat: u32,
-    /// The durable slot that the acceptors were told.
-    slot: Slot,
-    /// The delivered slot that the proposers were told, and the leader at that time.
-    told: Option<(Slot, Option<Ballot>)>,
-    /// The requests of leaders to say when a slot is on disk: nonce, slot and leaving learners.
-    awaited: BTreeMap<ProposerId, (u64, Slot, BTreeSet<LearnerId>)>,
 }
 
-impl Reports {
-    pub(super) fn new(now: Instant) -> Self {
-        let (until_repeat, awaited) = (REPORTS_A_REPEAT, BTreeMap::new());
-        Self { due_at: now, until_repeat, slot: Slot::ZERO, told: None, awaited }
+impl ReportTimer {
+    /// Returns a timer that is due at once.
+    pub(super) const fn new(now: Instant) -> Self {
+        Self { due_at: now }
     }
 
     pub(super) const fn deadline(&self) -> Instant {
         self.due_at
     }
 
-    pub(super) const fn slot(&self) -> Slot {
-        self.slot
-    }
-
-    /// Whether a report is due. Then the next one is due after `period`.
+    /// Returns whether the timer is due. If so, restarts it for `period`.
     pub(super) fn begin_if_due(&mut self, now: Instant, period: Duration) -> bool {
         let is_due = now >= self.due_at;
         if is_due {
@@ -47,16 +44,104 @@ impl Reports {
         is_due
     }
 
-    /// The next report is due no later than `at`.
+    /// Makes the timer due no later than `at`.
     pub(super) fn hasten(&mut self, at: Instant) {
         self.due_at = self.due_at.min(at);
     }
+}
 
-    /// The next report is sent even without progress.
-    pub(super) const fn repeat_next(&mut self) {
-        self.until_repeat = 1;
+/// What a member has last reported, and the replies that it still owes to leaders.
+#[derive(Debug)]
+pub(super) struct Reports {
+    /// The number of report intervals until the reports are repeated even without progress.
+    intervals_until_repeat: u32,
+    /// The slot in the last report to the acceptors.
+    last_durable: Slot,
+    /// The slot in the last report to the proposers, and the leader at that time. `None` if some
+    /// proposer may not have had a report.
+    last_delivered: Option<(Slot, Option<Ballot>)>,
+    /// The newest `AwaitStored` request of each proposer that has no reply yet.
+    awaited: BTreeMap<ProposerId, AwaitedSlot>,
+}
+
+/// A leader's request to be notified when `slot` is durable.
+#[derive(Debug)]
+struct AwaitedSlot {
+    nonce: u64,
+    slot: Slot,
+    /// The learners that the leader is about to remove.
+    leaving: BTreeSet<LearnerId>,
+}
+
+impl Reports {
+    pub(super) const fn new() -> Self {
+        Self {
+            intervals_until_repeat: INTERVALS_PER_REPEAT,
+            last_durable: Slot::ZERO,
+            last_delivered: None,
+            awaited: BTreeMap::new(),
+        }
     }
 
+    /// Returns the slot that was last reported as durable.
+    pub(super) const fn slot(&self) -> Slot {
+        self.last_durable
+    }
+
+    /// Makes the next [`Reports::send`] report even without progress.
+    pub(super) const fn repeat_next(&mut self) {
+        self.intervals_until_repeat = 1;
+    }
+
+    /// Schedules a report to the proposers, because there may be a new one.
+    pub(super) const fn on_peers(&mut self) {
+        self.last_delivered = None;
+    }
+
+    /// Forgets the reports and requests of the previous epoch, which do not count in a new one.
+    pub(super) fn on_epoch(&mut self) {
+        self.awaited.clear();
+        self.last_durable = Slot::ZERO;
+        self.last_delivered = None;
+    }
+
+    /// Reports `safe_slot` to the acceptors and the delivered slot to the proposers, if there is
+    /// news for them or a repeat is due. Call this once per report interval.
+    pub(super) fn send(
+        &mut self,
+        context: &Context,
+        epoch: &Epoch,
+        log: &StateMachine,
+        safe_slot: Slot,
+        leader: Option<Ballot>,
+        out: &mut Vec<Effect>,
+    ) {
+        // Repeat the report now and then, even without progress. An acceptor whose journal has
+        // grown may then be able to trim it.
+        self.intervals_until_repeat = self.intervals_until_repeat.saturating_sub(1);
+        let is_due = safe_slot != self.last_durable || self.intervals_until_repeat == 0;
+        if is_due {
+            self.last_durable = safe_slot;
+            self.intervals_until_repeat = INTERVALS_PER_REPEAT;
+            for &acceptor in epoch.acceptors.keys() {
+                let report = durable_report(context, log, safe_slot);
+                out.push(Effect::Send(Outbound::Acceptor(acceptor, report)));
+            }
+        }
+        let delivered = (log.slot(), leader);
+        let has_news = self.last_delivered.replace(delivered) != Some(delivered);
+        if has_news || is_due {
+            for &proposer in &context.peers.proposers {
+                out.push(Effect::Send(Outbound::Proposer(
+                    proposer,
+                    delivered_report(context, log),
+                )));
+            }
+        }
+    }
+
+    /// Records that `leader` is waiting for `slot` to become durable, before it removes the
+    /// `leaving` learners. This replaces any earlier request of that leader.
     pub(super) fn await_stored(
         &mut self,
         leader: ProposerId,
@@ -64,103 +149,47 @@ impl Reports {
         slot: Slot,
         leaving: BTreeSet<LearnerId>,
     ) {
-        self.awaited.insert(leader, (nonce, slot, leaving));
+        self.awaited.insert(leader, AwaitedSlot { nonce, slot, leaving });
     }
 
-    /// There may be a proposer that has heard nothing yet.
-    pub(super) const fn on_peers(&mut self) {
-        self.told = None;
-    }
-
-    /// What was told or asked in the last epoch does not count in this one.
-    pub(super) fn on_epoch(&mut self) {
-        self.awaited.clear();
-        (self.slot, self.told) = (Slot::ZERO, None);
-    }
-}
-
-impl Learner {
-    /// The last slot with which this learner could restart, in a state that nobody doubts.
-    fn safe_slot(&self) -> Slot {
-        let is_at_risk = self.repairs.condition().is_at_risk && !planted(Bug::DurableWhileDamaged);
-        if is_at_risk || self.audit.is_disputed() { Slot::ZERO } else { self.durable }
-    }
-
-    /// Tells the leaders that asked for it that a slot is on disk.
-    pub(super) fn report_stored(&mut self, out: &mut Vec<Effect>) {
-        let (learner, durable) = (self.config.me, self.safe_slot());
-        self.reports.awaited.retain(|&proposer, &mut (nonce, slot, ref leaving)| {
-            let is_stored = slot <= durable && !leaving.iter().any(|it| self.repairs.needs(*it));
+    /// Replies to the leaders that are waiting for `safe_slot` or an earlier slot. A reply is held
+    /// back while a leaving learner may have the last copy of values that this one has lost.
+    pub(super) fn send_stored(
+        &mut self,
+        context: &Context,
+        safe_slot: Slot,
+        repair: &RepairState,
+        out: &mut Vec<Effect>,
+    ) {
+        self.awaited.retain(|&proposer, AwaitedSlot { nonce, slot, leaving }| {
+            let is_needed = |learner: &LearnerId| repair.needs(&context.disk.condition, *learner);
+            let is_stored = *slot <= safe_slot && !leaving.iter().any(is_needed);
             if is_stored {
-                let stored = ToProposer::Stored { learner, nonce };
+                let stored = ToProposer::Stored { learner: context.me(), nonce: *nonce };
                 out.push(Effect::Send(Outbound::Proposer(proposer, stored)));
             }
             !is_stored
         });
     }
+}
 
-    pub(super) fn durable_report(&self) -> ToAcceptor {
-        ToAcceptor::Durable {
-            learner: self.config.me,
-            storage: self.config.storage,
-            slot: if planted(Bug::ReportUndurable) {
-                self.delivered_slot()
-            } else {
-                self.safe_slot()
-            },
-            format: self.format(),
-        }
+/// Returns the report that tells an acceptor that the slots through `safe_slot` are durable.
+pub(super) fn durable_report(context: &Context, log: &StateMachine, safe_slot: Slot) -> ToAcceptor {
+    ToAcceptor::Durable {
+        learner: context.me(),
+        storage: context.config.storage,
+        slot: if planted(Bug::ReportUndurable) { log.slot() } else { safe_slot },
+        format: log.format(),
     }
+}
 
-    pub(super) fn delivered_report(&self) -> ToProposer {
-        let (learner, slot) = (self.config.me, self.delivered_slot());
-        let quota = self.log.as_ref().and_then(|log| log.store().quota());
-        let file = self.log.as_ref().and_then(StateMachine::file);
-        ToProposer::Delivered { learner, slot, format: Some(self.format()), quota, file }
-    }
-
-    /// How many learners have a lower id.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn place(&self) -> usize {
-        self.learners.range(..self.config.me).count()
-    }
-
-    /// The format version in force.
-    pub(super) fn format(&self) -> FormatVersion {
-        self.log.as_ref().map_or(FormatVersion::FIRST, StateMachine::format)
-    }
-
-    /// Tells the acceptors what is on disk, and the proposers what is delivered. Before the epoch
-    /// is known, asks for it instead.
-    pub(super) fn report(&mut self, out: &mut Vec<Effect>) {
-        if self.membership.is_none() {
-            let acceptors = self.acceptors_to_ask();
-            let acceptors = acceptors.iter().map(|it| (Role::Acceptor, it.node()));
-            // They may know acceptors that neither the configuration nor gossip names.
-            let learners = self.learners.iter().map(|it| (Role::Learner, it.node()));
-            out.extend(
-                acceptors.chain(learners).filter_map(|(role, it)| ask(role, it)).map(Effect::Send),
-            );
-            return;
-        }
-        // Repeat the report sometimes, even without progress. An acceptor whose journal has grown
-        // may then be able to trim it.
-        self.reports.until_repeat = self.reports.until_repeat.saturating_sub(1);
-        let is_due = self.safe_slot() != self.reports.slot || self.reports.until_repeat == 0;
-        if is_due {
-            self.reports.slot = self.safe_slot();
-            self.reports.until_repeat = REPORTS_A_REPEAT;
-            for acceptor in self.acceptors() {
-                out.push(Effect::Send(Outbound::Acceptor(acceptor, self.durable_report())));
-            }
-        }
-        let news = (self.delivered_slot(), self.leader);
-        if self.reports.told.replace(news) == Some(news) && !is_due {
-            return;
-        }
-        for &proposer in &self.proposers {
-            out.push(Effect::Send(Outbound::Proposer(proposer, self.delivered_report())));
-        }
+/// Returns the report that tells a proposer how far `log` has been delivered.
+pub(super) fn delivered_report(context: &Context, log: &StateMachine) -> ToProposer {
+    ToProposer::Delivered {
+        learner: context.me(),
+        slot: log.slot(),
+        format: Some(log.format()),
+        quota: log.store().quota(),
+        file: log.file(),
     }
 }

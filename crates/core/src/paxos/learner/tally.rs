@@ -20,6 +20,13 @@ struct Proposal {
     is_chosen: bool,
 }
 
+/// A value that is chosen for a slot, and the ballot at which it was chosen.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Chosen {
+    pub(super) ballot: Ballot,
+    pub(super) batch: Batch,
+}
+
 /// The votes and values of slots that are not delivered yet.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Votes {
@@ -64,12 +71,12 @@ impl Votes {
 
     /// Takes the chosen batch of `slot`, and forgets everything else about the slot. Returns `None`
     /// if no quorum is known for it yet, or if its value has not arrived.
-    pub(super) fn take_chosen(&mut self, slot: Slot, quorum: &Quorum) -> Option<(Ballot, Batch)> {
+    pub(super) fn take_chosen(&mut self, slot: Slot, quorum: &Quorum) -> Option<Chosen> {
         let proposals = self.slots.get_mut(&slot)?;
         if let Some((&ballot, told)) = proposals.iter_mut().find(|(_, it)| it.is_chosen) {
             let batch = told.batch.clone();
             self.forget(slot);
-            return batch.map(|batch| (ballot, batch));
+            return batch.map(|batch| Chosen { ballot, batch });
         }
         let (&ballot, chosen) =
             proposals.iter().find(|(_, proposal)| quorum.is_phase2(&proposal.votes))?;
@@ -90,7 +97,7 @@ impl Votes {
         }
         let batch = batch?;
         self.forget(slot);
-        Some((ballot, batch))
+        Some(Chosen { ballot, batch })
     }
 
     /// Forgets every slot through `slot`.
@@ -153,7 +160,10 @@ mod tests {
         assert_eq!(votes.take_chosen(Slot::FIRST, &quorum()), None);
         votes.count(vote(1, second, batch.digest()));
         votes.keep(Accepted { slot: Slot::FIRST, ballot: second, batch: batch.clone() });
-        assert_eq!(votes.take_chosen(Slot::FIRST, &quorum()), Some((first, batch)));
+        assert_eq!(
+            votes.take_chosen(Slot::FIRST, &quorum()),
+            Some(Chosen { ballot: first, batch })
+        );
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::replica::delivery::NOTICES_PER_MESSAGE;
+use super::notices::NOTICES_PER_MESSAGE;
 use super::{
     Effect, EntriesSource, Input, Learner, LearnerConfig, LearnerSettings, LearnerStatus, ReadToken,
 };

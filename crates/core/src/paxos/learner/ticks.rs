@@ -11,10 +11,11 @@ use rand_chacha::rand_core::{Rng, SeedableRng};
 use crate::kv::{Request, Store, Tick};
 use crate::paxos::message::{Outbound, Submission, ToProposer};
 use crate::types::{
-    Bug, Command, CommandId, Instant, NodeId, Operation, Sequence, SessionId, planted,
+    Bug, Command, CommandId, Instant, LearnerId, NodeId, Operation, ProposerId, Sequence,
+    SessionId, planted,
 };
 
-use super::{Effect, Learner, ProposerId};
+use super::Effect;
 
 /// How long after its last tick a learner proposes the next one.
 const PERIOD: Duration = Duration::from_millis(200);
@@ -48,14 +49,16 @@ impl DueTick {
     pub fn read_at(self, reading_us: u64) -> Outbound {
         let Self { leader, learner, number, after, clock } = self;
         let request = Request::Tick(Tick { after, clock, reading_us });
-        submission((learner, leader), (clock, number), &request)
+        submission(learner, leader, clock, number, &request)
     }
 }
 
 /// The message in which a learner submits a request. Its `clock` names the session.
 fn submission(
-    (learner, leader): (NodeId, ProposerId),
-    (clock, number): (u64, u64),
+    learner: NodeId,
+    leader: ProposerId,
+    clock: u64,
+    number: u64,
     request: &Request,
 ) -> Outbound {
     // No gateway owns such a session, so the leader sends no answer.
@@ -104,6 +107,10 @@ impl Ticks {
         }
     }
 
+    pub(super) const fn set_beside_older(&mut self, is_beside_older: bool) {
+        self.is_beside_older = is_beside_older;
+    }
+
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.due
     }
@@ -127,10 +134,40 @@ impl Ticks {
         }
     }
 
+    pub(super) fn is_due(&self, now: Instant) -> bool {
+        self.due.is_some_and(|due| now >= due)
+    }
+
+    /// Proposes the tick that is due to `leader`. Without a leader, only schedules a retry.
+    pub(super) fn propose_to(
+        &mut self,
+        now: Instant,
+        me: LearnerId,
+        leader: Option<ProposerId>,
+        keys: &Store,
+        out: &mut Vec<Effect>,
+    ) {
+        self.propose(now);
+        if let Some(leader) = leader {
+            out.push(Effect::Tick(DueTick {
+                leader,
+                learner: me.node(),
+                number: self.proposed,
+                after: keys.ticks(),
+                clock: self.clock,
+            }));
+        }
+    }
+
     /// The message with another request of this learner. It shares the numbers of the ticks.
-    pub(super) fn submit(&mut self, route: (NodeId, ProposerId), request: &Request) -> Outbound {
+    pub(super) fn submit(
+        &mut self,
+        me: LearnerId,
+        leader: ProposerId,
+        request: &Request,
+    ) -> Outbound {
         self.proposed += 1;
-        submission(route, (self.clock, self.proposed), request)
+        submission(me.node(), leader, self.clock, self.proposed, request)
     }
 
     /// The next tick is proposed now. If it does not count, it is repeated with a new reading.
@@ -143,32 +180,6 @@ impl Ticks {
 
     fn takeover_at(&mut self, now: Instant) -> Instant {
         now + TIMEOUT + Duration::from_millis(self.rng.next_u64() % (SPREAD_MS + 1))
-    }
-}
-
-impl Learner {
-    /// Tells whether any node runs paxosd 0.2.0 or older.
-    #[doc(hidden)]
-    pub const fn set_beside_older(&mut self, is_beside_older: bool) {
-        self.ticks.is_beside_older = is_beside_older;
-    }
-
-    /// Proposes a tick, if one is due.
-    pub(super) fn tick_leases(&mut self, now: Instant, out: &mut Vec<Effect>) {
-        if self.ticks.due.is_none_or(|due| now < due) {
-            return;
-        }
-        self.ticks.propose(now);
-        // One that is behind would name a tick that is long past.
-        let Some(log) = self.log.as_ref().filter(|_| !self.is_far_behind()) else { return };
-        let Some(leader) = self.leader else { return };
-        out.push(Effect::Tick(DueTick {
-            leader: leader.proposer,
-            learner: self.config.me.node(),
-            number: self.ticks.proposed,
-            after: log.store().ticks(),
-            clock: self.ticks.clock,
-        }));
     }
 }
 

@@ -3,7 +3,6 @@
 //! "Not applied" is final, so a learner says it only if it is certain. The sessions know recent
 //! outcomes. For older ones the host searches the log, which proves nothing if a part is deleted.
 
-use super::Learner;
 use crate::paxos::log_file::FoundCommand;
 use crate::paxos::state_machine::Outcome;
 use crate::types::{Ballot, Bug, CommandId, Slot, planted};
@@ -41,19 +40,8 @@ pub struct Undecided {
     orphan: Option<CommandId>,
 }
 
-impl Learner {
-    /// What the sessions know of the command with this request id. Call this when a linearizable
-    /// read is ready.
-    #[must_use]
-    pub fn look_up(&self, request: CommandId) -> Known {
-        let Some(log) = &self.log else { return (Outcome::Unknown, None) };
-        let outcome = log.look_up(request);
-        (outcome, if outcome == Outcome::Pending { log.orphan(request) } else { None })
-    }
-}
-
 impl Inquiry {
-    /// The next step after [`Learner::look_up`].
+    /// The next step after [`Learner::look_up`](super::Learner::look_up).
     #[must_use]
     pub fn of(known: Known) -> Self {
         match known {

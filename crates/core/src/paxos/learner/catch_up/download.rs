@@ -1,199 +1,213 @@
-//! Takes a snapshot from another learner, if that one has deleted the slots that are missing here.
+//! Tracks the download of a snapshot from a learner that has deleted the slots that are missing
+//! here.
 //!
-//! The learner then loses the older values that it has itself, unless the other one sends them
-//! along. So it takes a snapshot only if no other learner sends the missing slots.
+//! A snapshot replaces this learner's log, so the older values of the list are lost unless the
+//! sender includes them. A learner therefore accepts a snapshot only if no other learner sends the
+//! missing slots.
 //!
-//! A snapshot comes in parts. The learner asks for each part when it has the one before it, so it
-//! continues where it was after a break. By default it keeps them in memory, and continues after
-//! the last one by itself. A host with many keys calls [`Learner::keep_parts_on_disk`], and takes
-//! three steps after the last part:
-//!
-//! 1. [`Learner::take_arrived`] says so, and the host checks the parts. If they are damaged, it
-//!    calls [`Learner::refuse_arrived`], and the learner tries another one.
-//! 2. [`Learner::begin_install`] drops the old keys, and the host loads the new state.
-//! 3. [`Learner::finish_install`] continues with it.
-//!
-//! Between these calls, the host must not use the learner.
+//! A snapshot arrives in parts. The learner requests each part after it has the previous one, so a
+//! download resumes where it was interrupted. The documentation of `Learner` describes how the host
+//! installs the result.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::kv::Store;
-use crate::types::{Bug, Instant, LearnerId, Membership, Slot, planted};
-
-use crate::paxos::learner::{Effect, Event, Learner};
+use super::SnapshotReply;
+use crate::paxos::learner::Effect;
+use crate::paxos::learner::context::Context;
 use crate::paxos::log_file::Unpacked;
-use crate::paxos::message::{SnapshotPart, ToLearner};
-use crate::paxos::state_machine::StateMachine;
+use crate::paxos::message::SnapshotPart;
+use crate::types::{Bug, Instant, LearnerId, Slot, planted};
 
-/// How many times a part is requested before another learner is asked.
+/// How many times a part is requested before the learner turns to another sender.
 const REQUESTS_MAX: u32 = 5;
 
-/// Each MiB that has arrived is worth one more request, up to so many: another learner would send
-/// everything again.
-const MORE_REQUESTS_MAX: u64 = 40;
+/// Each MiB that has arrived earns the sender one more request, up to this many, because another
+/// sender would have to start from the beginning.
+const EXTRA_REQUESTS_MAX: u64 = 40;
 
-/// A snapshot of which some parts have arrived.
-#[derive(Debug)]
-pub(crate) struct Arriving {
-    from: LearnerId,
-    slot: Slot,
-    length: u64,
-    /// How many bytes have arrived.
-    offset: u64,
-    /// How many times the next part was requested.
-    requests: u32,
-    /// The parts, unless the host keeps them.
-    parts: Vec<u8>,
-}
-
-impl Arriving {
-    pub(crate) fn is_after(&self, slot: Slot) -> bool {
-        self.slot > slot
-    }
-}
+/// After a snapshot that was damaged or unusable, its sender's snapshots are ignored for this many
+/// resend intervals. The sender of a damaged snapshot needs that time to write a new one.
+const SHUNNED_RESENDS: u32 = 10;
 
 /// A snapshot of which all parts have arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Arrived {
-    /// The learner that has sent it.
+    /// The learner that sent the snapshot.
     pub from: LearnerId,
-    /// The slot that it was announced with.
+    /// The last slot in the snapshot, according to its sender. The host must verify this.
     pub slot: Slot,
 }
 
-impl Learner {
-    /// The message that brings a part of a snapshot with `length` bytes to another learner.
-    #[must_use]
-    pub fn snapshot_message(&self, part: SnapshotPart, length: u64, bytes: Bytes) -> ToLearner {
-        ToLearner::Snapshot { learner: self.config.me, part, length, bytes }
+/// The snapshot that is being downloaded, if any, and the senders to avoid.
+#[derive(Debug, Default)]
+pub(crate) struct Download {
+    partial: Option<PartialSnapshot>,
+    /// The learners whose snapshots are ignored, and until when.
+    shunned: BTreeMap<LearnerId, Instant>,
+}
+
+/// A snapshot of which some parts have arrived.
+#[derive(Debug)]
+struct PartialSnapshot {
+    from: LearnerId,
+    slot: Slot,
+    /// The size of the complete snapshot in bytes.
+    length: u64,
+    /// How many bytes have arrived, which is the offset of the next part.
+    offset: u64,
+    /// How many times the next part was requested.
+    requests: u32,
+    /// The bytes that have arrived. Empty if the host stores the parts.
+    bytes: Vec<u8>,
+}
+
+impl Download {
+    /// Returns the learner that is sending a snapshot beyond `delivered`, unless it has left too
+    /// many requests without a reply. In that case its parts are still kept until another download
+    /// begins, so that it can resume.
+    pub(crate) fn source(&self, delivered: Slot) -> Option<LearnerId> {
+        let partial = self.partial.as_ref().filter(|partial| partial.slot > delivered)?;
+        let requests_max = u64::from(REQUESTS_MAX) + (partial.offset >> 20).min(EXTRA_REQUESTS_MAX);
+        (u64::from(partial.requests) < requests_max).then_some(partial.from)
     }
 
-    /// From now on, the host keeps the parts of a snapshot ([`Effect::KeepPart`]) and installs it.
-    pub const fn keep_parts_on_disk(&mut self) {
-        self.has_parts_on_disk = true;
+    /// Ends the download if it is complete, so that the host can install it.
+    pub(crate) fn take_arrived(&mut self) -> Option<Arrived> {
+        let complete = self.partial.take_if(|partial| partial.is_complete())?;
+        Some(Arrived { from: complete.from, slot: complete.slot })
     }
 
-    /// The snapshot to install, if one is complete. Call this after the effects of
-    /// [`Learner::flush`].
-    pub fn take_arrived(&mut self) -> Option<Arrived> {
-        let Arriving { from, slot, .. } = self.arriving.take_if(|it| it.offset >= it.length)?;
-        Some(Arrived { from, slot })
+    /// Ignores the snapshots of `learner` for a while.
+    pub(crate) fn shun(&mut self, now: Instant, learner: LearnerId, resend: Duration) {
+        self.shunned.insert(learner, now + resend * SHUNNED_RESENDS);
     }
 
-    /// Gives up the keys, so that they are never in memory beside the new ones.
-    pub fn begin_install(&mut self) -> Option<Store> {
-        self.offers.restart(Slot::ZERO);
-        self.log.as_mut().map(StateMachine::take_store)
+    /// Drops the download if its slots have been delivered in another way.
+    pub(crate) fn drop_if_overtaken(
+        &mut self,
+        context: &Context,
+        delivered: Slot,
+        out: &mut Vec<Effect>,
+    ) {
+        let is_overtaken = |partial: &mut PartialSnapshot| {
+            partial.slot <= delivered && !planted(Bug::RestoreOldSnapshot)
+        };
+        self.drop_if(context, is_overtaken, out);
     }
 
-    /// The learner whose snapshot is arriving, if it still answers. If it does not, its parts stay
-    /// until another snapshot begins.
-    pub(crate) fn snapshot_source(&self) -> Option<LearnerId> {
-        let arriving = self.arriving.as_ref().filter(|it| it.slot > self.delivered_slot())?;
-        let most = u64::from(REQUESTS_MAX) + (arriving.offset >> 20).min(MORE_REQUESTS_MAX);
-        (u64::from(arriving.requests) < most).then_some(arriving.from)
-    }
-
-    /// Drops the snapshot that is arriving, if its slots have come in another way.
-    pub(crate) fn drop_overtaken(&mut self, out: &mut Vec<Effect>) {
-        let delivered = self.delivered_slot();
-        let is_overtaken =
-            |it: &mut Arriving| it.slot <= delivered && !planted(Bug::RestoreOldSnapshot);
-        self.drop_parts_if(is_overtaken, out);
-    }
-
-    fn drop_parts_if(&mut self, test: impl FnOnce(&mut Arriving) -> bool, out: &mut Vec<Effect>) {
-        if self.arriving.take_if(test).is_some() && self.has_parts_on_disk {
+    /// Drops the download, if there is one.
+    pub(crate) fn abandon(&mut self, out: &mut Vec<Effect>) {
+        if self.partial.take().is_some() {
             out.push(Effect::DropParts);
         }
     }
 
-    /// The part that `learner` should send next.
-    pub(crate) fn next_part(&mut self, learner: LearnerId) -> Option<SnapshotPart> {
-        let arriving = self.arriving.as_mut().filter(|it| it.from == learner)?;
-        arriving.requests = arriving.requests.saturating_add(1);
-        Some(SnapshotPart { slot: arriving.slot, offset: arriving.offset })
+    pub(crate) fn check_invariants(&self, delivered: Slot) {
+        let is_newer = self.partial.as_ref().is_none_or(|partial| partial.slot > delivered);
+        assert!(is_newer, "a learner takes no old snapshot");
     }
 
-    pub(crate) fn on_snapshot(
+    /// Whether snapshots from `learner` are ignored now. A paused learner ignores all snapshots.
+    pub(super) fn shuns(&self, now: Instant, context: &Context, learner: LearnerId) -> bool {
+        context.disk.is_paused || self.shunned.get(&learner).is_some_and(|until| now < *until)
+    }
+
+    /// Whether `reply` belongs to the current download.
+    pub(super) fn is_receiving(&self, reply: &SnapshotReply) -> bool {
+        let partial = self.partial.as_ref();
+        partial
+            .is_some_and(|partial| partial.has_origin_of(reply) && partial.length == reply.length)
+    }
+
+    /// Drops the download if `reply` gives the same snapshot another length. The sender has then
+    /// deleted some value files, which are part of the transfer, so the offsets no longer match.
+    pub(super) fn drop_if_resized(
         &mut self,
-        now: Instant,
-        (from, part, length): (LearnerId, SnapshotPart, u64),
+        context: &Context,
+        reply: &SnapshotReply,
+        out: &mut Vec<Effect>,
+    ) {
+        let is_resized = |partial: &mut PartialSnapshot| {
+            partial.has_origin_of(reply) && partial.length != reply.length
+        };
+        self.drop_if(context, is_resized, out);
+    }
+
+    /// Begins to download the snapshot in `reply`, in place of any other.
+    pub(super) fn begin(&mut self, reply: &SnapshotReply) {
+        self.partial = Some(PartialSnapshot {
+            from: reply.from,
+            slot: reply.part.slot,
+            length: reply.length,
+            offset: 0,
+            requests: 0,
+            bytes: Vec::new(),
+        });
+    }
+
+    /// Adds the part at `offset` to the download. Returns `false`, and changes nothing, if it is
+    /// empty or not the next part.
+    pub(super) fn append(
+        &mut self,
+        context: &Context,
+        offset: u64,
         bytes: Bytes,
         out: &mut Vec<Effect>,
-    ) {
-        let SnapshotPart { slot, offset } = part;
-        if slot <= self.delivered_slot() && !planted(Bug::RestoreOldSnapshot) {
-            return;
-        }
-        if self.repairs.shuns(now, from) {
-            return;
-        }
-        let is_same = |it: &Arriving| it.from == from && it.slot == slot && it.length == length;
-        if !self.arriving.as_ref().is_some_and(is_same) {
-            // The learner has deleted the snapshot that was arriving, or this is the first one.
-            let source = self.snapshot_source();
-            // If only the length is new, some volumes were deleted, and the offset means nothing.
-            let is_changed = |it: &mut Arriving| it.from == from && it.slot == slot;
-            self.drop_parts_if(is_changed, out);
-            let is_other = source.is_some_and(|source| source != from);
-            if is_other || offset != 0 || source.is_none() && self.asks_others_first(now, from) {
-                return;
-            }
-            self.arriving = None;
-        }
-        let first = Arriving { from, slot, length, offset: 0, requests: 0, parts: Vec::new() };
-        let arriving = self.arriving.get_or_insert(first);
-        if arriving.offset != offset || bytes.is_empty() {
-            return;
-        }
-        arriving.offset += u64::try_from(bytes.len()).unwrap_or(u64::MAX);
-        arriving.requests = 0;
-        if self.has_parts_on_disk {
+    ) -> bool {
+        let is_next =
+            |partial: &&mut PartialSnapshot| partial.offset == offset && !bytes.is_empty();
+        let Some(partial) = self.partial.as_mut().filter(is_next) else { return false };
+        partial.offset += u64::try_from(bytes.len()).unwrap_or(u64::MAX);
+        partial.requests = 0;
+        if context.keeps_parts_on_disk {
             out.push(Effect::KeepPart { offset, bytes });
         } else {
-            arriving.parts.extend_from_slice(&bytes);
+            partial.bytes.extend_from_slice(&bytes);
         }
-        if arriving.offset < arriving.length {
-            self.catch_up.on_progress(now);
-            self.fetch_entries(now, from, out);
-        } else if let Some(Arriving { parts, .. }) =
-            self.arriving.take_if(|it| !it.parts.is_empty())
-            && let Some(unpacked) = Unpacked::in_memory(slot, &parts.into())
-        {
-            self.finish_install(now, from, unpacked, out);
-        }
+        true
     }
 
-    /// Continues after the snapshot of another learner. Call [`Learner::flush`] afterwards.
-    pub fn finish_install(
+    pub(super) fn is_complete(&self) -> bool {
+        self.partial.as_ref().is_some_and(PartialSnapshot::is_complete)
+    }
+
+    /// Ends a complete download whose parts are in memory, and decodes it. Returns `None` if it is
+    /// damaged, or if the host stores the parts. The host calls `take_arrived` in that case.
+    pub(super) fn take_unpacked(&mut self) -> Option<Unpacked> {
+        let complete = self.partial.take_if(|partial| !partial.bytes.is_empty())?;
+        Unpacked::in_memory(complete.slot, &complete.bytes.into())
+    }
+
+    /// Counts a request to `learner`, and returns the part that it should send next. Returns `None`
+    /// if no download from that learner is running.
+    pub(super) fn request_part(&mut self, learner: LearnerId) -> Option<SnapshotPart> {
+        let partial = self.partial.as_mut().filter(|partial| partial.from == learner)?;
+        partial.requests = partial.requests.saturating_add(1);
+        Some(SnapshotPart { slot: partial.slot, offset: partial.offset })
+    }
+
+    fn drop_if(
         &mut self,
-        now: Instant,
-        from: LearnerId,
-        Unpacked { epoch, log, start }: Unpacked,
+        context: &Context,
+        condition: impl FnOnce(&mut PartialSnapshot) -> bool,
         out: &mut Vec<Effect>,
     ) {
-        if self.membership.as_ref().is_some_and(|membership| membership.precedes(&epoch))
-            && let Ok(next) = Membership::new(epoch)
-        {
-            self.enter(next, out);
+        if self.partial.take_if(condition).is_some() && context.keeps_parts_on_disk {
+            out.push(Effect::DropParts);
         }
-        let (slot, index) = (log.slot(), log.index());
-        out.push(Effect::Event(Event::Restores { slot, learner: from }));
-        out.push(Effect::Restore(Box::new(log.snapshot())));
-        self.audit.note(&log);
-        self.log = Some(log);
-        // The old slots are of no use, even if they are still on disk.
-        self.deleted = self.deleted.max((slot, start.deleted_index()));
-        if planted(Bug::ReportReceived) {
-            self.durable = slot;
-        }
-        self.hashes.forget_own();
-        self.votes.forget_through(slot);
-        self.catch_up.on_progress(now);
-        self.reads.release(slot, index, out);
-        if self.lag_through().is_some() {
-            self.fetch_entries(now, from, out);
-        }
+    }
+}
+
+impl PartialSnapshot {
+    const fn is_complete(&self) -> bool {
+        self.offset >= self.length
+    }
+
+    /// Whether `reply` has the same sender and the same slot as this snapshot.
+    fn has_origin_of(&self, reply: &SnapshotReply) -> bool {
+        self.from == reply.from && self.slot == reply.part.slot
     }
 }

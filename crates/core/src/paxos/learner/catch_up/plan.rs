@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::PageProgress;
 use super::pace::{EntriesPage, Pace};
 use crate::paxos::learner::LearnerSettings;
+use crate::paxos::learner::context::Context;
 use crate::types::{Backoff, Ballot, Bug, Index, Instant, LearnerId, Slot, planted};
 
 /// The wait for a page grows to at most so many times the configured one.
@@ -92,17 +94,6 @@ struct Pages {
 pub(super) enum Supplier {
     NextLearner,
     Acceptors,
-}
-
-/// What a page of another learner has brought.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Progress {
-    pub(super) bytes: usize,
-    /// The last delivered slot and index before and after it.
-    pub(super) before: (Slot, Index),
-    pub(super) after: (Slot, Index),
-    /// The last slot on this learner's disk.
-    pub(super) durable: Slot,
 }
 
 impl CatchUp {
@@ -226,12 +217,12 @@ impl CatchUp {
         self.target
     }
 
-    pub(super) const fn is_stranded(&self) -> bool {
+    pub(crate) const fn is_stranded(&self) -> bool {
         self.is_stranded
     }
 
     /// Whether only learners have the slot after `delivered`.
-    pub(super) fn is_next_trimmed(&self, delivered: Slot) -> bool {
+    pub(crate) fn is_next_trimmed(&self, delivered: Slot) -> bool {
         self.trimmed > delivered
     }
 
@@ -241,12 +232,12 @@ impl CatchUp {
     }
 
     /// Whether pages of another learner have been coming for seconds.
-    pub(super) fn has_long_pages(&self, resend: Duration) -> bool {
+    pub(crate) fn has_long_pages(&self, resend: Duration) -> bool {
         self.pages.of_learner.is_some_and(|(first, last)| last.since(first) > resend * FAR_RESENDS)
     }
 
     /// A message that `began` to arrive then is still not complete.
-    pub(super) fn on_arriving(&mut self, now: Instant, began: Instant) {
+    pub(crate) fn on_arriving(&mut self, now: Instant, began: Instant) {
         if began <= self.expects_until && !planted(Bug::AskWhileArriving) {
             self.arriving_at = now;
         }
@@ -272,7 +263,8 @@ impl CatchUp {
     pub(super) fn begins_fetch(
         &mut self,
         now: Instant,
-        (delivered, awaits_only_votes): (Slot, bool),
+        delivered: Slot,
+        awaits_only_votes: bool,
         settings: &LearnerSettings,
     ) -> bool {
         let LearnerSettings { gap, resend, .. } = *settings;
@@ -291,12 +283,9 @@ impl CatchUp {
     }
 
     /// Whether to ask the leader now to decide the missing slots, beside so many other `learners`.
-    pub(super) fn begins_fill(
-        &mut self,
-        now: Instant,
-        (delivered, learners): (Slot, usize),
-        settings: &LearnerSettings,
-    ) -> bool {
+    pub(super) fn begins_fill(&mut self, now: Instant, delivered: Slot, context: &Context) -> bool {
+        let settings = context.settings();
+        let learners = context.peers.learners.len();
         if now < self.fill_at {
             return false;
         }
@@ -322,9 +311,11 @@ impl CatchUp {
     pub(super) fn next_supplier(
         &mut self,
         now: Instant,
-        (delivered, learners): (Slot, usize),
-        settings: &LearnerSettings,
+        delivered: Slot,
+        context: &Context,
     ) -> Option<Supplier> {
+        let settings = context.settings();
+        let learners = context.peers.learners.len();
         self.on_request(now, settings.resend);
         let is_long = self.target.beyond(delivered.next()) > settings.window_slots / 2;
         let attempt = self.attempts;
@@ -349,13 +340,13 @@ impl CatchUp {
     pub(super) fn supplier_after_votes(
         &mut self,
         now: Instant,
-        learners: usize,
-        settings: &LearnerSettings,
+        context: &Context,
     ) -> Option<Supplier> {
+        let settings = context.settings();
         // Each acceptor would send every page. But the learners may be down.
         let is_due = !self.pages.has_asked_learner
             || now.since(self.pace.asked_at()) >= settings.resend * WAIT_FACTOR_MAX;
-        if is_due && learners > 0 && !planted(Bug::FetchFromAll) {
+        if is_due && !context.peers.learners.is_empty() && !planted(Bug::FetchFromAll) {
             Some(Supplier::NextLearner)
         } else if self.pages.awaits_learner {
             self.on_request(now, settings.resend);
@@ -376,8 +367,10 @@ impl CatchUp {
     pub(super) fn on_offer(
         &mut self,
         now: Instant,
-        (learner, learners): (LearnerId, &BTreeSet<LearnerId>),
-        (delivered, is_one_put_off): (Slot, bool),
+        learner: LearnerId,
+        learners: &BTreeSet<LearnerId>,
+        delivered: Slot,
+        is_any_shunned: bool,
     ) -> bool {
         let asks = self.offers.insert(learner) && !learners.is_subset(&self.offers);
         if asks {
@@ -386,7 +379,7 @@ impl CatchUp {
             // But if a snapshot was just put off, only the acceptors may be able to help.
             if self.offers.len() == 1
                 && !self.is_next_trimmed(delivered)
-                && (!is_one_put_off || planted(Bug::TakeOffersForEver))
+                && (!is_any_shunned || planted(Bug::TakeOffersForEver))
                 && !planted(Bug::FetchDespiteOffer)
             {
                 self.attempts = 0;
@@ -400,7 +393,7 @@ impl CatchUp {
     }
 
     /// An acceptor has trimmed its journal, and may have more votes from `next_slot` on.
-    pub(super) fn on_votes(&mut self, trimmed: Slot, next_slot: Option<Slot>) {
+    pub(crate) fn on_votes(&mut self, trimmed: Slot, next_slot: Option<Slot>) {
         self.trimmed = self.trimmed.max(trimmed);
         self.aim(trimmed.max(next_slot.unwrap_or(Slot::ZERO)));
         self.pages.are_several |= next_slot.is_some();
@@ -414,46 +407,51 @@ impl CatchUp {
     }
 
     /// A learner has answered that it has delivered `slot`.
-    pub(super) fn on_entries(&mut self, slot: Slot) {
+    pub(crate) fn on_entries(&mut self, slot: Slot) {
         self.aim(slot);
         self.pages.awaits_learner = false;
     }
 
-    /// That learner has nothing new either, so the next one is asked at once.
-    pub(super) const fn on_no_entries(&mut self, now: Instant) {
-        self.fetch_at = now;
+    /// Handles a page of entries that has delivered nothing. If its sender has no later slots
+    /// either, the next supplier is asked at once.
+    pub(crate) fn on_useless_page(&mut self, now: Instant, progress: &PageProgress) {
+        if !progress.sender_has_more() {
+            self.fetch_at = now;
+        }
     }
 
     /// A page of `learner` has helped. Returns whether to ask it again at once.
     pub(super) fn on_page(
         &mut self,
         now: Instant,
-        (learner, has_more): (LearnerId, bool),
-        progress: Progress,
-        settings: &LearnerSettings,
+        progress: &PageProgress,
+        context: &Context,
     ) -> bool {
+        let settings = context.settings();
         self.on_progress(now);
         let first = self.pages.of_learner.take().map_or(now, |(first, _)| first);
-        if !has_more {
+        if !progress.sender_has_more() {
             return false;
         }
         (self.pages.of_learner, self.pages.are_several) = (Some((first, now)), true);
         // Pages with only keys come at full speed (ADR 0018).
-        if progress.after.1 == progress.before.1 {
+        if progress.after.index == progress.before.index {
             return true;
         }
-        let pause = self.pace.pause_after(self.page_of(progress), now, settings);
+        let page = self.page_of(progress, context.disk.durable);
+        let pause = self.pace.pause_after(page, now, settings);
         if !pause.is_zero() {
-            self.pages.next = Some((now + pause, learner));
+            self.pages.next = Some((now + pause, progress.from));
             // Do not ask anybody else during the pause.
             (self.fetch_at, self.stuck_since) = (now + pause + settings.resend, now + pause);
         }
         pause.is_zero()
     }
 
-    fn page_of(&self, Progress { bytes, before, after, durable }: Progress) -> EntriesPage {
-        let values = (after.1.beyond(before.1), self.target_index.beyond(after.1));
-        let slots = (after.0.beyond(before.0), self.target.beyond(after.0));
+    fn page_of(&self, progress: &PageProgress, durable: Slot) -> EntriesPage {
+        let PageProgress { bytes, before, after, .. } = *progress;
+        let values = (after.index.beyond(before.index), self.target_index.beyond(after.index));
+        let slots = (after.slot.beyond(before.slot), self.target.beyond(after.slot));
         let (part, left) = if values.0 > 0 && values.1 > 0 { values } else { slots };
         // This is unknown until an acceptor has said what it has trimmed.
         let trimmed = Some(self.trimmed).filter(|slot| *slot > Slot::ZERO);

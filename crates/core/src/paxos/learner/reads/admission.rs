@@ -1,6 +1,5 @@
 //! Decides which reads a learner lets in.
 
-use crate::paxos::learner::Learner;
 use crate::types::{Bug, planted};
 
 /// The facts about a learner that decide which reads it may answer.
@@ -8,9 +7,9 @@ use crate::types::{Bug, planted};
 pub struct Readiness {
     /// Whether its state differs from another learner's, or comes from another backup.
     pub is_faulty: bool,
-    /// See [`Learner::has_caught_up`].
+    /// See [`Learner::has_caught_up`](crate::paxos::learner::Learner::has_caught_up).
     pub has_caught_up: bool,
-    /// See [`Learner::is_far_behind`].
+    /// See [`Learner::is_far_behind`](crate::paxos::learner::Learner::is_far_behind).
     pub is_far_behind: bool,
 }
 
@@ -38,18 +37,6 @@ pub enum ReadRefusal {
     /// Another learner can probably answer sooner.
     #[error("the learner is far behind")]
     FarBehind,
-}
-
-impl Learner {
-    /// The facts that decide which reads this learner may answer now.
-    #[must_use]
-    pub fn readiness(&self) -> Readiness {
-        Readiness {
-            is_faulty: self.is_faulty(),
-            has_caught_up: self.has_caught_up(),
-            is_far_behind: self.is_far_behind(),
-        }
-    }
 }
 
 impl Readiness {

@@ -6,17 +6,20 @@
 //! A learner that began with an empty directory makes one such read for itself. Until a read is
 //! answered it has not caught up, and must not answer stale reads either.
 
-pub(super) mod admission;
-pub(super) mod queue;
+mod admission;
+mod queue;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use crate::types::{AcceptorId, Bug, Index, Instant, Slot, Tally, planted};
-
-use super::{Effect, Learner, Outbound, ToAcceptor};
+pub use self::admission::{ReadKind, ReadRefusal, Readiness};
+pub use self::queue::ReadQueue;
+use super::Effect;
+use super::context::Context;
 use crate::paxos::least::{FAR, Least};
-use crate::paxos::state_machine::Jump;
+use crate::paxos::message::{Outbound, ToAcceptor};
+use crate::paxos::state_machine::{Jump, StateMachine};
+use crate::types::{AcceptorId, Bug, Instant, Membership, Slot, Tally, planted};
 
 /// A round that begins within this time of the last one asks only the quorum that answered then. It
 /// asks the other acceptors after the same time.
@@ -41,6 +44,14 @@ pub struct ReadToken(pub u64);
 
 /// The read with which a new learner finds out that it has caught up. No host counts so far.
 const OWN_READ: ReadToken = ReadToken(u64::MAX);
+
+/// An acceptor's reply in a round: the highest `slot` that it has voted in or trimmed.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct HighestVote {
+    pub(super) acceptor: AcceptorId,
+    pub(super) nonce: u64,
+    pub(super) slot: Slot,
+}
 
 #[derive(Debug)]
 struct Round {
@@ -85,6 +96,21 @@ impl Reads {
             until_delivered: BTreeMap::new(),
             caught_up_at: Some(Slot::ZERO),
         }
+    }
+
+    /// Queues the learner's own read. The learner has not caught up until some read is ready.
+    pub(super) fn begin_catching_up(&mut self) {
+        self.caught_up_at = None;
+        self.next_round.insert(OWN_READ);
+    }
+
+    pub(super) const fn has_caught_up(&self) -> bool {
+        self.caught_up_at.is_some()
+    }
+
+    /// Whether the learner has caught up, and needed no slot after `slot` for that.
+    pub(super) fn has_caught_up_by(&self, slot: Slot) -> bool {
+        self.caught_up_at.is_some_and(|caught_up_at| caught_up_at <= slot)
     }
 
     pub(super) fn wait(&mut self, token: ReadToken) {
@@ -142,6 +168,123 @@ impl Reads {
         Some(self.next_round_at().map_or(resend_at, |at| at.min(resend_at)))
     }
 
+    /// Marks the reads as ready that wait for a slot which `log` has delivered.
+    pub(super) fn release(&mut self, log: &StateMachine, out: &mut Vec<Effect>) {
+        let slot = log.slot();
+        let rest = self.until_delivered.split_off(&slot.next());
+        for token in std::mem::replace(&mut self.until_delivered, rest).into_values().flatten() {
+            if self.caught_up_at.is_none() {
+                // A caller's read proves it as well, and may be answered first.
+                self.caught_up_at = Some(slot);
+                self.forget(OWN_READ);
+            }
+            if token != OWN_READ {
+                out.push(Effect::Ready { token, index: log.index() });
+            }
+        }
+    }
+
+    /// Starts a round for the waiting reads, unless they must wait for the previous round.
+    pub(super) fn start_round(
+        &mut self,
+        now: Instant,
+        context: &Context,
+        membership: &Membership,
+        log: &StateMachine,
+        out: &mut Vec<Effect>,
+    ) {
+        if self.next_round_at().is_none_or(|at| now < at) {
+            return;
+        }
+        if planted(Bug::ReadWithoutRound) {
+            let tokens = std::mem::take(&mut self.next_round);
+            self.until_delivered.insert(Slot::ZERO, tokens);
+            self.release(log, out);
+            return;
+        }
+        self.nonce += 1;
+        // A busy learner saves messages by asking only the quorum that has just replied. If that
+        // quorum is far away, a second attempt would cost too much time, so all are asked.
+        let recent = self.last_quorum.take().filter(|(_, at)| now.since(*at) < QUORUM_TIMEOUT);
+        let quorum = recent
+            .map(|(quorum, _)| quorum)
+            .filter(|_| self.round_time.certain() < FAR)
+            .filter(|_| !self.nonce.is_multiple_of(ASK_ALL_EVERY));
+        let resend = context.settings().resend;
+        let round = Round {
+            nonce: self.nonce,
+            tokens: std::mem::take(&mut self.next_round),
+            answers: Tally::default(),
+            highest: Slot::ZERO,
+            began_at: now,
+            delivered: log.slot(),
+            resend_at: now + quorum.map_or(resend, |_| resend.min(QUORUM_TIMEOUT)),
+        };
+        let is_asked = |acceptor| quorum.is_none_or(|quorum| quorum.contains(acceptor));
+        ask_highest_votes(membership, round.nonce, is_asked, out);
+        self.rounds.push_back(round);
+    }
+
+    /// Repeats the request of the newest round if it is overdue, and starts a round that is due.
+    pub(super) fn tick(
+        &mut self,
+        now: Instant,
+        context: &Context,
+        membership: &Membership,
+        log: &StateMachine,
+        out: &mut Vec<Effect>,
+    ) {
+        if self.rounds.iter().all(|round| round.tokens.is_empty()) {
+            // All callers have given up, so stop asking.
+            self.rounds.clear();
+        }
+        // Older rounds need no repeat, because the newest round also serves their reads.
+        if let Some(round) = self.rounds.back_mut().filter(|round| now >= round.resend_at) {
+            round.resend_at = now + context.settings().resend;
+            let is_silent = |acceptor| !round.answers.contains(acceptor);
+            ask_highest_votes(membership, round.nonce, is_silent, out);
+        }
+        self.start_round(now, context, membership, log, out);
+    }
+
+    /// Counts an acceptor's reply. If it completes a quorum, returns the slot that must be
+    /// delivered before the reads of that round are ready.
+    pub(super) fn on_highest_vote(
+        &mut self,
+        now: Instant,
+        context: &Context,
+        membership: &Membership,
+        log: &StateMachine,
+        HighestVote { acceptor, nonce, slot }: HighestVote,
+        out: &mut Vec<Effect>,
+    ) -> Option<Slot> {
+        // A reply to a finished round is useless: it may predate the reads that are waiting now.
+        let (position, round) =
+            self.rounds.iter_mut().enumerate().find(|(_, round)| round.nonce == nonce)?;
+        if !round.answers.insert(acceptor) {
+            // The request was repeated, and each acceptor counts only once.
+            return None;
+        }
+        // In a restored cluster, a read must also include the jump of the revisions, even if no
+        // acceptor has voted for it yet.
+        round.highest = round.highest.max(slot).max(Jump::slot_for_reads(membership.epoch()));
+        if !membership.quorum().is_phase1(&round.answers) && !planted(Bug::ReadFromOne) {
+            // Only a phase-1 quorum is sure to include a voter for every chosen slot.
+            return None;
+        }
+        let Round { highest, answers, began_at, delivered, .. } = *round;
+        self.measure(now.since(began_at), highest > delivered);
+        let until = if planted(Bug::ReadUndelivered) { Slot::ZERO } else { highest };
+        // This round began after the reads of all earlier rounds arrived, so it serves them too.
+        let ended = if planted(Bug::CountOlderRound) { self.rounds.len() } else { position + 1 };
+        let waiting = self.until_delivered.entry(until).or_default();
+        self.rounds.drain(..ended).for_each(|round| waiting.extend(round.tokens));
+        self.release(log, out);
+        self.last_quorum = Some((answers, now));
+        self.start_round(now, context, membership, log, out);
+        Some(highest)
+    }
+
     /// When the waiting reads get their round, unless they must wait for the end of another.
     fn next_round_at(&self) -> Option<Instant> {
         self.next_round.first()?;
@@ -160,136 +303,16 @@ impl Reads {
             self.round_time.add(took);
         }
     }
-
-    /// Answers the reads that wait for `slot` or an earlier one.
-    pub(super) fn release(&mut self, slot: Slot, index: Index, out: &mut Vec<Effect>) {
-        let rest = self.until_delivered.split_off(&slot.next());
-        for token in std::mem::replace(&mut self.until_delivered, rest).into_values().flatten() {
-            if self.caught_up_at.is_none() {
-                // A caller's read proves it as well, and may be answered first.
-                self.caught_up_at = Some(slot);
-                self.forget(OWN_READ);
-            }
-            if token != OWN_READ {
-                out.push(Effect::Ready { token, index });
-            }
-        }
-    }
 }
 
-impl Learner {
-    /// Makes a learner catch up before it serves, if it has no slots, or if it `was_catching_up`
-    /// when it stopped. Call this once, after [`Learner::new`].
-    ///
-    /// A learner that has caught up before serves at once, also without a quorum of acceptors.
-    pub fn begin_catching_up(&mut self, was_catching_up: bool) {
-        let is_new = was_catching_up || self.delivered_slot() == Slot::ZERO;
-        if is_new && !planted(Bug::ServeWhileEmpty) {
-            self.reads.caught_up_at = None;
-            self.reads.next_round.insert(OWN_READ);
-        }
-    }
-
-    /// Whether the learner has every write that was confirmed before it began with an empty
-    /// directory. Until then it must answer nothing but linearizable reads.
-    #[must_use]
-    pub const fn has_caught_up(&self) -> bool {
-        self.reads.caught_up_at.is_some()
-    }
-
-    /// Whether these writes are also on its disk. Until then the host must remember on disk that
-    /// the learner is catching up.
-    #[must_use]
-    pub fn has_stored_catch_up(&self) -> bool {
-        self.reads.caught_up_at.is_some_and(|slot| slot <= self.durable)
-    }
-
-    /// Starts a round for the waiting reads, if it is time and the epoch is known.
-    pub(super) fn start_round(&mut self, now: Instant, out: &mut Vec<Effect>) {
-        if self.membership.is_none() || self.reads.next_round_at().is_none_or(|at| now < at) {
-            return;
-        }
-        if planted(Bug::ReadWithoutRound) {
-            let tokens = std::mem::take(&mut self.reads.next_round);
-            self.reads.until_delivered.insert(Slot::ZERO, tokens);
-            self.reads.release(self.delivered_slot(), self.delivered_index(), out);
-            return;
-        }
-        self.reads.nonce += 1;
-        let recent =
-            self.reads.last_quorum.take().filter(|(_, at)| now.since(*at) < QUORUM_TIMEOUT);
-        let quorum = recent
-            .map(|(quorum, _)| quorum)
-            .filter(|_| self.reads.round_time.certain() < FAR)
-            .filter(|_| !self.reads.nonce.is_multiple_of(ASK_ALL_EVERY));
-        let resend = self.config.settings.resend;
-        let round = Round {
-            nonce: self.reads.nonce,
-            tokens: std::mem::take(&mut self.reads.next_round),
-            answers: Tally::default(),
-            highest: Slot::ZERO,
-            began_at: now,
-            delivered: self.delivered_slot(),
-            resend_at: now + quorum.map_or(resend, |_| resend.min(QUORUM_TIMEOUT)),
-        };
-        let is_asked = |acceptor| quorum.is_none_or(|quorum| quorum.contains(acceptor));
-        self.ask_highest_votes(round.nonce, is_asked, out);
-        self.reads.rounds.push_back(round);
-    }
-
-    pub(super) fn tick_round(&mut self, now: Instant, out: &mut Vec<Effect>) {
-        if self.reads.rounds.iter().all(|round| round.tokens.is_empty()) {
-            self.reads.rounds.clear();
-        }
-        if let Some(round) = self.reads.rounds.back_mut().filter(|it| now >= it.resend_at) {
-            round.resend_at = now + self.config.settings.resend;
-            let Round { nonce, answers, .. } = *round;
-            self.ask_highest_votes(nonce, |it| !answers.contains(it), out);
-        }
-        self.start_round(now, out);
-    }
-
-    pub(super) fn on_highest_vote(
-        &mut self,
-        now: Instant,
-        acceptor: AcceptorId,
-        nonce: u64,
-        slot: Slot,
-        out: &mut Vec<Effect>,
-    ) {
-        let Some(membership) = &self.membership else { return };
-        let mut rounds = self.reads.rounds.iter_mut().enumerate();
-        let Some((place, round)) = rounds.find(|(_, it)| it.nonce == nonce) else { return };
-        if !round.answers.insert(acceptor) {
-            return;
-        }
-        round.highest = round.highest.max(slot).max(Jump::slot_for_reads(membership.epoch()));
-        if !membership.quorum().is_phase1(&round.answers) && !planted(Bug::ReadFromOne) {
-            return;
-        }
-        let Round { highest, answers, began_at, delivered, .. } = *round;
-        self.reads.measure(now.since(began_at), highest > delivered);
-        self.catch_up.aim(highest);
-        let until = if planted(Bug::ReadUndelivered) { Slot::ZERO } else { highest };
-        let ended = if planted(Bug::CountOlderRound) { self.reads.rounds.len() } else { place + 1 };
-        let waiting = self.reads.until_delivered.entry(until).or_default();
-        self.reads.rounds.drain(..ended).for_each(|round| waiting.extend(round.tokens));
-        if let Some(log) = &self.log {
-            self.reads.release(log.slot(), log.index(), out);
-        }
-        self.reads.last_quorum = Some((answers, now));
-        self.start_round(now, out);
-    }
-
-    fn ask_highest_votes(
-        &self,
-        nonce: u64,
-        is_asked: impl Fn(AcceptorId) -> bool,
-        out: &mut Vec<Effect>,
-    ) {
-        for acceptor in self.acceptors().filter(|&acceptor| is_asked(acceptor)) {
-            let question = ToAcceptor::HighestVote { nonce };
-            out.push(Effect::Send(Outbound::Acceptor(acceptor, question)));
-        }
+/// Sends the request of the round with `nonce` to each acceptor for which `is_asked` holds.
+fn ask_highest_votes(
+    membership: &Membership,
+    nonce: u64,
+    is_asked: impl Fn(AcceptorId) -> bool,
+    out: &mut Vec<Effect>,
+) {
+    for &acceptor in membership.epoch().acceptors.keys().filter(|acceptor| is_asked(**acceptor)) {
+        out.push(Effect::Send(Outbound::Acceptor(acceptor, ToAcceptor::HighestVote { nonce })));
     }
 }

@@ -1,31 +1,37 @@
-//! Compares the state hash of a learner with those of the other learners, before format version 8.
+//! Detects learners with different states before format version 8, which introduces audits.
+//!
+//! Each learner takes a *checkpoint*, a hash of its state, at regular positions of the log, and
+//! sends it to the others. (This is unrelated to the checkpoint file on disk.) A mismatch does not
+//! show which learner is wrong, so each learner that sees one stops serving.
 
 use std::collections::BTreeMap;
 
-use crate::paxos::learner::{Effect, Event, Learner, Outbound, StateMachine, ToLearner};
+use crate::paxos::learner::Effect;
+use crate::paxos::learner::context::Context;
+use crate::paxos::message::{Outbound, ToLearner};
+use crate::paxos::state_machine::StateMachine;
 use crate::types::{Index, LearnerId};
 
-/// How many state hashes to keep for comparison.
+/// The maximum number of own checkpoints to keep, and also of early ones from other learners.
 const CHECKPOINTS_KEPT: usize = 16;
 
-/// The state hashes at the newest checkpoints, by the position of the log.
+/// The newest checkpoints, by their [position](StateMachine::position) in the log.
 #[derive(Debug, Default)]
-pub(crate) struct Hashes {
-    /// Each with its index.
+pub(super) struct Checkpoints {
+    /// This learner's checkpoints: the index of the list at that position, and the hash.
     own: BTreeMap<Index, (Index, u128)>,
-    /// The last position that was sent to the other learners.
-    shared: Index,
-    /// From other learners, for positions that this one has not reached yet.
-    foreign: BTreeMap<Index, (LearnerId, u128)>,
+    /// The position of the last checkpoint that was sent to the other learners.
+    last_sent: Index,
+    /// The hashes of other learners, for positions that this learner has not reached yet.
+    early: BTreeMap<Index, (LearnerId, u128)>,
 }
 
-impl Hashes {
-    /// Stores the state hash each time the log's position passes a multiple of `every`. So all
-    /// learners have hashes for the same positions, wherever they started. The position is the
-    /// index, unless there are requests to the keys.
-    pub(crate) fn note(&mut self, every: u64, before: Index, log: &StateMachine) {
-        let every = every.max(1);
-        if log.position().get() / every == before.get() / every {
+impl Checkpoints {
+    /// Takes a checkpoint if the position of `log` has passed a multiple of `interval` since it was
+    /// at `before`. So all learners have checkpoints at the same positions, wherever they started.
+    pub(super) fn note(&mut self, interval: u64, before: Index, log: &StateMachine) {
+        let interval = interval.max(1);
+        if log.position().get() / interval == before.get() / interval {
             return;
         }
         self.own.insert(log.position(), (log.index(), log.hash()));
@@ -34,51 +40,40 @@ impl Hashes {
         }
     }
 
-    /// The learner has taken another one's state.
-    pub(crate) fn forget_own(&mut self) {
+    /// Forgets this learner's checkpoints, because it has replaced its state with a snapshot.
+    pub(super) fn forget_own(&mut self) {
         self.own.clear();
     }
-}
 
-impl Learner {
-    pub(crate) fn share_checkpoints(&mut self, out: &mut Vec<Effect>) {
-        let foreign = std::mem::take(&mut self.hashes.foreign);
-        for (at, (learner, theirs)) in foreign {
-            self.compare(learner, at, theirs, out);
-        }
-        let Some((&position, &(index, hash))) = self.hashes.own.last_key_value() else { return };
-        if position == self.hashes.shared {
+    /// Sends the newest checkpoint to the other learners, unless it was already sent.
+    pub(super) fn send_newest(&mut self, context: &Context, out: &mut Vec<Effect>) {
+        let Some((&position, &(index, hash))) = self.own.last_key_value() else { return };
+        if position == self.last_sent {
             return;
         }
-        self.hashes.shared = position;
-        let (me, requests) = (self.config.me, position.beyond(index));
-        for &learner in &self.learners {
-            let checkpoint = ToLearner::Checkpoint { learner: me, index, requests, hash };
+        self.last_sent = position;
+        let requests = position.beyond(index);
+        for &learner in &context.peers.learners {
+            let checkpoint = ToLearner::Checkpoint { learner: context.me(), index, requests, hash };
             out.push(Effect::Send(Outbound::Learner(learner, checkpoint)));
         }
     }
 
-    pub(crate) fn compare(
-        &mut self,
-        learner: LearnerId,
-        position: Index,
-        hash: u128,
-        out: &mut Vec<Effect>,
-    ) {
-        if position > self.log.as_ref().map_or(Index::ZERO, StateMachine::position) {
-            if self.hashes.foreign.len() < CHECKPOINTS_KEPT {
-                self.hashes.foreign.insert(position, (learner, hash));
-            }
-            return;
+    /// Keeps another learner's hash until this learner reaches `position`, if there is space.
+    pub(super) fn keep_early(&mut self, learner: LearnerId, position: Index, hash: u128) {
+        if self.early.len() < CHECKPOINTS_KEPT {
+            self.early.insert(position, (learner, hash));
         }
-        if let Some(&(index, mine)) = self.hashes.own.get(&position)
-            && mine != hash
-            && !self.diverged
-            && !self.audits()
-        {
-            self.diverged = true;
-            out.push(Effect::Event(Event::Diverged { learner, index }));
-            out.push(Effect::Diverged { learner, index });
-        }
+    }
+
+    pub(super) fn take_early(&mut self) -> BTreeMap<Index, (LearnerId, u128)> {
+        std::mem::take(&mut self.early)
+    }
+
+    /// Returns the index of the list at `position`, if this learner has a checkpoint there that
+    /// differs from `hash`.
+    pub(super) fn find_mismatch(&self, position: Index, hash: u128) -> Option<Index> {
+        let &(index, own_hash) = self.own.get(&position)?;
+        (own_hash != hash).then_some(index)
     }
 }

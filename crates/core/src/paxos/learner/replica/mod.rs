@@ -1,4 +1,185 @@
-//! The replicated state of a learner.
+//! A learner's copy of the replicated state, with the records that must follow each change to it.
+//!
+//! Several components need to know something about past slots: the comparisons with other learners
+//! need hashes, and uploads need to know how much was written to the keys. The state machine is
+//! private to [`Replica`], so no slot can be applied without updating these records.
 
-pub(super) mod checkpoints;
-pub(super) mod delivery;
+mod checkpoints;
+mod hashes;
+mod key_writes;
+
+use bytes::Bytes;
+
+use self::checkpoints::Checkpoints;
+use self::hashes::RecentHashes;
+pub(super) use self::hashes::hash_of;
+use self::key_writes::KeyWrites;
+use super::Effect;
+use super::context::Context;
+use super::notices::Notices;
+use super::reports::ReportTimer;
+use super::tally::Chosen;
+use crate::kv::Store;
+use crate::paxos::event::Event;
+use crate::paxos::message::Notice;
+use crate::paxos::state_machine::{Delivered, StateMachine};
+use crate::types::{Bug, FormatVersion, Index, Instant, LearnerId, Slot, planted};
+
+/// The state machine of a learner, and what the learner remembers of the slots applied to it.
+#[derive(Debug)]
+pub(super) struct Replica {
+    log: StateMachine,
+    recent_hashes: RecentHashes,
+    checkpoints: Checkpoints,
+    key_writes: KeyWrites,
+    /// Whether a checkpoint differed from another learner's, or the state comes from a foreign
+    /// backup. Unlike a dispute in an audit, this lasts until the learner restarts.
+    has_diverged: bool,
+}
+
+impl Replica {
+    pub(super) fn new(log: StateMachine) -> Self {
+        Self {
+            recent_hashes: RecentHashes::default(),
+            checkpoints: Checkpoints::default(),
+            key_writes: KeyWrites::new(&log),
+            has_diverged: false,
+            log,
+        }
+    }
+
+    pub(super) const fn log(&self) -> &StateMachine {
+        &self.log
+    }
+
+    pub(super) const fn key_writes(&self) -> &KeyWrites {
+        &self.key_writes
+    }
+
+    pub(super) const fn has_diverged(&self) -> bool {
+        self.has_diverged
+    }
+
+    /// Whether the format version in force has audits, which replace the checkpoint comparison.
+    pub(super) fn is_audited(&self) -> bool {
+        self.log.format() >= FormatVersion::REPAIRS
+    }
+
+    /// Whether an entry for `slot` can be applied now, without repeating a slot or leaving a gap.
+    pub(super) fn is_next(&self, slot: Slot) -> bool {
+        slot == self.log.slot().next() || planted(Bug::TakeAnyEntry)
+    }
+
+    /// Returns the audit hash after `slot`, or `None` if the slot is too old or not delivered yet.
+    pub(super) fn hash_after(&self, slot: Slot) -> Option<u128> {
+        let current = || (slot == self.log.slot()).then(|| hash_of(&self.log));
+        self.recent_hashes.get(slot).or_else(current)
+    }
+
+    /// Applies `chosen` as the next slot, and adds the outcomes of its commands to `notices`. The
+    /// caller must handle a new epoch in the result, and then pass the result to [`hand_to_host`].
+    ///
+    /// Returns `None` if the slot needs a newer binary. The replica is unusable then.
+    #[inline]
+    pub(super) fn apply(
+        &mut self,
+        now: Instant,
+        context: &Context,
+        Chosen { ballot, batch }: Chosen,
+        report_timer: &mut ReportTimer,
+        notices: &mut Notices,
+        out: &mut Vec<Effect>,
+    ) -> Option<Delivered> {
+        let log = &mut self.log;
+        let slot = log.slot().next();
+        let position_before = log.position();
+        let format_before = log.format();
+        out.push(Effect::Event(Event::Learned { ballot, slot }));
+        let mut delivered = match log.deliver(slot, ballot, batch) {
+            Ok(delivered) => delivered,
+            Err(error) => {
+                out.push(Effect::Unreadable(error));
+                return None;
+            }
+        };
+        assert!(log.position() >= position_before, "the position of the log only rises");
+        assert!(log.format() >= format_before, "the format version only rises");
+        if log.format() > format_before {
+            // Requests may be waiting at the leader until a learner reports the new version.
+            report_timer.hasten(now);
+        }
+        self.checkpoints.note(context.settings().checkpoint_indices, position_before, log);
+        self.recent_hashes.note(log);
+        self.key_writes.count(&delivered);
+        for delivery in &mut delivered.deliveries {
+            // A large result is left out, or every learner would send a copy of it. The gateway
+            // fetches it from one learner instead.
+            let result = delivery.answer.take().and_then(|result| {
+                if result.is_large() { result.shortened() } else { Some(*result) }
+            });
+            let keys = result.map_or_else(Bytes::new, |result| result.to_bytes());
+            let notice = Notice { id: delivery.id, outcome: delivery.outcome, slot, ballot, keys };
+            notices.push(delivery.origin, notice);
+        }
+        Some(delivered)
+    }
+
+    /// Frees some of the memory of compacted history. The state stays the same.
+    pub(super) fn free(&mut self, steps: u64) {
+        self.log.free(steps);
+    }
+
+    /// Takes the keys out. The replica is unusable until [`Replica::replace_log`].
+    pub(super) fn take_store(&mut self) -> Store {
+        self.key_writes.forget_last_request();
+        self.log.take_store()
+    }
+
+    /// Continues with the state from another learner's snapshot.
+    pub(super) fn replace_log(&mut self, log: StateMachine) {
+        self.recent_hashes.note(&log);
+        self.checkpoints.forget_own();
+        self.log = log;
+    }
+
+    /// Marks the state as wrong. Returns `true` the first time, so that it is reported only once.
+    pub(super) const fn mark_diverged(&mut self) -> bool {
+        !std::mem::replace(&mut self.has_diverged, true)
+    }
+
+    /// Compares the checkpoints that other learners have sent early, and sends them the newest
+    /// checkpoint of this learner. Call this after slots were applied.
+    pub(super) fn share_checkpoints(&mut self, context: &Context, out: &mut Vec<Effect>) {
+        for (position, (learner, hash)) in self.checkpoints.take_early() {
+            self.on_checkpoint(learner, position, hash, out);
+        }
+        self.checkpoints.send_newest(context, out);
+    }
+
+    /// Compares another learner's `hash` at a `position` of the log with this learner's own.
+    pub(super) fn on_checkpoint(
+        &mut self,
+        learner: LearnerId,
+        position: Index,
+        hash: u128,
+        out: &mut Vec<Effect>,
+    ) {
+        if position > self.log.position() {
+            self.checkpoints.keep_early(learner, position, hash);
+        } else if let Some(index) = self.checkpoints.find_mismatch(position, hash)
+            && !self.is_audited()
+            && self.mark_diverged()
+        {
+            out.push(Effect::Event(Event::Diverged { learner, index }));
+            out.push(Effect::Diverged { learner, index });
+        }
+    }
+}
+
+/// Hands an applied slot to the host, which stores it.
+#[inline]
+pub(super) fn hand_to_host(delivered: Delivered, out: &mut Vec<Effect>) {
+    let Delivered { slot, ballot, last_index, .. } = delivered;
+    out.push(Effect::Event(Event::Delivered { slot, ballot, index: last_index }));
+    out.push(Effect::Deliver(delivered));
+}

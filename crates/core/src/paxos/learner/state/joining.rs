@@ -1,74 +1,248 @@
-//! What a learner knows before it is in an epoch.
+//! A learner that does not know its epoch yet.
+//!
+//! Without the epoch, a learner cannot tell whose votes count or what a quorum is. So it asks every
+//! node that it has heard of, and adopts an epoch once a quorum of that epoch's own acceptors has
+//! confirmed it. A learner that was restored from a backup must also make sure that the cluster
+//! began with that same backup.
 
 use std::collections::BTreeSet;
 
-use crate::paxos::epochs::Discovery;
-use crate::paxos::message::Identity;
-use crate::types::{AcceptorId, Bug, Epoch, Membership, planted};
+use super::{Common, Member};
+use crate::kv::Store;
+use crate::paxos::epochs::{self, Discovery};
+use crate::paxos::event::Event;
+use crate::paxos::learner::Effect;
+use crate::paxos::learner::catch_up::{EntriesReply, PageProgress};
+use crate::paxos::learner::context::Context;
+use crate::paxos::learner::notices::Notices;
+use crate::paxos::learner::replica::{self, Replica};
+use crate::paxos::learner::tally::Chosen;
+use crate::paxos::message::{Accepted, Identity, Outbound, ToLearner, ToProposer};
+use crate::paxos::state_machine::StateMachine;
+use crate::types::{
+    AcceptorId, Bug, Epoch, EpochId, Instant, LearnerId, NodeId, ProposerId, Role, Slot, planted,
+};
 
+/// The state of a learner that is looking for its epoch.
 #[derive(Debug, Default)]
 pub(crate) struct Joining {
     discovery: Discovery,
-    /// Whether a message of an epoch has come.
+    /// Whether any message has arrived from a node that is in an epoch.
     has_heard_of_epoch: bool,
-    /// The epoch of a restored backup, without the members.
-    restored: Option<Epoch>,
-    /// Whether it may only become a part of a cluster that exists, or begins with a backup.
+    /// Whether the learner must not help to form an empty cluster. It may still join an existing
+    /// cluster, or one that begins with a backup.
     only_joins: bool,
+    /// `None` if the learner has no data. It cannot create an empty state machine yet, because the
+    /// memory limits of a state machine come from the epoch.
+    backup: Option<Box<Backup>>,
+}
+
+/// A restored backup, with which a new cluster is about to begin.
+#[derive(Debug)]
+struct Backup {
+    /// The first epoch of that cluster, without its members.
+    epoch: Epoch,
+    replica: Replica,
 }
 
 impl Joining {
-    /// For a learner that has the epoch `kept` on its disk.
-    pub(crate) fn after(kept: &Epoch) -> Self {
-        Self { restored: (!kept.has_members()).then(|| kept.clone()), ..Self::default() }
+    /// Returns the state of a learner that was restored from a backup. `epoch` has no members.
+    pub(super) fn restored(epoch: Epoch, replica: Replica) -> Self {
+        Self { backup: Some(Box::new(Backup { epoch, replica })), ..Self::default() }
     }
 
-    pub(crate) const fn restored(&self) -> Option<&Epoch> {
-        self.restored.as_ref()
-    }
-
-    pub(crate) const fn only_joins(&self) -> bool {
-        self.only_joins
+    pub(super) fn replica(&self) -> Option<&Replica> {
+        self.backup.as_ref().map(|backup| &backup.replica)
     }
 
     pub(crate) const fn only_join(&mut self) {
         self.only_joins = true;
     }
 
-    /// The acceptors that other nodes have named.
-    pub(crate) fn hinted(&self) -> &BTreeSet<AcceptorId> {
-        self.discovery.hinted()
+    /// Takes the keys out of the restored state, if there is one.
+    pub(crate) fn take_store(&mut self) -> Option<Store> {
+        self.backup.as_mut().map(|backup| backup.replica.take_store())
     }
 
-    pub(crate) fn hint(&mut self, epoch: &Epoch) {
-        self.discovery.hint(epoch);
-    }
-
-    /// Returns whether this is the first message of an epoch.
-    pub(crate) const fn on_message_of_epoch(&mut self) -> bool {
-        !std::mem::replace(&mut self.has_heard_of_epoch, true)
-    }
-
-    /// Returns the epoch of `cluster`, once enough acceptors have named it.
-    pub(crate) fn hear(&mut self, identity: Identity, cluster: &str) -> Option<Membership> {
-        self.discovery.hear(identity);
-        self.discovery.found(cluster)
-    }
-
-    pub(crate) fn on_joined(&mut self) {
-        self.restored = None;
-    }
-
-    /// Whether the cluster of the epoch `found` may have begun with another backup.
-    ///
-    /// Only the first epoch names its backup. A learner that has lost its segments to damage is
-    /// back at the checkpoint of its restore, and may have the only copy. So it joins a later
-    /// epoch, and the comparison of the hashes decides.
-    pub(crate) fn is_restored_unlike(&self, found: &Epoch, has_caught_up: bool) -> bool {
-        let Some(restored) = &self.restored else { return false };
-        if found.number() > 1 && !has_caught_up && !planted(Bug::DisownRestored) {
-            return found.limits != restored.limits || found.seal() <= restored.seal();
+    /// Handles a message. Returns the next state of the learner, if the message settles its epoch.
+    pub(crate) fn receive(
+        &mut self,
+        common: &mut Common,
+        from: NodeId,
+        sender_epoch: Option<EpochId>,
+        message: ToLearner,
+        out: &mut Vec<Effect>,
+    ) -> Option<Box<Member>> {
+        if let ToLearner::Identity(identity) = message {
+            return self.on_identity(common, identity, out);
         }
-        *restored != found.without_members()
+        if let ToLearner::Epoch(epoch) = &message {
+            // A single node proves nothing, but the acceptors that it names are worth asking.
+            if let Some(epoch) = epoch {
+                self.discovery.hint(epoch);
+            }
+        } else if matches!(message, ToLearner::AskEpoch) {
+            out.extend(self.reply_to_ask_epoch(&common.context, from).map(Effect::Send));
+        } else if sender_epoch.is_some() && !self.has_heard_of_epoch {
+            // The message itself is useless without the epoch. But it shows that the cluster has
+            // formed, and its first writes are waiting for this learner, so do not await the timer.
+            self.has_heard_of_epoch = true;
+            self.ask_for_epoch(&common.context, out);
+        }
+        None
+    }
+
+    /// Asks an acceptor for the epoch as soon as it is reachable.
+    pub(crate) fn on_link_up(&self, context: &Context, node: NodeId, out: &mut Vec<Effect>) {
+        if self.acceptors_to_ask(context).contains(&AcceptorId(node)) {
+            out.extend(epochs::ask(Role::Acceptor, node).map(Effect::Send));
+        }
+    }
+
+    pub(crate) fn flush(&self, common: &mut Common, now: Instant) {
+        common.report_caught_up();
+        let log = self.replica().map(Replica::log);
+        if let Some(log) = log {
+            common.follow_keys(now, log.store());
+        }
+        common.context.disk.assert_invariants(log.map_or(Slot::ZERO, StateMachine::slot));
+    }
+
+    pub(crate) fn tick(&mut self, common: &mut Common, now: Instant, out: &mut Vec<Effect>) {
+        let Common { context, report_timer, catch_up, repair, ticks, history, .. } = common;
+        if report_timer.begin_if_due(now, context.settings().report) {
+            self.ask_for_epoch(context, out);
+            if let Some(replica) = self.replica() {
+                // There is no leader to propose to, but the restored revisions begin to age.
+                history.tick(now, context, replica.log().store(), None, ticks, out);
+            }
+            repair.tick(now, context, catch_up.is_stranded(), out);
+        }
+        if let Some(backup) = &mut self.backup {
+            history.free_if_due(now, &mut backup.replica);
+        }
+    }
+
+    /// Delivers slots from the learner's own damaged files. A learner that has lost its segments is
+    /// back at the checkpoint of its restore, so these slots can arrive before the epoch is known.
+    ///
+    /// This is [`Member::on_entries`] without the votes, snapshots and read rounds of a member.
+    pub(crate) fn on_salvaged(
+        &mut self,
+        common: &mut Common,
+        now: Instant,
+        reply: EntriesReply,
+        out: &mut Vec<Effect>,
+    ) {
+        common.catch_up.on_entries(reply.sender_slot);
+        // There is no state to apply the slots to. The learner fetches them after it has joined.
+        let Some(Backup { replica, .. }) = self.backup.as_deref_mut() else { return };
+        let mut progress = PageProgress::before(&reply, replica.log());
+        let mut notices = Notices::default();
+        for Accepted { slot, ballot, batch } in reply.entries {
+            if !replica.is_next(slot) {
+                continue;
+            }
+            let chosen = Chosen { ballot, batch };
+            let Common { context, report_timer, .. } = common;
+            let applied = replica.apply(now, context, chosen, report_timer, &mut notices, out);
+            // This binary cannot read the slot, and the host stops.
+            let Some(mut delivered) = applied else { return };
+            if let Some(epoch) = delivered.begins.take() {
+                self.discovery.hint(&epoch);
+            }
+            replica::hand_to_host(delivered, out);
+        }
+        if !progress.advance_to(replica.log()) {
+            common.catch_up.on_useless_page(now, &progress);
+            return;
+        }
+        if progress.is_recent(common.context.settings()) {
+            notices.send_unless_faulty(common.context.me(), replica.has_diverged(), out);
+        }
+        replica.share_checkpoints(&common.context, out);
+        common.fetcher(replica.log().slot()).continue_after_entries(now, &progress, out);
+    }
+
+    /// Handles an acceptor's statement of its epoch. Returns the next state if the learner joins.
+    fn on_identity(
+        &mut self,
+        common: &mut Common,
+        identity: Identity,
+        out: &mut Vec<Effect>,
+    ) -> Option<Box<Member>> {
+        self.discovery.hear(identity);
+        let membership = self.discovery.found(&common.context.config.cluster)?;
+        if let Some(backup) = &mut self.backup
+            && backup.is_foreign_to(membership.epoch(), common.reads.has_caught_up())
+        {
+            // The backup was restored into a cluster that already exists, or that began with other
+            // data. The cluster's slots do not continue this state, so the learner stays out.
+            if backup.replica.mark_diverged() {
+                out.push(Effect::Event(Event::RestoredUnlike { learner: common.context.me() }));
+                out.push(Effect::Foreign);
+            }
+            return None;
+        }
+        let replica = match self.backup.take() {
+            Some(backup) => backup.replica,
+            None => Replica::new(StateMachine::new(membership.epoch().limits)),
+        };
+        Some(Member::join(common, membership, replica, out))
+    }
+
+    /// Returns the reply to a node that asks for the epoch, or `None` to stay silent. Proposers
+    /// form a new cluster only after all learners have replied.
+    fn reply_to_ask_epoch(&self, context: &Context, from: NodeId) -> Option<Outbound> {
+        if context.peers.acceptors.contains(&AcceptorId(from)) {
+            // An acceptor can only be told of an epoch that has begun.
+            return None;
+        }
+        let epoch = self.backup.as_ref().map(|backup| backup.epoch.clone());
+        if epoch.is_none() && context.disk.condition.has_aside {
+            // Files in quarantine show that this learner had data. Its silence keeps the proposers
+            // from forming an empty cluster.
+            return None;
+        }
+        Some(if context.peers.learners.contains(&LearnerId(from)) {
+            Outbound::Learner(LearnerId(from), ToLearner::Epoch(epoch))
+        } else if epoch.is_none() && self.only_joins {
+            // An older proposer is never sent this message, so it keeps waiting too.
+            Outbound::Proposer(ProposerId(from), ToProposer::Joins)
+        } else {
+            Outbound::Proposer(ProposerId(from), ToProposer::Epoch(epoch))
+        })
+    }
+
+    /// Asks all known acceptors and learners for their epoch.
+    fn ask_for_epoch(&self, context: &Context, out: &mut Vec<Effect>) {
+        for acceptor in self.acceptors_to_ask(context) {
+            out.extend(epochs::ask(Role::Acceptor, acceptor.node()).map(Effect::Send));
+        }
+        // The learners may know acceptors that neither the configuration nor gossip names.
+        for learner in &context.peers.learners {
+            out.extend(epochs::ask(Role::Learner, learner.node()).map(Effect::Send));
+        }
+    }
+
+    /// Returns the acceptors that may know the epoch.
+    fn acceptors_to_ask(&self, context: &Context) -> BTreeSet<AcceptorId> {
+        let known = context.config.acceptors.iter().chain(&context.peers.acceptors);
+        known.chain(self.discovery.hinted()).copied().collect()
+    }
+}
+
+impl Backup {
+    /// Whether the cluster of the epoch `found` may have begun with something other than this
+    /// backup.
+    ///
+    /// Only the first epoch of a cluster names its backup. A learner that has lost its segments to
+    /// damage is back at the checkpoint of its restore, and may have the only copy of it. So such a
+    /// learner joins any later epoch that is plausible, and the comparison of state hashes decides.
+    fn is_foreign_to(&self, found: &Epoch, has_caught_up: bool) -> bool {
+        if found.number() > 1 && !has_caught_up && !planted(Bug::DisownRestored) {
+            return found.limits != self.epoch.limits || found.seal() <= self.epoch.seal();
+        }
+        self.epoch != found.without_members()
     }
 }

@@ -1,4 +1,157 @@
-//! The states of a learner.
+//! The two states of a learner, and the components that exist in both.
+//!
+//! ```text
+//!  empty directory, or       a quorum of acceptors
+//!  a restored backup         confirms an epoch
+//! ────────────────► Joining ───────────────────────► Member ──┐ a later epoch
+//!                                                     ▲  ▲────┘
+//!  an epoch on disk ──────────────────────────────────┘
+//! ```
+//!
+//! A member never returns to joining. A host that must start over creates a new learner. Slots that
+//! take long to apply need no state of their own, because the host moves the entire learner to
+//! another thread.
 
-mod epoch;
-pub(super) mod joining;
+mod joining;
+mod member;
+
+use self::joining::Joining;
+pub(super) use self::member::Member;
+use super::catch_up::{CatchUp, Download, Fetcher};
+use super::context::Context;
+use super::history::History;
+use super::reads::Reads;
+use super::repair::RepairState;
+use super::replica::Replica;
+use super::reports::ReportTimer;
+use super::ticks::Ticks;
+use super::{LearnerConfig, LearnerSettings};
+use crate::kv::Store;
+use crate::paxos::state_machine::StateMachine;
+use crate::types::{Epoch, Index, Instant, Membership, Slot};
+
+/// Whether the learner knows its epoch, with the data that exists only in that state.
+#[derive(Debug)]
+pub(super) enum State {
+    Joining(Joining),
+    Member(Box<Member>),
+}
+
+impl State {
+    /// Returns the state in which a learner starts, given what it has `kept` on disk.
+    pub(super) fn new(kept: Option<(Epoch, StateMachine)>) -> Self {
+        let Some((epoch, log)) = kept else { return Self::Joining(Joining::default()) };
+        let replica = Replica::new(log);
+        if !epoch.has_members() {
+            // A restore writes an epoch without members, because the new cluster is not formed yet.
+            return Self::Joining(Joining::restored(epoch, replica));
+        }
+        let membership = Membership::new(epoch).expect("an epoch with acceptors has a majority");
+        Self::Member(Member::new(membership, replica))
+    }
+
+    pub(super) fn member(&self) -> Option<&Member> {
+        match self {
+            Self::Member(member) => Some(member),
+            Self::Joining(_) => None,
+        }
+    }
+
+    pub(super) fn member_mut(&mut self) -> Option<&mut Member> {
+        match self {
+            Self::Member(member) => Some(member),
+            Self::Joining(_) => None,
+        }
+    }
+
+    /// Returns the state machine, or `None` while the learner is joining without a backup.
+    pub(super) fn log(&self) -> Option<&StateMachine> {
+        match self {
+            Self::Member(member) => Some(member.log()),
+            Self::Joining(joining) => joining.replica().map(Replica::log),
+        }
+    }
+
+    pub(super) fn delivered_slot(&self) -> Slot {
+        self.log().map_or(Slot::ZERO, StateMachine::slot)
+    }
+
+    pub(super) fn delivered_index(&self) -> Index {
+        self.log().map_or(Index::ZERO, StateMachine::index)
+    }
+
+    /// Whether the state machine may be wrong, so that the learner must not serve from it.
+    pub(super) fn is_faulty(&self) -> bool {
+        match self {
+            Self::Member(member) => member.is_faulty(),
+            Self::Joining(joining) => joining.replica().is_some_and(Replica::has_diverged),
+        }
+    }
+}
+
+/// The components that exist in both states, and keep their data when the learner joins an epoch.
+/// Even a joining learner queues reads, hears of damage, and may have a restored state to look
+/// after.
+#[derive(Debug)]
+pub(super) struct Common {
+    pub(super) context: Context,
+    pub(super) report_timer: ReportTimer,
+    pub(super) reads: Reads,
+    pub(super) catch_up: CatchUp,
+    pub(super) download: Download,
+    pub(super) repair: RepairState,
+    pub(super) ticks: Ticks,
+    pub(super) history: History,
+}
+
+impl Common {
+    pub(super) fn new(config: LearnerConfig, now: Instant) -> Self {
+        Self {
+            report_timer: ReportTimer::new(now),
+            reads: Reads::new(config.first_nonce),
+            catch_up: CatchUp::new(now),
+            download: Download::default(),
+            repair: RepairState::default(),
+            ticks: Ticks::new(config.clock, now),
+            history: History::default(),
+            context: Context::new(config),
+        }
+    }
+
+    /// Applies new settings, and shortens the running waits that would exceed them.
+    pub(super) fn on_settings(&mut self, now: Instant, settings: LearnerSettings) {
+        self.report_timer.hasten(now + settings.report);
+        self.reads.shorten_waits(now + settings.resend);
+        self.catch_up.shorten_waits(now, &settings);
+        self.context.config.settings = settings;
+    }
+
+    /// Returns the deadline of the work that is done in both states.
+    pub(super) fn deadline(&self) -> Instant {
+        let report_at = self.report_timer.deadline();
+        self.history.deadline().map_or(report_at, |free_at| report_at.min(free_at))
+    }
+
+    /// Whether a new learner has caught up, and the slots that this took are durable.
+    pub(super) fn has_stored_catch_up(&self) -> bool {
+        self.reads.has_caught_up_by(self.context.disk.durable)
+    }
+
+    /// Borrows the components that request missing slots. `delivered` is the last delivered slot.
+    fn fetcher(&mut self, delivered: Slot) -> Fetcher<'_> {
+        Fetcher::new(&mut self.catch_up, &mut self.download, &self.context, delivered)
+    }
+
+    /// Lets the host know, once, that the log on disk has caught up.
+    fn report_caught_up(&mut self) {
+        if self.has_stored_catch_up() {
+            self.repair.on_caught_up();
+        }
+    }
+
+    /// Reschedules the timers that depend on the keys, which may have changed.
+    fn follow_keys(&mut self, now: Instant, keys: &Store) {
+        self.ticks.follow(now, keys);
+        self.history.follow(now, keys);
+    }
+}

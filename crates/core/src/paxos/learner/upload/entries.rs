@@ -4,15 +4,14 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use crate::paxos::journal::JournalError;
-use crate::paxos::learner::{Effect, Learner};
 use crate::paxos::log_file::{LogReader, Mark, Marks, StoredEntry};
-use crate::paxos::message::{Accepted, Outbound, SnapshotPart, ToLearner};
-use crate::types::{Bug, Index, Instant, LearnerId, Slot, planted};
+use crate::paxos::message::Accepted;
+use crate::types::{Bug, Slot, planted};
 
 /// Bytes that an entry needs in a message besides its batch.
 const ENTRY_BYTES: usize = 64;
 
-/// Where the entries for [`Effect::SendEntries`] are.
+/// Where the entries for `Effect::SendEntries` are.
 #[derive(Debug)]
 pub enum EntriesSource {
     /// In memory. This is the page to send.
@@ -31,26 +30,19 @@ pub struct DiskEntries {
     bytes_max: usize,
 }
 
-impl Learner {
-    /// The message that brings `entries` to another learner. It says how far this one could go on.
-    #[must_use]
-    pub fn entries_message(&self, entries: Vec<Accepted>) -> ToLearner {
-        ToLearner::Entries { learner: self.config.me, entries, delivered_slot: self.durable }
-    }
-
-    /// Finds a page of about `bytes_max` bytes that begins at `from_slot`. `tail` has the entries
-    /// that the host keeps in memory, oldest first. Returns `None` if the slot is nowhere.
-    #[must_use]
-    pub fn find_entries(
-        &self,
+impl EntriesSource {
+    /// Locates a page of about `bytes_max` bytes that begins at `from_slot`, first in the in-memory
+    /// `tail` of the log, and then on disk. `durable` is the last slot on disk.
+    pub(crate) fn find(
         from_slot: Slot,
+        durable: Slot,
         tail: &VecDeque<Arc<StoredEntry>>,
         marks: &Marks,
         bytes_max: usize,
-    ) -> Option<EntriesSource> {
+    ) -> Option<Self> {
         let Ok(first) = tail.binary_search_by_key(&from_slot, |entry| entry.slot) else {
-            let (mark, durable) = (marks.before(from_slot)?, self.durable);
-            return Some(EntriesSource::Disk(DiskEntries { mark, from_slot, durable, bytes_max }));
+            let mark = marks.before(from_slot)?;
+            return Some(Self::Disk(DiskEntries { mark, from_slot, durable, bytes_max }));
         };
         let mut page = PageBuilder::new(bytes_max);
         for entry in tail.range(first..) {
@@ -58,47 +50,7 @@ impl Learner {
                 break;
             }
         }
-        Some(EntriesSource::Memory(page.entries))
-    }
-
-    /// Another learner asks for the slots from `from_slot` on. If a snapshot is on its way there,
-    /// `part` is the next part of it.
-    pub(crate) fn on_fetch_entries(
-        &mut self,
-        now: Instant,
-        to: LearnerId,
-        from_slot: Slot,
-        part: Option<SnapshotPart>,
-    ) -> Effect {
-        if self.withholds_backup() {
-            return Effect::Send(Outbound::Learner(to, self.entries_message(Vec::new())));
-        }
-        let (deleted, deleted_index) = self.deleted;
-        if self.audit.may_copy_to(to)
-            && let Some(part) = self.offer(now, (to, from_slot), part)
-        {
-            // The stream reads its values from the whole log.
-            self.hold_part(now, to, SnapshotPart { slot: deleted, ..part });
-            return Effect::SendSnapshot { to, part };
-        }
-        // Volumes lack the writes of keys. Their entries would build another store.
-        let sends_volumes = deleted_index == Index::ZERO && planted(Bug::SendVolumeAsSlots);
-        if from_slot <= deleted && !sends_volumes {
-            if !self.audit.may_copy_to(to) {
-                return Effect::Send(Outbound::Learner(to, self.entries_message(Vec::new())));
-            }
-            let part = part.filter(|part| part.slot == deleted);
-            let part = part.unwrap_or(SnapshotPart { slot: deleted, offset: 0 });
-            self.hold_part(now, to, part);
-            return Effect::SendSnapshot { to, part };
-        }
-        self.hold_slots(now, to, from_slot);
-        if self.durable >= from_slot {
-            Effect::SendEntries { to, from_slot }
-        } else {
-            // Answer at once, so that the other learner can ask somebody else.
-            Effect::Send(Outbound::Learner(to, self.entries_message(Vec::new())))
-        }
+        Some(Self::Memory(page.entries))
     }
 }
 

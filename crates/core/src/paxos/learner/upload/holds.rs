@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::paxos::learner::Learner;
 use crate::paxos::message::SnapshotPart;
 use crate::types::{Bug, Instant, LearnerId, Slot, planted};
 
@@ -23,7 +22,7 @@ const INSTALL_SECONDS_MAX: u64 = 6 * 3600;
 /// For each learner that has taken a snapshot: the furthest place that it has asked for, and when
 /// the hold expires.
 #[derive(Debug, Default)]
-pub(crate) struct Holds(BTreeMap<LearnerId, (Place, Instant)>);
+pub(super) struct Holds(BTreeMap<LearnerId, (Place, Instant)>);
 
 /// The slot after which a learner needs the log, and what it asks for.
 type Place = (Slot, Asked);
@@ -38,44 +37,53 @@ enum Asked {
 
 impl Holds {
     /// Lets the hold of `learner` last longer, unless it has expired.
-    pub(crate) fn prolong(&mut self, now: Instant, learner: LearnerId, by: Duration) {
+    pub(super) fn prolong(&mut self, now: Instant, learner: LearnerId, by: Duration) {
         if let Some((_, until)) = self.0.get_mut(&learner).filter(|(_, until)| now < *until) {
             *until = *until + by;
         }
     }
-}
 
-impl Learner {
     /// The slot after which the host must keep the log for other learners, if they need any.
-    #[must_use]
-    pub fn held_slot(&self, now: Instant) -> Option<Slot> {
-        let holds = self.holds.0.values().filter(|(_, until)| now < *until);
+    pub(super) fn held_slot(&self, now: Instant) -> Option<Slot> {
+        let holds = self.0.values().filter(|(_, until)| now < *until);
         holds.map(|((slot, _), _)| *slot).min().filter(|_| !planted(Bug::DeleteFetched))
     }
 
     /// A part of a snapshot is sent to `learner`.
-    pub(crate) fn hold_part(&mut self, now: Instant, learner: LearnerId, part: SnapshotPart) {
-        self.renew(now, learner, (part.slot, Asked::Part(part.offset)));
+    pub(super) fn hold_part(
+        &mut self,
+        now: Instant,
+        resend: Duration,
+        learner: LearnerId,
+        part: SnapshotPart,
+    ) {
+        self.renew(now, resend, learner, (part.slot, Asked::Part(part.offset)));
     }
 
     /// `learner` asks for the slots from `from_slot` on, which are not deleted.
-    pub(crate) fn hold_slots(&mut self, now: Instant, learner: LearnerId, from_slot: Slot) {
-        if self.holds.0.get(&learner).is_some_and(|(_, until)| now < *until) {
-            self.renew(now, learner, (from_slot.previous(), Asked::Slots));
+    pub(super) fn hold_slots(
+        &mut self,
+        now: Instant,
+        resend: Duration,
+        learner: LearnerId,
+        from_slot: Slot,
+    ) {
+        if self.0.get(&learner).is_some_and(|(_, until)| now < *until) {
+            self.renew(now, resend, learner, (from_slot.previous(), Asked::Slots));
         }
     }
 
-    fn renew(&mut self, now: Instant, learner: LearnerId, place: Place) {
+    fn renew(&mut self, now: Instant, resend: Duration, learner: LearnerId, place: Place) {
         // A learner that needs a snapshot again has lost its directory.
         let is_progress = |(reached, _): &(Place, _)| {
             place > *reached || place.1 != Asked::Slots && reached.1 == Asked::Slots
         };
-        if self.holds.0.get(&learner).is_none_or(is_progress) {
+        if self.0.get(&learner).is_none_or(is_progress) {
             let received = if let Asked::Part(offset) = place.1 { offset } else { 0 };
             let install =
                 Duration::from_secs((received / INSTALL_BYTES_PER_SECOND).min(INSTALL_SECONDS_MAX));
-            let until = now + self.config.settings.resend * RESENDS + install;
-            self.holds.0.insert(learner, (place, until));
+            let until = now + resend * RESENDS + install;
+            self.0.insert(learner, (place, until));
         }
     }
 }

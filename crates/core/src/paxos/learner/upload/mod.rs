@@ -1,5 +1,111 @@
-//! What a learner sends to other learners that catch up.
+//! Serves other learners that are catching up.
+//!
+//! A learner that is behind asks for the slots from some point on. Usually it gets a page of
+//! entries (`entries`). If those slots are deleted, it gets the snapshot at which the log begins,
+//! and then the slots after that. If the current state is the cheaper thing to send, it gets that
+//! instead (`offers`). A snapshot takes many requests, so the log after it must not be deleted
+//! meanwhile (`holds`).
 
-pub(super) mod entries;
-pub(super) mod holds;
-pub(super) mod offers;
+mod entries;
+mod holds;
+mod offers;
+
+pub use self::entries::{DiskEntries, EntriesSource};
+use self::holds::Holds;
+use self::offers::Offers;
+use super::audit::Audit;
+use super::context::Context;
+use super::replica::Replica;
+use super::{Effect, LearnerSettings};
+use crate::paxos::message::{Accepted, Outbound, SnapshotPart, ToLearner};
+use crate::types::{Bug, Epoch, Index, Instant, LearnerId, Slot, planted};
+
+/// Another learner's request for the slots that it is missing.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct FetchRequest {
+    pub(super) learner: LearnerId,
+    pub(super) from_slot: Slot,
+    /// The next part, if the learner is downloading a snapshot from this one.
+    pub(super) part: Option<SnapshotPart>,
+}
+
+/// The transfers of snapshots to other learners.
+#[derive(Debug, Default)]
+pub(super) struct Uploads {
+    offers: Offers,
+    holds: Holds,
+}
+
+impl Uploads {
+    /// Decides how to reply to `request`.
+    pub(super) fn on_fetch(
+        &mut self,
+        now: Instant,
+        context: &Context,
+        epoch: &Epoch,
+        replica: &Replica,
+        audit: &Audit,
+        request: FetchRequest,
+    ) -> Effect {
+        let FetchRequest { learner: to, from_slot, part } = request;
+        let disk = &context.disk;
+        let resend = context.settings().resend;
+        // Even an empty page is sent at once, so that the other learner can ask elsewhere.
+        let empty_page =
+            || Effect::Send(Outbound::Learner(to, entries_message(context, Vec::new())));
+        if disk.condition.awaits_epoch && !planted(Bug::ShareBackupEarly) {
+            // This learner has a restored backup, but has not stored the first epoch. With a copy,
+            // the others could change the members. After a crash, this learner could then no longer
+            // tell that their cluster began with its backup.
+            return empty_page();
+        }
+        let may_copy_state = audit.may_copy_to(to);
+        if may_copy_state
+            && let Some(part) = self.offers.offer(now, context, epoch, replica, request)
+        {
+            // The stream of the current state reads its values from the entire log, so hold it all.
+            self.holds.hold_part(now, resend, to, SnapshotPart { slot: disk.deleted_slot, ..part });
+            return Effect::SendSnapshot { to, part };
+        }
+        // Value files may still have the values of deleted slots, but not their writes to the keys.
+        // Sent as slots, their entries would build a different store.
+        let sends_value_files =
+            disk.deleted_index == Index::ZERO && planted(Bug::SendVolumeAsSlots);
+        if from_slot <= disk.deleted_slot && !sends_value_files {
+            if !may_copy_state {
+                return empty_page();
+            }
+            // If the requested part belongs to another snapshot, the transfer starts over.
+            let part = part.filter(|part| part.slot == disk.deleted_slot);
+            let part = part.unwrap_or(SnapshotPart { slot: disk.deleted_slot, offset: 0 });
+            self.holds.hold_part(now, resend, to, part);
+            return Effect::SendSnapshot { to, part };
+        }
+        self.holds.hold_slots(now, resend, to, from_slot);
+        if from_slot <= disk.durable { Effect::SendEntries { to, from_slot } } else { empty_page() }
+    }
+
+    /// Returns the slot after which the log must be kept for other learners, if any need it.
+    pub(super) fn held_slot(&self, now: Instant) -> Option<Slot> {
+        self.holds.held_slot(now)
+    }
+
+    pub(super) const fn offers_mut(&mut self) -> &mut Offers {
+        &mut self.offers
+    }
+
+    /// Drops the offers that have stalled. Call this once per report interval.
+    pub(super) fn expire_offers(&mut self, now: Instant, settings: &LearnerSettings) {
+        // Before the first part, the host measures the state, which takes a while if it is large.
+        // The receiver cannot make progress meanwhile, so its hold must not run out.
+        for learner in self.offers.being_measured() {
+            self.holds.prolong(now, learner, settings.report);
+        }
+        self.offers.expire(now, settings.resend);
+    }
+}
+
+/// Returns the message that carries `entries`, and names the last slot that this learner can send.
+pub(super) fn entries_message(context: &Context, entries: Vec<Accepted>) -> ToLearner {
+    ToLearner::Entries { learner: context.me(), entries, delivered_slot: context.disk.durable }
+}

@@ -1,0 +1,210 @@
+//! Sends the requests for missing slots, as the plan and the current snapshot download dictate.
+
+use super::plan::Supplier;
+use super::{CatchUp, Download, PageProgress, SnapshotReply};
+use crate::paxos::event::Event;
+use crate::paxos::learner::Effect;
+use crate::paxos::learner::context::Context;
+use crate::paxos::log_file::Unpacked;
+use crate::paxos::message::{Outbound, ToAcceptor, ToLearner, ToProposer};
+use crate::types::{Bug, Epoch, Instant, LearnerId, Slot, planted};
+
+/// Borrows everything that is needed to request the slots after `delivered`. A fetcher lives for
+/// one call, and has no state of its own.
+#[derive(Debug)]
+pub(crate) struct Fetcher<'a> {
+    plan: &'a mut CatchUp,
+    download: &'a mut Download,
+    context: &'a Context,
+    /// The last delivered slot.
+    delivered: Slot,
+}
+
+impl<'a> Fetcher<'a> {
+    pub(crate) const fn new(
+        plan: &'a mut CatchUp,
+        download: &'a mut Download,
+        context: &'a Context,
+        delivered: Slot,
+    ) -> Self {
+        Self { plan, download, context, delivered }
+    }
+
+    /// Sends the requests that are due. Call this only while slots are missing. `has_next_value`
+    /// says whether the learner has the value that the leader has proposed for the next slot.
+    pub(crate) fn tick(
+        &mut self,
+        now: Instant,
+        epoch: &Epoch,
+        has_next_value: bool,
+        out: &mut Vec<Effect>,
+    ) {
+        assert!(self.plan.target() > self.delivered, "a learner fetches only what it is missing");
+        if let Some(learner) = self.plan.page_due(now) {
+            self.request_entries(now, learner, out);
+        }
+        // If the leader is still waiting for the votes too, a fetch would only bring the same value
+        // again from each acceptor.
+        let awaits_only_votes = has_next_value
+            && self.plan.is_unchosen(self.delivered.next())
+            && !planted(Bug::FetchOwnValue);
+        if self.plan.begins_fetch(now, self.delivered, awaits_only_votes, self.context.settings()) {
+            self.request_next(now, epoch, out);
+        }
+        if self.plan.begins_fill(now, self.delivered, self.context) {
+            self.request_fill(out);
+        }
+    }
+
+    /// Requests more slots after a page of votes that has helped, and was not the last page.
+    pub(crate) fn continue_after_votes(
+        &mut self,
+        now: Instant,
+        epoch: &Epoch,
+        out: &mut Vec<Effect>,
+    ) {
+        match self.plan.supplier_after_votes(now, self.context) {
+            Some(supplier) => self.request_from(now, supplier, epoch, out),
+            None => self.request_next(now, epoch, out),
+        }
+    }
+
+    /// Requests the next page from the sender of a page of entries that has helped, unless the
+    /// sender has no more, or the plan calls for a pause.
+    pub(crate) fn continue_after_entries(
+        &mut self,
+        now: Instant,
+        progress: &PageProgress,
+        out: &mut Vec<Effect>,
+    ) {
+        if self.plan.on_page(now, progress, self.context) {
+            self.request_entries(now, progress.from, out);
+        }
+    }
+
+    /// Handles a part of a snapshot, and requests the next part. Returns the state to install if
+    /// the snapshot is now complete in memory, and intact.
+    pub(crate) fn on_snapshot(
+        &mut self,
+        now: Instant,
+        reply: SnapshotReply,
+        out: &mut Vec<Effect>,
+    ) -> Option<Unpacked> {
+        let from = reply.from;
+        if reply.part.slot <= self.delivered && !planted(Bug::RestoreOldSnapshot) {
+            // A snapshot may only replace an older state, or delivered slots would be undone.
+            return None;
+        }
+        if self.download.shuns(now, self.context, from) {
+            // The host could not use this sender's last snapshot, or has no space for any.
+            return None;
+        }
+        if !self.download.is_receiving(&reply) && !self.begin_download(now, &reply, out) {
+            return None;
+        }
+        if !self.download.append(self.context, reply.part.offset, reply.bytes, out) {
+            // The part is repeated, early or empty. The timer asks for the right one again.
+            return None;
+        }
+        if self.download.is_complete() {
+            return self.download.take_unpacked();
+        }
+        self.plan.on_progress(now);
+        self.request_entries(now, from, out);
+        None
+    }
+
+    /// Asks `learner` for the next slots, or for the next part of the snapshot that it is sending.
+    pub(crate) fn request_entries(
+        &mut self,
+        now: Instant,
+        learner: LearnerId,
+        out: &mut Vec<Effect>,
+    ) {
+        self.plan.on_entries_request(now, self.context.settings().resend);
+        let from_slot = self.delivered.next();
+        out.push(Effect::Event(Event::Fetches { slot: from_slot, peer: Some(learner.node()) }));
+        let part = self.download.request_part(learner);
+        let fetch = ToLearner::FetchEntries { learner: self.context.me(), from_slot, part };
+        out.push(Effect::Send(Outbound::Learner(learner, fetch)));
+    }
+
+    /// Decides whether to download the snapshot in `reply`, which is not the current download.
+    /// Either no download is running, or a sender has moved on to another snapshot. Returns whether
+    /// the download has begun.
+    fn begin_download(
+        &mut self,
+        now: Instant,
+        reply: &SnapshotReply,
+        out: &mut Vec<Effect>,
+    ) -> bool {
+        let source = self.download.source(self.delivered);
+        self.download.drop_if_resized(self.context, reply, out);
+        let begins = reply.part.offset == 0
+            && match source {
+                // Do not switch away from a sender that is still responding.
+                Some(source) => source == reply.from,
+                None => !self.asks_others_first(now, reply.from),
+            };
+        if begins {
+            self.download.begin(reply);
+        }
+        begins
+    }
+
+    /// Records that `learner` offers a snapshot. Returns whether to ask the other learners for
+    /// entries before accepting it.
+    fn asks_others_first(&mut self, now: Instant, learner: LearnerId) -> bool {
+        let learners = &self.context.peers.learners;
+        let is_any_shunned =
+            learners.iter().any(|other| self.download.shuns(now, self.context, *other));
+        self.plan.on_offer(now, learner, learners, self.delivered, is_any_shunned)
+    }
+
+    /// Continues the current download, or else asks the supplier whose turn it is.
+    fn request_next(&mut self, now: Instant, epoch: &Epoch, out: &mut Vec<Effect>) {
+        if let Some(learner) = self.download.source(self.delivered) {
+            self.request_entries(now, learner, out);
+        } else if let Some(supplier) = self.plan.next_supplier(now, self.delivered, self.context) {
+            self.request_from(now, supplier, epoch, out);
+        }
+    }
+
+    fn request_from(
+        &mut self,
+        now: Instant,
+        supplier: Supplier,
+        epoch: &Epoch,
+        out: &mut Vec<Effect>,
+    ) {
+        match supplier {
+            Supplier::Acceptors => self.request_votes(now, epoch, out),
+            Supplier::NextLearner => {
+                if let Some(learner) = self.plan.next_learner(&self.context.peers.learners) {
+                    self.request_entries(now, learner, out);
+                }
+            }
+        }
+    }
+
+    /// Asks all acceptors of `epoch` for their votes in the missing slots.
+    fn request_votes(&mut self, now: Instant, epoch: &Epoch, out: &mut Vec<Effect>) {
+        self.plan.on_votes_request(now);
+        let from_slot = self.delivered.next();
+        out.push(Effect::Event(Event::Fetches { slot: from_slot, peer: None }));
+        for &acceptor in epoch.acceptors.keys() {
+            out.push(Effect::Send(Outbound::Acceptor(acceptor, ToAcceptor::Fetch { from_slot })));
+        }
+    }
+
+    /// Asks the leader to decide the missing slots. Every proposer gets the request, because the
+    /// learner may not know which one leads.
+    fn request_fill(&self, out: &mut Vec<Effect>) {
+        let from_slot = self.delivered.next();
+        out.push(Effect::Event(Event::AsksFill { slot: from_slot }));
+        for &proposer in &self.context.peers.proposers {
+            let fill = ToProposer::ResolveSlots { from_slot, through: self.plan.target() };
+            out.push(Effect::Send(Outbound::Proposer(proposer, fill)));
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! The replies to a learner's requests for missing slots.
+
+use bytes::Bytes;
+
+use crate::paxos::learner::LearnerSettings;
+use crate::paxos::message::{Accepted, SnapshotPart};
+use crate::paxos::state_machine::StateMachine;
+use crate::types::{AcceptorId, Index, LearnerId, Slot};
+
+/// A page of an acceptor's votes.
+#[derive(Debug)]
+pub(crate) struct VotesReply {
+    pub(crate) acceptor: AcceptorId,
+    pub(crate) votes: Vec<Accepted>,
+    /// The first slot of the next page, or `None` on the last page.
+    pub(crate) next_slot: Option<Slot>,
+    /// The acceptor has trimmed the slots through this one.
+    pub(crate) trimmed_slot: Slot,
+}
+
+/// A page of slots that a learner has delivered.
+#[derive(Debug)]
+pub(crate) struct EntriesReply {
+    pub(crate) from: LearnerId,
+    pub(crate) entries: Vec<Accepted>,
+    /// The last slot that the sender can supply, in this page or a later one.
+    pub(crate) sender_slot: Slot,
+}
+
+/// One part of another learner's snapshot.
+#[derive(Debug)]
+pub(crate) struct SnapshotReply {
+    pub(crate) from: LearnerId,
+    pub(crate) part: SnapshotPart,
+    /// The size of the complete snapshot in bytes.
+    pub(crate) length: u64,
+    pub(crate) bytes: Bytes,
+}
+
+/// How far a page of entries has moved the learner forward.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct PageProgress {
+    pub(super) from: LearnerId,
+    /// The last slot that the sender can supply.
+    pub(super) sender_slot: Slot,
+    /// The total size of the page's batches.
+    pub(super) bytes: usize,
+    pub(super) before: LogEnd,
+    pub(super) after: LogEnd,
+}
+
+/// The last delivered slot, and the highest index of the list at that slot.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct LogEnd {
+    pub(super) slot: Slot,
+    pub(super) index: Index,
+}
+
+impl PageProgress {
+    /// Starts to measure `reply`, before its entries are applied to `log`.
+    pub(crate) fn before(reply: &EntriesReply, log: &StateMachine) -> Self {
+        let bytes = reply.entries.iter().map(|entry| entry.batch.len()).sum();
+        let end = LogEnd::of(log);
+        Self { from: reply.from, sender_slot: reply.sender_slot, bytes, before: end, after: end }
+    }
+
+    /// Records where `log` ends after the page. Returns whether any slot was delivered.
+    pub(crate) fn advance_to(&mut self, log: &StateMachine) -> bool {
+        self.after = LogEnd::of(log);
+        self.after.slot != self.before.slot
+    }
+
+    /// Whether the page is close enough to the sender's last slot that gateways may still be
+    /// waiting for its outcomes. For older slots, the sender has already notified the gateways, or
+    /// they have repeated their commands.
+    pub(crate) fn is_recent(&self, settings: &LearnerSettings) -> bool {
+        self.sender_slot.beyond(self.after.slot) <= settings.window_slots
+    }
+
+    /// Whether the sender has slots that this learner has still not delivered.
+    pub(super) fn sender_has_more(&self) -> bool {
+        self.sender_slot > self.after.slot
+    }
+}
+
+impl LogEnd {
+    fn of(log: &StateMachine) -> Self {
+        Self { slot: log.slot(), index: log.index() }
+    }
+}

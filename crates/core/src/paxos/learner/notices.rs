@@ -1,0 +1,56 @@
+//! Notifies the gateways of the outcomes of their commands.
+//!
+//! A caller's write is confirmed when its gateway gets a notice from any learner. The notices of
+//! all slots that are delivered together are collected first, so that each gateway gets few
+//! messages.
+
+use std::collections::BTreeMap;
+
+use super::Effect;
+use crate::paxos::message::{Notice, Outbound, ToGateway};
+use crate::types::{Bug, LearnerId, NodeId, planted};
+
+/// The maximum number of notices in one message. Each takes about 100 bytes.
+pub(super) const NOTICES_PER_MESSAGE: usize = 4096;
+
+/// The maximum size of the key-value results in one message. A single notice may exceed it.
+const RESULT_BYTES_PER_MESSAGE: usize = 1 << 20;
+
+/// Notices that are waiting to be sent, by gateway.
+#[derive(Debug, Default)]
+pub(super) struct Notices(BTreeMap<NodeId, Vec<Notice>>);
+
+impl Notices {
+    pub(super) fn push(&mut self, gateway: NodeId, notice: Notice) {
+        self.0.entry(gateway).or_default().push(notice);
+    }
+
+    /// Sends the notices, unless they come from a state that may be wrong.
+    pub(super) fn send_unless_faulty(self, me: LearnerId, is_faulty: bool, out: &mut Vec<Effect>) {
+        if !is_faulty || planted(Bug::ConfirmInDispute) {
+            self.send(me, out);
+        }
+    }
+
+    /// Sends each gateway its notices, in messages of limited size.
+    pub(super) fn send(self, me: LearnerId, out: &mut Vec<Effect>) {
+        for (gateway, notices) in self.0 {
+            let mut send = |notices| {
+                let message = ToGateway::Notices { learner: me, notices };
+                out.push(Effect::Send(Outbound::Gateway(gateway, message)));
+            };
+            let mut page = Vec::new();
+            let mut bytes = 0;
+            for notice in notices {
+                bytes += notice.keys.len();
+                let is_full = page.len() == NOTICES_PER_MESSAGE || bytes > RESULT_BYTES_PER_MESSAGE;
+                if is_full && !page.is_empty() {
+                    bytes = notice.keys.len();
+                    send(std::mem::take(&mut page));
+                }
+                page.push(notice);
+            }
+            send(page);
+        }
+    }
+}

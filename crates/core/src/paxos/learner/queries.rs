@@ -1,0 +1,201 @@
+//! The read-only calls of a learner. The host may make them in any state.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::state::{Member, State};
+use super::{Deputy, EntriesSource, Known, Learner, LearnerStatus, Readiness, long_slots, upload};
+use crate::paxos::log_file::{Condition, Marks, StoredEntry, Transfer};
+use crate::paxos::message::{Accepted, SnapshotPart, ToLearner};
+use crate::paxos::state_machine::{Outcome, StateMachine};
+use crate::types::{CommandId, Epoch, EpochId, FormatVersion, Index, Instant, Revision, Slot};
+
+impl Learner {
+    // The epoch and the state.
+
+    /// Returns the id of the learner's epoch, or `None` until the epoch is known.
+    #[must_use]
+    pub fn epoch(&self) -> Option<EpochId> {
+        self.state.member().map(|member| member.membership().id())
+    }
+
+    /// Returns the learner's epoch, or `None` until the epoch is known.
+    #[must_use]
+    pub fn formed(&self) -> Option<&Epoch> {
+        self.state.member().map(|member| member.membership().epoch())
+    }
+
+    /// Returns the state after the last delivered slot. A learner that started with an empty
+    /// directory returns `None` until the epoch is known.
+    #[must_use]
+    pub fn log(&self) -> Option<&StateMachine> {
+        self.state.log()
+    }
+
+    /// Returns a summary of the learner, for status pages and metrics.
+    #[must_use]
+    pub fn status(&self) -> LearnerStatus {
+        let log = self.log();
+        let log_with_keys = log.filter(|log| log.format() >= FormatVersion::KEYS);
+        let disk = &self.common.context.disk;
+        let delivered_slot = self.state.delivered_slot();
+        LearnerStatus {
+            epoch: self.epoch(),
+            delivered_slot,
+            delivered_index: self.state.delivered_index(),
+            oldest_index: disk.deleted_index.next(),
+            highest_seen: self.common.catch_up.target().max(delivered_slot),
+            durable_slot: disk.durable,
+            state_hash: log.map_or(0, StateMachine::list_hash),
+            keys_revision: log.map_or(Revision::FIRST, |log| log.store().revision()),
+            keys_hash: log.map_or(0, StateMachine::keys_hash),
+            keys_usage: log.map(|log| log.store().usage()),
+            is_far_behind: self.is_far_behind(),
+            diverged: self.state.is_faulty(),
+            leader: self.state.member().and_then(Member::leader),
+            reads_waiting: self.common.reads.waiting(),
+            format: log.map_or(FormatVersion::FIRST, StateMachine::format),
+            cluster_id: log_with_keys
+                .zip(self.formed())
+                .map(|(log, epoch)| log.store().cluster_id(epoch)),
+        }
+    }
+
+    /// Returns how many learners have a lower id. Hosts use this to stagger their checkpoints.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn place(&self) -> usize {
+        let context = &self.common.context;
+        context.peers.learners.range(..context.me()).count()
+    }
+
+    // Reads.
+
+    /// Returns the facts that decide which reads this learner may serve now.
+    #[must_use]
+    pub fn readiness(&self) -> Readiness {
+        Readiness {
+            is_faulty: self.state.is_faulty(),
+            has_caught_up: self.has_caught_up(),
+            is_far_behind: self.is_far_behind(),
+        }
+    }
+
+    /// Whether the learner has every write that was confirmed before it started with an empty
+    /// directory. Until then, it must serve only linearizable reads.
+    #[must_use]
+    pub const fn has_caught_up(&self) -> bool {
+        self.common.reads.has_caught_up()
+    }
+
+    /// Whether the learner [has caught up](Self::has_caught_up), and the slots that this took are
+    /// durable. Until then, the host must record on disk that the learner is catching up.
+    #[must_use]
+    pub fn has_stored_catch_up(&self) -> bool {
+        self.common.has_stored_catch_up()
+    }
+
+    /// Whether the learner is unlikely to deliver the newest slot soon: more slots are missing than
+    /// it counts votes for, it is [paused](Self::pause) or [stranded](Self::is_stranded), or it is
+    /// in a transfer that takes seconds.
+    #[must_use]
+    pub fn is_far_behind(&self) -> bool {
+        match &self.state {
+            State::Member(member) => member.is_far_behind(&self.common),
+            State::Joining(_) => self.common.context.disk.is_paused,
+        }
+    }
+
+    /// Whether the learner needs slots that the acceptors have trimmed, and no other learner has
+    /// sent them for a while.
+    #[must_use]
+    pub const fn is_stranded(&self) -> bool {
+        self.common.catch_up.is_stranded()
+    }
+
+    /// Returns what the sessions remember of the command with this request id. Call this when a
+    /// linearizable read is ready, and pass the result to [`Inquiry::of`](super::Inquiry::of).
+    #[must_use]
+    pub fn look_up(&self, request: CommandId) -> Known {
+        let Some(log) = self.log() else { return (Outcome::Unknown, None) };
+        let outcome = log.look_up(request);
+        let orphan = if outcome == Outcome::Pending { log.orphan(request) } else { None };
+        (outcome, orphan)
+    }
+
+    // Slots that take long to apply.
+
+    /// Returns the highest slot in `message`, if the undelivered slots in it would take long to
+    /// apply to the current keys. This is an estimate, and only latency depends on it.
+    #[must_use]
+    pub fn long_slot_in(&self, message: &ToLearner) -> Option<Slot> {
+        long_slots::find_in(message, self.log()?)
+    }
+
+    /// Creates a renewal responder that starts from this learner's state. Returns `None` if it
+    /// could confirm no renewal, for example because there are no leases.
+    #[must_use]
+    pub fn deputy(&self) -> Option<Deputy> {
+        self.state.member()?.renewal_responder(&self.common.context)
+    }
+
+    // Transfers between learners.
+
+    /// Locates a page of about `bytes_max` bytes that begins at `from_slot`, for
+    /// [`Effect::SendEntries`](super::Effect::SendEntries). `tail` holds the entries that the host
+    /// keeps in memory, oldest first. Returns `None` if the slot is neither there nor on disk.
+    #[must_use]
+    pub fn find_entries(
+        &self,
+        from_slot: Slot,
+        tail: &VecDeque<Arc<StoredEntry>>,
+        marks: &Marks,
+        bytes_max: usize,
+    ) -> Option<EntriesSource> {
+        EntriesSource::find(from_slot, self.common.context.disk.durable, tail, marks, bytes_max)
+    }
+
+    /// Returns the message that carries `entries` to another learner. The message also names the
+    /// last durable slot, so that the receiver knows how much more it can fetch from here.
+    #[must_use]
+    pub fn entries_message(&self, entries: Vec<Accepted>) -> ToLearner {
+        upload::entries_message(&self.common.context, entries)
+    }
+
+    /// Returns the message that carries one part of a snapshot to another learner. `length` is the
+    /// size of the complete snapshot in bytes.
+    #[must_use]
+    pub fn snapshot_message(&self, part: SnapshotPart, length: u64, bytes: Bytes) -> ToLearner {
+        ToLearner::Snapshot { learner: self.common.context.me(), part, length, bytes }
+    }
+
+    /// Returns the slot after which the host must keep the log, because other learners are still
+    /// fetching it. Returns `None` if no learner needs the log kept.
+    #[must_use]
+    pub fn held_slot(&self, now: Instant) -> Option<Slot> {
+        self.state.member()?.uploads().held_slot(now)
+    }
+
+    /// Whether to [put off](Self::put_off_arrived) an intact `transfer`, because its sender has
+    /// lost values that the acceptors still have. The acceptors may have the last copy, and would
+    /// trim it once this learner reported the snapshot as durable.
+    #[must_use]
+    pub fn prefers_acceptors_to(&self, transfer: &Transfer) -> bool {
+        !self.common.catch_up.is_next_trimmed(self.state.delivered_slot())
+            && transfer.has_hole_after(self.state.delivered_index())
+    }
+
+    /// Whether this learner certainly does not have the value at `index`. Only then may the host
+    /// send an empty reply to a request for values, because such a reply allows this learner to be
+    /// removed from the cluster. A failed read is no proof that the value is gone.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn lacks_value(&self, index: Index) -> bool {
+        let disk = &self.common.context.disk;
+        let Condition { holes, needs_others, .. } = &disk.condition;
+        let is_kept = (disk.deleted_index.next()..=self.state.delivered_index()).contains(&index);
+        *needs_others && (!is_kept || holes.iter().any(|hole| hole.contains(&index)))
+    }
+}

@@ -1,0 +1,707 @@
+//! A learner that is in an epoch: it counts votes, delivers slots, and serves its peers.
+//!
+//! A learner may deliver only chosen values, in order and without a gap. It accepts three kinds of
+//! proof: the votes of a quorum for one ballot (PMS §2.3), the leader's `Chosen`, and an entry that
+//! another learner has delivered. The first two are valid only within the sender's epoch, because
+//! the acceptors change from one epoch to the next.
+//!
+//! This module routes each message to its component, and contains the handlers that involve
+//! several components at once: changing the epoch, delivering slots, and installing a snapshot.
+
+use super::Common;
+use crate::kv::Store;
+use crate::paxos::epochs::{self, EpochAnnouncer};
+use crate::paxos::event::Event;
+use crate::paxos::learner::audit::Audit;
+use crate::paxos::learner::catch_up::{EntriesReply, PageProgress, SnapshotReply, VotesReply};
+use crate::paxos::learner::context::Context;
+use crate::paxos::learner::notices::Notices;
+use crate::paxos::learner::reads::HighestVote;
+use crate::paxos::learner::replica::{self, Replica};
+use crate::paxos::learner::reports::{self, Reports};
+use crate::paxos::learner::tally::{Chosen, Votes};
+use crate::paxos::learner::upload::{FetchRequest, Uploads};
+use crate::paxos::learner::{Deputy, Duty, Effect};
+use crate::paxos::log_file::Unpacked;
+use crate::paxos::message::{
+    Accepted, Identity, Outbound, Repair, ToAcceptor, ToLearner, ToProposer, Vote,
+};
+use crate::paxos::reminders::HighWaterMarks;
+use crate::paxos::state_machine::StateMachine;
+use crate::types::{
+    AcceptorId, Ballot, Batch, Bug, Epoch, EpochId, Instant, LearnerId, Membership, NodeId,
+    ProposerId, Relation, Role, Slot, planted,
+};
+
+/// The state of a learner that knows its epoch. The epoch need not list this learner: it may be
+/// catching up before it is added.
+#[derive(Debug)]
+pub(crate) struct Member {
+    membership: Membership,
+    replica: Replica,
+    votes: Votes,
+    /// The highest ballot in any vote, chosen value or heartbeat.
+    leader: Option<Ballot>,
+    /// The highest vote of each acceptor in this epoch. An acceptor is reminded of it, so that it
+    /// notices if it has restarted from an old copy of its directory.
+    high_water: HighWaterMarks,
+    announcer: EpochAnnouncer,
+    reports: Reports,
+    audit: Audit,
+    uploads: Uploads,
+}
+
+// Construction and queries.
+impl Member {
+    /// Returns the state of a learner that restarts in the epoch on its disk.
+    pub(super) fn new(membership: Membership, replica: Replica) -> Box<Self> {
+        Box::new(Self {
+            membership,
+            replica,
+            votes: Votes::default(),
+            leader: None,
+            high_water: HighWaterMarks::default(),
+            announcer: EpochAnnouncer::default(),
+            reports: Reports::new(),
+            audit: Audit::default(),
+            uploads: Uploads::default(),
+        })
+    }
+
+    /// Returns the state of a learner that has just found its epoch, and sends its first report.
+    pub(super) fn join(
+        common: &mut Common,
+        membership: Membership,
+        replica: Replica,
+        out: &mut Vec<Effect>,
+    ) -> Box<Self> {
+        let mut member = Self::new(membership, replica);
+        member.begin_epoch(common, out);
+        member.report(&common.context, out);
+        member
+    }
+
+    pub(crate) const fn membership(&self) -> &Membership {
+        &self.membership
+    }
+
+    pub(super) const fn log(&self) -> &StateMachine {
+        self.replica.log()
+    }
+
+    pub(crate) const fn leader(&self) -> Option<Ballot> {
+        self.leader
+    }
+
+    pub(crate) const fn uploads(&self) -> &Uploads {
+        &self.uploads
+    }
+
+    pub(crate) const fn uploads_mut(&mut self) -> &mut Uploads {
+        &mut self.uploads
+    }
+
+    /// Whether the state machine may be wrong.
+    pub(super) const fn is_faulty(&self) -> bool {
+        self.replica.has_diverged() || self.audit.is_disputed()
+    }
+
+    /// Whether the learner knows of an undelivered slot, and has the disk space to take it.
+    pub(crate) fn is_lagging(&self, common: &Common) -> bool {
+        !common.context.disk.is_paused && common.catch_up.target() > self.delivered()
+    }
+
+    /// See [`Learner::is_far_behind`](crate::paxos::learner::Learner::is_far_behind).
+    pub(crate) fn is_far_behind(&self, common: &Common) -> bool {
+        let Common { context, catch_up, download, .. } = common;
+        if context.disk.is_paused || catch_up.is_stranded() {
+            return true;
+        }
+        // The number of missing slots is not enough to go by, because slots can be few and large.
+        self.is_lagging(common)
+            && (catch_up.target().beyond(self.delivered()) > context.settings().window_slots
+                || download.source(self.delivered()).is_some()
+                || catch_up.has_long_pages(context.settings().resend))
+    }
+
+    /// Creates a renewal responder, or returns `None` if it could confirm no renewal.
+    pub(crate) fn renewal_responder(&self, context: &Context) -> Option<Deputy> {
+        // The responder only counts votes, and the slots through the seal do not come from votes.
+        let is_past_seal = self.delivered() >= self.membership.epoch().seal();
+        (is_past_seal && self.log().store().has_leases() && !self.is_faulty())
+            .then(|| Deputy::new(context, &self.membership, &self.votes, self.log()))
+    }
+
+    pub(crate) fn check_invariants(&self) {
+        self.votes.check_invariants(self.delivered());
+    }
+
+    /// Returns the last delivered slot.
+    fn delivered(&self) -> Slot {
+        self.log().slot()
+    }
+
+    /// Whether the learner keeps votes and values for `slot`. Earlier slots are already delivered.
+    /// Later slots are fetched when their turn comes, which bounds the memory for votes.
+    fn is_in_window(&self, context: &Context, slot: Slot) -> bool {
+        let next = self.delivered().next();
+        (next..next.plus(context.window_slots())).contains(&slot)
+    }
+
+    /// Returns the leader to which this learner may submit its own commands (ticks and
+    /// compactions). A learner that is far behind submits none: they would refer to an old state.
+    fn leader_for_commands(&self, common: &Common) -> Option<ProposerId> {
+        self.leader.filter(|_| !self.is_far_behind(common)).map(|ballot| ballot.proposer)
+    }
+}
+
+// The event loop.
+impl Member {
+    /// Handles a message from the node `from`, which is in `sender_epoch`.
+    pub(crate) fn receive(
+        &mut self,
+        common: &mut Common,
+        now: Instant,
+        from: NodeId,
+        sender_epoch: Option<EpochId>,
+        message: ToLearner,
+        out: &mut Vec<Effect>,
+    ) {
+        let relation = self.membership.relation(sender_epoch);
+        if !is_valid_from(relation, &message) {
+            if let Some(role) = message.sender() {
+                self.reconcile_epochs(&common.context, now, relation, role, from, out);
+            }
+            return;
+        }
+        match message {
+            ToLearner::Vote(vote) => self.on_vote(common, vote),
+            ToLearner::Proposed(accepted) => self.on_proposed(common, accepted),
+            ToLearner::Chosen(accepted) => self.on_chosen(common, accepted),
+            ToLearner::Heartbeat { ballot, first_unchosen } => {
+                self.see_leader(ballot);
+                common.catch_up.on_heartbeat(ballot, first_unchosen);
+            }
+            ToLearner::HighestVote { acceptor, nonce, slot } => {
+                self.on_highest_vote(common, now, HighestVote { acceptor, nonce, slot }, out);
+            }
+            ToLearner::Votes { acceptor, votes, next_slot, trimmed_slot, .. } => {
+                let reply = VotesReply { acceptor, votes, next_slot, trimmed_slot };
+                self.on_votes(common, now, reply, out);
+            }
+            ToLearner::Entries { learner, entries, delivered_slot } => {
+                let reply = EntriesReply { from: learner, entries, sender_slot: delivered_slot };
+                self.on_entries(common, now, reply, out);
+            }
+            ToLearner::Snapshot { learner, part, length, bytes } => {
+                let reply = SnapshotReply { from: learner, part, length, bytes };
+                self.on_snapshot(common, now, reply, out);
+            }
+            ToLearner::FetchEntries { learner, from_slot, part } => {
+                let request = FetchRequest { learner, from_slot, part };
+                let Self { uploads, membership, replica, audit, .. } = self;
+                let epoch = membership.epoch();
+                out.push(uploads.on_fetch(now, &common.context, epoch, replica, audit, request));
+            }
+            ToLearner::AwaitStored { nonce, slot, leaving } => {
+                common.catch_up.aim(slot);
+                self.reports.await_stored(ProposerId(from), nonce, slot, leaving);
+                self.report_stored(common, out);
+            }
+            ToLearner::Checkpoint { learner, index, requests, hash } => {
+                common.catch_up.aim_index(index);
+                self.replica.on_checkpoint(learner, index.plus(requests), hash, out);
+            }
+            ToLearner::Repair(repair) => self.on_repair(common, now, LearnerId(from), repair, out),
+            ToLearner::Identity(identity) => self.on_identity(common, now, identity, out),
+            ToLearner::Epoch(Some(epoch)) => self.on_epoch(common, now, epoch, out),
+            ToLearner::AskEpoch => self.on_ask_epoch(&common.context, from, out),
+            // A node without an epoch has no news, and the host serves forwarded reads itself.
+            ToLearner::Epoch(None) | ToLearner::Questions { .. } => {}
+        }
+    }
+
+    /// Repeats to `node` whatever may have been lost while the link to it was down.
+    pub(crate) fn on_link_up(&self, context: &Context, node: NodeId, out: &mut Vec<Effect>) {
+        let acceptor = AcceptorId(node);
+        if self.membership.epoch().acceptors.contains_key(&acceptor) {
+            out.extend(self.high_water.remind(acceptor).map(Effect::Send));
+            let report = reports::durable_report(context, self.log(), self.safe_slot(context));
+            out.push(Effect::Send(Outbound::Acceptor(acceptor, report)));
+            // The acceptor's votes may have been lost as well.
+            let fetch = ToAcceptor::Fetch { from_slot: self.delivered().next() };
+            out.push(Effect::Send(Outbound::Acceptor(acceptor, fetch)));
+        }
+        let proposer = ProposerId(node);
+        if context.peers.proposers.contains(&proposer) {
+            let report = reports::delivered_report(context, self.log());
+            out.push(Effect::Send(Outbound::Proposer(proposer, report)));
+        }
+    }
+
+    pub(crate) const fn on_peers(&mut self) {
+        self.reports.on_peers();
+    }
+
+    pub(crate) fn flush(&mut self, common: &mut Common, now: Instant, out: &mut Vec<Effect>) {
+        self.deliver_chosen(common, now, out);
+        let log = self.replica.log();
+        common.catch_up.hasten(now, log.slot());
+        common.download.drop_if_overtaken(&common.context, log.slot(), out);
+        self.audit.answer(&self.replica, out);
+        common.report_caught_up();
+        common.reads.start_round(now, &common.context, &self.membership, log, out);
+        common.follow_keys(now, log.store());
+
+        let disk = &common.context.disk;
+        disk.assert_invariants(log.slot());
+        assert!(self.reports.slot() <= disk.durable, "only durable slots are reported");
+    }
+
+    pub(crate) fn tick(&mut self, common: &mut Common, now: Instant, out: &mut Vec<Effect>) {
+        if common.report_timer.begin_if_due(now, common.context.settings().report) {
+            self.do_periodic_work(common, now, out);
+        }
+        common.history.free_if_due(now, &mut self.replica);
+        common.reads.tick(now, &common.context, &self.membership, self.log(), out);
+        if self.is_lagging(common) {
+            let next = self.delivered().next();
+            let has_value = self.leader.is_some_and(|ballot| self.votes.has_value(next, ballot));
+            common.fetcher(self.delivered()).tick(now, self.membership.epoch(), has_value, out);
+        }
+        if common.ticks.is_due(now) {
+            let leader = self.leader_for_commands(common);
+            common.ticks.propose_to(now, common.context.me(), leader, self.log().store(), out);
+        }
+    }
+
+    pub(crate) fn deadline(&self, common: &Common) -> Instant {
+        let mut deadline = common.deadline();
+        if let Some(round_at) = common.reads.deadline() {
+            deadline = deadline.min(round_at);
+        }
+        if self.is_lagging(common) {
+            deadline = deadline.min(common.catch_up.deadline());
+        }
+        common.ticks.deadline().map_or(deadline, |tick_at| deadline.min(tick_at))
+    }
+
+    /// Does the work that shares the timer of the reports.
+    fn do_periodic_work(&mut self, common: &mut Common, now: Instant, out: &mut Vec<Effect>) {
+        let leader = self.leader_for_commands(common);
+        let Common { context, catch_up, repair, ticks, history, .. } = common;
+        if self.audit.is_due(now) && self.replica.is_audited() {
+            let epoch = self.membership.epoch();
+            self.audit.next_round(now, context, epoch, self.replica.log(), repair, out);
+            // The repeated reports then leave in the same network write as the audit's requests.
+            self.reports.repeat_next();
+        }
+        self.report(context, out);
+        history.tick(now, context, self.log().store(), leader, ticks, out);
+        repair.tick(now, context, catch_up.is_stranded(), out);
+        self.uploads.expire_offers(now, context.settings());
+    }
+}
+
+// Epochs.
+impl Member {
+    /// Reacts to a message from another epoch: tells a sender that is behind about the current
+    /// epoch, and asks a sender that is ahead for its epoch.
+    fn reconcile_epochs(
+        &mut self,
+        context: &Context,
+        now: Instant,
+        relation: Relation,
+        role: Role,
+        node: NodeId,
+        out: &mut Vec<Effect>,
+    ) {
+        let pause = context.settings().resend;
+        let reply = self.announcer.answer(now, pause, &self.membership, relation, (role, node));
+        if let Some(reply) = reply {
+            out.extend(self.high_water.with_reminder(reply).map(Effect::Send));
+        }
+    }
+
+    /// Handles an acceptor's statement of its epoch.
+    fn on_identity(
+        &mut self,
+        common: &mut Common,
+        now: Instant,
+        identity: Identity,
+        out: &mut Vec<Effect>,
+    ) {
+        if identity.epoch.as_ref() == Some(self.membership.epoch()) {
+            // The acceptor may have joined this epoch with an old copy of its directory.
+            out.extend(self.high_water.remind(identity.acceptor).map(Effect::Send));
+        }
+        // An epoch that is not in force yet may never begin.
+        if let Some(epoch) = identity.epoch.filter(|_| identity.active) {
+            self.on_epoch(common, now, epoch, out);
+        }
+    }
+
+    /// Replies to a node that asks for the epoch, with the message for that node's role.
+    fn on_ask_epoch(&self, context: &Context, from: NodeId, out: &mut Vec<Effect>) {
+        let epoch = self.membership.epoch();
+        let acceptor = AcceptorId(from);
+        if context.peers.acceptors.contains(&acceptor) || epoch.acceptors.contains_key(&acceptor) {
+            if let Some(reply) = epochs::tell(Role::Acceptor, from, epoch) {
+                out.extend(self.high_water.with_reminder(reply).map(Effect::Send));
+            }
+            return;
+        }
+        let epoch = Some(epoch.clone());
+        out.push(Effect::Send(if context.peers.learners.contains(&LearnerId(from)) {
+            Outbound::Learner(LearnerId(from), ToLearner::Epoch(epoch))
+        } else {
+            Outbound::Proposer(ProposerId(from), ToProposer::Epoch(epoch))
+        }));
+    }
+
+    /// Handles the news that `epoch` has begun, from another node or from a delivered seal.
+    fn on_epoch(&mut self, common: &mut Common, now: Instant, epoch: Epoch, out: &mut Vec<Effect>) {
+        if self.enter_if_later(common, epoch, out) {
+            // The waiting reads must start over with the new acceptors.
+            common.reads.start_round(now, &common.context, &self.membership, self.log(), out);
+            common.report_timer.hasten(now);
+        }
+    }
+
+    /// Enters `epoch` if it is a later epoch of the same cluster. Returns whether it did.
+    fn enter_if_later(&mut self, common: &mut Common, epoch: Epoch, out: &mut Vec<Effect>) -> bool {
+        if !self.membership.precedes(&epoch) {
+            return false;
+        }
+        // An epoch without acceptors has no quorum to count votes by.
+        let Ok(next) = Membership::new(epoch) else { return false };
+        let is_later = self.membership.id().number < next.id().number;
+        assert!(is_later, "a learner only enters a later epoch");
+        self.membership = next;
+        self.begin_epoch(common, out);
+        true
+    }
+
+    /// Hands the current epoch to the host, and discards everything that was valid only in the
+    /// previous one. The missing slots through the seal must now come from other learners.
+    fn begin_epoch(&mut self, common: &mut Common, out: &mut Vec<Effect>) {
+        out.push(Effect::Event(Event::EpochKnown { epoch: self.membership.id() }));
+        out.push(Effect::Epoch(self.membership.epoch().clone()));
+        // Votes of the old acceptors must not count towards a quorum of the new ones.
+        if !planted(Bug::KeepUncountedVotes) {
+            self.votes = Votes::default();
+        }
+        common.catch_up.on_epoch(self.membership.epoch().seal());
+        common.reads.restart();
+        self.reports.on_epoch();
+        self.high_water = HighWaterMarks::default();
+    }
+}
+
+// Learning and delivering slots.
+impl Member {
+    /// Counts an acceptor's vote. Delivery waits for the flush, so that all slots that are chosen
+    /// in one iteration of the event loop share their notices.
+    fn on_vote(&mut self, common: &mut Common, vote: Vote) {
+        self.high_water.note(vote.acceptor, vote.ballot, vote.slot);
+        self.see_leader(vote.ballot);
+        // Even a vote outside the window shows how far the log has grown.
+        common.catch_up.aim(vote.slot);
+        if self.is_in_window(&common.context, vote.slot) {
+            self.votes.count(vote);
+        }
+    }
+
+    /// Keeps a value that the leader has proposed, because votes carry only its digest. The slot
+    /// does not count as missing yet: no acceptor may have voted in it.
+    fn on_proposed(&mut self, common: &mut Common, accepted: Accepted) {
+        common.catch_up.on_live(accepted.batch.len());
+        if self.is_in_window(&common.context, accepted.slot) {
+            self.votes.keep(accepted);
+        }
+    }
+
+    /// Keeps a value for which the leader has counted a quorum.
+    fn on_chosen(&mut self, common: &mut Common, accepted: Accepted) {
+        self.see_leader(accepted.ballot);
+        common.catch_up.aim(accepted.slot);
+        common.catch_up.on_live(accepted.batch.len());
+        if self.is_in_window(&common.context, accepted.slot) {
+            self.votes.choose(accepted);
+        }
+    }
+
+    fn see_leader(&mut self, ballot: Ballot) {
+        self.leader = self.leader.max(Some(ballot));
+    }
+
+    /// Delivers the chosen slots in order, up to the first slot that is not known to be chosen.
+    fn deliver_chosen(&mut self, common: &mut Common, now: Instant, out: &mut Vec<Effect>) {
+        let before = self.delivered();
+        let mut notices = Notices::default();
+        while let Some(chosen) = self.take_next_chosen() {
+            if !self.deliver(common, now, chosen, &mut notices, out) {
+                return;
+            }
+        }
+        if self.delivered() == before {
+            // Without progress, the timers for fetching the next slot must keep running.
+            return;
+        }
+        notices.send_unless_faulty(common.context.me(), self.is_faulty(), out);
+        common.catch_up.on_voted(now);
+        common.reads.release(self.log(), out);
+        self.replica.share_checkpoints(&common.context, out);
+    }
+
+    /// Takes the chosen value of the next slot, if the learner has it.
+    fn take_next_chosen(&mut self) -> Option<Chosen> {
+        let epoch = self.membership.epoch();
+        let next = self.delivered().next();
+        if let Some(succession) = epoch.succession
+            && next <= succession.seal
+        {
+            // This epoch's acceptors have no votes for these slots. The slots before the seal come
+            // from other learners, and the seal can be rebuilt from the epoch. The first epoch of a
+            // restored cluster is the exception: it follows a backup, and no seal.
+            let is_seal = next == succession.seal && succession.number > 1;
+            return is_seal
+                .then(|| Chosen { ballot: succession.ballot, batch: Batch::seal(epoch) });
+        }
+        let quorum = self.membership.quorum();
+        let chosen = self.votes.take_chosen(next, quorum);
+        if planted(Bug::DeliverOverGap) {
+            return chosen.or_else(|| self.votes.take_chosen(next.next(), quorum));
+        }
+        chosen
+    }
+
+    /// Delivers `chosen` as the next slot. Returns `false` if this binary cannot read the slot. The
+    /// caller must then deliver nothing more, because the host is about to stop.
+    fn deliver(
+        &mut self,
+        common: &mut Common,
+        now: Instant,
+        chosen: Chosen,
+        notices: &mut Notices,
+        out: &mut Vec<Effect>,
+    ) -> bool {
+        let Common { context, report_timer, .. } = common;
+        let applied = self.replica.apply(now, context, chosen, report_timer, notices, out);
+        let Some(mut delivered) = applied else { return false };
+        if let Some(epoch) = delivered.begins.take() {
+            // The host stores the new epoch before its seal, so that a restart with the seal on
+            // disk is in the right epoch.
+            self.on_epoch(common, now, *epoch, out);
+        }
+        replica::hand_to_host(delivered, out);
+        true
+    }
+
+    /// Handles an acceptor's reply in a quorum round for reads.
+    fn on_highest_vote(
+        &self,
+        common: &mut Common,
+        now: Instant,
+        reply: HighestVote,
+        out: &mut Vec<Effect>,
+    ) {
+        let Common { context, reads, catch_up, .. } = common;
+        let awaited = reads.on_highest_vote(now, context, &self.membership, self.log(), reply, out);
+        if let Some(slot) = awaited {
+            // The reads now wait for this slot, so fetch it if it does not arrive by itself.
+            catch_up.aim(slot);
+        }
+    }
+}
+
+// Catching up.
+impl Member {
+    /// Counts a page of votes that was fetched from an acceptor, just like new votes.
+    fn on_votes(
+        &mut self,
+        common: &mut Common,
+        now: Instant,
+        reply: VotesReply,
+        out: &mut Vec<Effect>,
+    ) {
+        let VotesReply { acceptor, votes, next_slot, trimmed_slot } = reply;
+        common.catch_up.on_votes(trimmed_slot, next_slot);
+        let before = self.delivered();
+        // Keep votes beyond the window too: a page is bounded, and they would be fetched again.
+        // But nothing is delivered after a gap or during a pause, so pages would pile up then.
+        let ignores_window = trimmed_slot <= before && !common.context.disk.is_paused;
+        let window_end = before.next().plus(common.context.window_slots());
+        for accepted in votes {
+            common.catch_up.aim(accepted.slot);
+            if accepted.slot <= before || accepted.slot >= window_end && !ignores_window {
+                continue;
+            }
+            let Accepted { slot, ballot, ref batch } = accepted;
+            self.votes.count(Vote { acceptor, slot, ballot, digest: batch.digest() });
+            self.votes.keep(accepted);
+        }
+        self.deliver_chosen(common, now, out);
+        // If the page helped and there are more, request the next one at once.
+        if next_slot.is_some() && self.delivered() > before {
+            let epoch = self.membership.epoch();
+            common.fetcher(self.delivered()).continue_after_votes(now, epoch, out);
+        }
+    }
+
+    /// Delivers a page of entries from another learner, or from this learner's own damaged files.
+    /// The entries need no votes, because a learner delivers only chosen values.
+    pub(crate) fn on_entries(
+        &mut self,
+        common: &mut Common,
+        now: Instant,
+        reply: EntriesReply,
+        out: &mut Vec<Effect>,
+    ) {
+        common.catch_up.on_entries(reply.sender_slot);
+        if common.context.disk.is_paused && reply.from != common.context.me() {
+            // The host has no space for these slots. They are fetched again after the pause.
+            return;
+        }
+        let mut progress = PageProgress::before(&reply, self.log());
+        let mut notices = Notices::default();
+        for Accepted { slot, ballot, batch } in reply.entries {
+            let chosen = Chosen { ballot, batch };
+            if self.replica.is_next(slot) && !self.deliver(common, now, chosen, &mut notices, out) {
+                return;
+            }
+        }
+        if !progress.advance_to(self.log()) {
+            common.catch_up.on_useless_page(now, &progress);
+            return;
+        }
+        if progress.is_recent(common.context.settings()) {
+            notices.send_unless_faulty(common.context.me(), self.is_faulty(), out);
+        }
+        // The sender still has the missing slots, so no snapshot is needed.
+        common.download.abandon(out);
+        self.votes.forget_through(self.delivered());
+        common.reads.release(self.log(), out);
+        self.replica.share_checkpoints(&common.context, out);
+        common.fetcher(self.delivered()).continue_after_entries(now, &progress, out);
+    }
+
+    /// Handles a part of a snapshot. Installs the snapshot if it is now complete in memory.
+    fn on_snapshot(
+        &mut self,
+        common: &mut Common,
+        now: Instant,
+        reply: SnapshotReply,
+        out: &mut Vec<Effect>,
+    ) {
+        let from = reply.from;
+        if let Some(unpacked) = common.fetcher(self.delivered()).on_snapshot(now, reply, out) {
+            self.install(common, now, from, unpacked, out);
+        }
+    }
+
+    /// Takes the keys out of the state machine, and drops the offers that hold copies of them.
+    pub(crate) fn begin_install(&mut self) -> Store {
+        self.uploads.offers_mut().clear();
+        self.replica.take_store()
+    }
+
+    /// Replaces the state machine with a snapshot that the learner `from` has sent.
+    pub(crate) fn install(
+        &mut self,
+        common: &mut Common,
+        now: Instant,
+        from: LearnerId,
+        Unpacked { epoch, log, start }: Unpacked,
+        out: &mut Vec<Effect>,
+    ) {
+        // The snapshot may lie beyond seals that this learner will now never deliver.
+        self.enter_if_later(common, epoch, out);
+        let slot = log.slot();
+        out.push(Effect::Event(Event::Restores { slot, learner: from }));
+        out.push(Effect::Restore(Box::new(log.snapshot())));
+        self.replica.replace_log(log);
+        // The old slots do not connect to the snapshot, even while they are still on disk.
+        common.context.disk.on_deleted(slot, start.deleted_index());
+        if planted(Bug::ReportReceived) {
+            common.context.disk.durable = slot;
+        }
+        self.votes.forget_through(slot);
+        common.catch_up.on_progress(now);
+        common.reads.release(self.log(), out);
+        if self.is_lagging(common) {
+            common.fetcher(slot).request_entries(now, from, out);
+        }
+    }
+}
+
+// Reports and repairs.
+impl Member {
+    /// Returns the slot to report as durable: the last one with which this learner could restart.
+    /// Acceptors trim their journals by these reports, so the slot is zero while a restart might
+    /// lose slots, or while the state is disputed.
+    fn safe_slot(&self, context: &Context) -> Slot {
+        let is_at_risk = context.disk.condition.is_at_risk && !planted(Bug::DurableWhileDamaged);
+        if is_at_risk || self.audit.is_disputed() { Slot::ZERO } else { context.disk.durable }
+    }
+
+    /// Sends the periodic progress reports to the acceptors and proposers.
+    fn report(&mut self, context: &Context, out: &mut Vec<Effect>) {
+        let safe_slot = self.safe_slot(context);
+        let epoch = self.membership.epoch();
+        self.reports.send(context, epoch, self.replica.log(), safe_slot, self.leader, out);
+    }
+
+    /// Replies to the leaders that are waiting for a slot which is now durable.
+    pub(crate) fn report_stored(&mut self, common: &Common, out: &mut Vec<Effect>) {
+        let safe_slot = self.safe_slot(&common.context);
+        self.reports.send_stored(&common.context, safe_slot, &common.repair, out);
+    }
+
+    /// Routes a message from another learner that looks for damage, or repairs it.
+    fn on_repair(
+        &mut self,
+        common: &mut Common,
+        now: Instant,
+        from: LearnerId,
+        message: Repair,
+        out: &mut Vec<Effect>,
+    ) {
+        let Common { context, repair, .. } = common;
+        repair.limit_duties();
+        match message {
+            Repair::AskHash(slot) => self.audit.on_question(from, slot),
+            Repair::Hash(slot, hash) => {
+                self.audit.on_hash(self.membership.epoch(), from, slot, hash, repair, out);
+            }
+            // Values from a state that may be wrong must not spread to other learners.
+            Repair::FetchValues(..) if self.is_faulty() => {}
+            Repair::FetchValues(first, last) => {
+                repair.ask_host(Duty::SendValues(from, first, last));
+            }
+            Repair::Values { from: first, deleted, entries } => {
+                repair.on_deleted_elsewhere(context, from, deleted);
+                repair.on_values(now, context, from, first, entries, out);
+            }
+            Repair::BadSnapshot => {
+                self.uploads.offers_mut().withdraw(now, from);
+                repair.ask_host(Duty::Scrub);
+            }
+        }
+    }
+}
+
+/// Whether a member acts on `message`, if the sender's epoch has this `relation` to its own.
+fn is_valid_from(relation: Relation, message: &ToLearner) -> bool {
+    // Nodes find out about each other's epochs with these messages.
+    let is_about_epochs =
+        || matches!(message, ToLearner::Identity(_) | ToLearner::Epoch(_) | ToLearner::AskEpoch);
+    match relation {
+        Relation::Same => true,
+        // Learners exchange delivered state, which is the same in every epoch of the cluster.
+        Relation::Older | Relation::Newer => {
+            is_about_epochs() || message.sender() == Some(Role::Learner)
+        }
+        Relation::Foreign => is_about_epochs(),
+    }
+}
