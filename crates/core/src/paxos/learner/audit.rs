@@ -1,8 +1,13 @@
-//! Compares the state of a learner with those of the learners that count, also while nobody writes.
+//! Detects a learner whose state differs from the others, even while nothing is written.
 //!
-//! Each learner judges only itself. In a round, it asks others for their hashes after its newest
-//! slot. If a majority has its hash, all is well. If a majority has another one, it is *outvoted*,
-//! and begins again. If some differ and there is no majority, it stops serving until there is one.
+//! All learners apply the same slots, so their states can differ only through a bug or through
+//! damage that no checksum has caught. In each round of the audit, a learner asks the learners of
+//! its epoch for their hashes after its own newest slot. Each learner judges only itself:
+//!
+//! - If a majority has its hash, the learner is healthy.
+//! - If a majority has another hash, the learner is *outvoted*, and starts again with no data.
+//! - If some hashes differ and none has a majority, its state is *disputed*. The learner stops
+//!   serving until a majority exists.
 
 use std::collections::BTreeMap;
 
@@ -15,37 +20,49 @@ use crate::paxos::message::Repair;
 use crate::paxos::state_machine::StateMachine;
 use crate::types::{Bug, Epoch, Index, Instant, LearnerId, Slot, planted};
 
-/// A round lasts for so many reports.
+/// A round lasts this many report intervals.
 const REPORTS_A_ROUND: u32 = 10;
 
+/// The learner's own audit, and the requests of other learners for theirs.
 #[derive(Debug, Default)]
 pub(super) struct Audit {
-    /// The questions of other learners about slots that are not delivered yet.
+    /// The slot for which each other learner has requested the hash. A request waits here until
+    /// that slot is delivered.
     questions: BTreeMap<LearnerId, Slot>,
+    /// The current round, until it has been judged.
     round: Option<Round>,
     next_round_at: Instant,
-    /// A learner with another state, while no majority has this one.
+    /// A learner whose state differs from this learner's, while no majority agrees with this
+    /// learner. `None` unless the state is disputed.
     opponent: Option<LearnerId>,
 }
 
+/// One comparison of the learners' hashes after `slot`.
 #[derive(Debug)]
 struct Round {
     slot: Slot,
+    /// The highest index of the list at `slot`, for reporting a mismatch.
     index: Index,
     own: u128,
+    /// The hashes that have arrived, including this learner's own if the epoch lists it.
     answers: BTreeMap<LearnerId, u128>,
 }
 
-/// A round has found another state than this learner's, and no majority for this one.
+/// The result of a round that has found a different state, and no majority for this learner's.
 #[derive(Debug, Clone, Copy)]
 struct Dispute {
+    /// A learner whose hash differs.
     learner: LearnerId,
     index: Index,
+    /// Whether the state was undisputed before this round.
     is_new: bool,
+    /// Whether a majority agrees on another hash.
     is_outvoted: bool,
 }
 
 impl Audit {
+    /// Queues a request for the hash after `slot`. This replaces any earlier request from the same
+    /// learner.
     pub(super) fn on_question(&mut self, from: LearnerId, slot: Slot) {
         self.questions.insert(from, slot);
     }
@@ -54,8 +71,9 @@ impl Audit {
         self.opponent.is_some()
     }
 
-    /// Whether `learner` may get a copy of the state. A copy would decide a dispute, so only the
-    /// opponent may, whose own state is gone then.
+    /// Whether `learner` may get a copy of the state. In a dispute, a copy would create a majority
+    /// for a state that may be wrong. So only the opponent may get one: if it asks for a copy, its
+    /// own state is gone anyway.
     pub(super) fn may_copy_to(&self, learner: LearnerId) -> bool {
         self.opponent.is_none_or(|opponent| opponent == learner)
     }
@@ -115,18 +133,24 @@ impl Audit {
         }
     }
 
-    /// Ends the round if its answers allow that, or if its time `is_over`.
+    /// Ends the round if the replies allow a verdict. With `is_over`, no more replies are awaited.
+    /// Returns `None` if the learner is healthy, or if nothing can be concluded yet.
     fn judge(&mut self, epoch: &Epoch, is_over: bool) -> Option<Dispute> {
         let Round { index, own, answers, .. } = self.round.as_ref()?;
+        // Learners that the epoch does not list may audit themselves, but their hashes do not
+        // count.
         let counted = || answers.iter().filter(|(learner, _)| epoch.learners.contains(learner));
-        let has_majority =
-            |hash| counted().filter(|(_, its)| *its == hash).count() >= epoch.learner_majority();
+        let has_majority = |hash| {
+            counted().filter(|(_, other)| *other == hash).count() >= epoch.learner_majority()
+        };
         let is_outvoted = counted()
             .any(|(_, hash)| hash != own && (has_majority(hash) || planted(Bug::MinorityWins)));
         if has_majority(own) && !is_outvoted {
-            (self.opponent, self.round) = (None, None);
+            self.opponent = None;
+            self.round = None;
             return None;
         }
+        // Unless the learner is outvoted, a missing reply may still give it a majority.
         let is_complete = is_over || counted().count() == epoch.learners.len();
         let differing = counted().find(|(_, hash)| *hash != own);
         let (&learner, _) = differing.filter(|_| is_outvoted || is_complete)?;

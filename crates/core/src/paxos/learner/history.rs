@@ -1,7 +1,9 @@
-//! Proposes to compact old history of the keys, and frees its memory in the background.
+//! Proposes to compact the old history of the keys, and frees its memory in small steps.
 //!
-//! Each learner measures the age of revisions with its own clock, since it has delivered them. So
-//! after a restart they seem newer than they are, and are kept longer. Only the command counts.
+//! The state machine must not read a clock, so it cannot tell how old a revision is. Instead, each
+//! learner measures the age with its own clock, from the moment when it delivered the revision, and
+//! proposes an `Expire` command. Only that command changes the state, so all learners compact at
+//! the same slot. After a restart, revisions seem newer than they are, and are kept longer.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -14,29 +16,31 @@ use super::context::Context;
 use super::replica::Replica;
 use super::ticks::Ticks;
 
-/// The age of revisions is known to one of so many parts of the time for which they are kept.
+/// The retention time is divided into this many intervals, with at most one mark in each. This sets
+/// the precision with which the age of a revision is known.
 const MARKS: u32 = 64;
 
-/// The time between two compactions by the number of revisions.
+/// The minimum time between two compactions that are caused by the number of revisions.
 const COUNT_PAUSE: Duration = Duration::from_secs(10);
 
-/// How many steps of freeing the learner does at once. They take a few milliseconds at most.
+/// How many steps of freeing memory the learner does at once. They take a few milliseconds at most.
 const FREE_STEPS: u64 = 2_048;
 
-/// How long it then serves callers before the next ones.
+/// How long the learner serves callers between two batches of [`FREE_STEPS`].
 const FREE_PAUSE: Duration = Duration::from_millis(4);
 
 /// The age of the revisions, and when to work on the history next.
 #[derive(Debug, Default)]
 pub(super) struct History {
-    /// The newest revision at some moments, oldest first.
+    /// Samples of the newest revision, each with the time at which it was taken. Oldest first.
     marks: VecDeque<(Instant, Revision)>,
-    /// When the learner may propose again.
+    /// The earliest time for the next proposal.
     propose_at: Instant,
-    /// When to free memory next. Absent while there is nothing to free.
+    /// When to free memory next. `None` while there is nothing to free.
     free_at: Option<Instant>,
-    /// How many revisions are kept, unless it is 0, and when to count them next.
+    /// How many revisions to keep at most. 0 means no limit.
     revisions_max: u64,
+    /// The earliest time at which `revisions_max` is checked again.
     count_at: Instant,
 }
 
@@ -49,7 +53,8 @@ impl History {
         self.free_at
     }
 
-    /// Looks at the keys after something was delivered or freed.
+    /// Schedules the freeing of memory if `keys` has compacted history. Call this after each change
+    /// to the keys.
     pub(super) fn follow(&mut self, now: Instant, keys: &Store) {
         self.free_at = keys.has_unfreed().then(|| self.free_at.unwrap_or(now + FREE_PAUSE));
     }
@@ -84,23 +89,28 @@ impl History {
         }
     }
 
-    /// The revision before which the history is old, if compacting it would drop anything.
+    /// Adds a mark if one is due, and returns the revision before which the history has expired, by
+    /// age or by count. Returns `None` if compacting would drop nothing.
     fn expired(&mut self, now: Instant, keys: &Store) -> Option<Revision> {
-        let kept = Duration::from_millis(keys.quota()?.history_ms);
-        let is_due =
-            |&(at, last): &(Instant, _)| last < keys.revision() && now.since(at) >= kept / MARKS;
-        if self.marks.back().is_none_or(is_due) {
+        let retention = Duration::from_millis(keys.quota()?.history_ms);
+        let needs_new_mark = |&(at, last): &(Instant, _)| {
+            last < keys.revision() && now.since(at) >= retention / MARKS
+        };
+        if self.marks.back().is_none_or(needs_new_mark) {
             self.marks.push_back((now, keys.revision()));
         }
-        let is_old = |(at, _): &(Instant, _)| now.since(*at) >= kept || planted(Bug::ExpireEarly);
+        let is_old =
+            |(at, _): &(Instant, _)| now.since(*at) >= retention || planted(Bug::ExpireEarly);
         while self.marks.get(1).is_some_and(is_old) {
             self.marks.pop_front();
         }
         let by_age = self.marks.front().filter(|mark| is_old(mark)).map(|(_, old)| *old);
-        let counts = self.revisions_max > 0 && now >= self.count_at;
-        let by_count = keys.revision().get().checked_sub(self.revisions_max).filter(|_| counts);
+        let is_count_due = self.revisions_max > 0 && now >= self.count_at;
+        let by_count =
+            keys.revision().get().checked_sub(self.revisions_max).filter(|_| is_count_due);
         let old =
             by_age.max(by_count.filter(|_| !planted(Bug::KeepAllRevisions)).map(Revision::new))?;
+        // The store always keeps a reserve of recent history, however old it is.
         (old > keys.compacted() && keys.reserved_from() > keys.compacted()).then_some(old)
     }
 }
@@ -113,7 +123,8 @@ mod tests {
 
     #[test]
     fn history_expires_when_it_is_old_and_beyond_the_reserve() {
-        let (mut keys, mut history) = (Store::default(), History::default());
+        let mut keys = Store::default();
+        let mut history = History::default();
         keys.begin_quota();
         let to = Quota { max_bytes: 80_000, history_ms: 10_000 };
         keys.apply(&Request::Resize { from: Quota::NEW, to }).unwrap();

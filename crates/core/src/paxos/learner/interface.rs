@@ -17,42 +17,46 @@ use crate::types::{
     Revision, Slot, StorageId,
 };
 
-/// Settings of a learner.
+/// The configuration with which a learner is created.
 #[derive(Debug, Clone)]
 pub struct LearnerConfig {
     /// The learner's id.
     pub me: LearnerId,
     /// The cluster's name.
     pub cluster: String,
-    /// The id of its storage directory.
+    /// The id of the learner's storage directory.
     pub storage: StorageId,
     /// The acceptors to ask for the epoch. Ignored when the epoch is already known.
     pub acceptors: BTreeSet<AcceptorId>,
-    /// The number of its first question to the acceptors. It is drawn at each start, so that a late
-    /// answer from before the restart cannot match a new question.
+    /// The number from which the learner counts the nonces of its quorum rounds. Draw it at random
+    /// at each start, so that a late reply from before the restart cannot match a new request.
     pub first_nonce: u64,
-    /// A random number for the clock that this learner reads for leases. It is drawn at each start.
+    /// Identifies the clock that this learner reads for leases. Draw it at random at each start,
+    /// because readings from before a restart cannot be compared with new ones.
     pub clock: u64,
     /// Settings that can change while the learner runs.
     pub settings: LearnerSettings,
 }
 
-/// Settings that can change while the learner runs. They set waiting times, limits, and how often
+/// Settings that can change while the learner runs. They set timeouts, limits, and how often
 /// learners compare their states. They never affect safety.
 #[derive(Debug, Clone)]
 pub struct LearnerSettings {
-    /// How many slots after the next one are counted. Later slots are fetched when it is their
-    /// turn.
+    /// For how many slots after the last delivered one the learner counts votes. Later slots are
+    /// fetched when their turn comes.
     pub window_slots: u64,
     /// How long to wait for a missing slot before fetching it.
     pub gap: Duration,
     /// How long to wait for a missing slot before asking the leader to decide it.
     pub fill_after: Duration,
-    /// How long to wait for an answer before a question is repeated.
+    /// The *resend interval*: how long to wait for a reply before a request is repeated. Several
+    /// longer timeouts are multiples of it.
     pub resend: Duration,
-    /// How often to tell the other nodes which slots are delivered and on disk.
+    /// The *report interval*: how often to report to the other nodes which slots are delivered and
+    /// durable.
     pub report: Duration,
-    /// How many indices lie between two comparisons of the learners' state hashes.
+    /// The distance between two comparisons of the learners' state hashes before format version 8,
+    /// in values and requests to the keys.
     pub checkpoint_indices: u64,
     /// How many bytes to fetch from another learner without a pause. If more is missing, the
     /// learner pauses between pages.
@@ -63,28 +67,28 @@ pub struct LearnerSettings {
 }
 
 impl LearnerSettings {
-    /// The value of `kept_bytes_max` for journals of `journal_bytes_max` bytes. It is only three
-    /// quarters of them, because it is compared with an estimate, and journals are deleted in whole
-    /// files.
+    /// Returns the value of `kept_bytes_max` for journals of `journal_bytes_max` bytes. This is
+    /// only three quarters of their size, because it is compared with an estimate, and because
+    /// journals are trimmed one file at a time.
     #[must_use]
     pub fn kept_bytes_of(journal_bytes_max: u64) -> usize {
         usize::try_from(journal_bytes_max / 4 * 3).unwrap_or(usize::MAX)
     }
 }
 
-/// Inputs of a learner.
+/// An event that the host passes to [`Learner::step`](super::Learner::step).
 #[derive(Debug, Clone)]
 pub enum Input {
     /// A message has arrived.
     Received {
         /// The sender.
         from: NodeId,
-        /// The epoch of the message.
+        /// The epoch that the sender was in, if it knew one.
         epoch: Option<EpochId>,
         /// The message.
         message: ToLearner,
     },
-    /// The link to this node is up. Earlier messages to it may be lost.
+    /// The link to this node has come up. Earlier messages to the node may have been lost.
     LinkUp(NodeId),
     /// The other nodes have changed, according to the configuration or gossip.
     Peers {
@@ -92,81 +96,84 @@ pub enum Input {
         learners: BTreeSet<LearnerId>,
         /// The proposers.
         proposers: BTreeSet<ProposerId>,
-        /// The acceptors. A learner that knows no epoch yet asks them for it.
+        /// The acceptors. A learner that does not know its epoch yet asks them for it.
         acceptors: BTreeSet<AcceptorId>,
     },
     /// The settings have changed.
     Settings(LearnerSettings),
-    /// Every slot through this one is on disk.
+    /// Every slot through this one is synced to disk.
     Durable(Slot),
-    /// The slots through this one are deleted, and there is a snapshot of the state after it. The
-    /// values are deleted through this index.
+    /// The log is deleted through this slot, and a snapshot of the state after that slot is on
+    /// disk. The values of the list are deleted through this index.
     Deleted(Slot, Index),
     /// A linearizable read has arrived.
     Read(ReadToken),
-    /// The caller of this read has gone.
+    /// The caller of this read has given up, so no [`Effect::Ready`] is needed for it.
     Forget(ReadToken),
 }
 
-/// What the learner's host must do.
+/// An action that the learner's host must carry out. The order of effects matters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
     /// Send this message.
     Send(Outbound),
-    /// Read the clock for leases, and send this tick with what it shows.
+    /// Read the clock for leases, and send the message that [`DueTick::read_at`] returns.
     Tick(DueTick),
     /// Report this event.
     Event(Event),
-    /// This epoch is known, or has begun. Store it before all slots that are delivered from now on.
-    /// Messages after this effect belong to it.
+    /// The learner has entered this epoch. Store the epoch before any slot that is delivered from
+    /// now on. All messages after this effect belong to this epoch.
     Epoch(Epoch),
-    /// A slot was delivered. Store it. Callers can get their answers before it is on disk, because
-    /// a quorum of acceptors has it on disk already.
+    /// A slot was delivered, and must be stored. Callers may get their responses before the slot is
+    /// durable here, because a quorum of acceptors already has it on disk.
     Deliver(Delivered),
-    /// The read can be answered now, with the values through this index.
+    /// A linearizable read may now be served.
     Ready {
-        /// The read to answer.
+        /// The read to serve.
         token: ReadToken,
-        /// The last index that the answer may contain.
+        /// The last index of the list that the response may contain.
         index: Index,
     },
-    /// Read entries from disk and send them to another learner.
+    /// Read a page of entries from the log, and send it to another learner. See
+    /// [`find_entries`](super::Learner::find_entries).
     SendEntries {
-        /// The learner that asked.
+        /// The learner that requested the entries.
         to: LearnerId,
         /// The first slot to send.
         from_slot: Slot,
     },
     /// Read a part of a snapshot from disk, and send it to another learner.
     SendSnapshot {
-        /// The learner that asked.
+        /// The learner that requested the part.
         to: LearnerId,
         /// Where the part begins.
         part: SnapshotPart,
     },
-    /// Keep these bytes of a transfer from another learner. At offset 0, a new one begins. Only
-    /// after [`keep_parts_on_disk`](super::Learner::keep_parts_on_disk).
+    /// Store this part of a snapshot that another learner is sending. A part at offset 0 begins a
+    /// new snapshot. This effect occurs only after
+    /// [`keep_parts_on_disk`](super::Learner::keep_parts_on_disk).
     KeepPart {
-        /// Where they begin: after the previous part, or at 0.
+        /// The byte offset of the part in the snapshot: the end of the previous part, or 0.
         offset: u64,
-        /// The bytes.
+        /// The content of the part.
         bytes: Bytes,
     },
-    /// The parts that were kept are not needed any more.
+    /// Delete the stored parts of a snapshot, if there are any. They are no longer needed.
     DropParts,
-    /// The learner continues after this snapshot of another learner. Store it before all slots that
-    /// are delivered from now on, and delete everything before it.
+    /// The learner has replaced its state with this snapshot from another learner. Store the
+    /// snapshot before any slot that is delivered from now on, and delete everything before it.
     Restore(Box<Snapshot>),
-    /// The next slot needs a newer program: this one must stop.
+    /// The next slot needs a newer binary, so the process must stop.
     Unreadable(UnreadableSlot),
-    /// The states of two learners differ. This learner must not answer reads any more.
+    /// This learner's state differs from another learner's. The host must stop serving reads.
     Diverged {
         /// The other learner.
         learner: LearnerId,
         /// The index at which their states differ.
         index: Index,
     },
-    /// The learner was restored from another backup than its cluster. It must not answer reads.
+    /// The learner was restored from a backup with which its cluster did not begin. The host must
+    /// not serve reads.
     Foreign,
 }
 
@@ -183,7 +190,7 @@ pub struct LearnerStatus {
     pub oldest_index: Index,
     /// The highest slot that the learner knows of.
     pub highest_seen: Slot,
-    /// The last slot on disk.
+    /// The last slot that is synced to disk.
     pub durable_slot: Slot,
     /// The hash of the list at `delivered_index`.
     pub state_hash: u128,
@@ -191,19 +198,20 @@ pub struct LearnerStatus {
     pub keys_revision: Revision,
     /// The hash of the keys at that revision.
     pub keys_hash: u128,
-    /// How full the store of the keys is. Absent until the epoch is known.
+    /// How full the key-value store is. `None` while the learner has no state yet.
     pub keys_usage: Option<Usage>,
-    /// Whether so many slots are missing that the learner does not count new votes yet.
+    /// See [`is_far_behind`](super::Learner::is_far_behind).
     pub is_far_behind: bool,
-    /// Whether its state differs from another learner's. Then it answers no reads.
+    /// Whether the learner's state differs from another learner's, or comes from a foreign backup.
+    /// Such a learner serves no reads.
     pub diverged: bool,
-    /// The highest ballot in a vote or heartbeat.
+    /// The highest ballot that the learner has seen in a vote, a chosen value or a heartbeat.
     pub leader: Option<Ballot>,
-    /// Number of waiting reads.
+    /// The number of linearizable reads that are waiting.
     pub reads_waiting: usize,
     /// The format version in force.
     pub format: FormatVersion,
-    /// [`Store::cluster_id`](crate::kv::Store::cluster_id).
-    /// Absent until a format version with keys is in force.
+    /// The [cluster id](crate::kv::Store::cluster_id) of the key-value store. `None` until a format
+    /// version with keys is in force.
     pub cluster_id: Option<u64>,
 }

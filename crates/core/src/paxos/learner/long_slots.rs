@@ -1,4 +1,8 @@
-//! Warns the host of slots that take long to apply, so that it can keep its other roles going.
+//! Predicts which slots will take long to apply.
+//!
+//! A single request can visit a very large number of keys. The learner shares its thread with other
+//! roles, which must keep running, so the host needs a warning before such a slot is delivered. It
+//! then applies the slot on another thread.
 
 use std::slice;
 
@@ -10,15 +14,16 @@ use crate::types::{Operation, Slot};
 /// Returns the highest slot in `message`, if the undelivered slots in it would take long to apply
 /// to `log`.
 pub(super) fn find_in(message: &ToLearner, log: &StateMachine) -> Option<Slot> {
-    let slots = if let ToLearner::Proposed(one) | ToLearner::Chosen(one) = message {
-        slice::from_ref(one)
-    } else if let ToLearner::Votes { votes: all, .. } | ToLearner::Entries { entries: all, .. } =
+    let slots = if let ToLearner::Proposed(accepted) | ToLearner::Chosen(accepted) = message {
+        slice::from_ref(accepted)
+    } else if let ToLearner::Votes { votes: page, .. } | ToLearner::Entries { entries: page, .. } =
         message
     {
-        all
+        page
     } else {
         return None;
     };
+    // In a small store, no request takes long.
     let mut effort = log.store().effort()?;
     let is_short = |Accepted { batch, .. }: &Accepted| {
         batch.commands().map_while(Result::ok).all(|command| {
@@ -26,7 +31,7 @@ pub(super) fn find_in(message: &ToLearner, log: &StateMachine) -> Option<Slot> {
                 return true;
             };
             effort.is_repeat = matches!(log.look_up(command.id), Outcome::Keys { .. });
-            Request::decode(request).ok().is_none_or(|it| effort.request(&it).is_some())
+            Request::decode(request).ok().is_none_or(|request| effort.request(&request).is_some())
         })
     };
     let is_long = !slots.iter().filter(|it| it.slot > log.slot()).all(is_short);

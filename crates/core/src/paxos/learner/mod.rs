@@ -104,9 +104,9 @@ pub use self::verdict::{Inquiry, Known, Undecided, Verdict};
 /// # The disk
 ///
 /// The host reports its writes with [`Input::Durable`], and its deletions with [`Input::Deleted`].
-/// Acceptors trim their journals on the strength of these reports, so a slot is durable only after
-/// its sync. The host must keep the log after [`held_slot`](Self::held_slot), which other learners
-/// are fetching. It reports damage with [`on_condition`](Self::on_condition), slots recovered from
+/// Acceptors trim the slots that the learners call durable, so report a slot only after its sync.
+/// The host must keep the log after [`held_slot`](Self::held_slot), because other learners are
+/// fetching it. It reports damage with [`on_condition`](Self::on_condition), slots recovered from
 /// damaged files with [`on_salvaged`](Self::on_salvaged), and a full disk with
 /// [`pause`](Self::pause).
 ///

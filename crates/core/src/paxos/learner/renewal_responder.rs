@@ -1,4 +1,8 @@
-//! Answers renewals of leases while the learner applies a long slot on another thread.
+//! Confirms lease renewals while the learner applies a long slot on another thread.
+//!
+//! All learners apply the same slots, so all of them may be busy with the same long slot at once.
+//! Without a responder, no renewal would be confirmed during that time, and clients would give up
+//! leases that are still valid.
 
 use super::Effect;
 use super::context::Context;
@@ -9,10 +13,15 @@ use crate::paxos::message::{Notice, ToLearner};
 use crate::paxos::state_machine::StateMachine;
 use crate::types::{EpochId, LearnerId, Membership, Relation};
 
-/// Follows the chosen slots ahead of its learner, without the keys. It confirms only renewals that
-/// the learner will confirm too. Their outcomes name the revision before the long work.
+/// A renewal responder. It follows the chosen slots ahead of its learner, on a copy of the state
+/// that has the leases but not the keys.
 ///
-/// It stores and fetches nothing, so the learner must get the same messages afterwards.
+/// The responder confirms only renewals that the learner will confirm too. Their outcomes name the
+/// revision from before the long slot.
+///
+/// Create one with [`Learner::deputy`](super::Learner::deputy). Call [`step`](Self::step) with each
+/// message for the learner, and [`flush`](Self::flush) when no more are waiting. The responder
+/// stores and fetches nothing, so the learner must get the same messages afterwards.
 #[derive(Debug)]
 #[doc(alias = "renewal responder")]
 pub struct Deputy {
@@ -20,7 +29,8 @@ pub struct Deputy {
     membership: Membership,
     window_slots: u64,
     votes: Votes,
-    /// Absent after the last slot that it can follow.
+    /// The copy of the state. `None` once the responder has reached a slot that it cannot follow: a
+    /// seal, or a slot that needs a newer binary.
     log: Option<StateMachine>,
 }
 
@@ -41,16 +51,17 @@ impl Deputy {
         }
     }
 
-    /// The epoch of its messages.
+    /// Returns the epoch in which the responder's messages must be sent.
     #[must_use]
     pub fn epoch(&self) -> EpochId {
         self.membership.id()
     }
 
-    /// Looks at a message for the learner.
+    /// Counts the vote or keeps the value in `message`, whose sender is in `epoch`. Ignores all
+    /// other messages, and those from other epochs.
     pub fn step(&mut self, epoch: Option<EpochId>, message: &ToLearner) {
-        let is_ours = self.membership.relation(epoch) == Relation::Same;
-        let Some(log) = self.log.as_ref().filter(|_| is_ours) else { return };
+        let is_same_epoch = self.membership.relation(epoch) == Relation::Same;
+        let Some(log) = self.log.as_ref().filter(|_| is_same_epoch) else { return };
         let window = log.slot().next()..=log.slot().plus(self.window_slots);
         if let ToLearner::Vote(vote) = message
             && window.contains(&vote.slot)
@@ -67,7 +78,8 @@ impl Deputy {
         }
     }
 
-    /// Ends a round of messages, and sends the notices of the renewals that are chosen.
+    /// Applies the slots that are now chosen, and sends the notices for the successful renewals
+    /// among them.
     pub fn flush(&mut self, out: &mut Vec<Effect>) {
         let mut notices = Notices::default();
         while let Some(log) = &mut self.log
@@ -75,16 +87,20 @@ impl Deputy {
             && let Some(Chosen { ballot, batch }) =
                 self.votes.take_chosen(slot, self.membership.quorum())
         {
-            // Votes above a seal are void.
-            let delivered = log.deliver(slot, ballot, batch).ok().filter(|it| it.begins.is_none());
+            // Stop at a seal, because this epoch's votes above it are void.
+            let delivered = log
+                .deliver(slot, ballot, batch)
+                .ok()
+                .filter(|delivered| delivered.begins.is_none());
             let Some(delivered) = delivered else {
                 self.log = None;
                 break;
             };
             for delivery in delivered.deliveries {
-                if let Some(answer @ Answer::Lease(1..)) = delivery.answer.as_deref() {
-                    let (id, outcome, keys) = (delivery.id, delivery.outcome, answer.to_bytes());
-                    let notice = Notice { id, outcome, slot, ballot, keys };
+                if let Some(result @ Answer::Lease(1..)) = delivery.answer.as_deref() {
+                    let keys = result.to_bytes();
+                    let notice =
+                        Notice { id: delivery.id, outcome: delivery.outcome, slot, ballot, keys };
                     notices.push(delivery.origin, notice);
                 }
             }

@@ -24,7 +24,8 @@ const GATHERED_BYTES_MAX: usize = 16 << 20;
 /// The learner waits at most this many resend intervals for values, or for the log to store them.
 const WAIT_FACTOR_MAX: u32 = 8;
 
-/// Limits the queue of repair actions, so that a host that never takes them keeps its memory.
+/// Limits the queue of repair actions, so that a host that never takes them does not run out of
+/// memory.
 const DUTIES_MAX: usize = 256;
 
 /// A repair action: something that the host must do so that damage gets repaired.

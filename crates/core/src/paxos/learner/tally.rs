@@ -1,4 +1,9 @@
 //! Counts the votes for each slot and ballot, and keeps the values that they refer to.
+//!
+//! A value is chosen when a quorum of acceptors has voted for it at the same ballot (PMS §2.3). A
+//! vote carries only the digest of its value, and the value itself arrives separately, before or
+//! after the votes. A slot can be delivered once the learner has both a quorum and a value with the
+//! right digest.
 
 use std::collections::BTreeMap;
 
@@ -11,12 +16,15 @@ use crate::paxos::message::{Accepted, Vote};
 /// fetched later.
 const VALUES_BYTES_MAX: usize = 64 << 20;
 
+/// What is known about one ballot's proposal for one slot.
 #[derive(Debug, Clone, Default)]
 struct Proposal {
+    /// The digest in the first vote. All votes that are counted have this digest.
     digest: Option<BatchDigest>,
     votes: Tally,
+    /// The proposed value, if it has arrived. Its digest is checked only when it is taken.
     batch: Option<Batch>,
-    /// Whether the leader has counted a quorum.
+    /// Whether the leader has reported that it has counted a quorum.
     is_chosen: bool,
 }
 
@@ -36,7 +44,8 @@ pub(super) struct Votes {
 }
 
 impl Votes {
-    /// Counts a vote. Ignores it if an earlier vote with the same ballot has another digest.
+    /// Counts a vote. Ignores the vote if an earlier one for the same slot and ballot has another
+    /// digest, because a ballot proposes only one value for each slot.
     pub(super) fn count(&mut self, vote: Vote) {
         let proposal = self.proposal(vote.slot, vote.ballot);
         if *proposal.digest.get_or_insert(vote.digest) == vote.digest {
@@ -47,7 +56,8 @@ impl Votes {
     /// Stores the value of a proposal. This does not count as a vote.
     pub(super) fn keep(&mut self, accepted: Accepted) {
         let Accepted { slot, ballot, batch } = accepted;
-        let (bytes, proposal) = (batch.len(), self.proposal(slot, ballot));
+        let bytes = batch.len();
+        let proposal = self.proposal(slot, ballot);
         if proposal.batch.is_none() {
             proposal.batch = Some(batch);
             self.add_bytes(bytes);
@@ -57,24 +67,28 @@ impl Votes {
     /// Stores a value that is chosen, because the leader has counted the votes of a quorum.
     pub(super) fn choose(&mut self, accepted: Accepted) {
         let Accepted { slot, ballot, batch } = accepted;
-        let (bytes, proposal) = (batch.len(), self.proposal(slot, ballot));
+        let bytes = batch.len();
+        let proposal = self.proposal(slot, ballot);
         proposal.is_chosen = true;
         let replaced = proposal.batch.replace(batch).map_or(0, |batch| batch.len());
         self.bytes -= replaced;
         self.add_bytes(bytes);
     }
 
-    /// Whether it has the value that `ballot` has proposed for `slot`.
+    /// Whether the value that `ballot` has proposed for `slot` has arrived.
     pub(super) fn has_value(&self, slot: Slot, ballot: Ballot) -> bool {
-        self.slots.get(&slot).and_then(|it| it.get(&ballot)).is_some_and(|it| it.batch.is_some())
+        let proposal = self.slots.get(&slot).and_then(|proposals| proposals.get(&ballot));
+        proposal.is_some_and(|proposal| proposal.batch.is_some())
     }
 
     /// Takes the chosen batch of `slot`, and forgets everything else about the slot. Returns `None`
     /// if no quorum is known for it yet, or if its value has not arrived.
     pub(super) fn take_chosen(&mut self, slot: Slot, quorum: &Quorum) -> Option<Chosen> {
         let proposals = self.slots.get_mut(&slot)?;
-        if let Some((&ballot, told)) = proposals.iter_mut().find(|(_, it)| it.is_chosen) {
-            let batch = told.batch.clone();
+        if let Some((&ballot, announced)) =
+            proposals.iter_mut().find(|(_, proposal)| proposal.is_chosen)
+        {
+            let batch = announced.batch.clone();
             self.forget(slot);
             return batch.map(|batch| Chosen { ballot, batch });
         }
@@ -89,9 +103,11 @@ impl Votes {
             .find(|batch| batch.digest() == digest || planted(Bug::SkipDigest))
             .cloned();
         if batch.is_none() {
-            // The stored value is not the one that was voted for. Drop it, so that the right one is
-            // fetched.
-            for proposal in proposals.values_mut().filter(|it| it.digest == Some(digest)) {
+            // No stored value is the one that was voted for. Drop the wrong one, so that the right
+            // one can be stored when it is fetched.
+            for proposal in
+                proposals.values_mut().filter(|proposal| proposal.digest == Some(digest))
+            {
                 self.bytes -= proposal.batch.take().map_or(0, |batch| batch.len());
             }
         }
@@ -111,13 +127,13 @@ impl Votes {
 
     pub(super) fn check_invariants(&self, delivered: Slot) {
         let first = self.slots.keys().next();
-        assert!(first.is_none_or(|it| *it > delivered), "a learner counts only open slots");
+        assert!(first.is_none_or(|slot| *slot > delivered), "a learner counts only open slots");
         let batches = self.slots.values().flat_map(BTreeMap::values).flat_map(|it| &it.batch);
         assert_eq!(batches.map(Batch::len).sum::<usize>(), self.bytes, "each kept value counts");
     }
 
-    /// Adds the size of a new value. If there is not enough room, drops the highest slots, because
-    /// they are delivered last.
+    /// Accounts for a new value of this many `bytes`. Above [`VALUES_BYTES_MAX`], drops the highest
+    /// slots, because they are delivered last. The lowest slot is always kept.
     fn add_bytes(&mut self, bytes: usize) {
         self.bytes += bytes;
         while self.bytes > VALUES_BYTES_MAX && self.slots.len() > 1 {
@@ -132,6 +148,7 @@ impl Votes {
         }
     }
 
+    /// Returns the proposal of `ballot` for `slot`, and creates it if necessary.
     fn proposal(&mut self, slot: Slot, ballot: Ballot) -> &mut Proposal {
         let proposals = self.slots.entry(slot).or_default();
         let first = proposals.keys().next().copied().filter(|_| planted(Bug::MixBallots));
@@ -150,13 +167,14 @@ mod tests {
 
     #[test]
     fn a_value_is_taken_from_a_higher_ballot_at_which_it_was_accepted_again() {
-        let (first, second) = (ballot(1), ballot(2));
+        let first = ballot(1);
+        let second = ballot(2);
         let batch = Batch::from_bytes(Bytes::from_static(b"value"));
         let mut votes = Votes::default();
         for id in [1, 2] {
             votes.count(vote(id, first, batch.digest()));
         }
-        // Its value was lost on the way, and nobody holds it under that ballot any more.
+        // The value was lost in transit, and no acceptor holds it under the first ballot any more.
         assert_eq!(votes.take_chosen(Slot::FIRST, &quorum()), None);
         votes.count(vote(1, second, batch.digest()));
         votes.keep(Accepted { slot: Slot::FIRST, ballot: second, batch: batch.clone() });

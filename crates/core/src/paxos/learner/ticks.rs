@@ -1,7 +1,12 @@
-//! Writes clock readings (ticks) into the log, so that leases expire.
+//! Writes clock readings (*ticks*) into the log, so that leases expire.
 //!
-//! One learner does it: the one whose tick counted last. If it falls silent, another one takes its
-//! place. If all of them did it, ticks of different clocks would alternate, and no time would pass.
+//! All learners must expire a lease at the same slot, so the state machine cannot read a clock. Its
+//! time advances only by the difference between two consecutive ticks of the same clock. A tick
+//! *counts* only if it names the previous one.
+//!
+//! Only one learner proposes ticks: the one whose tick counted last. If it falls silent, another
+//! learner takes over. If all learners proposed, the ticks of different clocks would alternate, and
+//! no time would pass.
 
 use std::time::Duration;
 
@@ -20,31 +25,33 @@ use super::Effect;
 /// How long after its last tick a learner proposes the next one.
 const PERIOD: Duration = Duration::from_millis(200);
 
-/// All waits are so much longer while no lease is about to begin or to expire. One tick still lets
-/// all that time pass.
+/// All waits are this much longer while the leases are *quiet*, which means that none is about to
+/// begin or to expire. A single tick can still advance the time by the entire wait.
 const QUIET_EXTRA: Duration = Duration::from_millis(600);
 
-/// How long the other learners wait for a tick, at least. They also wait for a random part of
-/// [`SPREAD_MS`], so that one of them is first.
+/// The minimum time for which the other learners wait for a tick before they take over. Each adds a
+/// random delay of up to [`SPREAD_MS`], so that one of them is first.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The longest random part, in milliseconds.
+/// The maximum random delay before a takeover, in milliseconds.
 const SPREAD_MS: u64 = 200;
 
-/// A tick without the reading of the clock, which only the host can add.
+/// A tick that is ready to be sent, except for the clock reading, which only the host can add.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DueTick {
     leader: ProposerId,
     learner: NodeId,
-    /// Counts the ticks that this learner has proposed.
+    /// The sequence number of the command in this learner's session.
     number: u64,
+    /// How many ticks have counted so far. This tick counts only if that is still so.
     after: u64,
     clock: u64,
 }
 
 impl DueTick {
-    /// The message with this tick. `reading_us` is what the clock shows now, in microseconds. The
-    /// clock must run at a steady rate, whatever anybody does to the time of day.
+    /// Returns the message that submits this tick to the leader. `reading_us` is the current
+    /// reading of the clock, in microseconds. The clock must be monotonic and run at a steady rate,
+    /// regardless of changes to the time of day.
     #[must_use]
     pub fn read_at(self, reading_us: u64) -> Outbound {
         let Self { leader, learner, number, after, clock } = self;
@@ -53,7 +60,8 @@ impl DueTick {
     }
 }
 
-/// The message in which a learner submits a request. Its `clock` names the session.
+/// Returns the message with which `learner` submits `request` to `leader`. The session id is
+/// derived from `clock`, and `number` is the command's sequence number.
 fn submission(
     learner: NodeId,
     leader: ProposerId,
@@ -61,7 +69,7 @@ fn submission(
     number: u64,
     request: &Request,
 ) -> Outbound {
-    // No gateway owns such a session, so the leader sends no answer.
+    // No gateway owns such a session, so the leader sends no reply.
     let session = SessionId::by_hand(u128::from(clock) << 64);
     let id = CommandId { session, sequence: Sequence(number) };
     let operation = Operation::Keys { request: request.to_bytes() };
@@ -70,22 +78,26 @@ fn submission(
     Outbound::Proposer(leader, ToProposer::Submit { session, number, commands })
 }
 
-/// When this learner proposes a tick.
+/// Decides when this learner proposes a tick.
 #[derive(Debug)]
 pub(super) struct Ticks {
+    /// The random number that identifies this learner's clock in the log.
     clock: u64,
     rng: ChaCha8Rng,
+    /// How many commands this learner has proposed: ticks and compactions.
     proposed: u64,
+    /// When this learner last proposed a tick.
     proposed_at: Instant,
     /// How many ticks had counted when `due` was set.
     counted: u64,
-    /// When to propose the next tick. Absent while there are no leases.
+    /// When to propose the next tick. `None` while there are no leases.
     due: Option<Instant>,
-    /// Whether `due` is later because the leases are quiet.
+    /// Whether `due` includes [`QUIET_EXTRA`].
     is_resting: bool,
-    /// How many ticks it has proposed since the last one counted.
+    /// How many ticks this learner has proposed since the last one that counted.
     attempts: u32,
-    /// Whether a learner may run a program that takes over during a rest. That would lose its time.
+    /// Whether some learner may run an older binary, which does not know [`QUIET_EXTRA`]. It would
+    /// take over during the longer wait, and the time since the last tick would be lost.
     is_beside_older: bool,
 }
 
@@ -93,15 +105,14 @@ impl Ticks {
     /// `clock` is a random number that was drawn at this start.
     pub(super) fn new(clock: u64, now: Instant) -> Self {
         let rng = ChaCha8Rng::seed_from_u64(clock);
-        let (proposed_at, is_resting) = (now, false);
         Self {
             clock,
             rng,
             proposed: 0,
-            proposed_at,
+            proposed_at: now,
             counted: 0,
             due: None,
-            is_resting,
+            is_resting: false,
             attempts: 0,
             is_beside_older: false,
         }
@@ -115,20 +126,23 @@ impl Ticks {
         self.due
     }
 
-    /// Looks at the keys after something was delivered.
+    /// Reschedules the next tick if a tick has counted, or if the leases are no longer quiet. Call
+    /// this after each change to the keys.
     pub(super) fn follow(&mut self, now: Instant, keys: &Store) {
         if !keys.has_leases() {
             self.due = None;
             return;
         }
-        let is_new = self.due.is_none() || keys.ticks() != self.counted;
+        let needs_schedule = self.due.is_none() || keys.ticks() != self.counted;
         let is_quiet =
             || !self.is_beside_older && keys.has_quiet_leases() || planted(Bug::TickSlowlyAlways);
-        if is_new || self.is_resting && !is_quiet() {
+        if needs_schedule || self.is_resting && !is_quiet() {
             let is_mine = keys.last_tick().is_some_and(|last| last.clock == self.clock);
-            // The reading that has counted may be older than `proposed_at`. A rest would lose time.
+            // After a retry, the reading that has counted may be older than `proposed_at`. A longer
+            // wait could then exceed what one tick may advance, and lose time.
             let was_repeated = std::mem::take(&mut self.attempts) > 1 && is_mine;
-            (self.counted, self.is_resting) = (keys.ticks(), is_quiet() && !was_repeated);
+            self.counted = keys.ticks();
+            self.is_resting = is_quiet() && !was_repeated;
             let due = if is_mine { self.proposed_at + PERIOD } else { self.takeover_at(now) };
             self.due = Some(if self.is_resting { due + QUIET_EXTRA } else { due });
         }
@@ -159,7 +173,8 @@ impl Ticks {
         }
     }
 
-    /// The message with another request of this learner. It shares the numbers of the ticks.
+    /// Returns the message that submits a request other than a tick. Such requests share the
+    /// session and the sequence numbers of the ticks.
     pub(super) fn submit(
         &mut self,
         me: LearnerId,
@@ -170,14 +185,17 @@ impl Ticks {
         submission(me.node(), leader, self.clock, self.proposed, request)
     }
 
-    /// The next tick is proposed now. If it does not count, it is repeated with a new reading.
+    /// Records that a tick is proposed now, and schedules a retry with a new reading in case it
+    /// does not count.
     fn propose(&mut self, now: Instant) {
         self.proposed += 1;
         self.attempts = self.attempts.saturating_add(1);
-        (self.proposed_at, self.is_resting) = (now, false);
+        self.proposed_at = now;
+        self.is_resting = false;
         self.due = Some(self.takeover_at(now));
     }
 
+    /// Draws the time at which to propose a tick if no tick counts until then.
     fn takeover_at(&mut self, now: Instant) -> Instant {
         now + TIMEOUT + Duration::from_millis(self.rng.next_u64() % (SPREAD_MS + 1))
     }
@@ -191,15 +209,15 @@ mod tests {
     use crate::kv::{Grant, LeaseId};
     use crate::paxos::fixture::at;
 
-    /// Some learners, and one log that takes a while to choose a tick.
+    /// Several learners, and one log in which a tick takes `commit_ms` to be chosen.
     struct Lab {
         ticks: Vec<Ticks>,
         keys: Store,
         now: u64,
         commit_ms: u64,
-        /// Ticks that are under way, by the time at which they are delivered.
+        /// The ticks in flight, by the time at which they are delivered and by their clock.
         under_way: BTreeMap<(u64, u64), Tick>,
-        /// Who has proposed, and when.
+        /// Which learner has proposed a tick, and when.
         seen: Vec<(usize, u64)>,
         /// A learner that has failed.
         gone: Option<usize>,
@@ -208,8 +226,15 @@ mod tests {
     impl Lab {
         fn new(learners: u64, commit_ms: u64) -> Self {
             let ticks = (1..=learners).map(|clock| Ticks::new(clock, at(0))).collect();
-            let (keys, under_way, seen) = (Store::default(), BTreeMap::new(), Vec::new());
-            Self { ticks, keys, now: 0, commit_ms, under_way, seen, gone: None }
+            Self {
+                ticks,
+                keys: Store::default(),
+                now: 0,
+                commit_ms,
+                under_way: BTreeMap::new(),
+                seen: Vec::new(),
+                gone: None,
+            }
         }
 
         fn apply(&mut self, request: &Request) {
@@ -239,7 +264,7 @@ mod tests {
                     ticks.propose(at(self.now));
                     self.seen.push((nth, self.now));
                     let clock = ticks.clock;
-                    // The clocks began at different times.
+                    // Each learner's clock started at a different time.
                     let reading_us = (clock * 1_000_000 + self.now) * 1_000;
                     let tick = Tick { after: self.keys.ticks(), clock, reading_us };
                     self.under_way.insert((self.now + self.commit_ms, clock), tick);
@@ -247,7 +272,8 @@ mod tests {
             }
         }
 
-        /// How much time of the log passes meanwhile, in milliseconds.
+        /// Runs for `ms` milliseconds, and returns how far the time of the log has advanced, in
+        /// milliseconds.
         fn passes_in(&mut self, ms: u64) -> u64 {
             let before = self.keys.beginning().time_us;
             self.pass(ms);

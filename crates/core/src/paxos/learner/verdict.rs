@@ -1,33 +1,36 @@
-//! Decides what a learner says about a write: applied, not applied, pending or unknown.
+//! Decides what a learner reports about a write whose caller never got a response: applied, not
+//! applied, pending or unknown.
 //!
-//! "Not applied" is final, so a learner says it only if it is certain. The sessions know recent
-//! outcomes. For older ones the host searches the log, which proves nothing if a part is deleted.
+//! "Not applied" is final, and the caller may then safely repeat the write. So a learner reports it
+//! only if it is certain. The sessions remember recent outcomes. For older commands the host
+//! searches the log, but finding nothing is no proof once part of the log is deleted.
 
 use crate::paxos::log_file::FoundCommand;
 use crate::paxos::state_machine::Outcome;
 use crate::types::{Ballot, Bug, CommandId, Slot, planted};
 
-/// What the sessions know of a command. If the command is pending and its gateway has restarted,
-/// the second part is the id with which it can be cancelled.
+/// What the sessions remember of a command. If the command is pending and its gateway has
+/// restarted, the second element is the id with which the command can be cancelled.
 pub type Known = (Outcome, Option<CommandId>);
 
-/// What a learner says about a command.
+/// A learner's conclusion about a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Verdict {
     /// What became of the command.
     pub outcome: Outcome,
-    /// The slot in which a search has found it, and the ballot at which that slot was chosen.
+    /// If a search has found the command: its slot, and the ballot at which that slot was chosen.
     pub chosen: Option<(Slot, Ballot)>,
-    /// The id to cancel, if nobody repeats the command any more. That makes its outcome final.
+    /// The id to cancel, if the command is pending but no gateway repeats it any more. Cancelling
+    /// the command makes its outcome final.
     pub cancel: Option<CommandId>,
 }
 
-/// What follows from the sessions alone.
+/// What can be concluded about a command from the sessions alone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Inquiry {
-    /// The learner knows no session of the command.
+    /// The learner has no record of the command's session.
     NotFound,
-    /// The sessions are enough.
+    /// The sessions settle the outcome.
     Decided(Verdict),
     /// The host must search the log for the command.
     NeedsSearch(Undecided),
@@ -36,19 +39,20 @@ pub enum Inquiry {
 /// A command whose verdict depends on a search of the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Undecided {
-    /// The id to cancel, if the command is pending. Absent if its outcome is forgotten.
+    /// The id to cancel, if the command is pending. `None` if the sessions have forgotten its
+    /// outcome.
     orphan: Option<CommandId>,
 }
 
 impl Inquiry {
-    /// The next step after [`Learner::look_up`](super::Learner::look_up).
+    /// Interprets the result of [`Learner::look_up`](super::Learner::look_up).
     #[must_use]
     pub fn of(known: Known) -> Self {
         match known {
             (Outcome::Unknown, _) => Self::NotFound,
             (Outcome::Forgotten, _) => Self::NeedsSearch(Undecided { orphan: None }),
             (Outcome::Pending, orphan @ Some(_)) => Self::NeedsSearch(Undecided { orphan }),
-            // A cancellation itself adds no value.
+            // The command was a cancellation, which adds no value itself.
             (outcome, _) if outcome.is_of_target() => {
                 Self::Decided(Verdict::of(Outcome::NotApplied))
             }
@@ -58,20 +62,21 @@ impl Inquiry {
 }
 
 impl Undecided {
-    /// The verdict after the search. `deleted` is the last deleted slot. Read it after the search,
-    /// because slots can be deleted meanwhile.
+    /// Returns the verdict, given what the search has `found`. `deleted` is the last deleted slot.
+    /// Read it after the search, because slots can be deleted during the search.
     #[must_use]
     pub fn decide(self, found: Option<FoundCommand>, deleted: Slot) -> Verdict {
         if let Some(FoundCommand { outcome, slot, ballot }) = found {
             return Verdict { chosen: Some((slot, ballot)), ..Verdict::of(outcome) };
         }
-        let is_whole = deleted == Slot::ZERO || planted(Bug::DenyDeleted);
+        let is_log_complete = deleted == Slot::ZERO || planted(Bug::DenyDeleted);
         match self.orphan {
             // The sessions refuse a forgotten command, so it cannot be applied later.
-            None if is_whole => Verdict::of(Outcome::NotApplied),
-            // The command may have been applied in an earlier session, which is evicted by now. A
-            // cancellation would not know that. The first session has no earlier one.
-            Some(target) if is_whole || target.session == target.session.life() => {
+            None if is_log_complete => Verdict::of(Outcome::NotApplied),
+            // The command may have been applied in an earlier session of its gateway that is
+            // evicted by now, and a cancellation would not notice that. So cancel it only if the
+            // search has covered the entire log, or if its session is the gateway's first.
+            Some(target) if is_log_complete || target.session == target.session.life() => {
                 Verdict { cancel: Some(target), ..Verdict::of(Outcome::Pending) }
             }
             None | Some(_) => Verdict::of(Outcome::Unknown),

@@ -1,7 +1,7 @@
 //! Fetches the slots that a learner has missed.
 //!
-//! Links never repeat a message, so a learner that was down or disconnected has a gap that nobody
-//! fills unasked. There are four ways to fill it:
+//! Links never repeat a message, so a learner that was down or disconnected has a gap, and must
+//! ask for the missing slots. There are four ways to fill it:
 //!
 //! 1. Fetch the votes from the acceptors, and count them like new ones. This suits short gaps.
 //! 2. Fetch delivered entries from another learner. This transfers each value once instead of once

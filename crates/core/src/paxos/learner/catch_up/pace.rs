@@ -1,4 +1,8 @@
-//! Limits how fast a learner fetches from another one, so that writes stay fast.
+//! Limits how fast a learner fetches from another learner (ADR 0018).
+//!
+//! Both learners may share CPUs and disks with nodes that callers are waiting for, so catching up
+//! at full speed would cost the callers much of their throughput. But the acceptors must keep all
+//! new writes until the learner has caught up, so it cannot be arbitrarily slow either.
 
 use std::time::Duration;
 
@@ -6,25 +10,27 @@ use crate::paxos::learner::LearnerSettings;
 use crate::types::Instant;
 
 /// After each page of a long lag, the learner pauses for this many times as long as the page took.
-/// So both learners have most of their time for new writes.
+/// This leaves both learners most of their time for new writes.
 const PAUSE_FACTOR: u32 = 15;
 
 /// Maximum total length of all pauses while catching up.
 const PAUSED_MAX: Duration = Duration::from_secs(60);
 
-/// The bytes and times since the learner fell behind.
+/// Measures the fetched pages and the concurrent writes since the learner fell behind.
 #[derive(Debug)]
 pub(super) struct Pace {
     /// Bytes fetched from other learners.
     fetched_bytes: usize,
     /// When the last page was requested.
     asked_at: Instant,
-    /// When the page before it arrived.
+    /// When the previous page arrived.
     page_at: Instant,
-    /// Bytes of new values from the leader since then.
+    /// Bytes of new values from the leader since `page_at`.
     live_bytes: usize,
-    /// Number and size of all new values from the leader.
+    /// The number of new values from the leader since the learner fell behind. The acceptors keep
+    /// them until it has caught up.
     kept_slots: u64,
+    /// The total size of the values counted in `kept_slots`.
     kept_bytes: usize,
     /// Total length of all pauses so far.
     paused: Duration,
@@ -51,18 +57,19 @@ impl Pace {
         self.asked_at = now;
     }
 
+    /// Records that the leader has sent a new value of this many `bytes`.
     pub(super) const fn on_live(&mut self, bytes: usize) {
         self.live_bytes = self.live_bytes.saturating_add(bytes);
         self.kept_bytes = self.kept_bytes.saturating_add(bytes);
         self.kept_slots += 1;
     }
 
-    /// How long to wait before the next page.
+    /// Returns how long to wait after `page` before requesting the next one.
     ///
-    /// There is no pause if little is missing, if nobody writes, or if the pauses together have
-    /// reached [`PAUSED_MAX`]. In a pause, clients may write at most half as much as this page
-    /// contained, so the learner gets closer with each page. It must also catch up before the
-    /// acceptors' journals are full.
+    /// There is no pause if little was missing, if no client is writing, or if the pauses add up to
+    /// [`PAUSED_MAX`]. During a page and its pause, clients may write at most half as much as the
+    /// page contained, so the learner gets closer with each page. The learner must also catch up
+    /// before the acceptors' journals are full.
     pub(super) fn pause_after(
         &mut self,
         page: EntriesPage,
@@ -77,14 +84,17 @@ impl Pace {
             return Duration::ZERO;
         }
         let took = now.since(self.asked_at);
+        // The time in which clients, at their current rate, write half the size of this page.
         let until_half = scaled(live_for, bytes, live_bytes.saturating_mul(2));
-        // The slots that the acceptors already kept when the lag began need room too.
+        // The slots that the acceptors already held when the lag began take space too. Assume that
+        // they have the same average size as the new ones.
         let held_bytes = u64::try_from(self.kept_bytes)
             .unwrap_or(u64::MAX)
             .saturating_mul(held_slots.max(self.kept_slots))
             / self.kept_slots.max(1);
         let held_bytes = usize::try_from(held_bytes).unwrap_or(usize::MAX);
         let free_bytes = settings.kept_bytes_max.saturating_sub(held_bytes);
+        // This page's share of the time until the journals are full.
         let until_full = scaled(scaled(live_for, free_bytes, live_bytes), part, left.max(1));
         let pause = (took * PAUSE_FACTOR)
             .min(settings.resend)
@@ -95,21 +105,22 @@ impl Pace {
     }
 }
 
-/// A page of entries from another learner.
+/// The measurements of a page of entries from another learner.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct EntriesPage {
     pub(super) bytes: usize,
-    /// How much of the missing part this page contained, and how much is left. Both count values if
-    /// known, otherwise slots.
+    /// How much of the lag this page has covered. Counts values of the list if their number is
+    /// known, and slots otherwise.
     pub(super) part: u64,
+    /// How much of the lag remains, in the same unit as `covered`.
     pub(super) left: u64,
-    /// How many slots the acceptors keep for this learner, as far as it knows.
+    /// How many slots the acceptors are known to hold for this learner.
     pub(super) held_slots: u64,
 }
 
-/// `span * by / of`. `of` must not be zero.
-fn scaled<N: TryInto<u128>>(span: Duration, by: N, of: N) -> Duration {
-    let wide = |number: N| number.try_into().unwrap_or(u128::MAX);
-    let nanos = span.as_nanos().saturating_mul(wide(by)) / wide(of);
+/// Returns `span * numerator / denominator`, saturating. `denominator` must not be zero.
+fn scaled<N: TryInto<u128>>(span: Duration, numerator: N, denominator: N) -> Duration {
+    let widen = |number: N| number.try_into().unwrap_or(u128::MAX);
+    let nanos = span.as_nanos().saturating_mul(widen(numerator)) / widen(denominator);
     Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
 }

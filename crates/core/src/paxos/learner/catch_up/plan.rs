@@ -1,4 +1,10 @@
-//! The slots that a learner lacks, and whom it asks for them, and when.
+//! Decides when a learner requests its missing slots, and from whom.
+//!
+//! A slot that seems to be missing is usually still in flight, and a reply that seems lost is often
+//! just large. Asking too early doubles the traffic exactly when the network is slow. Asking the
+//! same node again and again fails if that node is down, or is missing the slots too. So the plan
+//! waits before the first request, adapts its timeout to the last reply, and rotates among the
+//! acceptors and the other learners. This module sends nothing itself.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,58 +15,69 @@ use crate::paxos::learner::LearnerSettings;
 use crate::paxos::learner::context::Context;
 use crate::types::{Backoff, Ballot, Bug, Index, Instant, LearnerId, Slot, planted};
 
-/// The wait for a page grows to at most so many times the configured one.
+/// The timeout for a page grows to at most this many resend intervals.
 const WAIT_FACTOR_MAX: u32 = 8;
 
-/// After so many fetches, each kind of source was asked.
+/// The number of attempts in one round. A round tries both the acceptors and another learner.
 const FETCHES_PER_ROUND: usize = 4;
 
-/// Votes that the leader awaits too may take so many times the wait for a page.
+/// If only the votes for the next slot are missing, and the leader is waiting for them too, the
+/// learner waits this many resend intervals before it fetches.
 const VOTES_RESENDS: u32 = 2;
 
-/// After so many questions without an answer, a learner that needs another one is not ready.
+/// A learner whose next slot is trimmed is *stranded* after this many resend intervals without
+/// progress.
 const STRANDED_RESENDS: u32 = 8;
 
-/// If more slots are missing, all other sources come before the leader. It would propose each of
-/// them again, and new writes would wait behind that.
+/// If more slots than this are missing, the learner tries all other sources before it asks the
+/// leader. The leader would propose each slot again, and new writes would wait behind them.
 const RESOLVED_SLOTS_MAX: u64 = 16;
 
-/// A learner is far behind when pages have come for so many times the wait for one.
+/// A learner counts as far behind once it has been receiving pages of entries for this many resend
+/// intervals.
 const FAR_RESENDS: u32 = 16;
 
-/// The slots that are missing, and the plan to get them.
+/// Tracks how far the learner is behind, and schedules its requests.
+///
+/// The learner reports everything that it hears about the end of the log, and each time that it
+/// makes progress. While slots are missing, it asks [`CatchUp::begins_fetch`] and
+/// [`CatchUp::begins_fill`] on each tick.
 #[derive(Debug)]
 pub(crate) struct CatchUp {
-    /// The highest slot that the learner knows of.
+    /// The highest slot that the learner knows to exist.
     target: Slot,
-    /// The highest index that another learner has reported.
+    /// The highest index of the list that another learner has reported in a checkpoint.
     target_index: Index,
-    /// The highest ballot of a heartbeat.
+    /// The highest ballot in any heartbeat.
     leader: Option<Ballot>,
-    /// The last slot that was chosen before this leader was heard, until the learner fetches. An
-    /// earlier leader may have died before it told of these slots, and this one does not send them.
+    /// The last slot that was already chosen when a new leader's first heartbeat arrived. The
+    /// previous leader may have died before it announced these slots, and the new one does not send
+    /// them, so waiting for them is pointless. Reset to zero when a fetch is due.
     inherited: Slot,
-    /// The first slot that is not chosen, if this leader has named it since the acceptors' turn.
+    /// The first unchosen slot, according to the leader's last heartbeat. `None` if no heartbeat
+    /// has arrived since it was last the acceptors' turn to be asked.
     unchosen: Option<Slot>,
     /// Since when the next slot has been missing.
     stuck_since: Instant,
-    /// A message that begins to arrive until then may bring the next slot.
+    /// A message that begins to arrive by this time may contain the next slot.
     expects_until: Instant,
-    /// When such a message was last seen on its way.
+    /// When a long message that may contain the next slot was last seen arriving.
     arriving_at: Instant,
+    /// When to consider the next fetch from the acceptors or from another learner.
     fetch_at: Instant,
+    /// When to consider asking the leader to decide the missing slots.
     fill_at: Instant,
-    /// The acceptors have trimmed every slot through this one. The other learners have them.
+    /// Some acceptor has trimmed the slots through this one, so they must come from other learners.
     trimmed: Slot,
     /// How many times missing slots were fetched since the last progress.
     attempts: usize,
-    /// How many times another learner was asked since the start. The learners are asked in turn,
-    /// whatever they answer. Otherwise two learners that miss the same slots might only ask each
-    /// other.
+    /// How many times it has been the next learner's turn since the start. The learners are asked
+    /// in rotation, whatever they reply. Otherwise two learners that are missing the same slots
+    /// might only ever ask each other.
     learners_asked: usize,
     /// The learners that have offered a snapshot since the last progress.
     offers: BTreeSet<LearnerId>,
-    /// How many times the leader was asked to decide a slot since the last progress.
+    /// Lengthens the wait each time that the leader is asked to decide slots. Progress resets it.
     fills: Backoff<3>,
     pace: Pace,
     pages: Pages,
@@ -68,31 +85,35 @@ pub(crate) struct CatchUp {
     is_stranded: bool,
 }
 
-/// The requests and answers since the learner fell behind.
+/// What the learner has observed of its requests and their replies since it fell behind.
 #[derive(Debug, Default)]
 struct Pages {
-    /// When to request the next one, and from which learner. `None` if there is no pause.
+    /// While the learner pauses between pages: when to request the next page, and from which
+    /// learner. `None` outside a pause.
     next: Option<(Instant, LearnerId)>,
-    /// Since when one has been wanted, and how long the last one took.
+    /// When the awaited page was first requested, from any source.
     wanted_since: Option<Instant>,
+    /// How long the previous page took, from its first request until it brought progress.
     last_took: Duration,
-    /// Since when the acceptors have been asked for it. The wait for a dead learner before that
-    /// says nothing about the length of their pages.
+    /// When the awaited page was first requested from the acceptors. Time spent before that,
+    /// waiting for a dead learner, says nothing about how long the acceptors' pages take.
     votes_wanted_since: Option<Instant>,
-    /// Whether the last request to a learner has no response.
+    /// Whether the last request to a learner is still without a reply.
     awaits_learner: bool,
-    /// Whether another learner was asked, and no node has come back since.
+    /// Whether another learner was asked, and no link has come up since.
     has_asked_learner: bool,
     /// Whether more than one page was missing.
     are_several: bool,
-    /// When the first and the last page of another learner came, if that has more.
+    /// When the first and the latest page of entries arrived, while their sender has more to send.
     of_learner: Option<(Instant, Instant)>,
 }
 
-/// Who is asked for the next slots.
+/// The source from which the next slots are requested.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Supplier {
+    /// The next learner in the rotation.
     NextLearner,
+    /// All acceptors of the epoch.
     Acceptors,
 }
 
@@ -120,51 +141,58 @@ impl CatchUp {
         }
     }
 
+    /// Records that `slot` exists, so that the learner must deliver at least that far.
     pub(crate) fn aim(&mut self, slot: Slot) {
         self.target = self.target.max(slot);
     }
 
+    /// Handles a leader's heartbeat, which says that all slots before `first_unchosen` are chosen.
     pub(crate) fn on_heartbeat(&mut self, ballot: Ballot, first_unchosen: Slot) {
         self.aim(first_unchosen.previous());
         if self.leader.is_some_and(|before| before < ballot) && !planted(Bug::AwaitOldLeader) {
             self.inherited = first_unchosen.previous();
         }
         if self.leader <= Some(ballot) {
-            (self.leader, self.unchosen) = (Some(ballot), Some(first_unchosen));
+            self.leader = Some(ballot);
+            self.unchosen = Some(first_unchosen);
         }
     }
 
-    /// A later epoch has begun after `seal`. Its acceptors know nothing of what was before.
+    /// Handles an epoch that begins after `seal`. Its acceptors have no votes for the slots through
+    /// the seal, so these count as trimmed.
     pub(crate) fn on_epoch(&mut self, seal: Slot) {
         self.trimmed = self.trimmed.max(seal);
         self.aim(seal);
     }
 
-    /// Another learner has delivered `index`.
+    /// Records that another learner has delivered the list through `index`.
     pub(crate) fn aim_index(&mut self, index: Index) {
         self.target_index = self.target_index.max(index);
     }
 
+    /// Returns when the next request may be due. Meaningful only while slots are missing.
     pub(crate) fn deadline(&self) -> Instant {
         let at = self.fetch_at.min(self.fill_at);
         self.pages.next.map_or(at, |(next_page, _)| at.min(next_page))
     }
 
-    /// Slots are missing from now on. They may still be on their way.
+    /// Starts the timers, because slots have just begun to be missing. The first request waits,
+    /// since the slots may still be in flight.
     pub(crate) fn on_lag(&mut self, now: Instant, settings: &LearnerSettings) {
         self.stuck_since = now;
         self.fetch_at = now + settings.gap;
         self.expects_until = now + settings.gap;
         self.fill_at = now + settings.fill_after;
-        (self.pace, self.pages) = (Pace::new(now), Pages::default());
+        self.pace = Pace::new(now);
+        self.pages = Pages::default();
     }
 
-    /// The leader has sent a new value of this size.
+    /// Records that the leader has sent a new value of this many `bytes`.
     pub(crate) fn on_live(&mut self, bytes: usize) {
         self.pace.on_live(bytes);
     }
 
-    /// Applies new settings. Waits that would now be too long are shortened.
+    /// Shortens the running waits that would exceed the new `settings`, and ends any pause.
     pub(crate) fn shorten_waits(&mut self, now: Instant, settings: &LearnerSettings) {
         self.fetch_at = self.fetch_at.min(now + settings.gap.max(settings.resend));
         self.fill_at = self.fill_at.min(now + settings.fill_after);
@@ -174,8 +202,8 @@ impl CatchUp {
         }
     }
 
-    /// A page is requested. It gets twice as long as the last one took, and more after each round
-    /// in vain.
+    /// Starts the timeout for a requested page. The timeout is twice as long as the last page took,
+    /// and grows with each round of attempts that has failed.
     fn on_request(&mut self, now: Instant, resend: Duration) {
         let rounds = u32::try_from(self.attempts / FETCHES_PER_ROUND).unwrap_or(u32::MAX);
         let wait = resend.saturating_mul(rounds.max(1)).max(self.pages.last_took * 2);
@@ -184,21 +212,24 @@ impl CatchUp {
         self.pages.wanted_since.get_or_insert(now);
     }
 
-    /// A node is back, so earlier failures say nothing about the next fetch.
+    /// Resets the timeouts when a link comes up, because earlier failures say nothing about a node
+    /// that is reachable again.
     pub(crate) fn on_link_up(&mut self, now: Instant, resend: Duration) {
         self.attempts %= FETCHES_PER_ROUND;
         self.fetch_at = self.fetch_at.min(now + resend);
-        (self.pages.wanted_since, self.pages.votes_wanted_since) = (None, None);
+        self.pages.wanted_since = None;
+        self.pages.votes_wanted_since = None;
         self.pages.has_asked_learner = false;
     }
 
-    /// Votes have brought the next slots.
+    /// Records that slots were delivered from votes, rather than from another learner's entries.
     pub(crate) fn on_voted(&mut self, now: Instant) {
         self.pages.of_learner = None;
         self.pages.wanted_since = self.pages.votes_wanted_since.or(self.pages.wanted_since);
         self.on_progress(now);
     }
 
+    /// Records that slots or a part of a snapshot have arrived, and resets all counts of failures.
     pub(crate) fn on_progress(&mut self, now: Instant) {
         if let Some(since) = self.pages.wanted_since.take() {
             self.pages.last_took = now.since(since);
@@ -221,45 +252,49 @@ impl CatchUp {
         self.is_stranded
     }
 
-    /// Whether only learners have the slot after `delivered`.
+    /// Whether the slot after `delivered` is trimmed, so that it must come from another learner.
     pub(crate) fn is_next_trimmed(&self, delivered: Slot) -> bool {
         self.trimmed > delivered
     }
 
-    /// Whether the leader waits for the votes of `slot` too.
+    /// Whether the leader's last heartbeat shows that it is still waiting for votes in `slot` too.
     pub(super) fn is_unchosen(&self, slot: Slot) -> bool {
-        self.unchosen.is_some_and(|it| it <= slot)
+        self.unchosen.is_some_and(|first_unchosen| first_unchosen <= slot)
     }
 
-    /// Whether pages of another learner have been coming for seconds.
+    /// Whether pages of entries have been arriving for more than [`FAR_RESENDS`] resend intervals.
     pub(crate) fn has_long_pages(&self, resend: Duration) -> bool {
         self.pages.of_learner.is_some_and(|(first, last)| last.since(first) > resend * FAR_RESENDS)
     }
 
-    /// A message that `began` to arrive then is still not complete.
-    pub(crate) fn on_arriving(&mut self, now: Instant, began: Instant) {
-        if began <= self.expects_until && !planted(Bug::AskWhileArriving) {
+    /// Handles a long message that began to arrive at `began_at`, and is still incomplete. If it
+    /// may be the awaited page, no new request is sent while it keeps arriving.
+    pub(crate) fn on_arriving(&mut self, now: Instant, began_at: Instant) {
+        if began_at <= self.expects_until && !planted(Bug::AskWhileArriving) {
             self.arriving_at = now;
         }
     }
 
-    /// Ends the wait for slots that nobody will send, unless the learner is fetching already.
+    /// Makes a fetch due at once if the missing slots were chosen under a previous leader, because
+    /// no node will send them unasked.
     pub(crate) fn hasten(&mut self, now: Instant, delivered: Slot) {
         if self.lacks_inherited(delivered) {
             self.fetch_at = now;
         }
     }
 
+    /// Whether slots chosen under a previous leader are missing, and no fetch is running or paused.
     fn lacks_inherited(&self, delivered: Slot) -> bool {
         self.inherited > delivered && self.pages.wanted_since.is_none() && self.pages.next.is_none()
     }
 
-    /// The learner to ask, if a pause is over.
+    /// Returns the learner to ask for the next page, if a pause has just ended.
     pub(super) fn page_due(&self, now: Instant) -> Option<LearnerId> {
         self.pages.next.filter(|(at, _)| now >= *at).map(|(_, learner)| learner)
     }
 
-    /// Whether to fetch now. A learner that `awaits_only_votes` waits longer.
+    /// Returns whether to fetch now, and schedules the next check. Also updates whether the learner
+    /// is stranded. A learner that `awaits_only_votes` waits longer before it fetches.
     pub(super) fn begins_fetch(
         &mut self,
         now: Instant,
@@ -268,34 +303,39 @@ impl CatchUp {
         settings: &LearnerSettings,
     ) -> bool {
         let LearnerSettings { gap, resend, .. } = *settings;
-        let (stuck, is_arriving) = (now.since(self.stuck_since), now.since(self.arriving_at) < gap);
-        // Pages that never help must not hide that it is stuck.
+        let stuck_for = now.since(self.stuck_since);
+        let is_arriving = now.since(self.arriving_at) < gap;
+        // An arriving message keeps the learner from becoming stranded. But only progress ends that
+        // state, or a stream of useless pages would hide it.
         self.is_stranded = self.is_next_trimmed(delivered)
-            && stuck >= resend * STRANDED_RESENDS
+            && stuck_for >= resend * STRANDED_RESENDS
             && (self.is_stranded || !is_arriving);
         if now < self.fetch_at {
             return false;
         }
         let wait = if awaits_only_votes { resend * VOTES_RESENDS } else { gap };
-        let is_due = stuck >= wait || self.lacks_inherited(delivered);
-        (self.fetch_at, self.inherited) = (now + gap, Slot::ZERO);
+        let is_due = stuck_for >= wait || self.lacks_inherited(delivered);
+        self.fetch_at = now + gap;
+        self.inherited = Slot::ZERO;
         is_due && !is_arriving
     }
 
-    /// Whether to ask the leader now to decide the missing slots, beside so many other `learners`.
+    /// Returns whether to ask the leader now to decide the missing slots, and schedules the next
+    /// check.
     pub(super) fn begins_fill(&mut self, now: Instant, delivered: Slot, context: &Context) -> bool {
         let settings = context.settings();
         let learners = context.peers.learners.len();
         if now < self.fill_at {
             return false;
         }
-        // The leader may need a new phase 1 to decide the slot. This does not help a learner that
-        // the acceptors cannot reach, so it asks less and less often.
+        // The leader may need a new phase 1 to decide the slot. That does not help a learner which
+        // the acceptors cannot reach, so the learner asks less and less often.
         self.fill_at = now + self.fills.wait(settings.fill_after);
-        let is_much = self.pages.are_several || self.target.beyond(delivered) > RESOLVED_SLOTS_MAX;
+        let is_long_lag =
+            self.pages.are_several || self.target.beyond(delivered) > RESOLVED_SLOTS_MAX;
         let has_untried_sources =
-            is_much && self.attempts <= 2 * learners && !planted(Bug::ResolveLongLag);
-        // No leader can decide a trimmed slot, so do not disturb it.
+            is_long_lag && self.attempts <= 2 * learners && !planted(Bug::ResolveLongLag);
+        // No leader can decide a trimmed slot, so do not disturb the leader for one.
         let is_due = now.since(self.stuck_since) >= settings.fill_after
             && !self.is_next_trimmed(delivered)
             && now.since(self.arriving_at) >= settings.gap
@@ -306,8 +346,11 @@ impl CatchUp {
         is_due
     }
 
-    /// Whom to ask, if anybody. It is another learner if the acceptors have trimmed the slots, or
-    /// if many are missing. One learner's answer is enough, but votes need several acceptors.
+    /// Begins an attempt, and returns the source whose turn it is. Returns `None` if asking would
+    /// be useless now.
+    ///
+    /// Another learner is preferred if the acceptors have trimmed the slots, or if many are
+    /// missing. A single learner's reply is enough, whereas votes must come from several acceptors.
     pub(super) fn next_supplier(
         &mut self,
         now: Instant,
@@ -321,10 +364,15 @@ impl CatchUp {
         let attempt = self.attempts;
         self.attempts += 1;
         let is_learners_turn = if self.is_next_trimmed(delivered) {
+            // Only learners can be expected to have the slots. The acceptors get one turn per
+            // round.
             attempt % FETCHES_PER_ROUND != FETCHES_PER_ROUND - 1
         } else if self.pages.of_learner.is_some() || !self.offers.is_empty() {
+            // A learner is supplying pages, or has offered a snapshot. Ask each learner once before
+            // the acceptors.
             attempt % (learners + 1) < learners
         } else {
+            // Alternate. For a long lag, begin with a learner.
             attempt % 2 == usize::from(!is_long)
         };
         if is_learners_turn && learners > 0 {
@@ -332,23 +380,26 @@ impl CatchUp {
         }
         // While the leader waits for a quorum, the acceptors would only send the same votes again.
         let is_unchosen = self.unchosen.take() == Some(delivered.next());
-        let is_of_use = !is_unchosen || attempt < FETCHES_PER_ROUND || planted(Bug::FetchUnchosen);
-        is_of_use.then_some(Supplier::Acceptors)
+        let is_useful = !is_unchosen || attempt < FETCHES_PER_ROUND || planted(Bug::FetchUnchosen);
+        is_useful.then_some(Supplier::Acceptors)
     }
 
-    /// Who comes out of turn after a page of votes that has helped, and was not the last.
+    /// Returns the source to ask, outside the rotation, after a page of votes that has helped and
+    /// was not the last. `None` means that the rotation decides.
     pub(super) fn supplier_after_votes(
         &mut self,
         now: Instant,
         context: &Context,
     ) -> Option<Supplier> {
         let settings = context.settings();
-        // Each acceptor would send every page. But the learners may be down.
+        // Switch to a learner, because each acceptor would send every page. But the learners may be
+        // down, so try them only now and then.
         let is_due = !self.pages.has_asked_learner
             || now.since(self.pace.asked_at()) >= settings.resend * WAIT_FACTOR_MAX;
         if is_due && !context.peers.learners.is_empty() && !planted(Bug::FetchFromAll) {
             Some(Supplier::NextLearner)
         } else if self.pages.awaits_learner {
+            // The learner that was asked has not replied, so stay with the acceptors.
             self.on_request(now, settings.resend);
             Some(Supplier::Acceptors)
         } else {
@@ -356,14 +407,16 @@ impl CatchUp {
         }
     }
 
+    /// Returns the next of `learners` in the rotation, or `None` if there are none.
     pub(super) fn next_learner(&mut self, learners: &BTreeSet<LearnerId>) -> Option<LearnerId> {
         let turn = self.learners_asked.checked_rem(learners.len())?;
         self.learners_asked += 1;
         learners.iter().copied().nth(turn)
     }
 
-    /// `learner` offers a snapshot. Returns whether to ask the other `learners` first. If it offers
-    /// one again, they were asked in the meantime, and none has sent any entries.
+    /// Records that `learner` offers a snapshot. Returns whether to ask the other `learners` for
+    /// entries first. If the same learner offers a snapshot again, the others were asked in the
+    /// meantime and have sent none, so the offer is accepted.
     pub(super) fn on_offer(
         &mut self,
         now: Instant,
@@ -372,11 +425,12 @@ impl CatchUp {
         delivered: Slot,
         is_any_shunned: bool,
     ) -> bool {
-        let asks = self.offers.insert(learner) && !learners.is_subset(&self.offers);
-        if asks {
+        let asks_others = self.offers.insert(learner) && !learners.is_subset(&self.offers);
+        if asks_others {
             self.fetch_at = now;
-            // The next turn must be a learner's. Votes would bring all that the snapshot saves.
-            // But if a snapshot was just put off, only the acceptors may be able to help.
+            // Restart the rotation, so that the next turn is a learner's. Fetching votes would
+            // transfer all the data that the snapshot saves. But if a snapshot was just put off,
+            // the acceptors may be the only source that can help.
             if self.offers.len() == 1
                 && !self.is_next_trimmed(delivered)
                 && (!is_any_shunned || planted(Bug::TakeOffersForEver))
@@ -385,28 +439,31 @@ impl CatchUp {
                 self.attempts = 0;
             }
         }
-        asks
+        asks_others
     }
 
     pub(super) fn on_votes_request(&mut self, now: Instant) {
         self.pages.votes_wanted_since.get_or_insert(now);
     }
 
-    /// An acceptor has trimmed its journal, and may have more votes from `next_slot` on.
+    /// Handles a page of votes from an acceptor that has `trimmed` its journal through that slot,
+    /// and has more votes from `next_slot` on.
     pub(crate) fn on_votes(&mut self, trimmed: Slot, next_slot: Option<Slot>) {
         self.trimmed = self.trimmed.max(trimmed);
         self.aim(trimmed.max(next_slot.unwrap_or(Slot::ZERO)));
         self.pages.are_several |= next_slot.is_some();
     }
 
+    /// Records a request to another learner. This also ends any pause.
     pub(super) fn on_entries_request(&mut self, now: Instant, resend: Duration) {
         self.on_request(now, resend);
         self.pace.on_request(now);
-        (self.pages.has_asked_learner, self.pages.awaits_learner) = (true, true);
+        self.pages.has_asked_learner = true;
+        self.pages.awaits_learner = true;
         self.pages.next = None;
     }
 
-    /// A learner has answered that it has delivered `slot`.
+    /// Handles a reply from a learner that can supply the slots through `slot`.
     pub(crate) fn on_entries(&mut self, slot: Slot) {
         self.aim(slot);
         self.pages.awaits_learner = false;
@@ -420,7 +477,8 @@ impl CatchUp {
         }
     }
 
-    /// A page of `learner` has helped. Returns whether to ask it again at once.
+    /// Handles a page of entries that has delivered slots. Returns whether to ask its sender for
+    /// the next page at once. If the sender has more but the result is `false`, a pause has begun.
     pub(super) fn on_page(
         &mut self,
         now: Instant,
@@ -433,8 +491,10 @@ impl CatchUp {
         if !progress.sender_has_more() {
             return false;
         }
-        (self.pages.of_learner, self.pages.are_several) = (Some((first, now)), true);
-        // Pages with only keys come at full speed (ADR 0018).
+        self.pages.of_learner = Some((first, now));
+        self.pages.are_several = true;
+        // There is no pause after a page without values of the list. Slots that only write keys are
+        // soon deleted, so such a lag is short (ADR 0018).
         if progress.after.index == progress.before.index {
             return true;
         }
@@ -442,18 +502,25 @@ impl CatchUp {
         let pause = self.pace.pause_after(page, now, settings);
         if !pause.is_zero() {
             self.pages.next = Some((now + pause, progress.from));
-            // Do not ask anybody else during the pause.
-            (self.fetch_at, self.stuck_since) = (now + pause + settings.resend, now + pause);
+            // Ask no other source during the pause, and do not count the pause as being stuck.
+            self.fetch_at = now + pause + settings.resend;
+            self.stuck_since = now + pause;
         }
         pause.is_zero()
     }
 
+    /// Returns the measurements of a page from which [`Pace`] computes the pause.
     fn page_of(&self, progress: &PageProgress, durable: Slot) -> EntriesPage {
         let PageProgress { bytes, before, after, .. } = *progress;
-        let values = (after.index.beyond(before.index), self.target_index.beyond(after.index));
-        let slots = (after.slot.beyond(before.slot), self.target.beyond(after.slot));
-        let (part, left) = if values.0 > 0 && values.1 > 0 { values } else { slots };
-        // This is unknown until an acceptor has said what it has trimmed.
+        let values_in_page = after.index.beyond(before.index);
+        let values_left = self.target_index.beyond(after.index);
+        let (part, left) = if values_in_page > 0 && values_left > 0 {
+            (values_in_page, values_left)
+        } else {
+            (after.slot.beyond(before.slot), self.target.beyond(after.slot))
+        };
+        // How many slots the acceptors hold is unknown until one of them has reported what it has
+        // trimmed.
         let trimmed = Some(self.trimmed).filter(|slot| *slot > Slot::ZERO);
         let held_slots = trimmed.map_or(0, |slot| self.target.beyond(slot.max(durable)));
         EntriesPage { bytes, part, left, held_slots }

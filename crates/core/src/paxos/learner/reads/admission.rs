@@ -1,11 +1,15 @@
-//! Decides which reads a learner lets in.
+//! Decides which reads a learner accepts.
+//!
+//! A learner whose state may be wrong serves nothing. A new learner must not serve stale reads,
+//! because callers would see confirmed writes disappear. A learner that is only far behind may
+//! serve, but sends a gateway elsewhere if it can.
 
 use crate::types::{Bug, planted};
 
-/// The facts about a learner that decide which reads it may answer.
+/// The facts about a learner that decide which reads it may serve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Readiness {
-    /// Whether its state differs from another learner's, or comes from another backup.
+    /// Whether the learner's state differs from another learner's, or comes from a foreign backup.
     pub is_faulty: bool,
     /// See [`Learner::has_caught_up`](crate::paxos::learner::Learner::has_caught_up).
     pub has_caught_up: bool,
@@ -16,41 +20,43 @@ pub struct Readiness {
 /// The kind of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReadKind {
-    /// It must contain every write that was answered before it.
+    /// The result must contain every write that was confirmed before the read began.
     Linearizable,
-    /// It takes what the learner has.
+    /// The result is whatever the learner has delivered so far.
     Stale,
-    /// A gateway's first attempt at either of them, over its link. If the learner refuses it, the
-    /// gateway asks other learners too.
+    /// A gateway's first attempt at a linearizable or stale read, sent over its link to the
+    /// learner. If the learner refuses, the gateway tries other learners too.
     OverLink,
 }
 
 /// Why a learner refuses a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ReadRefusal {
-    /// Its state may be wrong.
+    /// The learner's state may be wrong.
     #[error("the state of the learner may be wrong")]
     Faulty,
-    /// It began with an empty directory, and may lack writes that were answered before that.
+    /// The learner started with an empty directory, and may be missing writes that were confirmed
+    /// before that.
     #[error("the learner has not caught up yet")]
     NotCaughtUp,
-    /// Another learner can probably answer sooner.
+    /// The learner is far behind, so another learner can probably respond sooner.
     #[error("the learner is far behind")]
     FarBehind,
 }
 
 impl Readiness {
-    /// Lets a read in, or refuses it.
+    /// Decides whether the learner accepts a read of this `kind`.
     ///
     /// # Errors
-    /// When the learner must not answer this kind of read now.
+    /// If the learner must not serve this kind of read now.
     pub fn admit(self, kind: ReadKind) -> Result<(), ReadRefusal> {
         let has_caught_up = self.has_caught_up || planted(Bug::AdmitEveryStaleRead);
         match kind {
             _ if self.is_faulty => Err(ReadRefusal::Faulty),
             ReadKind::Stale | ReadKind::OverLink if !has_caught_up => Err(ReadRefusal::NotCaughtUp),
             ReadKind::OverLink if self.is_far_behind => Err(ReadRefusal::FarBehind),
-            // A linearizable read can always wait: it is ready only when the learner has caught up.
+            // A linearizable read can always be accepted, because it becomes ready only when the
+            // learner has caught up.
             ReadKind::Linearizable | ReadKind::Stale | ReadKind::OverLink => Ok(()),
         }
     }

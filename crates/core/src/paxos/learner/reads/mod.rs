@@ -1,10 +1,16 @@
-//! Linearizable reads: each includes all writes confirmed before it, and none needs the leader.
-//! The learner asks a quorum of acceptors for their highest vote, delivers every slot through the
-//! highest answer, and then answers the reads. Reads that arrive during a round share the next one.
-//! If the quorum is far, that one does not wait for the end of the last.
+//! Decides when a linearizable read may be served, without involving the leader.
 //!
-//! A learner that began with an empty directory makes one such read for itself. Until a read is
-//! answered it has not caught up, and must not answer stale reads either.
+//! Such a read must include every write that was confirmed before it began, but the learner may not
+//! have heard of the newest ones. So it runs a *round*: it asks the acceptors for their highest
+//! vote, and waits for a quorum. Every chosen slot has a voter in that quorum. Once the learner has
+//! delivered every slot through the highest reply, the read is ready.
+//!
+//! A round is valid only for reads that arrived before it began, so reads that arrive during a
+//! round share the next one. Normally the next round begins when the current one ends. If the
+//! quorum is far away, rounds overlap.
+//!
+//! A learner that started with an empty directory makes one such read for itself. Until some read
+//! is ready, the learner has not caught up, and must not serve stale reads either.
 
 mod admission;
 mod queue;
@@ -21,28 +27,32 @@ use crate::paxos::message::{Outbound, ToAcceptor};
 use crate::paxos::state_machine::{Jump, StateMachine};
 use crate::types::{AcceptorId, Bug, Instant, Membership, Slot, Tally, planted};
 
-/// A round that begins within this time of the last one asks only the quorum that answered then. It
-/// asks the other acceptors after the same time.
+/// A round that begins within this time after the previous one ended asks only the quorum that
+/// replied then. If that quorum has not replied after the same time, the round asks the other
+/// acceptors too.
 const QUORUM_TIMEOUT: Duration = Duration::from_millis(5);
 
-/// One round of so many asks all acceptors at once, to find the quickest ones again.
+/// One in this many rounds asks all acceptors at once, to find the fastest ones again.
 const ASK_ALL_EVERY: u64 = 16;
 
-/// So many rounds begin within one round trip to a far quorum, at most.
+/// If the quorum is far away, at most this many rounds begin within one round trip.
 const OVERLAP_MAX: u32 = 16;
 
-/// The most rounds that wait for their answers.
+/// The maximum number of rounds that wait for replies at the same time.
 const ROUNDS_MAX: usize = 32;
 
-/// After so many rounds in a row that take so long, they count although they may have met a sync.
+/// After more than this many slow rounds in a row, their durations are recorded even though they
+/// may include an acceptor's sync.
 const SLOW_ROUNDS: u8 = 16;
+/// A round that takes at least this long is slow.
 const SLOW_ROUND: Duration = FAR.saturating_mul(10);
 
-/// The number that the host uses for a waiting read.
+/// Identifies a waiting read. The host chooses the number, which must be less than `u64::MAX`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReadToken(pub u64);
 
-/// The read with which a new learner finds out that it has caught up. No host counts so far.
+/// The read with which a new learner finds out that it has caught up. A host's counter never
+/// reaches this token.
 const OWN_READ: ReadToken = ReadToken(u64::MAX);
 
 /// An acceptor's reply in a round: the highest `slot` that it has voted in or trimmed.
@@ -53,34 +63,43 @@ pub(super) struct HighestVote {
     pub(super) slot: Slot,
 }
 
+/// One request to the acceptors for their highest votes, and the reads that wait for it.
 #[derive(Debug)]
 struct Round {
     nonce: u64,
     tokens: BTreeSet<ReadToken>,
+    /// The acceptors that have replied.
     answers: Tally,
+    /// The highest slot in any reply so far.
     highest: Slot,
-    /// When it began, and the last slot that was delivered then.
+    /// When the round began.
     began_at: Instant,
+    /// The last slot that was delivered when the round began.
     delivered: Slot,
     resend_at: Instant,
 }
 
-/// All waiting reads.
+/// The linearizable reads that are waiting. A read moves from `next_round` into one of the
+/// `rounds`, and from there to `until_delivered`.
 #[derive(Debug)]
 pub(super) struct Reads {
+    /// The nonce of the newest round.
     nonce: u64,
-    /// Reads that arrived during a round. They need the next one, because this one may have asked
-    /// the acceptors before they arrived.
+    /// The reads that wait for the next round to begin. A running round cannot serve them, because
+    /// it may have asked the acceptors before they arrived.
     next_round: BTreeSet<ReadToken>,
-    /// The oldest first. Each also counts for the reads of all before it.
+    /// The running rounds, oldest first. Each round also serves the reads of all earlier ones.
     rounds: VecDeque<Round>,
+    /// The shortest recent duration of a round, which shows whether the quorum is far away.
     round_time: Least,
+    /// How many rounds in a row have taken [`SLOW_ROUND`] or longer.
     slow_rounds: u8,
-    /// Who answered the last round, and when.
+    /// The acceptors whose replies completed the last round, and when it ended.
     last_quorum: Option<(Tally, Instant)>,
-    /// Reads that wait until a slot is delivered.
+    /// The reads whose round has ended, by the slot that must be delivered before they are ready.
     until_delivered: BTreeMap<Slot, BTreeSet<ReadToken>>,
-    /// The slot with which the learner has caught up. Absent while [`OWN_READ`] waits.
+    /// The last delivered slot at the time when the learner caught up. `None` while [`OWN_READ`] is
+    /// waiting.
     caught_up_at: Option<Slot>,
 }
 
@@ -113,6 +132,7 @@ impl Reads {
         self.caught_up_at.is_some_and(|caught_up_at| caught_up_at <= slot)
     }
 
+    /// Queues a read for the next round.
     pub(super) fn wait(&mut self, token: ReadToken) {
         match self.rounds.back_mut() {
             Some(round) if planted(Bug::ReadJoinsRound) => round.tokens.insert(token),
@@ -120,10 +140,11 @@ impl Reads {
         };
     }
 
-    /// The learner has left its epoch. Answers of the old acceptors do not cover what is written in
-    /// the new one, so all reads wait for a new round.
+    /// Makes all reads wait for a new round, because the learner has entered a new epoch. Replies
+    /// of the old acceptors do not cover what is written in the new epoch.
     pub(super) fn restart(&mut self) {
-        (self.last_quorum, self.round_time) = Default::default();
+        self.last_quorum = None;
+        self.round_time = Least::default();
         self.next_round.extend(self.rounds.drain(..).flat_map(|round| round.tokens));
         if !planted(Bug::AnswerAtSeal) {
             let waiting = std::mem::take(&mut self.until_delivered);
@@ -131,6 +152,7 @@ impl Reads {
         }
     }
 
+    /// Drops a read, wherever it is waiting.
     pub(super) fn forget(&mut self, token: ReadToken) {
         self.next_round.remove(&token);
         for round in &mut self.rounds {
@@ -142,6 +164,7 @@ impl Reads {
         });
     }
 
+    /// Returns the number of waiting reads, not counting the learner's own.
     pub(super) fn waiting(&self) -> usize {
         self.next_round.len()
             + self.rounds.iter().map(|round| round.tokens.len()).sum::<usize>()
@@ -153,10 +176,10 @@ impl Reads {
         assert!(self.rounds.len() <= ROUNDS_MAX, "the rounds of reads are bounded");
         assert!(self.rounds.iter().is_sorted_by_key(|it| it.nonce), "the oldest round is first");
         let first = self.until_delivered.keys().next();
-        assert!(first.is_none_or(|it| *it > delivered), "no read waits for a delivered slot");
+        assert!(first.is_none_or(|slot| *slot > delivered), "no read waits for a delivered slot");
     }
 
-    /// Repeats the question no later than at `resend_at`.
+    /// Makes each running round repeat its request no later than `resend_at`.
     pub(super) fn shorten_waits(&mut self, resend_at: Instant) {
         for round in &mut self.rounds {
             round.resend_at = round.resend_at.min(resend_at);
@@ -168,13 +191,14 @@ impl Reads {
         Some(self.next_round_at().map_or(resend_at, |at| at.min(resend_at)))
     }
 
-    /// Marks the reads as ready that wait for a slot which `log` has delivered.
+    /// Emits [`Effect::Ready`] for each read that waits for a slot which `log` has delivered.
     pub(super) fn release(&mut self, log: &StateMachine, out: &mut Vec<Effect>) {
         let slot = log.slot();
         let rest = self.until_delivered.split_off(&slot.next());
         for token in std::mem::replace(&mut self.until_delivered, rest).into_values().flatten() {
             if self.caught_up_at.is_none() {
-                // A caller's read proves it as well, and may be answered first.
+                // Any ready read proves that the learner has caught up, and a caller's read may be
+                // ready before the learner's own.
                 self.caught_up_at = Some(slot);
                 self.forget(OWN_READ);
             }
@@ -203,8 +227,8 @@ impl Reads {
             return;
         }
         self.nonce += 1;
-        // A busy learner saves messages by asking only the quorum that has just replied. If that
-        // quorum is far away, a second attempt would cost too much time, so all are asked.
+        // A busy learner saves messages by asking only the quorum that has just replied. If the
+        // quorum is far away, it always asks all acceptors.
         let recent = self.last_quorum.take().filter(|(_, at)| now.since(*at) < QUORUM_TIMEOUT);
         let quorum = recent
             .map(|(quorum, _)| quorum)
@@ -285,7 +309,8 @@ impl Reads {
         Some(highest)
     }
 
-    /// When the waiting reads get their round, unless they must wait for the end of another.
+    /// Returns when the next round may begin. Returns `None` if no read needs one, or if it must
+    /// wait for a running round to end.
     fn next_round_at(&self) -> Option<Instant> {
         self.next_round.first()?;
         let Some(last) = self.rounds.back() else { return Some(Instant::default()) };
@@ -294,12 +319,14 @@ impl Reads {
         overlaps.then(|| last.began_at + time / OVERLAP_MAX)
     }
 
-    /// Beside writes, acceptors answer only after a sync. That makes no near quorum a far one,
-    /// unless it stays slow: the near acceptor may be gone, and the writes may never pause.
-    fn measure(&mut self, took: Duration, is_beside_writes: bool) {
+    /// Records how long a round `took`. While writes are running, acceptors reply only after their
+    /// sync, so such a round must not make a near quorum look far away. It counts anyway if the
+    /// rounds stay slow, because the near acceptor may be gone and the writes may never pause.
+    fn measure(&mut self, took: Duration, overlaps_writes: bool) {
         self.slow_rounds = if took >= SLOW_ROUND { self.slow_rounds.saturating_add(1) } else { 0 };
         let stays_slow = self.slow_rounds > SLOW_ROUNDS && !planted(Bug::StayNearBesideWrites);
-        if !is_beside_writes || stays_slow || self.round_time.so_far().is_none_or(|it| it >= FAR) {
+        if !overlaps_writes || stays_slow || self.round_time.so_far().is_none_or(|time| time >= FAR)
+        {
             self.round_time.add(took);
         }
     }

@@ -1,19 +1,23 @@
-//! Holds the reads that a learner has let in, until each may be answered.
+//! Holds the reads that a learner's host has accepted, until each may be served.
 //!
-//! A linearizable read waits for a round of the acceptors. Any read can also wait for an index, so
-//! that its caller sees its own write.
+//! A linearizable read waits for a quorum round. Any read can also wait for an index of the list,
+//! so that its caller sees its own earlier write.
 
 use std::collections::BTreeMap;
 
 use crate::paxos::learner::{Input, ReadToken};
 use crate::types::{Bug, Index, planted};
 
-/// The reads that wait. `T` is what the host needs to answer one.
+/// The host's queue of waiting reads. `T` is whatever the host needs to respond to one read.
+///
+/// Pass the inputs that the methods return on to the learner. Call [`on_ready`](Self::on_ready) for
+/// each `Effect::Ready`, and drain [`pop_delivered`](Self::pop_delivered) after slots were
+/// delivered.
 #[derive(Debug)]
 pub struct ReadQueue<T> {
-    /// The reads that wait for `Effect::Ready`, each with its index.
+    /// The reads that wait for `Effect::Ready`, each with the index that its result must contain.
     until_ready: BTreeMap<ReadToken, (Index, T)>,
-    /// The reads that wait only for their index.
+    /// The reads that wait only until their index is delivered, lowest index first.
     until_delivered: BTreeMap<(Index, ReadToken), T>,
     last_token: u64,
 }
@@ -42,7 +46,8 @@ impl<T> ReadQueue<T> {
         self.until_delivered.insert((after, token), read);
     }
 
-    /// Handles `Effect::Ready`. Returns the read if it may be answered now.
+    /// Handles `Effect::Ready`. Returns the read if it may be served now. Returns `None` if it was
+    /// forgotten, or must still wait for its index.
     pub fn on_ready(&mut self, token: ReadToken, index: Index) -> Option<T> {
         let (after, read) = self.until_ready.remove(&token)?;
         if after <= index {
@@ -52,13 +57,14 @@ impl<T> ReadQueue<T> {
         None
     }
 
-    /// Takes the next read that may be answered with the values through `delivered`.
+    /// Takes the next read that may be served, now that the list is delivered through `delivered`.
     pub fn pop_delivered(&mut self, delivered: Index) -> Option<T> {
         let first = self.until_delivered.first_entry()?;
         (first.key().0 <= delivered).then(|| first.remove())
     }
 
-    /// Drops the reads whose callers have gone. Returns the inputs for the learner.
+    /// Drops the reads whose callers have given up. Returns the inputs that make the learner forget
+    /// them too.
     #[must_use]
     pub fn forget(&mut self, is_abandoned: impl Fn(&T) -> bool) -> Vec<Input> {
         self.until_delivered.retain(|_, read| !is_abandoned(read));
@@ -71,7 +77,7 @@ impl<T> ReadQueue<T> {
         inputs
     }
 
-    /// How many reads wait.
+    /// Returns the number of waiting reads.
     #[must_use]
     pub fn waiting(&self) -> usize {
         self.until_ready.len() + self.until_delivered.len()

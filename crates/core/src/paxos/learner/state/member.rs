@@ -117,7 +117,7 @@ impl Member {
         if context.disk.is_paused || catch_up.is_stranded() {
             return true;
         }
-        // The number of missing slots is not enough to go by, because slots can be few and large.
+        // Count long transfers too, because the missing slots can be few but large.
         self.is_lagging(common)
             && (catch_up.target().beyond(self.delivered()) > context.settings().window_slots
                 || download.source(self.delivered()).is_some()

@@ -1,4 +1,4 @@
-//! Decides what to send to a learner that catches up: a page of entries, or a part of a snapshot.
+//! Collects a page of entries for a learner that is catching up, from memory or from disk.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -8,24 +8,25 @@ use crate::paxos::log_file::{LogReader, Mark, Marks, StoredEntry};
 use crate::paxos::message::Accepted;
 use crate::types::{Bug, Slot, planted};
 
-/// Bytes that an entry needs in a message besides its batch.
+/// The bytes that an entry takes in a message, in addition to its batch.
 const ENTRY_BYTES: usize = 64;
 
-/// Where the entries for `Effect::SendEntries` are.
+/// Where the host finds the entries for `Effect::SendEntries`.
 #[derive(Debug)]
 pub enum EntriesSource {
-    /// In memory. This is the page to send.
+    /// The entries were in memory. This is the page to send.
     Memory(Vec<Accepted>),
-    /// On disk.
+    /// The entries must be read from disk.
     Disk(DiskEntries),
 }
 
 /// A page of entries that the host must read from disk.
 #[derive(Debug, Clone, Copy)]
 pub struct DiskEntries {
-    /// Where the scan begins.
+    /// The position in the log at which the scan begins, at or before the first requested slot.
     pub mark: Mark,
     from_slot: Slot,
+    /// The last durable slot. The scan stops there.
     durable: Slot,
     bytes_max: usize,
 }
@@ -55,14 +56,16 @@ impl EntriesSource {
 }
 
 impl DiskEntries {
-    /// Reads the page. Also returns the marks of the batches that were read on the way.
+    /// Reads the page. Also returns the marks (positions in the log) of the batches that the scan
+    /// has passed.
     ///
     /// # Errors
-    /// When the log cannot be read, or was deleted there.
+    /// If the log cannot be read, or that part of it has been deleted.
     pub fn read(self, reader: &impl LogReader) -> Result<(Vec<Accepted>, Vec<Mark>), JournalError> {
         let mut page = PageBuilder::new(self.bytes_max);
         let passed = reader.scan(self.mark, |entry| {
-            // The next entry is probably as long. If it does not fit, it is read for nothing.
+            // Stop early if another entry of this size would not fit. The next entry is probably as
+            // large, and would be read for nothing.
             entry.slot < self.from_slot
                 || page.add(&entry) && page.has_room_for(&entry) && entry.slot < self.durable
         })?;
@@ -88,7 +91,7 @@ impl PageBuilder {
 
     /// Adds `entry`, unless the page would become too long. Returns whether it was added.
     fn add(&mut self, entry: &StoredEntry) -> bool {
-        // The first entry always fits, or the other learner would never get past it.
+        // The first entry is always added, or the other learner would never get past a large one.
         let is_first = self.entries.is_empty() && !planted(Bug::StallAtLargeEntry);
         if !self.has_room_for(entry) && !is_first {
             return false;

@@ -1,7 +1,8 @@
-//! Keeps a snapshot and the slots after it for the learners that are taking them.
+//! Keeps a snapshot and the slots after it from being deleted while other learners fetch them.
 //!
-//! Under load, the log could otherwise get a later start each time before a transfer ends. Only
-//! progress renews a hold, so a learner that fails again and again cannot fill the disk.
+//! Without such a *hold*, a busy learner could delete the start of its log again and again before a
+//! transfer ends, and the receiver would never finish. Only progress renews a hold, so a receiver
+//! that keeps failing cannot fill the sender's disk.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,47 +10,60 @@ use std::time::Duration;
 use crate::paxos::message::SnapshotPart;
 use crate::types::{Bug, Instant, LearnerId, Slot, planted};
 
-/// A hold lasts for so many times the wait before a question is repeated.
+/// A hold expires after this many resend intervals without progress.
 const RESENDS: u32 = 60;
 
-/// It also lasts while the other learner installs what it has got, if it manages so many bytes
-/// in a second. It asks for nothing meanwhile.
+/// A hold is extended by the time that the receiver needs to install what it has received, at this
+/// assumed speed. The receiver sends no requests while it installs.
 const INSTALL_BYTES_PER_SECOND: u64 = 16 << 20;
 
-/// The most time for that, whatever offset a learner names.
+/// Limits the extension for installing, whatever offset a learner claims to have reached.
 const INSTALL_SECONDS_MAX: u64 = 6 * 3600;
 
-/// For each learner that has taken a snapshot: the furthest place that it has asked for, and when
-/// the hold expires.
+/// The hold of each learner that has requested a snapshot. Expired holds stay, so that only
+/// progress beyond them creates a new one.
 #[derive(Debug, Default)]
-pub(super) struct Holds(BTreeMap<LearnerId, (Place, Instant)>);
+pub(super) struct Holds(BTreeMap<LearnerId, Hold>);
 
-/// The slot after which a learner needs the log, and what it asks for.
-type Place = (Slot, Asked);
+#[derive(Debug)]
+struct Hold {
+    /// The furthest point that the learner has requested.
+    reached: Progress,
+    expires_at: Instant,
+}
 
-/// In the order of progress.
+/// How far a learner has come in a transfer. A greater value is further.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Progress {
+    /// The learner needs the log after this slot.
+    slot: Slot,
+    asked: Asked,
+}
+
+/// What a learner has requested. The variants are in the order of a transfer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Asked {
-    /// The snapshot at that slot, from this offset on.
+    /// The part of the snapshot that begins at this byte offset.
     Part(u64),
+    /// The slots after the snapshot.
     Slots,
 }
 
 impl Holds {
-    /// Lets the hold of `learner` last longer, unless it has expired.
+    /// Extends the hold of `learner`, unless it has expired.
     pub(super) fn prolong(&mut self, now: Instant, learner: LearnerId, by: Duration) {
-        if let Some((_, until)) = self.0.get_mut(&learner).filter(|(_, until)| now < *until) {
-            *until = *until + by;
+        if let Some(hold) = self.0.get_mut(&learner).filter(|hold| now < hold.expires_at) {
+            hold.expires_at = hold.expires_at + by;
         }
     }
 
-    /// The slot after which the host must keep the log for other learners, if they need any.
+    /// Returns the slot after which the host must keep the log, or `None` if no hold is active.
     pub(super) fn held_slot(&self, now: Instant) -> Option<Slot> {
-        let holds = self.0.values().filter(|(_, until)| now < *until);
-        holds.map(|((slot, _), _)| *slot).min().filter(|_| !planted(Bug::DeleteFetched))
+        let active = self.0.values().filter(|hold| now < hold.expires_at);
+        active.map(|hold| hold.reached.slot).min().filter(|_| !planted(Bug::DeleteFetched))
     }
 
-    /// A part of a snapshot is sent to `learner`.
+    /// Creates or renews a hold, because `part` of a snapshot is being sent to `learner`.
     pub(super) fn hold_part(
         &mut self,
         now: Instant,
@@ -57,10 +71,12 @@ impl Holds {
         learner: LearnerId,
         part: SnapshotPart,
     ) {
-        self.renew(now, resend, learner, (part.slot, Asked::Part(part.offset)));
+        let progress = Progress { slot: part.slot, asked: Asked::Part(part.offset) };
+        self.renew(now, resend, learner, progress);
     }
 
-    /// `learner` asks for the slots from `from_slot` on, which are not deleted.
+    /// Moves the hold of `learner` forward, because it requests the slots from `from_slot` on. A
+    /// learner that has not just fetched a snapshot gets no hold.
     pub(super) fn hold_slots(
         &mut self,
         now: Instant,
@@ -68,22 +84,25 @@ impl Holds {
         learner: LearnerId,
         from_slot: Slot,
     ) {
-        if self.0.get(&learner).is_some_and(|(_, until)| now < *until) {
-            self.renew(now, resend, learner, (from_slot.previous(), Asked::Slots));
+        if self.0.get(&learner).is_some_and(|hold| now < hold.expires_at) {
+            let progress = Progress { slot: from_slot.previous(), asked: Asked::Slots };
+            self.renew(now, resend, learner, progress);
         }
     }
 
-    fn renew(&mut self, now: Instant, resend: Duration, learner: LearnerId, place: Place) {
-        // A learner that needs a snapshot again has lost its directory.
-        let is_progress = |(reached, _): &(Place, _)| {
-            place > *reached || place.1 != Asked::Slots && reached.1 == Asked::Slots
+    /// Replaces the hold of `learner`, if it has none or has made progress.
+    fn renew(&mut self, now: Instant, resend: Duration, learner: LearnerId, progress: Progress) {
+        // A learner that was fetching slots and needs a snapshot again has lost its directory. That
+        // is a new transfer, which gets a new hold.
+        let is_further = |Hold { reached, .. }: &Hold| {
+            progress > *reached || progress.asked != Asked::Slots && reached.asked == Asked::Slots
         };
-        if self.0.get(&learner).is_none_or(is_progress) {
-            let received = if let Asked::Part(offset) = place.1 { offset } else { 0 };
+        if self.0.get(&learner).is_none_or(is_further) {
+            let received = if let Asked::Part(offset) = progress.asked { offset } else { 0 };
             let install =
                 Duration::from_secs((received / INSTALL_BYTES_PER_SECOND).min(INSTALL_SECONDS_MAX));
-            let until = now + resend * RESENDS + install;
-            self.0.insert(learner, (place, until));
+            let expires_at = now + resend * RESENDS + install;
+            self.0.insert(learner, Hold { reached: progress, expires_at });
         }
     }
 }
