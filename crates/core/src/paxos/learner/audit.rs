@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 
 use super::context::Context;
-use super::repair::RepairState;
+use super::repair::Repairs;
 use super::replica::{Replica, hash_of};
 use super::{Duty, Effect};
 use crate::paxos::event::Event;
@@ -21,14 +21,14 @@ use crate::paxos::state_machine::StateMachine;
 use crate::types::{Bug, Epoch, Index, Instant, LearnerId, Slot, planted};
 
 /// A round lasts this many report intervals.
-const REPORTS_A_ROUND: u32 = 10;
+const REPORTS_PER_ROUND: u32 = 10;
 
 /// The learner's own audit, and the requests of other learners for theirs.
 #[derive(Debug, Default)]
 pub(super) struct Audit {
     /// The slot for which each other learner has requested the hash. A request waits here until
     /// that slot is delivered.
-    questions: BTreeMap<LearnerId, Slot>,
+    hash_requests: BTreeMap<LearnerId, Slot>,
     /// The current round, until it has been judged.
     round: Option<Round>,
     next_round_at: Instant,
@@ -43,9 +43,9 @@ struct Round {
     slot: Slot,
     /// The highest index of the list at `slot`, for reporting a mismatch.
     index: Index,
-    own: u128,
+    own_hash: u128,
     /// The hashes that have arrived, including this learner's own if the epoch lists it.
-    answers: BTreeMap<LearnerId, u128>,
+    hashes: BTreeMap<LearnerId, u128>,
 }
 
 /// The result of a round that has found a different state, and no majority for this learner's.
@@ -63,8 +63,8 @@ struct Dispute {
 impl Audit {
     /// Queues a request for the hash after `slot`. This replaces any earlier request from the same
     /// learner.
-    pub(super) fn on_question(&mut self, from: LearnerId, slot: Slot) {
-        self.questions.insert(from, slot);
+    pub(super) fn on_hash_request(&mut self, from: LearnerId, slot: Slot) {
+        self.hash_requests.insert(from, slot);
     }
 
     pub(super) const fn is_disputed(&self) -> bool {
@@ -80,8 +80,8 @@ impl Audit {
 
     /// Replies to the requests for slots that are delivered by now. A request for a slot whose hash
     /// is no longer remembered is dropped. Its sender asks about a newer slot once it has one.
-    pub(super) fn answer(&mut self, replica: &Replica, out: &mut Vec<Effect>) {
-        self.questions.retain(|&learner, &mut slot| {
+    pub(super) fn send_requested_hashes(&mut self, replica: &Replica, out: &mut Vec<Effect>) {
+        self.hash_requests.retain(|&learner, &mut slot| {
             out.extend(replica.hash_after(slot).map(|hash| Repair::Hash(slot, hash).to(learner)));
             slot > replica.log().slot()
         });
@@ -99,7 +99,7 @@ impl Audit {
         context: &Context,
         epoch: &Epoch,
         log: &StateMachine,
-        repair: &mut RepairState,
+        repair: &mut Repairs,
         out: &mut Vec<Effect>,
     ) {
         if let Some(dispute) = self.judge(epoch, true) {
@@ -108,11 +108,11 @@ impl Audit {
         let me = context.me();
         let others = epoch.learners.iter().filter(|learner| **learner != me);
         out.extend(others.map(|learner| Repair::AskHash(log.slot()).to(*learner)));
-        let own = hash_of(log);
+        let own_hash = hash_of(log);
         // This learner's own hash counts only if the epoch lists this learner.
-        let answers = epoch.learners.contains(&me).then_some((me, own)).into_iter().collect();
-        self.round = Some(Round { slot: log.slot(), index: log.index(), own, answers });
-        self.next_round_at = now + context.settings().report * REPORTS_A_ROUND;
+        let hashes = epoch.learners.contains(&me).then_some((me, own_hash)).into_iter().collect();
+        self.round = Some(Round { slot: log.slot(), index: log.index(), own_hash, hashes });
+        self.next_round_at = now + context.settings().report * REPORTS_PER_ROUND;
     }
 
     /// Handles the `hash` that the learner `from` has after `slot`.
@@ -122,37 +122,38 @@ impl Audit {
         from: LearnerId,
         slot: Slot,
         hash: u128,
-        repair: &mut RepairState,
+        repair: &mut Repairs,
         out: &mut Vec<Effect>,
     ) {
         // A hash for any other slot is a late reply, and cannot be compared with this round's.
         let Some(round) = self.round.as_mut().filter(|round| round.slot == slot) else { return };
-        round.answers.insert(from, hash);
+        round.hashes.insert(from, hash);
         if let Some(dispute) = self.judge(epoch, false) {
             dispute.report(repair, out);
         }
     }
 
-    /// Ends the round if the replies allow a verdict. With `is_over`, no more replies are awaited.
-    /// Returns `None` if the learner is healthy, or if nothing can be concluded yet.
-    fn judge(&mut self, epoch: &Epoch, is_over: bool) -> Option<Dispute> {
-        let Round { index, own, answers, .. } = self.round.as_ref()?;
+    /// Ends the round if the replies allow a verdict. With `is_timed_out`, no more replies are
+    /// awaited. Returns `None` if the learner is healthy, or if nothing can be concluded yet.
+    fn judge(&mut self, epoch: &Epoch, is_timed_out: bool) -> Option<Dispute> {
+        let Round { index, own_hash, hashes, .. } = self.round.as_ref()?;
         // Learners that the epoch does not list may audit themselves, but their hashes do not
         // count.
-        let counted = || answers.iter().filter(|(learner, _)| epoch.learners.contains(learner));
+        let counted = || hashes.iter().filter(|(learner, _)| epoch.learners.contains(learner));
         let has_majority = |hash| {
             counted().filter(|(_, other)| *other == hash).count() >= epoch.learner_majority()
         };
-        let is_outvoted = counted()
-            .any(|(_, hash)| hash != own && (has_majority(hash) || planted(Bug::MinorityWins)));
-        if has_majority(own) && !is_outvoted {
+        let is_outvoted = counted().any(|(_, hash)| {
+            hash != own_hash && (has_majority(hash) || planted(Bug::MinorityWins))
+        });
+        if has_majority(own_hash) && !is_outvoted {
             self.opponent = None;
             self.round = None;
             return None;
         }
         // Unless the learner is outvoted, a missing reply may still give it a majority.
-        let is_complete = is_over || counted().count() == epoch.learners.len();
-        let differing = counted().find(|(_, hash)| *hash != own);
+        let is_complete = is_timed_out || counted().count() == epoch.learners.len();
+        let differing = counted().find(|(_, hash)| *hash != own_hash);
         let (&learner, _) = differing.filter(|_| is_outvoted || is_complete)?;
         let is_new = self.opponent.replace(learner).is_none();
         let dispute = Dispute { learner, index: *index, is_new, is_outvoted };
@@ -163,15 +164,15 @@ impl Audit {
 
 impl Dispute {
     /// Tells the host what to do about the dispute.
-    fn report(self, repair: &mut RepairState, out: &mut Vec<Effect>) {
+    fn report(self, repair: &mut Repairs, out: &mut Vec<Effect>) {
         let Self { learner, index, is_new, is_outvoted } = self;
         if is_new {
-            repair.ask_host(Duty::Scrub);
+            repair.queue_action(Duty::Scrub);
             out.push(Effect::Event(Event::Diverged { learner, index }));
             out.push(Effect::Diverged { learner, index });
         }
         if is_outvoted {
-            repair.ask_host(Duty::BeginAgain);
+            repair.queue_action(Duty::BeginAgain);
         }
     }
 }

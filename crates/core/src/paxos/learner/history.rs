@@ -18,10 +18,10 @@ use super::ticks::Ticks;
 
 /// The retention time is divided into this many intervals, with at most one mark in each. This sets
 /// the precision with which the age of a revision is known.
-const MARKS: u32 = 64;
+const MARKS_PER_RETENTION: u32 = 64;
 
 /// The minimum time between two compactions that are caused by the number of revisions.
-const COUNT_PAUSE: Duration = Duration::from_secs(10);
+const COUNT_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How many steps of freeing memory the learner does at once. They take a few milliseconds at most.
 const FREE_STEPS: u64 = 2_048;
@@ -41,7 +41,7 @@ pub(super) struct History {
     /// How many revisions to keep at most. 0 means no limit.
     revisions_max: u64,
     /// The earliest time at which `revisions_max` is checked again.
-    count_at: Instant,
+    count_check_at: Instant,
 }
 
 impl History {
@@ -55,7 +55,7 @@ impl History {
 
     /// Schedules the freeing of memory if `keys` has compacted history. Call this after each change
     /// to the keys.
-    pub(super) fn follow(&mut self, now: Instant, keys: &Store) {
+    pub(super) fn on_keys_changed(&mut self, now: Instant, keys: &Store) {
         self.free_at = keys.has_unfreed().then(|| self.free_at.unwrap_or(now + FREE_PAUSE));
     }
 
@@ -78,7 +78,7 @@ impl History {
             return;
         }
         self.propose_at = now + context.settings().fill_after;
-        self.count_at = now + COUNT_PAUSE;
+        self.count_check_at = now + COUNT_CHECK_INTERVAL;
         out.push(Effect::Send(ticks.submit(context.me(), leader, &Request::Expire(expired))));
     }
 
@@ -94,7 +94,7 @@ impl History {
     fn expired(&mut self, now: Instant, keys: &Store) -> Option<Revision> {
         let retention = Duration::from_millis(keys.quota()?.history_ms);
         let needs_new_mark = |&(at, last): &(Instant, _)| {
-            last < keys.revision() && now.since(at) >= retention / MARKS
+            last < keys.revision() && now.since(at) >= retention / MARKS_PER_RETENTION
         };
         if self.marks.back().is_none_or(needs_new_mark) {
             self.marks.push_back((now, keys.revision()));
@@ -105,7 +105,7 @@ impl History {
             self.marks.pop_front();
         }
         let by_age = self.marks.front().filter(|mark| is_old(mark)).map(|(_, old)| *old);
-        let is_count_due = self.revisions_max > 0 && now >= self.count_at;
+        let is_count_due = self.revisions_max > 0 && now >= self.count_check_at;
         let by_count =
             keys.revision().get().checked_sub(self.revisions_max).filter(|_| is_count_due);
         let old =

@@ -58,7 +58,7 @@ impl Learner {
     /// because such a learner would take over during the longer wait.
     #[doc(hidden)]
     pub const fn set_beside_older(&mut self, is_beside_older: bool) {
-        self.common.ticks.set_beside_older(is_beside_older);
+        self.common.ticks.set_has_older_peers(is_beside_older);
     }
 
     // The network.
@@ -105,7 +105,7 @@ impl Learner {
 
     /// Takes the repair actions that the host must carry out. Call this after [`Learner::flush`].
     pub fn take_duties(&mut self) -> Vec<Duty> {
-        self.common.repair.take_duties()
+        self.common.repair.take_actions()
     }
 
     // Installing a snapshot from another learner.

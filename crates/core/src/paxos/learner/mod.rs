@@ -194,7 +194,7 @@ impl Learner {
                 assert!(slot <= state.delivered_slot(), "only delivered slots are deleted");
                 common.context.disk.on_deleted(slot, index);
             }
-            Input::Read(token) => common.reads.wait(token),
+            Input::Read(token) => common.reads.enqueue(token),
             Input::Forget(token) => common.reads.forget(token),
         }
         // Many kinds of message can reveal a missing slot, so the start of a lag is detected here.

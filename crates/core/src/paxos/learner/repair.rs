@@ -26,7 +26,7 @@ const WAIT_FACTOR_MAX: u32 = 8;
 
 /// Limits the queue of repair actions, so that a host that never takes them does not run out of
 /// memory.
-const DUTIES_MAX: usize = 256;
+const ACTIONS_MAX: usize = 256;
 
 /// A repair action: something that the host must do so that damage gets repaired.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,8 +47,8 @@ pub enum Duty {
 
 /// The search for lost values, and the repair actions that the host has not taken yet.
 #[derive(Debug, Default)]
-pub(super) struct RepairState {
-    duties: Vec<Duty>,
+pub(super) struct Repairs {
+    actions: Vec<Duty>,
     /// Whether [`Supply::CaughtUp`] has been queued.
     has_reported_caught_up: bool,
     /// When to read the quarantined files again. `None` unless there are such files, and the log is
@@ -81,25 +81,25 @@ struct ValuesRequest {
     last: Index,
 }
 
-impl RepairState {
+impl Repairs {
     /// Queues a repair action for the host.
-    pub(super) fn ask_host(&mut self, duty: Duty) {
-        self.duties.push(duty);
+    pub(super) fn queue_action(&mut self, action: Duty) {
+        self.actions.push(action);
     }
 
-    pub(super) fn take_duties(&mut self) -> Vec<Duty> {
-        std::mem::take(&mut self.duties)
+    pub(super) fn take_actions(&mut self) -> Vec<Duty> {
+        std::mem::take(&mut self.actions)
     }
 
-    /// Drops the repair actions beyond [`DUTIES_MAX`]. Call this before handling a peer's message.
-    pub(super) fn limit_duties(&mut self) {
-        self.duties.truncate(DUTIES_MAX);
+    /// Drops the repair actions beyond [`ACTIONS_MAX`]. Call this before handling a peer's message.
+    pub(super) fn limit_actions(&mut self) {
+        self.actions.truncate(ACTIONS_MAX);
     }
 
     /// Tells the log, once, that it has every write that was confirmed before it was opened.
     pub(super) fn on_caught_up(&mut self) {
         if !std::mem::replace(&mut self.has_reported_caught_up, true) {
-            self.duties.push(Duty::Supply(Supply::CaughtUp));
+            self.actions.push(Duty::Supply(Supply::CaughtUp));
         }
     }
 
@@ -187,7 +187,7 @@ impl RepairState {
             |request: &mut ValuesRequest| request.learner == learner && request.first == first;
         let Some(request) = self.request.take_if(matches) else {
             // The reply is to an earlier request, but its values are just as good.
-            self.duties.push(Duty::Supply(Supply::Values(entries)));
+            self.actions.push(Duty::Supply(Supply::Values(entries)));
             return;
         };
         self.wait_factor = self.wait_factor.saturating_sub(1);
@@ -216,7 +216,7 @@ impl RepairState {
         let deleted_by = |learner| self.deleted_elsewhere.get(learner).copied();
         let deleted_by_all = context.peers.learners.iter().map(deleted_by).min().flatten();
         if let Some(index) = deleted_by_all.filter(|index| *index > Index::ZERO) {
-            self.duties.push(Duty::Supply(Supply::Forgotten(index)));
+            self.actions.push(Duty::Supply(Supply::Forgotten(index)));
         }
     }
 
@@ -226,7 +226,7 @@ impl RepairState {
         if !condition.has_aside || condition.holes.is_empty() && !is_stranded {
             self.rereads = None;
         } else if self.rereads.get_or_insert_with(|| Rereads::after(now)).begins(now) {
-            self.duties.push(Duty::Supply(Supply::Stuck));
+            self.actions.push(Duty::Supply(Supply::Stuck));
         }
     }
 
@@ -247,7 +247,7 @@ impl RepairState {
 
     fn pass_gathered_to_log(&mut self) {
         if !self.gathered.is_empty() {
-            self.duties.push(Duty::Supply(Supply::Values(std::mem::take(&mut self.gathered))));
+            self.actions.push(Duty::Supply(Supply::Values(std::mem::take(&mut self.gathered))));
         }
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use super::Effect;
 use super::context::Context;
-use super::repair::RepairState;
+use super::repair::Repairs;
 use crate::paxos::message::{Outbound, ToAcceptor, ToProposer};
 use crate::paxos::state_machine::StateMachine;
 use crate::types::{Ballot, Bug, Epoch, Instant, LearnerId, ProposerId, Slot, planted};
@@ -84,7 +84,7 @@ impl Reports {
     }
 
     /// Returns the slot that was last reported as durable.
-    pub(super) const fn slot(&self) -> Slot {
+    pub(super) const fn last_durable(&self) -> Slot {
         self.last_durable
     }
 
@@ -158,7 +158,7 @@ impl Reports {
         &mut self,
         context: &Context,
         safe_slot: Slot,
-        repair: &RepairState,
+        repair: &Repairs,
         out: &mut Vec<Effect>,
     ) {
         self.awaited.retain(|&proposer, AwaitedSlot { nonce, slot, leaving }| {

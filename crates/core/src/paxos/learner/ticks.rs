@@ -27,14 +27,14 @@ const PERIOD: Duration = Duration::from_millis(200);
 
 /// All waits are this much longer while the leases are *quiet*, which means that none is about to
 /// begin or to expire. A single tick can still advance the time by the entire wait.
-const QUIET_EXTRA: Duration = Duration::from_millis(600);
+const QUIET_EXTRA_WAIT: Duration = Duration::from_millis(600);
 
 /// The minimum time for which the other learners wait for a tick before they take over. Each adds a
-/// random delay of up to [`SPREAD_MS`], so that one of them is first.
-const TIMEOUT: Duration = Duration::from_millis(500);
+/// random delay of up to [`TAKEOVER_JITTER_MS`], so that one of them is first.
+const TAKEOVER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The maximum random delay before a takeover, in milliseconds.
-const SPREAD_MS: u64 = 200;
+const TAKEOVER_JITTER_MS: u64 = 200;
 
 /// A tick that is ready to be sent, except for the clock reading, which only the host can add.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -92,13 +92,13 @@ pub(super) struct Ticks {
     counted: u64,
     /// When to propose the next tick. `None` while there are no leases.
     due: Option<Instant>,
-    /// Whether `due` includes [`QUIET_EXTRA`].
-    is_resting: bool,
+    /// Whether `due` includes [`QUIET_EXTRA_WAIT`].
+    has_extended_wait: bool,
     /// How many ticks this learner has proposed since the last one that counted.
     attempts: u32,
-    /// Whether some learner may run an older binary, which does not know [`QUIET_EXTRA`]. It would
-    /// take over during the longer wait, and the time since the last tick would be lost.
-    is_beside_older: bool,
+    /// Whether some learner may run an older binary, which does not know [`QUIET_EXTRA_WAIT`]. It
+    /// would take over during the longer wait, and the time since the last tick would be lost.
+    has_older_peers: bool,
 }
 
 impl Ticks {
@@ -112,14 +112,14 @@ impl Ticks {
             proposed_at: now,
             counted: 0,
             due: None,
-            is_resting: false,
+            has_extended_wait: false,
             attempts: 0,
-            is_beside_older: false,
+            has_older_peers: false,
         }
     }
 
-    pub(super) const fn set_beside_older(&mut self, is_beside_older: bool) {
-        self.is_beside_older = is_beside_older;
+    pub(super) const fn set_has_older_peers(&mut self, has_older_peers: bool) {
+        self.has_older_peers = has_older_peers;
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
@@ -128,23 +128,23 @@ impl Ticks {
 
     /// Reschedules the next tick if a tick has counted, or if the leases are no longer quiet. Call
     /// this after each change to the keys.
-    pub(super) fn follow(&mut self, now: Instant, keys: &Store) {
+    pub(super) fn on_keys_changed(&mut self, now: Instant, keys: &Store) {
         if !keys.has_leases() {
             self.due = None;
             return;
         }
         let needs_schedule = self.due.is_none() || keys.ticks() != self.counted;
         let is_quiet =
-            || !self.is_beside_older && keys.has_quiet_leases() || planted(Bug::TickSlowlyAlways);
-        if needs_schedule || self.is_resting && !is_quiet() {
+            || !self.has_older_peers && keys.has_quiet_leases() || planted(Bug::TickSlowlyAlways);
+        if needs_schedule || self.has_extended_wait && !is_quiet() {
             let is_mine = keys.last_tick().is_some_and(|last| last.clock == self.clock);
             // After a retry, the reading that has counted may be older than `proposed_at`. A longer
             // wait could then exceed what one tick may advance, and lose time.
             let was_repeated = std::mem::take(&mut self.attempts) > 1 && is_mine;
             self.counted = keys.ticks();
-            self.is_resting = is_quiet() && !was_repeated;
+            self.has_extended_wait = is_quiet() && !was_repeated;
             let due = if is_mine { self.proposed_at + PERIOD } else { self.takeover_at(now) };
-            self.due = Some(if self.is_resting { due + QUIET_EXTRA } else { due });
+            self.due = Some(if self.has_extended_wait { due + QUIET_EXTRA_WAIT } else { due });
         }
     }
 
@@ -161,7 +161,7 @@ impl Ticks {
         keys: &Store,
         out: &mut Vec<Effect>,
     ) {
-        self.propose(now);
+        self.record_proposal(now);
         if let Some(leader) = leader {
             out.push(Effect::Tick(DueTick {
                 leader,
@@ -187,17 +187,18 @@ impl Ticks {
 
     /// Records that a tick is proposed now, and schedules a retry with a new reading in case it
     /// does not count.
-    fn propose(&mut self, now: Instant) {
+    fn record_proposal(&mut self, now: Instant) {
         self.proposed += 1;
         self.attempts = self.attempts.saturating_add(1);
         self.proposed_at = now;
-        self.is_resting = false;
+        self.has_extended_wait = false;
         self.due = Some(self.takeover_at(now));
     }
 
     /// Draws the time at which to propose a tick if no tick counts until then.
     fn takeover_at(&mut self, now: Instant) -> Instant {
-        now + TIMEOUT + Duration::from_millis(self.rng.next_u64() % (SPREAD_MS + 1))
+        now + TAKEOVER_TIMEOUT
+            + Duration::from_millis(self.rng.next_u64() % (TAKEOVER_JITTER_MS + 1))
     }
 }
 
@@ -210,20 +211,20 @@ mod tests {
     use crate::paxos::fixture::at;
 
     /// Several learners, and one log in which a tick takes `commit_ms` to be chosen.
-    struct Lab {
+    struct Harness {
         ticks: Vec<Ticks>,
         keys: Store,
         now: u64,
         commit_ms: u64,
         /// The ticks in flight, by the time at which they are delivered and by their clock.
-        under_way: BTreeMap<(u64, u64), Tick>,
+        in_flight: BTreeMap<(u64, u64), Tick>,
         /// Which learner has proposed a tick, and when.
-        seen: Vec<(usize, u64)>,
+        proposals: Vec<(usize, u64)>,
         /// A learner that has failed.
-        gone: Option<usize>,
+        failed: Option<usize>,
     }
 
-    impl Lab {
+    impl Harness {
         fn new(learners: u64, commit_ms: u64) -> Self {
             let ticks = (1..=learners).map(|clock| Ticks::new(clock, at(0))).collect();
             Self {
@@ -231,16 +232,16 @@ mod tests {
                 keys: Store::default(),
                 now: 0,
                 commit_ms,
-                under_way: BTreeMap::new(),
-                seen: Vec::new(),
-                gone: None,
+                in_flight: BTreeMap::new(),
+                proposals: Vec::new(),
+                failed: None,
             }
         }
 
         fn apply(&mut self, request: &Request) {
             self.keys.apply(request).unwrap();
             for ticks in &mut self.ticks {
-                ticks.follow(at(self.now), &self.keys);
+                ticks.on_keys_changed(at(self.now), &self.keys);
             }
         }
 
@@ -248,116 +249,122 @@ mod tests {
             self.apply(&Request::Grant(Grant { lease: LeaseId::new(7).unwrap(), ttl: 3_600 }));
         }
 
-        fn pass(&mut self, ms: u64) {
+        fn advance(&mut self, ms: u64) {
             for _ in 0..ms {
                 self.now += 1;
-                while let Some(entry) = self.under_way.first_entry()
+                while let Some(entry) = self.in_flight.first_entry()
                     && entry.key().0 <= self.now
                 {
                     let tick = entry.remove();
                     self.apply(&Request::Tick(tick));
                 }
                 for (nth, ticks) in self.ticks.iter_mut().enumerate() {
-                    if ticks.due.is_none_or(|due| at(self.now) < due) || self.gone == Some(nth) {
+                    if ticks.due.is_none_or(|due| at(self.now) < due) || self.failed == Some(nth) {
                         continue;
                     }
-                    ticks.propose(at(self.now));
-                    self.seen.push((nth, self.now));
+                    ticks.record_proposal(at(self.now));
+                    self.proposals.push((nth, self.now));
                     let clock = ticks.clock;
                     // Each learner's clock started at a different time.
                     let reading_us = (clock * 1_000_000 + self.now) * 1_000;
                     let tick = Tick { after: self.keys.ticks(), clock, reading_us };
-                    self.under_way.insert((self.now + self.commit_ms, clock), tick);
+                    self.in_flight.insert((self.now + self.commit_ms, clock), tick);
                 }
             }
         }
 
         /// Runs for `ms` milliseconds, and returns how far the time of the log has advanced, in
         /// milliseconds.
-        fn passes_in(&mut self, ms: u64) -> u64 {
+        fn log_time_during(&mut self, ms: u64) -> u64 {
             let before = self.keys.beginning().time_us;
-            self.pass(ms);
+            self.advance(ms);
             (self.keys.beginning().time_us - before) / 1_000
         }
     }
 
     #[test]
-    fn without_a_lease_nobody_proposes() {
-        let mut lab = Lab::new(3, 5);
-        lab.pass(10_000);
-        lab.grant();
-        lab.pass(5_000);
-        lab.seen.clear();
-        lab.apply(&Request::Revoke(LeaseId::new(7).unwrap()));
-        lab.pass(10_000);
-        assert_eq!(lab.seen, []);
+    fn no_learner_proposes_ticks_without_a_lease() {
+        let mut harness = Harness::new(3, 5);
+        harness.advance(10_000);
+        harness.grant();
+        harness.advance(5_000);
+        harness.proposals.clear();
+        harness.apply(&Request::Revoke(LeaseId::new(7).unwrap()));
+        harness.advance(10_000);
+        assert_eq!(harness.proposals, []);
     }
 
     #[test]
     fn one_learner_lets_the_time_of_a_long_lease_pass_every_800_ms() {
         for commit_ms in [1, 5, 50, 150] {
-            let mut lab = Lab::new(3, commit_ms);
-            lab.grant();
-            lab.pass(2_000);
-            lab.seen.clear();
-            let passed = lab.passes_in(60_000);
+            let mut harness = Harness::new(3, commit_ms);
+            harness.grant();
+            harness.advance(2_000);
+            harness.proposals.clear();
+            let passed = harness.log_time_during(60_000);
             assert!(passed.abs_diff(60_000) <= 200, "{commit_ms}: {passed}");
-            let (who, first) = lab.seen[0];
-            let expected: Vec<_> = (first..=62_000).step_by(800).map(|at| (who, at)).collect();
-            assert_eq!(lab.seen, expected, "{commit_ms}");
+            let (proposer, first) = harness.proposals[0];
+            let expected: Vec<_> = (first..=62_000).step_by(800).map(|at| (proposer, at)).collect();
+            assert_eq!(harness.proposals, expected, "{commit_ms}");
         }
     }
 
     #[test]
-    fn beside_older_programs_ticks_stay_quick() {
-        let mut lab = Lab::new(1, 5);
-        lab.ticks[0].is_beside_older = true;
-        lab.grant();
-        lab.pass(2_000);
-        lab.seen.clear();
-        lab.pass(10_000);
-        assert_eq!(lab.seen.len(), 50);
+    fn ticks_do_not_slow_down_while_older_binaries_run() {
+        let mut harness = Harness::new(1, 5);
+        harness.ticks[0].has_older_peers = true;
+        harness.grant();
+        harness.advance(2_000);
+        harness.proposals.clear();
+        harness.advance(10_000);
+        assert_eq!(harness.proposals.len(), 50);
     }
 
     #[test]
     fn slow_commits_lose_no_time() {
         for commit_ms in [450, 600, 750, 950] {
-            let mut lab = Lab::new(3, commit_ms);
-            lab.grant();
-            lab.pass(5_000);
-            let passed = lab.passes_in(60_000);
+            let mut harness = Harness::new(3, commit_ms);
+            harness.grant();
+            harness.advance(5_000);
+            let passed = harness.log_time_during(60_000);
             assert!(passed.abs_diff(60_000) <= 1_000, "{commit_ms}: {passed}");
         }
     }
 
     #[test]
     fn another_learner_takes_over_when_ticks_stop() {
-        let mut lab = Lab::new(3, 5);
-        lab.grant();
-        lab.pass(2_000);
-        let (who, last) = *lab.seen.last().unwrap();
-        lab.gone = Some(who);
-        lab.seen.clear();
-        lab.pass(2_000);
-        let (next, first) = lab.seen[0];
-        assert!(next != who && (1100..=1305).contains(&(first - last)), "{first} after {last}");
-        lab.gone = None;
-        assert!(lab.passes_in(10_000).abs_diff(10_000) <= 800, "the first one follows again");
+        let mut harness = Harness::new(3, 5);
+        harness.grant();
+        harness.advance(2_000);
+        let (proposer, last) = *harness.proposals.last().unwrap();
+        harness.failed = Some(proposer);
+        harness.proposals.clear();
+        harness.advance(2_000);
+        let (next, first) = harness.proposals[0];
+        assert!(
+            next != proposer && (1100..=1305).contains(&(first - last)),
+            "{first} after {last}"
+        );
+        harness.failed = None;
+        assert!(
+            harness.log_time_during(10_000).abs_diff(10_000) <= 800,
+            "the first one follows again"
+        );
     }
 
     #[test]
     fn a_lost_tick_is_repeated_with_a_new_reading() {
-        let mut lab = Lab::new(1, 5);
-        lab.grant();
-        lab.pass(2_000);
-        while lab.under_way.is_empty() {
-            lab.pass(1);
+        let mut harness = Harness::new(1, 5);
+        harness.grant();
+        harness.advance(2_000);
+        while harness.in_flight.is_empty() {
+            harness.advance(1);
         }
-        lab.under_way.clear();
-        let (_, lost) = *lab.seen.last().unwrap();
-        lab.seen.clear();
-        lab.pass(700);
-        let (_, repeated) = lab.seen[0];
+        harness.in_flight.clear();
+        let (_, lost) = *harness.proposals.last().unwrap();
+        harness.proposals.clear();
+        harness.advance(700);
+        let (_, repeated) = harness.proposals[0];
         assert!((500..=700).contains(&(repeated - lost)), "{lost} {repeated}");
     }
 }

@@ -97,7 +97,7 @@ mod tests {
     use crate::types::Index;
 
     #[test]
-    fn a_forgotten_command_is_not_applied_only_if_the_whole_log_lacks_it() {
+    fn a_forgotten_command_is_not_applied_only_if_it_is_absent_from_a_complete_log() {
         let forgotten = undecided((Outcome::Forgotten, None));
         assert_eq!(forgotten.decide(None, Slot::ZERO), Verdict::of(Outcome::NotApplied));
         assert_eq!(forgotten.decide(None, slot(1)), Verdict::of(Outcome::Unknown));

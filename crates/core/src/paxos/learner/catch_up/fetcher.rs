@@ -40,7 +40,7 @@ impl<'a> Fetcher<'a> {
         out: &mut Vec<Effect>,
     ) {
         assert!(self.plan.target() > self.delivered, "a learner fetches only what it is missing");
-        if let Some(learner) = self.plan.page_due(now) {
+        if let Some(learner) = self.plan.learner_after_pause(now) {
             self.request_entries(now, learner, out);
         }
         // If the leader is still waiting for the votes too, a fetch would only bring the same value

@@ -24,9 +24,9 @@ pub(super) struct Pace {
     /// When the last page was requested.
     asked_at: Instant,
     /// When the previous page arrived.
-    page_at: Instant,
-    /// Bytes of new values from the leader since `page_at`.
-    live_bytes: usize,
+    previous_page_at: Instant,
+    /// Bytes of new values from the leader since `previous_page_at`.
+    recent_write_bytes: usize,
     /// The number of new values from the leader since the learner fell behind. The acceptors keep
     /// them until it has caught up.
     kept_slots: u64,
@@ -41,8 +41,8 @@ impl Pace {
         Self {
             fetched_bytes: 0,
             asked_at: now,
-            page_at: now,
-            live_bytes: 0,
+            previous_page_at: now,
+            recent_write_bytes: 0,
             kept_slots: 0,
             kept_bytes: 0,
             paused: Duration::ZERO,
@@ -58,8 +58,8 @@ impl Pace {
     }
 
     /// Records that the leader has sent a new value of this many `bytes`.
-    pub(super) const fn on_live(&mut self, bytes: usize) {
-        self.live_bytes = self.live_bytes.saturating_add(bytes);
+    pub(super) const fn on_new_value(&mut self, bytes: usize) {
+        self.recent_write_bytes = self.recent_write_bytes.saturating_add(bytes);
         self.kept_bytes = self.kept_bytes.saturating_add(bytes);
         self.kept_slots += 1;
     }
@@ -72,20 +72,20 @@ impl Pace {
     /// before the acceptors' journals are full.
     pub(super) fn pause_after(
         &mut self,
-        page: EntriesPage,
+        page: PageMeasurement,
         now: Instant,
         settings: &LearnerSettings,
     ) -> Duration {
-        let EntriesPage { bytes, part, left, held_slots } = page;
-        let live_bytes = std::mem::take(&mut self.live_bytes);
-        let live_for = now.since(std::mem::replace(&mut self.page_at, now));
+        let PageMeasurement { bytes, covered, remaining, held_slots } = page;
+        let recent_write_bytes = std::mem::take(&mut self.recent_write_bytes);
+        let recent_span = now.since(std::mem::replace(&mut self.previous_page_at, now));
         self.fetched_bytes = self.fetched_bytes.saturating_add(bytes);
-        if self.fetched_bytes <= settings.prompt_bytes || live_bytes == 0 {
+        if self.fetched_bytes <= settings.prompt_bytes || recent_write_bytes == 0 {
             return Duration::ZERO;
         }
         let took = now.since(self.asked_at);
         // The time in which clients, at their current rate, write half the size of this page.
-        let until_half = scaled(live_for, bytes, live_bytes.saturating_mul(2));
+        let until_half = scaled(recent_span, bytes, recent_write_bytes.saturating_mul(2));
         // The slots that the acceptors already held when the lag began take space too. Assume that
         // they have the same average size as the new ones.
         let held_bytes = u64::try_from(self.kept_bytes)
@@ -95,7 +95,8 @@ impl Pace {
         let held_bytes = usize::try_from(held_bytes).unwrap_or(usize::MAX);
         let free_bytes = settings.kept_bytes_max.saturating_sub(held_bytes);
         // This page's share of the time until the journals are full.
-        let until_full = scaled(scaled(live_for, free_bytes, live_bytes), part, left.max(1));
+        let until_full =
+            scaled(scaled(recent_span, free_bytes, recent_write_bytes), covered, remaining.max(1));
         let pause = (took * PAUSE_FACTOR)
             .min(settings.resend)
             .min(until_half.min(until_full).saturating_sub(took))
@@ -107,13 +108,13 @@ impl Pace {
 
 /// The measurements of a page of entries from another learner.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct EntriesPage {
+pub(super) struct PageMeasurement {
     pub(super) bytes: usize,
     /// How much of the lag this page has covered. Counts values of the list if their number is
     /// known, and slots otherwise.
-    pub(super) part: u64,
+    pub(super) covered: u64,
     /// How much of the lag remains, in the same unit as `covered`.
-    pub(super) left: u64,
+    pub(super) remaining: u64,
     /// How many slots the acceptors are known to hold for this learner.
     pub(super) held_slots: u64,
 }

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::PageProgress;
-use super::pace::{EntriesPage, Pace};
+use super::pace::{Pace, PageMeasurement};
 use crate::paxos::learner::LearnerSettings;
 use crate::paxos::learner::context::Context;
 use crate::types::{Backoff, Ballot, Bug, Index, Instant, LearnerId, Slot, planted};
@@ -23,7 +23,7 @@ const FETCHES_PER_ROUND: usize = 4;
 
 /// If only the votes for the next slot are missing, and the leader is waiting for them too, the
 /// learner waits this many resend intervals before it fetches.
-const VOTES_RESENDS: u32 = 2;
+const AWAIT_VOTES_RESENDS: u32 = 2;
 
 /// A learner whose next slot is trimmed is *stranded* after this many resend intervals without
 /// progress.
@@ -31,11 +31,11 @@ const STRANDED_RESENDS: u32 = 8;
 
 /// If more slots than this are missing, the learner tries all other sources before it asks the
 /// leader. The leader would propose each slot again, and new writes would wait behind them.
-const RESOLVED_SLOTS_MAX: u64 = 16;
+const FILL_SLOTS_MAX: u64 = 16;
 
 /// A learner counts as far behind once it has been receiving pages of entries for this many resend
 /// intervals.
-const FAR_RESENDS: u32 = 16;
+const FAR_BEHIND_RESENDS: u32 = 16;
 
 /// Tracks how far the learner is behind, and schedules its requests.
 ///
@@ -56,11 +56,11 @@ pub(crate) struct CatchUp {
     inherited: Slot,
     /// The first unchosen slot, according to the leader's last heartbeat. `None` if no heartbeat
     /// has arrived since it was last the acceptors' turn to be asked.
-    unchosen: Option<Slot>,
+    first_unchosen: Option<Slot>,
     /// Since when the next slot has been missing.
     stuck_since: Instant,
     /// A message that begins to arrive by this time may contain the next slot.
-    expects_until: Instant,
+    reply_expected_until: Instant,
     /// When a long message that may contain the next slot was last seen arriving.
     arriving_at: Instant,
     /// When to consider the next fetch from the acceptors or from another learner.
@@ -76,9 +76,9 @@ pub(crate) struct CatchUp {
     /// might only ever ask each other.
     learners_asked: usize,
     /// The learners that have offered a snapshot since the last progress.
-    offers: BTreeSet<LearnerId>,
+    snapshot_offers: BTreeSet<LearnerId>,
     /// Lengthens the wait each time that the leader is asked to decide slots. Progress resets it.
-    fills: Backoff<3>,
+    fill_backoff: Backoff<3>,
     pace: Pace,
     pages: Pages,
     /// Whether the next slot is trimmed, and no learner has sent it for a while.
@@ -90,11 +90,11 @@ pub(crate) struct CatchUp {
 struct Pages {
     /// While the learner pauses between pages: when to request the next page, and from which
     /// learner. `None` outside a pause.
-    next: Option<(Instant, LearnerId)>,
+    paused_until: Option<(Instant, LearnerId)>,
     /// When the awaited page was first requested, from any source.
     wanted_since: Option<Instant>,
     /// How long the previous page took, from its first request until it brought progress.
-    last_took: Duration,
+    last_duration: Duration,
     /// When the awaited page was first requested from the acceptors. Time spent before that,
     /// waiting for a dead learner, says nothing about how long the acceptors' pages take.
     votes_wanted_since: Option<Instant>,
@@ -103,9 +103,9 @@ struct Pages {
     /// Whether another learner was asked, and no link has come up since.
     has_asked_learner: bool,
     /// Whether more than one page was missing.
-    are_several: bool,
+    spans_several_pages: bool,
     /// When the first and the latest page of entries arrived, while their sender has more to send.
-    of_learner: Option<(Instant, Instant)>,
+    entries_span: Option<(Instant, Instant)>,
 }
 
 /// The source from which the next slots are requested.
@@ -124,17 +124,17 @@ impl CatchUp {
             target_index: Index::ZERO,
             leader: None,
             inherited: Slot::ZERO,
-            unchosen: None,
+            first_unchosen: None,
             stuck_since: now,
-            expects_until: now,
+            reply_expected_until: now,
             arriving_at: now,
             fetch_at: now,
             fill_at: now,
             trimmed: Slot::ZERO,
             attempts: 0,
             learners_asked: 0,
-            offers: BTreeSet::new(),
-            fills: Backoff::default(),
+            snapshot_offers: BTreeSet::new(),
+            fill_backoff: Backoff::default(),
             pace: Pace::new(now),
             pages: Pages::default(),
             is_stranded: false,
@@ -142,19 +142,19 @@ impl CatchUp {
     }
 
     /// Records that `slot` exists, so that the learner must deliver at least that far.
-    pub(crate) fn aim(&mut self, slot: Slot) {
+    pub(crate) fn raise_target(&mut self, slot: Slot) {
         self.target = self.target.max(slot);
     }
 
     /// Handles a leader's heartbeat, which says that all slots before `first_unchosen` are chosen.
     pub(crate) fn on_heartbeat(&mut self, ballot: Ballot, first_unchosen: Slot) {
-        self.aim(first_unchosen.previous());
+        self.raise_target(first_unchosen.previous());
         if self.leader.is_some_and(|before| before < ballot) && !planted(Bug::AwaitOldLeader) {
             self.inherited = first_unchosen.previous();
         }
         if self.leader <= Some(ballot) {
             self.leader = Some(ballot);
-            self.unchosen = Some(first_unchosen);
+            self.first_unchosen = Some(first_unchosen);
         }
     }
 
@@ -162,18 +162,18 @@ impl CatchUp {
     /// the seal, so these count as trimmed.
     pub(crate) fn on_epoch(&mut self, seal: Slot) {
         self.trimmed = self.trimmed.max(seal);
-        self.aim(seal);
+        self.raise_target(seal);
     }
 
     /// Records that another learner has delivered the list through `index`.
-    pub(crate) fn aim_index(&mut self, index: Index) {
+    pub(crate) fn raise_target_index(&mut self, index: Index) {
         self.target_index = self.target_index.max(index);
     }
 
     /// Returns when the next request may be due. Meaningful only while slots are missing.
     pub(crate) fn deadline(&self) -> Instant {
         let at = self.fetch_at.min(self.fill_at);
-        self.pages.next.map_or(at, |(next_page, _)| at.min(next_page))
+        self.pages.paused_until.map_or(at, |(next_page, _)| at.min(next_page))
     }
 
     /// Starts the timers, because slots have just begun to be missing. The first request waits,
@@ -181,15 +181,15 @@ impl CatchUp {
     pub(crate) fn on_lag(&mut self, now: Instant, settings: &LearnerSettings) {
         self.stuck_since = now;
         self.fetch_at = now + settings.gap;
-        self.expects_until = now + settings.gap;
+        self.reply_expected_until = now + settings.gap;
         self.fill_at = now + settings.fill_after;
         self.pace = Pace::new(now);
         self.pages = Pages::default();
     }
 
     /// Records that the leader has sent a new value of this many `bytes`.
-    pub(crate) fn on_live(&mut self, bytes: usize) {
-        self.pace.on_live(bytes);
+    pub(crate) fn on_new_value(&mut self, bytes: usize) {
+        self.pace.on_new_value(bytes);
     }
 
     /// Shortens the running waits that would exceed the new `settings`, and ends any pause.
@@ -197,7 +197,7 @@ impl CatchUp {
         self.fetch_at = self.fetch_at.min(now + settings.gap.max(settings.resend));
         self.fill_at = self.fill_at.min(now + settings.fill_after);
         self.stuck_since = self.stuck_since.min(now);
-        if let Some((at, _)) = &mut self.pages.next {
+        if let Some((at, _)) = &mut self.pages.paused_until {
             *at = now.min(*at);
         }
     }
@@ -206,9 +206,9 @@ impl CatchUp {
     /// and grows with each round of attempts that has failed.
     fn on_request(&mut self, now: Instant, resend: Duration) {
         let rounds = u32::try_from(self.attempts / FETCHES_PER_ROUND).unwrap_or(u32::MAX);
-        let wait = resend.saturating_mul(rounds.max(1)).max(self.pages.last_took * 2);
+        let wait = resend.saturating_mul(rounds.max(1)).max(self.pages.last_duration * 2);
         self.fetch_at = now + wait.min(resend * WAIT_FACTOR_MAX);
-        self.expects_until = self.fetch_at;
+        self.reply_expected_until = self.fetch_at;
         self.pages.wanted_since.get_or_insert(now);
     }
 
@@ -223,8 +223,8 @@ impl CatchUp {
     }
 
     /// Records that slots were delivered from votes, rather than from another learner's entries.
-    pub(crate) fn on_voted(&mut self, now: Instant) {
-        self.pages.of_learner = None;
+    pub(crate) fn on_delivered_from_votes(&mut self, now: Instant) {
+        self.pages.entries_span = None;
         self.pages.wanted_since = self.pages.votes_wanted_since.or(self.pages.wanted_since);
         self.on_progress(now);
     }
@@ -232,15 +232,15 @@ impl CatchUp {
     /// Records that slots or a part of a snapshot have arrived, and resets all counts of failures.
     pub(crate) fn on_progress(&mut self, now: Instant) {
         if let Some(since) = self.pages.wanted_since.take() {
-            self.pages.last_took = now.since(since);
+            self.pages.last_duration = now.since(since);
         }
         self.pages.votes_wanted_since = None;
-        self.expects_until = self.expects_until.max(self.fetch_at).max(now);
+        self.reply_expected_until = self.reply_expected_until.max(self.fetch_at).max(now);
         self.stuck_since = now;
         self.attempts = 0;
         self.is_stranded = false;
-        self.offers.clear();
-        self.fills = Backoff::default();
+        self.snapshot_offers.clear();
+        self.fill_backoff = Backoff::default();
         self.fill_at = self.fill_at.min(now);
     }
 
@@ -259,38 +259,43 @@ impl CatchUp {
 
     /// Whether the leader's last heartbeat shows that it is still waiting for votes in `slot` too.
     pub(super) fn is_unchosen(&self, slot: Slot) -> bool {
-        self.unchosen.is_some_and(|first_unchosen| first_unchosen <= slot)
+        self.first_unchosen.is_some_and(|first_unchosen| first_unchosen <= slot)
     }
 
-    /// Whether pages of entries have been arriving for more than [`FAR_RESENDS`] resend intervals.
-    pub(crate) fn has_long_pages(&self, resend: Duration) -> bool {
-        self.pages.of_learner.is_some_and(|(first, last)| last.since(first) > resend * FAR_RESENDS)
+    /// Whether pages of entries have been arriving for more than [`FAR_BEHIND_RESENDS`] resend
+    /// intervals.
+    pub(crate) fn is_in_long_transfer(&self, resend: Duration) -> bool {
+        self.pages
+            .entries_span
+            .is_some_and(|(first, last)| last.since(first) > resend * FAR_BEHIND_RESENDS)
     }
 
     /// Handles a long message that began to arrive at `began_at`, and is still incomplete. If it
     /// may be the awaited page, no new request is sent while it keeps arriving.
     pub(crate) fn on_arriving(&mut self, now: Instant, began_at: Instant) {
-        if began_at <= self.expects_until && !planted(Bug::AskWhileArriving) {
+        if began_at <= self.reply_expected_until && !planted(Bug::AskWhileArriving) {
             self.arriving_at = now;
         }
     }
 
     /// Makes a fetch due at once if the missing slots were chosen under a previous leader, because
     /// no node will send them unasked.
-    pub(crate) fn hasten(&mut self, now: Instant, delivered: Slot) {
-        if self.lacks_inherited(delivered) {
+    pub(crate) fn hasten_if_inherited(&mut self, now: Instant, delivered: Slot) {
+        if self.is_missing_inherited(delivered) {
             self.fetch_at = now;
         }
     }
 
     /// Whether slots chosen under a previous leader are missing, and no fetch is running or paused.
-    fn lacks_inherited(&self, delivered: Slot) -> bool {
-        self.inherited > delivered && self.pages.wanted_since.is_none() && self.pages.next.is_none()
+    fn is_missing_inherited(&self, delivered: Slot) -> bool {
+        self.inherited > delivered
+            && self.pages.wanted_since.is_none()
+            && self.pages.paused_until.is_none()
     }
 
     /// Returns the learner to ask for the next page, if a pause has just ended.
-    pub(super) fn page_due(&self, now: Instant) -> Option<LearnerId> {
-        self.pages.next.filter(|(at, _)| now >= *at).map(|(_, learner)| learner)
+    pub(super) fn learner_after_pause(&self, now: Instant) -> Option<LearnerId> {
+        self.pages.paused_until.filter(|(at, _)| now >= *at).map(|(_, learner)| learner)
     }
 
     /// Returns whether to fetch now, and schedules the next check. Also updates whether the learner
@@ -313,8 +318,8 @@ impl CatchUp {
         if now < self.fetch_at {
             return false;
         }
-        let wait = if awaits_only_votes { resend * VOTES_RESENDS } else { gap };
-        let is_due = stuck_for >= wait || self.lacks_inherited(delivered);
+        let wait = if awaits_only_votes { resend * AWAIT_VOTES_RESENDS } else { gap };
+        let is_due = stuck_for >= wait || self.is_missing_inherited(delivered);
         self.fetch_at = now + gap;
         self.inherited = Slot::ZERO;
         is_due && !is_arriving
@@ -330,9 +335,9 @@ impl CatchUp {
         }
         // The leader may need a new phase 1 to decide the slot. That does not help a learner which
         // the acceptors cannot reach, so the learner asks less and less often.
-        self.fill_at = now + self.fills.wait(settings.fill_after);
+        self.fill_at = now + self.fill_backoff.wait(settings.fill_after);
         let is_long_lag =
-            self.pages.are_several || self.target.beyond(delivered) > RESOLVED_SLOTS_MAX;
+            self.pages.spans_several_pages || self.target.beyond(delivered) > FILL_SLOTS_MAX;
         let has_untried_sources =
             is_long_lag && self.attempts <= 2 * learners && !planted(Bug::ResolveLongLag);
         // No leader can decide a trimmed slot, so do not disturb the leader for one.
@@ -341,7 +346,7 @@ impl CatchUp {
             && now.since(self.arriving_at) >= settings.gap
             && !has_untried_sources;
         if is_due {
-            self.fills.grow();
+            self.fill_backoff.grow();
         }
         is_due
     }
@@ -367,7 +372,7 @@ impl CatchUp {
             // Only learners can be expected to have the slots. The acceptors get one turn per
             // round.
             attempt % FETCHES_PER_ROUND != FETCHES_PER_ROUND - 1
-        } else if self.pages.of_learner.is_some() || !self.offers.is_empty() {
+        } else if self.pages.entries_span.is_some() || !self.snapshot_offers.is_empty() {
             // A learner is supplying pages, or has offered a snapshot. Ask each learner once before
             // the acceptors.
             attempt % (learners + 1) < learners
@@ -379,7 +384,7 @@ impl CatchUp {
             return Some(Supplier::NextLearner);
         }
         // While the leader waits for a quorum, the acceptors would only send the same votes again.
-        let is_unchosen = self.unchosen.take() == Some(delivered.next());
+        let is_unchosen = self.first_unchosen.take() == Some(delivered.next());
         let is_useful = !is_unchosen || attempt < FETCHES_PER_ROUND || planted(Bug::FetchUnchosen);
         is_useful.then_some(Supplier::Acceptors)
     }
@@ -425,13 +430,14 @@ impl CatchUp {
         delivered: Slot,
         is_any_shunned: bool,
     ) -> bool {
-        let asks_others = self.offers.insert(learner) && !learners.is_subset(&self.offers);
+        let asks_others =
+            self.snapshot_offers.insert(learner) && !learners.is_subset(&self.snapshot_offers);
         if asks_others {
             self.fetch_at = now;
             // Restart the rotation, so that the next turn is a learner's. Fetching votes would
             // transfer all the data that the snapshot saves. But if a snapshot was just put off,
             // the acceptors may be the only source that can help.
-            if self.offers.len() == 1
+            if self.snapshot_offers.len() == 1
                 && !self.is_next_trimmed(delivered)
                 && (!is_any_shunned || planted(Bug::TakeOffersForEver))
                 && !planted(Bug::FetchDespiteOffer)
@@ -450,8 +456,8 @@ impl CatchUp {
     /// and has more votes from `next_slot` on.
     pub(crate) fn on_votes(&mut self, trimmed: Slot, next_slot: Option<Slot>) {
         self.trimmed = self.trimmed.max(trimmed);
-        self.aim(trimmed.max(next_slot.unwrap_or(Slot::ZERO)));
-        self.pages.are_several |= next_slot.is_some();
+        self.raise_target(trimmed.max(next_slot.unwrap_or(Slot::ZERO)));
+        self.pages.spans_several_pages |= next_slot.is_some();
     }
 
     /// Records a request to another learner. This also ends any pause.
@@ -460,12 +466,12 @@ impl CatchUp {
         self.pace.on_request(now);
         self.pages.has_asked_learner = true;
         self.pages.awaits_learner = true;
-        self.pages.next = None;
+        self.pages.paused_until = None;
     }
 
     /// Handles a reply from a learner that can supply the slots through `slot`.
     pub(crate) fn on_entries(&mut self, slot: Slot) {
-        self.aim(slot);
+        self.raise_target(slot);
         self.pages.awaits_learner = false;
     }
 
@@ -487,21 +493,21 @@ impl CatchUp {
     ) -> bool {
         let settings = context.settings();
         self.on_progress(now);
-        let first = self.pages.of_learner.take().map_or(now, |(first, _)| first);
+        let first = self.pages.entries_span.take().map_or(now, |(first, _)| first);
         if !progress.sender_has_more() {
             return false;
         }
-        self.pages.of_learner = Some((first, now));
-        self.pages.are_several = true;
+        self.pages.entries_span = Some((first, now));
+        self.pages.spans_several_pages = true;
         // There is no pause after a page without values of the list. Slots that only write keys are
         // soon deleted, so such a lag is short (ADR 0018).
         if progress.after.index == progress.before.index {
             return true;
         }
-        let page = self.page_of(progress, context.disk.durable);
+        let page = self.measure_page(progress, context.disk.durable);
         let pause = self.pace.pause_after(page, now, settings);
         if !pause.is_zero() {
-            self.pages.next = Some((now + pause, progress.from));
+            self.pages.paused_until = Some((now + pause, progress.from));
             // Ask no other source during the pause, and do not count the pause as being stuck.
             self.fetch_at = now + pause + settings.resend;
             self.stuck_since = now + pause;
@@ -510,11 +516,11 @@ impl CatchUp {
     }
 
     /// Returns the measurements of a page from which [`Pace`] computes the pause.
-    fn page_of(&self, progress: &PageProgress, durable: Slot) -> EntriesPage {
+    fn measure_page(&self, progress: &PageProgress, durable: Slot) -> PageMeasurement {
         let PageProgress { bytes, before, after, .. } = *progress;
         let values_in_page = after.index.beyond(before.index);
         let values_left = self.target_index.beyond(after.index);
-        let (part, left) = if values_in_page > 0 && values_left > 0 {
+        let (covered, remaining) = if values_in_page > 0 && values_left > 0 {
             (values_in_page, values_left)
         } else {
             (after.slot.beyond(before.slot), self.target.beyond(after.slot))
@@ -523,6 +529,6 @@ impl CatchUp {
         // trimmed.
         let trimmed = Some(self.trimmed).filter(|slot| *slot > Slot::ZERO);
         let held_slots = trimmed.map_or(0, |slot| self.target.beyond(slot.max(durable)));
-        EntriesPage { bytes, part, left, held_slots }
+        PageMeasurement { bytes, covered, remaining, held_slots }
     }
 }

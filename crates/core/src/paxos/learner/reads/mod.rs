@@ -30,7 +30,7 @@ use crate::types::{AcceptorId, Bug, Instant, Membership, Slot, Tally, planted};
 /// A round that begins within this time after the previous one ended asks only the quorum that
 /// replied then. If that quorum has not replied after the same time, the round asks the other
 /// acceptors too.
-const QUORUM_TIMEOUT: Duration = Duration::from_millis(5);
+const LAST_QUORUM_TIMEOUT: Duration = Duration::from_millis(5);
 
 /// One in this many rounds asks all acceptors at once, to find the fastest ones again.
 const ASK_ALL_EVERY: u64 = 16;
@@ -69,7 +69,7 @@ struct Round {
     nonce: u64,
     tokens: BTreeSet<ReadToken>,
     /// The acceptors that have replied.
-    answers: Tally,
+    replied: Tally,
     /// The highest slot in any reply so far.
     highest: Slot,
     /// When the round began.
@@ -133,7 +133,7 @@ impl Reads {
     }
 
     /// Queues a read for the next round.
-    pub(super) fn wait(&mut self, token: ReadToken) {
+    pub(super) fn enqueue(&mut self, token: ReadToken) {
         match self.rounds.back_mut() {
             Some(round) if planted(Bug::ReadJoinsRound) => round.tokens.insert(token),
             Some(_) | None => self.next_round.insert(token),
@@ -229,7 +229,7 @@ impl Reads {
         self.nonce += 1;
         // A busy learner saves messages by asking only the quorum that has just replied. If the
         // quorum is far away, it always asks all acceptors.
-        let recent = self.last_quorum.take().filter(|(_, at)| now.since(*at) < QUORUM_TIMEOUT);
+        let recent = self.last_quorum.take().filter(|(_, at)| now.since(*at) < LAST_QUORUM_TIMEOUT);
         let quorum = recent
             .map(|(quorum, _)| quorum)
             .filter(|_| self.round_time.certain() < FAR)
@@ -238,11 +238,11 @@ impl Reads {
         let round = Round {
             nonce: self.nonce,
             tokens: std::mem::take(&mut self.next_round),
-            answers: Tally::default(),
+            replied: Tally::default(),
             highest: Slot::ZERO,
             began_at: now,
             delivered: log.slot(),
-            resend_at: now + quorum.map_or(resend, |_| resend.min(QUORUM_TIMEOUT)),
+            resend_at: now + quorum.map_or(resend, |_| resend.min(LAST_QUORUM_TIMEOUT)),
         };
         let is_asked = |acceptor| quorum.is_none_or(|quorum| quorum.contains(acceptor));
         ask_highest_votes(membership, round.nonce, is_asked, out);
@@ -265,7 +265,7 @@ impl Reads {
         // Older rounds need no repeat, because the newest round also serves their reads.
         if let Some(round) = self.rounds.back_mut().filter(|round| now >= round.resend_at) {
             round.resend_at = now + context.settings().resend;
-            let is_silent = |acceptor| !round.answers.contains(acceptor);
+            let is_silent = |acceptor| !round.replied.contains(acceptor);
             ask_highest_votes(membership, round.nonce, is_silent, out);
         }
         self.start_round(now, context, membership, log, out);
@@ -285,26 +285,26 @@ impl Reads {
         // A reply to a finished round is useless: it may predate the reads that are waiting now.
         let (position, round) =
             self.rounds.iter_mut().enumerate().find(|(_, round)| round.nonce == nonce)?;
-        if !round.answers.insert(acceptor) {
+        if !round.replied.insert(acceptor) {
             // The request was repeated, and each acceptor counts only once.
             return None;
         }
         // In a restored cluster, a read must also include the jump of the revisions, even if no
         // acceptor has voted for it yet.
         round.highest = round.highest.max(slot).max(Jump::slot_for_reads(membership.epoch()));
-        if !membership.quorum().is_phase1(&round.answers) && !planted(Bug::ReadFromOne) {
+        if !membership.quorum().is_phase1(&round.replied) && !planted(Bug::ReadFromOne) {
             // Only a phase-1 quorum is sure to include a voter for every chosen slot.
             return None;
         }
-        let Round { highest, answers, began_at, delivered, .. } = *round;
-        self.measure(now.since(began_at), highest > delivered);
+        let Round { highest, replied, began_at, delivered, .. } = *round;
+        self.record_round_time(now.since(began_at), highest > delivered);
         let until = if planted(Bug::ReadUndelivered) { Slot::ZERO } else { highest };
         // This round began after the reads of all earlier rounds arrived, so it serves them too.
         let ended = if planted(Bug::CountOlderRound) { self.rounds.len() } else { position + 1 };
         let waiting = self.until_delivered.entry(until).or_default();
         self.rounds.drain(..ended).for_each(|round| waiting.extend(round.tokens));
         self.release(log, out);
-        self.last_quorum = Some((answers, now));
+        self.last_quorum = Some((replied, now));
         self.start_round(now, context, membership, log, out);
         Some(highest)
     }
@@ -322,7 +322,7 @@ impl Reads {
     /// Records how long a round `took`. While writes are running, acceptors reply only after their
     /// sync, so such a round must not make a near quorum look far away. It counts anyway if the
     /// rounds stay slow, because the near acceptor may be gone and the writes may never pause.
-    fn measure(&mut self, took: Duration, overlaps_writes: bool) {
+    fn record_round_time(&mut self, took: Duration, overlaps_writes: bool) {
         self.slow_rounds = if took >= SLOW_ROUND { self.slow_rounds.saturating_add(1) } else { 0 };
         let stays_slow = self.slow_rounds > SLOW_ROUNDS && !planted(Bug::StayNearBesideWrites);
         if !overlaps_writes || stays_slow || self.round_time.so_far().is_none_or(|time| time >= FAR)

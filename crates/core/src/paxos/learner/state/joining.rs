@@ -103,7 +103,7 @@ impl Joining {
         common.report_caught_up();
         let log = self.replica().map(Replica::log);
         if let Some(log) = log {
-            common.follow_keys(now, log.store());
+            common.on_keys_changed(now, log.store());
         }
         common.context.disk.assert_invariants(log.map_or(Slot::ZERO, StateMachine::slot));
     }

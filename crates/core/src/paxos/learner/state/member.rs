@@ -121,7 +121,7 @@ impl Member {
         self.is_lagging(common)
             && (catch_up.target().beyond(self.delivered()) > context.settings().window_slots
                 || download.source(self.delivered()).is_some()
-                || catch_up.has_long_pages(context.settings().resend))
+                || catch_up.is_in_long_transfer(context.settings().resend))
     }
 
     /// Creates a renewal responder, or returns `None` if it could confirm no renewal.
@@ -204,12 +204,12 @@ impl Member {
                 out.push(uploads.on_fetch(now, &common.context, epoch, replica, audit, request));
             }
             ToLearner::AwaitStored { nonce, slot, leaving } => {
-                common.catch_up.aim(slot);
+                common.catch_up.raise_target(slot);
                 self.reports.await_stored(ProposerId(from), nonce, slot, leaving);
                 self.report_stored(common, out);
             }
             ToLearner::Checkpoint { learner, index, requests, hash } => {
-                common.catch_up.aim_index(index);
+                common.catch_up.raise_target_index(index);
                 self.replica.on_checkpoint(learner, index.plus(requests), hash, out);
             }
             ToLearner::Repair(repair) => self.on_repair(common, now, LearnerId(from), repair, out),
@@ -246,16 +246,16 @@ impl Member {
     pub(crate) fn flush(&mut self, common: &mut Common, now: Instant, out: &mut Vec<Effect>) {
         self.deliver_chosen(common, now, out);
         let log = self.replica.log();
-        common.catch_up.hasten(now, log.slot());
+        common.catch_up.hasten_if_inherited(now, log.slot());
         common.download.drop_if_overtaken(&common.context, log.slot(), out);
-        self.audit.answer(&self.replica, out);
+        self.audit.send_requested_hashes(&self.replica, out);
         common.report_caught_up();
         common.reads.start_round(now, &common.context, &self.membership, log, out);
-        common.follow_keys(now, log.store());
+        common.on_keys_changed(now, log.store());
 
         let disk = &common.context.disk;
         disk.assert_invariants(log.slot());
-        assert!(self.reports.slot() <= disk.durable, "only durable slots are reported");
+        assert!(self.reports.last_durable() <= disk.durable, "only durable slots are reported");
     }
 
     pub(crate) fn tick(&mut self, common: &mut Common, now: Instant, out: &mut Vec<Effect>) {
@@ -406,7 +406,7 @@ impl Member {
         self.high_water.note(vote.acceptor, vote.ballot, vote.slot);
         self.see_leader(vote.ballot);
         // Even a vote outside the window shows how far the log has grown.
-        common.catch_up.aim(vote.slot);
+        common.catch_up.raise_target(vote.slot);
         if self.is_in_window(&common.context, vote.slot) {
             self.votes.count(vote);
         }
@@ -415,7 +415,7 @@ impl Member {
     /// Keeps a value that the leader has proposed, because votes carry only its digest. The slot
     /// does not count as missing yet: no acceptor may have voted in it.
     fn on_proposed(&mut self, common: &mut Common, accepted: Accepted) {
-        common.catch_up.on_live(accepted.batch.len());
+        common.catch_up.on_new_value(accepted.batch.len());
         if self.is_in_window(&common.context, accepted.slot) {
             self.votes.keep(accepted);
         }
@@ -424,8 +424,8 @@ impl Member {
     /// Keeps a value for which the leader has counted a quorum.
     fn on_chosen(&mut self, common: &mut Common, accepted: Accepted) {
         self.see_leader(accepted.ballot);
-        common.catch_up.aim(accepted.slot);
-        common.catch_up.on_live(accepted.batch.len());
+        common.catch_up.raise_target(accepted.slot);
+        common.catch_up.on_new_value(accepted.batch.len());
         if self.is_in_window(&common.context, accepted.slot) {
             self.votes.choose(accepted);
         }
@@ -449,7 +449,7 @@ impl Member {
             return;
         }
         notices.send_unless_faulty(common.context.me(), self.is_faulty(), out);
-        common.catch_up.on_voted(now);
+        common.catch_up.on_delivered_from_votes(now);
         common.reads.release(self.log(), out);
         self.replica.share_checkpoints(&common.context, out);
     }
@@ -510,7 +510,7 @@ impl Member {
         let awaited = reads.on_highest_vote(now, context, &self.membership, self.log(), reply, out);
         if let Some(slot) = awaited {
             // The reads now wait for this slot, so fetch it if it does not arrive by itself.
-            catch_up.aim(slot);
+            catch_up.raise_target(slot);
         }
     }
 }
@@ -533,7 +533,7 @@ impl Member {
         let ignores_window = trimmed_slot <= before && !common.context.disk.is_paused;
         let window_end = before.next().plus(common.context.window_slots());
         for accepted in votes {
-            common.catch_up.aim(accepted.slot);
+            common.catch_up.raise_target(accepted.slot);
             if accepted.slot <= before || accepted.slot >= window_end && !ignores_window {
                 continue;
             }
@@ -668,16 +668,16 @@ impl Member {
         out: &mut Vec<Effect>,
     ) {
         let Common { context, repair, .. } = common;
-        repair.limit_duties();
+        repair.limit_actions();
         match message {
-            Repair::AskHash(slot) => self.audit.on_question(from, slot),
+            Repair::AskHash(slot) => self.audit.on_hash_request(from, slot),
             Repair::Hash(slot, hash) => {
                 self.audit.on_hash(self.membership.epoch(), from, slot, hash, repair, out);
             }
             // Values from a state that may be wrong must not spread to other learners.
             Repair::FetchValues(..) if self.is_faulty() => {}
             Repair::FetchValues(first, last) => {
-                repair.ask_host(Duty::SendValues(from, first, last));
+                repair.queue_action(Duty::SendValues(from, first, last));
             }
             Repair::Values { from: first, deleted, entries } => {
                 repair.on_deleted_elsewhere(context, from, deleted);
@@ -685,7 +685,7 @@ impl Member {
             }
             Repair::BadSnapshot => {
                 self.uploads.offers_mut().withdraw(now, from);
-                repair.ask_host(Duty::Scrub);
+                repair.queue_action(Duty::Scrub);
             }
         }
     }

@@ -21,7 +21,7 @@ use super::catch_up::{CatchUp, Download, Fetcher};
 use super::context::Context;
 use super::history::History;
 use super::reads::Reads;
-use super::repair::RepairState;
+use super::repair::Repairs;
 use super::replica::Replica;
 use super::reports::ReportTimer;
 use super::ticks::Ticks;
@@ -99,7 +99,7 @@ pub(super) struct Common {
     pub(super) reads: Reads,
     pub(super) catch_up: CatchUp,
     pub(super) download: Download,
-    pub(super) repair: RepairState,
+    pub(super) repair: Repairs,
     pub(super) ticks: Ticks,
     pub(super) history: History,
 }
@@ -111,7 +111,7 @@ impl Common {
             reads: Reads::new(config.first_nonce),
             catch_up: CatchUp::new(now),
             download: Download::default(),
-            repair: RepairState::default(),
+            repair: Repairs::default(),
             ticks: Ticks::new(config.clock, now),
             history: History::default(),
             context: Context::new(config),
@@ -150,8 +150,8 @@ impl Common {
     }
 
     /// Reschedules the timers that depend on the keys, which may have changed.
-    fn follow_keys(&mut self, now: Instant, keys: &Store) {
-        self.ticks.follow(now, keys);
-        self.history.follow(now, keys);
+    fn on_keys_changed(&mut self, now: Instant, keys: &Store) {
+        self.ticks.on_keys_changed(now, keys);
+        self.history.on_keys_changed(now, keys);
     }
 }

@@ -11,7 +11,7 @@ use crate::paxos::message::SnapshotPart;
 use crate::types::{Bug, Instant, LearnerId, Slot, planted};
 
 /// A hold expires after this many resend intervals without progress.
-const RESENDS: u32 = 60;
+const HOLD_RESENDS: u32 = 60;
 
 /// A hold is extended by the time that the receiver needs to install what it has received, at this
 /// assumed speed. The receiver sends no requests while it installs.
@@ -101,7 +101,7 @@ impl Holds {
             let received = if let Asked::Part(offset) = progress.asked { offset } else { 0 };
             let install =
                 Duration::from_secs((received / INSTALL_BYTES_PER_SECOND).min(INSTALL_SECONDS_MAX));
-            let expires_at = now + resend * RESENDS + install;
+            let expires_at = now + resend * HOLD_RESENDS + install;
             self.0.insert(learner, Hold { reached: progress, expires_at });
         }
     }
