@@ -1,0 +1,423 @@
+//! Tests of the learner, by topic. This file has the host that drives the learner under test, and
+//! the helpers that build messages and filter effects.
+
+mod catch_up;
+mod checkpoints;
+mod epoch;
+mod leases;
+mod pace;
+mod reads;
+mod reports;
+mod settings;
+mod snapshots;
+mod uploads;
+mod votes;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::notices::NOTICES_PER_MESSAGE;
+use super::{
+    Effect, EntriesSource, Input, Learner, LearnerConfig, LearnerSettings, LearnerStatus, ReadToken,
+};
+use crate::kv::{Grant, LeaseId, Request, Tick};
+use crate::paxos::event::Event;
+use crate::paxos::fixture::*;
+use crate::paxos::log_file::tests::{MemoryFiles, part_at};
+use crate::paxos::log_file::{LogFile, Marks, StoredEntry, Transfer, snapshot_parts};
+use crate::paxos::message::{
+    Accepted, Envelope, Identity, Message, Notice, Outbound, SnapshotPart, ToAcceptor, ToGateway,
+    ToLearner, ToProposer, Vote,
+};
+use crate::paxos::state_machine::{Outcome, StateMachine};
+use crate::types::{
+    Ballot, Batch, Command, Epoch, EpochDigest, EpochId, FormatVersion, Index, NodeId, Operation,
+    Slot,
+};
+
+const WINDOW: u64 = 8;
+const GAP: u64 = 20;
+const RESEND: u64 = 50;
+const FILL_AFTER: u64 = 200;
+const REPORT: u64 = 500;
+const CHECKPOINT: u64 = 3;
+/// Twenty slots with one short value each.
+const PROMPT_BYTES: usize = 20 * 64;
+
+/// A snapshot after so many slots, with the state that it contains.
+fn snapshot_after(slots: u64) -> (Vec<u8>, StateMachine) {
+    let mut log = StateMachine::new(LIMITS);
+    for number in 1..=slots {
+        log.deliver(slot(number), ballot(5, 1), value(number)).unwrap();
+    }
+    (snapshot_parts(&epoch(), &log.snapshot()).flatten().collect(), log)
+}
+
+fn part_of(id: u64, number: u64, whole: &[u8], offset: usize, part: &[u8]) -> ToLearner {
+    ToLearner::Snapshot {
+        learner: learner(id),
+        part: SnapshotPart { slot: slot(number), offset: wide(offset) },
+        length: wide(whole.len()),
+        bytes: Bytes::copy_from_slice(part),
+    }
+}
+
+fn wide(length: usize) -> u64 {
+    u64::try_from(length).unwrap()
+}
+
+/// The learners that it asked for entries or a part of a snapshot.
+fn parts_asked(effects: &[Effect]) -> Vec<(u64, Option<SnapshotPart>)> {
+    let part = |(to, message)| {
+        if let ToLearner::FetchEntries { part, .. } = message { Some((to, part)) } else { None }
+    };
+    to_learners(effects).into_iter().filter_map(part).collect()
+}
+
+/// Learner 7. `seen` contains all its effects.
+struct Lab {
+    learner: Learner,
+    now: u64,
+    seen: Vec<Effect>,
+    /// The parts of a snapshot.
+    incoming: Vec<u8>,
+}
+
+impl Lab {
+    fn new(kept: Option<(Epoch, StateMachine)>) -> Self {
+        let mut learner = Learner::new(config(), at(0), kept);
+        learner.keep_parts_on_disk();
+        let mut lab = Self { learner, now: 0, seen: Vec::new(), incoming: Vec::new() };
+        lab.step(Input::Peers {
+            learners: learners(),
+            proposers: proposers(),
+            acceptors: acceptors(),
+        });
+        lab
+    }
+
+    fn formed() -> Self {
+        let mut lab = Self::new(None);
+        lab.form();
+        lab.seen.clear();
+        lab
+    }
+
+    /// All acceptors say that the epoch is in force.
+    fn form(&mut self) {
+        for id in ACCEPTORS {
+            self.tell(identity(id, Some(epoch()), true));
+        }
+    }
+
+    fn step(&mut self, input: Input) -> Vec<Effect> {
+        let mut out = Vec::new();
+        self.learner.step(at(self.now), input, &mut out);
+        self.learner.flush(at(self.now), &mut out);
+        self.install(&mut out);
+        self.learner.check_invariants();
+        self.seen.extend(out.clone());
+        out
+    }
+
+    /// Takes the parts of a snapshot out of `out`, and installs it after the last one.
+    fn install(&mut self, out: &mut Vec<Effect>) {
+        out.retain(|effect| {
+            let Effect::KeepPart { offset, bytes } = effect else { return true };
+            self.incoming.truncate(usize::try_from(*offset).unwrap());
+            self.incoming.extend_from_slice(bytes);
+            false
+        });
+        let Some(arrived) = self.learner.take_arrived() else { return };
+        let read = |offset, length| Ok(part_at(&self.incoming, offset, length));
+        let Some(transfer) = Transfer::check(arrived.slot, &read) else { return };
+        self.learner.begin_install();
+        let (mut store, _) = LogFile::open(directory(7), Disk::new(1024), None).unwrap();
+        let unpacked = store.unpack(&mut MemoryFiles::default(), &transfer, &read).unwrap();
+        self.learner.finish_install(at(self.now), arrived.from, unpacked, out);
+    }
+
+    fn tell(&mut self, message: ToLearner) -> Vec<Effect> {
+        self.tell_under(epoch().id(), message)
+    }
+
+    fn tell_under(&mut self, digest: EpochId, message: ToLearner) -> Vec<Effect> {
+        self.step(Input::Received { from: node(1), epoch: Some(digest), message })
+    }
+
+    /// Lets time pass.
+    fn pass(&mut self, ms: u64) -> Vec<Effect> {
+        let mut out = Vec::new();
+        for _ in 0..ms {
+            self.now += 1;
+            if self.learner.deadline().is_some_and(|due| due <= at(self.now)) {
+                self.learner.tick(at(self.now), &mut out);
+                self.learner.flush(at(self.now), &mut out);
+            }
+        }
+        self.seen.extend(out.clone());
+        out
+    }
+
+    /// A leader proposes a value in a slot, and two acceptors vote for it.
+    fn choose(&mut self, number: u64) -> Vec<Effect> {
+        let mut out = self.tell(proposed(number));
+        out.extend(self.tell(vote(4, number)));
+        out.extend(self.tell(vote(5, number)));
+        out
+    }
+
+    /// A read arrives when no round is running. Returns the number of the question.
+    fn read(&mut self, token: u64) -> u64 {
+        let asked = self.step(Input::Read(ReadToken(token)));
+        asked_mark(&asked).unwrap()
+    }
+
+    fn status(&self) -> LearnerStatus {
+        self.learner.status()
+    }
+
+    fn delivered_batches(&self) -> Vec<Batch> {
+        let batch = |effect: &Effect| {
+            if let Effect::Deliver(delivered) = effect {
+                Some(delivered.batch.clone())
+            } else {
+                None
+            }
+        };
+        self.seen.iter().filter_map(batch).collect()
+    }
+}
+
+fn config() -> LearnerConfig {
+    LearnerConfig {
+        me: learner(7),
+        cluster: CLUSTER.to_owned(),
+        storage: directory(7),
+        acceptors: acceptors(),
+        first_nonce: 1_000,
+        clock: 5,
+        settings: LearnerSettings {
+            window_slots: WINDOW,
+            gap: Duration::from_millis(GAP),
+            fill_after: Duration::from_millis(FILL_AFTER),
+            resend: Duration::from_millis(RESEND),
+            report: Duration::from_millis(REPORT),
+            checkpoint_indices: CHECKPOINT,
+            prompt_bytes: PROMPT_BYTES,
+            kept_bytes_max: 1 << 20,
+        },
+    }
+}
+
+/// The chosen batch of a slot. The first one opens a session, and each later one writes one value.
+fn value(number: u64) -> Batch {
+    Batch::of(&[if number == 1 { open(1) } else { write(1, number, &["value"]) }])
+}
+
+fn index(number: u64) -> Index {
+    Index::new(number)
+}
+
+/// The highest index after a slot.
+fn index_of(slot: u64) -> Index {
+    index(slot - 1)
+}
+
+fn applied(number: u64) -> Outcome {
+    Outcome::Applied { first: index(number), last: index(number) }
+}
+
+fn accepted(ballot: Ballot, number: u64) -> Accepted {
+    Accepted { slot: slot(number), ballot, batch: value(number) }
+}
+
+fn proposed(number: u64) -> ToLearner {
+    proposed_at(ballot(5, 1), number)
+}
+
+fn proposed_at(ballot: Ballot, number: u64) -> ToLearner {
+    ToLearner::Proposed(accepted(ballot, number))
+}
+
+fn vote(id: u64, number: u64) -> ToLearner {
+    vote_at(ballot(5, 1), id, number)
+}
+
+fn vote_at(ballot: Ballot, id: u64, number: u64) -> ToLearner {
+    let digest = value(number).digest();
+    ToLearner::Vote(Vote { acceptor: acceptor(id), slot: slot(number), ballot, digest })
+}
+
+fn votes_of(id: u64, slots: std::ops::RangeInclusive<u64>, next: Option<u64>) -> ToLearner {
+    ToLearner::Votes {
+        acceptor: acceptor(id),
+        from_slot: slot(*slots.start()),
+        votes: slots.map(|number| accepted(ballot(5, 1), number)).collect(),
+        next_slot: next.map(slot),
+        trimmed_slot: Slot::ZERO,
+    }
+}
+
+fn trimmed_votes(id: u64, trimmed: u64) -> ToLearner {
+    ToLearner::Votes {
+        acceptor: acceptor(id),
+        from_slot: slot(1),
+        votes: vec![],
+        next_slot: None,
+        trimmed_slot: slot(trimmed),
+    }
+}
+
+fn entries_of(id: u64, slots: std::ops::RangeInclusive<u64>, delivered: u64) -> ToLearner {
+    ToLearner::Entries {
+        learner: learner(id),
+        entries: slots.map(|number| accepted(ballot(5, 1), number)).collect(),
+        delivered_slot: slot(delivered),
+    }
+}
+
+fn highest_vote(id: u64, nonce: u64, number: u64) -> ToLearner {
+    ToLearner::HighestVote { acceptor: acceptor(id), nonce, slot: slot(number) }
+}
+
+fn checkpoint(index: Index, hash: u128) -> ToLearner {
+    ToLearner::Checkpoint { learner: learner(8), index, requests: 0, hash }
+}
+
+fn identity(id: u64, epoch: Option<Epoch>, active: bool) -> ToLearner {
+    let (acceptor, storage) = (acceptor(id), directory(id));
+    ToLearner::Identity(Identity { nonce: 0, acceptor, storage, epoch, active })
+}
+
+fn fetch(from: u64) -> ToAcceptor {
+    ToAcceptor::Fetch { from_slot: slot(from) }
+}
+
+fn fetch_entries(from: u64) -> ToLearner {
+    ToLearner::FetchEntries { learner: learner(7), from_slot: slot(from), part: None }
+}
+
+fn durable(through: u64) -> ToAcceptor {
+    ToAcceptor::Durable {
+        learner: learner(7),
+        storage: directory(7),
+        slot: slot(through),
+        format: FormatVersion::FIRST,
+    }
+}
+
+fn delivered(effects: &[Effect]) -> Vec<u64> {
+    let slot = |effect: &Effect| {
+        if let Effect::Deliver(delivered) = effect { Some(delivered.slot.get()) } else { None }
+    };
+    effects.iter().filter_map(slot).collect()
+}
+
+fn events(effects: &[Effect]) -> Vec<Event> {
+    let event = |effect: &Effect| {
+        if let Effect::Event(event) = effect { Some(event.clone()) } else { None }
+    };
+    effects.iter().filter_map(event).collect()
+}
+
+/// Where it fetched missing slots from: a learner, or the acceptors.
+fn fetched_from(effects: &[Effect]) -> Vec<Option<NodeId>> {
+    let source = |event| if let Event::Fetches { peer, .. } = event { Some(peer) } else { None };
+    events(effects).into_iter().filter_map(source).collect()
+}
+
+/// The first slot of each page that it requested from another learner.
+fn pages_asked(effects: &[Effect]) -> Vec<u64> {
+    let slot = |event| {
+        if let Event::Fetches { slot, peer: Some(_) } = event { Some(slot.get()) } else { None }
+    };
+    events(effects).into_iter().filter_map(slot).collect()
+}
+
+/// The reads that it answered.
+fn ready(effects: &[Effect]) -> Vec<u64> {
+    let token = |effect: &Effect| {
+        if let Effect::Ready { token, .. } = effect { Some(token.0) } else { None }
+    };
+    effects.iter().filter_map(token).collect()
+}
+
+fn asked_mark(effects: &[Effect]) -> Option<u64> {
+    to_acceptors(effects).into_iter().find_map(|(_, message)| {
+        if let ToAcceptor::HighestVote { nonce } = message { Some(nonce) } else { None }
+    })
+}
+
+fn fills(effects: &[Effect]) -> Vec<(u64, ToProposer)> {
+    let is_fill = |message: &ToProposer| matches!(message, ToProposer::ResolveSlots { .. });
+    to_proposers(effects).into_iter().filter(|(_, message)| is_fill(message)).collect()
+}
+
+fn checkpoints(effects: &[Effect]) -> Vec<(Index, u128)> {
+    let told = |(_, message)| {
+        if let ToLearner::Checkpoint { index, hash, .. } = message {
+            Some((index, hash))
+        } else {
+            None
+        }
+    };
+    to_learners(effects).into_iter().filter_map(told).collect()
+}
+
+/// The ticks that it proposed, when its clock showed 17 microseconds.
+fn ticks(effects: &[Effect]) -> Vec<Outbound> {
+    let tick = |effect: &Effect| {
+        if let Effect::Tick(tick) = effect { Some(tick.read_at(17)) } else { None }
+    };
+    effects.iter().filter_map(tick).collect()
+}
+
+fn sent(effects: &[Effect]) -> impl Iterator<Item = Outbound> {
+    effects.iter().filter_map(|effect| {
+        if let Effect::Send(outbound) = effect { Some(outbound.clone()) } else { None }
+    })
+}
+
+fn to_acceptors(effects: &[Effect]) -> Vec<(u64, ToAcceptor)> {
+    let to = |outbound| {
+        if let Outbound::Acceptor(to, message) = outbound {
+            Some((u64::from(to.node().get()), message))
+        } else {
+            None
+        }
+    };
+    sent(effects).filter_map(to).collect()
+}
+
+fn to_proposers(effects: &[Effect]) -> Vec<(u64, ToProposer)> {
+    let to = |outbound| {
+        if let Outbound::Proposer(to, message) = outbound {
+            Some((u64::from(to.node().get()), message))
+        } else {
+            None
+        }
+    };
+    sent(effects).filter_map(to).collect()
+}
+
+fn to_learners(effects: &[Effect]) -> Vec<(u64, ToLearner)> {
+    let to = |outbound| {
+        if let Outbound::Learner(to, message) = outbound {
+            Some((u64::from(to.node().get()), message))
+        } else {
+            None
+        }
+    };
+    sent(effects).filter_map(to).collect()
+}
+
+fn to_clients(effects: &[Effect]) -> Vec<(NodeId, ToGateway)> {
+    let to = |outbound| {
+        if let Outbound::Gateway(to, message) = outbound { Some((to, message)) } else { None }
+    };
+    sent(effects).filter_map(to).collect()
+}

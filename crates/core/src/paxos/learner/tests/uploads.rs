@@ -1,0 +1,89 @@
+//! Tests of what a learner sends to another learner that is catching up.
+
+use super::*;
+
+#[test]
+fn it_sends_other_learners_only_what_is_on_its_own_disk() {
+    let mut lab = Lab::formed();
+    lab.choose(1);
+    lab.choose(2);
+    let ask =
+        |from| ToLearner::FetchEntries { learner: learner(8), from_slot: slot(from), part: None };
+    let nothing = |through| {
+        let delivered_slot = slot(through);
+        let message =
+            ToLearner::Entries { learner: learner(7), entries: Vec::new(), delivered_slot };
+        Effect::Send(Outbound::Learner(learner(8), message))
+    };
+    assert_eq!(lab.tell(ask(1)), [nothing(0)]);
+    lab.step(Input::Durable(slot(1)));
+    let (to, from_slot) = (learner(8), slot(1));
+    assert_eq!(lab.tell(ask(1)), [Effect::SendEntries { to, from_slot }]);
+    assert_eq!(lab.tell(ask(2)), [nothing(1)]);
+}
+
+#[test]
+fn a_learner_that_has_deleted_slots_sends_a_snapshot_instead() {
+    let mut lab = Lab::formed();
+    for number in 1..=6 {
+        lab.choose(number);
+    }
+    lab.step(Input::Durable(slot(6)));
+    lab.step(Input::Deleted(slot(4), index(3)));
+    assert_eq!(lab.status().oldest_index, index(4));
+    let to = learner(8);
+    let ask = |from, part| ToLearner::FetchEntries { learner: to, from_slot: slot(from), part };
+    let part = |number, offset| SnapshotPart { slot: slot(number), offset };
+    let sends = |offset| [Effect::SendSnapshot { to, part: part(4, offset) }];
+    assert_eq!(lab.tell(ask(1, None)), sends(0));
+    assert_eq!(lab.tell(ask(4, Some(part(4, 70)))), sends(70));
+    // The snapshot that the other learner was receiving is deleted.
+    assert_eq!(lab.tell(ask(4, Some(part(3, 70)))), sends(0));
+    assert_eq!(lab.tell(ask(5, None)), [Effect::SendEntries { to, from_slot: slot(5) }]);
+}
+
+#[test]
+fn the_log_is_held_while_another_learner_gets_further() {
+    let mut lab = Lab::formed();
+    for number in 1..=6 {
+        lab.choose(number);
+    }
+    lab.step(Input::Durable(slot(6)));
+    lab.step(Input::Deleted(slot(4), index(3)));
+    let ask = |lab: &mut Lab, from, offset| {
+        let part = Some(SnapshotPart { slot: slot(4), offset });
+        lab.tell(ToLearner::FetchEntries { learner: learner(8), from_slot: slot(from), part });
+        lab.now += 40 * RESEND;
+        lab.learner.held_slot(at(lab.now))
+    };
+    assert_eq!(ask(&mut lab, 5, 0), None, "it has needed no snapshot");
+    assert_eq!(ask(&mut lab, 1, 0), Some(slot(4)));
+    assert_eq!(ask(&mut lab, 1, 70), Some(slot(4)));
+    assert_eq!(ask(&mut lab, 1, 0), None, "it has begun again");
+    assert_eq!(ask(&mut lab, 1, 80), Some(slot(4)));
+    assert_eq!(ask(&mut lab, 6, 0), Some(slot(5)));
+    assert_eq!(ask(&mut lab, 6, 0), None);
+    // A long transfer takes long to install.
+    ask(&mut lab, 1, 16 << 30);
+    assert_eq!(lab.learner.held_slot(at(lab.now + 1_000_000)), Some(slot(4)));
+    assert_eq!(lab.learner.held_slot(at(lab.now + 1_100_000)), None);
+}
+
+#[test]
+fn a_page_for_another_learner_has_its_first_entry_and_as_many_more_as_fit() {
+    let entry = |number| {
+        let Accepted { slot, ballot, batch } = accepted(ballot(5, 1), number);
+        let (first_index, skipped) = (index(number), Vec::new());
+        Arc::new(StoredEntry { slot, ballot, first_index, skipped, at_ms: 0, batch })
+    };
+    let (lab, tail) = (Lab::formed(), (3..=6).map(entry).collect());
+    let page = |from, bytes_max| {
+        let source = lab.learner.find_entries(slot(from), &tail, &Marks::default(), bytes_max)?;
+        let EntriesSource::Memory(entries) = source else { panic!("nothing is on disk") };
+        Some(entries.iter().map(|it| it.slot.get()).collect::<Vec<_>>())
+    };
+    assert_eq!(page(4, 1), Some(vec![4]));
+    assert_eq!(page(4, 2 * (value(4).len() + 64)), Some(vec![4, 5]));
+    assert_eq!(page(4, 10_000), Some(vec![4, 5, 6]));
+    assert_eq!(page(2, 10_000), None);
+}
