@@ -5,7 +5,7 @@ use super::*;
 #[test]
 fn a_learner_that_was_down_fetches_everything_it_missed() {
     let mut lab = Lab::formed();
-    // No votes arrive any more, but the leader's heartbeat tells how many slots there are.
+    // No more votes arrive, but the leader's heartbeat shows how many slots there are.
     lab.tell(ToLearner::Heartbeat { ballot: ballot(5, 1), first_unchosen: slot(4) });
     let asked = lab.pass(GAP + 1);
     assert_eq!(to_acceptors(&asked), ACCEPTORS.map(|id| (id, fetch(1))));
@@ -53,7 +53,7 @@ fn a_gap_that_closes_by_itself_is_not_fetched() {
 fn a_slot_that_was_just_proposed_is_not_a_gap() {
     let mut lab = Lab::formed();
     lab.choose(1);
-    // It does not matter how long nothing was written before.
+    // A long idle period before the proposal does not count as time spent waiting.
     lab.pass(10 * FILL_AFTER);
     lab.tell(proposed(2));
     lab.tell(vote(4, 2));

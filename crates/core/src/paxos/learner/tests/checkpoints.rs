@@ -9,7 +9,7 @@ fn a_learner_whose_state_differs_at_a_checkpoint_stops_serving() {
         lab.choose(number);
     }
     let told = checkpoints(&lab.seen);
-    assert_eq!(told.iter().map(|it| it.0.get()).collect::<Vec<_>>(), [3, 6]);
+    assert_eq!(told.iter().map(|(index, _)| index.get()).collect::<Vec<_>>(), [3, 6]);
     let (at, hash) = told[0];
     assert_eq!(lab.tell(checkpoint(at, hash)), []);
     let stops = lab.tell(checkpoint(at, hash + 1));
@@ -42,14 +42,15 @@ fn requests_to_the_keys_are_compared_but_do_not_change_the_hash_of_the_list() {
         ballot: ballot(5, 1),
         batch: Batch::of(&[put(1, number, "a", "1")]),
     });
-    let (entries, delivered_slot) = (entries.to_vec(), slot(6));
+    let entries = entries.to_vec();
+    let delivered_slot = slot(6);
     let told = lab.tell(ToLearner::Entries { learner: learner(8), entries, delivered_slot });
     let after = lab.status();
     assert_eq!((after.delivered_slot, after.delivered_index), (slot(6), index(2)));
     assert_eq!(after.state_hash, before.state_hash);
     assert_eq!(after.keys_revision.get(), 4);
     assert_ne!(after.keys_hash, before.keys_hash);
-    // Position 3 is index 2 after the first request.
+    // Position 3 is reached at index 2, after the first request to the keys.
     let told = to_learners(&told).into_iter().map(|(_, message)| message);
     let mut told = told.filter(|message| matches!(message, ToLearner::Checkpoint { .. }));
     let Some(ToLearner::Checkpoint { index: at, requests, hash, .. }) = told.next() else {

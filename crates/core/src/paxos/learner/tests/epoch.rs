@@ -40,7 +40,7 @@ fn a_restored_learner_joins_only_a_cluster_that_begins_with_its_log() {
     assert_eq!(told, [Effect::Send(answer)]);
     lab.form();
     let unlike = Effect::Event(Event::RestoredUnlike { learner: learner(7) });
-    assert_eq!(lab.seen.iter().filter(|it| **it == unlike).count(), 1);
+    assert_eq!(lab.seen.iter().filter(|effect| **effect == unlike).count(), 1);
     assert!(lab.seen.contains(&Effect::Foreign));
     assert_eq!((lab.learner.epoch(), lab.learner.log()), (None, Some(&log)));
 
@@ -53,7 +53,7 @@ fn a_restored_learner_joins_only_a_cluster_that_begins_with_its_log() {
         assert_eq!(lab.learner.epoch(), Some(formed.id()), "learner {id}");
         let mut delivered = lab.status().delivered_slot;
         if id == 8 {
-            // It gets everything from the other one.
+            // The empty learner fetches all slots from the restored learner.
             lab.tell_under(formed.id(), entries_of(8, 1..=30, 30));
             delivered = lab.status().delivered_slot;
         }

@@ -43,11 +43,12 @@ const GAP: u64 = 20;
 const RESEND: u64 = 50;
 const FILL_AFTER: u64 = 200;
 const REPORT: u64 = 500;
+/// The distance between two checkpoints, in positions of the log.
 const CHECKPOINT: u64 = 3;
 /// Twenty slots with one short value each.
 const PROMPT_BYTES: usize = 20 * 64;
 
-/// A snapshot after so many slots, with the state that it contains.
+/// Returns an encoded snapshot of the state after this many `slots`, and that state.
 fn snapshot_after(slots: u64) -> (Vec<u8>, StateMachine) {
     let mut log = StateMachine::new(LIMITS);
     for number in 1..=slots {
@@ -56,11 +57,12 @@ fn snapshot_after(slots: u64) -> (Vec<u8>, StateMachine) {
     (snapshot_parts(&epoch(), &log.snapshot()).flatten().collect(), log)
 }
 
-fn part_of(id: u64, number: u64, whole: &[u8], offset: usize, part: &[u8]) -> ToLearner {
+/// Returns the message in which learner `id` sends `part` of its snapshot after slot `number`.
+fn part_of(id: u64, number: u64, snapshot: &[u8], offset: usize, part: &[u8]) -> ToLearner {
     ToLearner::Snapshot {
         learner: learner(id),
         part: SnapshotPart { slot: slot(number), offset: wide(offset) },
-        length: wide(whole.len()),
+        length: wide(snapshot.len()),
         bytes: Bytes::copy_from_slice(part),
     }
 }
@@ -69,7 +71,8 @@ fn wide(length: usize) -> u64 {
     u64::try_from(length).unwrap()
 }
 
-/// The learners that it asked for entries or a part of a snapshot.
+/// Returns the requests for entries: the learner that was asked, and the part of a snapshot, if
+/// any.
 fn parts_asked(effects: &[Effect]) -> Vec<(u64, Option<SnapshotPart>)> {
     let part = |(to, message)| {
         if let ToLearner::FetchEntries { part, .. } = message { Some((to, part)) } else { None }
@@ -77,12 +80,13 @@ fn parts_asked(effects: &[Effect]) -> Vec<(u64, Option<SnapshotPart>)> {
     to_learners(effects).into_iter().filter_map(part).collect()
 }
 
-/// Learner 7. `seen` contains all its effects.
+/// A host for the learner under test, which has id 7. The clock, `now`, counts milliseconds.
 struct Lab {
     learner: Learner,
     now: u64,
+    /// All effects so far.
     seen: Vec<Effect>,
-    /// The parts of a snapshot.
+    /// The bytes of the snapshot that is being downloaded.
     incoming: Vec<u8>,
 }
 
@@ -99,6 +103,7 @@ impl Lab {
         lab
     }
 
+    /// Returns a learner that has just joined the first epoch.
     fn formed() -> Self {
         let mut lab = Self::new(None);
         lab.form();
@@ -106,13 +111,14 @@ impl Lab {
         lab
     }
 
-    /// All acceptors say that the epoch is in force.
+    /// Makes all acceptors report that the first epoch is in force.
     fn form(&mut self) {
         for id in ACCEPTORS {
             self.tell(identity(id, Some(epoch()), true));
         }
     }
 
+    /// Runs one iteration of the event loop with `input`, and returns the effects.
     fn step(&mut self, input: Input) -> Vec<Effect> {
         let mut out = Vec::new();
         self.learner.step(at(self.now), input, &mut out);
@@ -144,11 +150,12 @@ impl Lab {
         self.tell_under(epoch().id(), message)
     }
 
-    fn tell_under(&mut self, digest: EpochId, message: ToLearner) -> Vec<Effect> {
-        self.step(Input::Received { from: node(1), epoch: Some(digest), message })
+    /// Passes the learner a message from a node that is in `epoch`.
+    fn tell_under(&mut self, epoch: EpochId, message: ToLearner) -> Vec<Effect> {
+        self.step(Input::Received { from: node(1), epoch: Some(epoch), message })
     }
 
-    /// Lets time pass.
+    /// Advances the clock by `ms` milliseconds, and returns the effects of the learner's ticks.
     fn pass(&mut self, ms: u64) -> Vec<Effect> {
         let mut out = Vec::new();
         for _ in 0..ms {
@@ -162,7 +169,7 @@ impl Lab {
         out
     }
 
-    /// A leader proposes a value in a slot, and two acceptors vote for it.
+    /// Makes slot `number` chosen: a leader proposes a value, and two acceptors vote for it.
     fn choose(&mut self, number: u64) -> Vec<Effect> {
         let mut out = self.tell(proposed(number));
         out.extend(self.tell(vote(4, number)));
@@ -170,7 +177,7 @@ impl Lab {
         out
     }
 
-    /// A read arrives when no round is running. Returns the number of the question.
+    /// Submits a read while no round is running. Returns the nonce of the round that it starts.
     fn read(&mut self, token: u64) -> u64 {
         let asked = self.step(Input::Read(ReadToken(token)));
         asked_mark(&asked).unwrap()
@@ -213,7 +220,8 @@ fn config() -> LearnerConfig {
     }
 }
 
-/// The chosen batch of a slot. The first one opens a session, and each later one writes one value.
+/// Returns the batch for slot `number`. Slot 1 opens a session, and each later slot writes one
+/// value.
 fn value(number: u64) -> Batch {
     Batch::of(&[if number == 1 { open(1) } else { write(1, number, &["value"]) }])
 }
@@ -222,7 +230,7 @@ fn index(number: u64) -> Index {
     Index::new(number)
 }
 
-/// The highest index after a slot.
+/// Returns the highest index of the list after `slot`.
 fn index_of(slot: u64) -> Index {
     index(slot - 1)
 }
@@ -252,6 +260,7 @@ fn vote_at(ballot: Ballot, id: u64, number: u64) -> ToLearner {
     ToLearner::Vote(Vote { acceptor: acceptor(id), slot: slot(number), ballot, digest })
 }
 
+/// Returns a page with acceptor `id`'s votes in `slots`. `next` is the first slot of its next page.
 fn votes_of(id: u64, slots: std::ops::RangeInclusive<u64>, next: Option<u64>) -> ToLearner {
     ToLearner::Votes {
         acceptor: acceptor(id),
@@ -262,6 +271,7 @@ fn votes_of(id: u64, slots: std::ops::RangeInclusive<u64>, next: Option<u64>) ->
     }
 }
 
+/// Returns an empty page from acceptor `id`, which has trimmed the slots through `trimmed`.
 fn trimmed_votes(id: u64, trimmed: u64) -> ToLearner {
     ToLearner::Votes {
         acceptor: acceptor(id),
@@ -272,6 +282,7 @@ fn trimmed_votes(id: u64, trimmed: u64) -> ToLearner {
     }
 }
 
+/// Returns a page with `slots` from learner `id`, which has the slots through `delivered`.
 fn entries_of(id: u64, slots: std::ops::RangeInclusive<u64>, delivered: u64) -> ToLearner {
     ToLearner::Entries {
         learner: learner(id),
@@ -289,7 +300,8 @@ fn checkpoint(index: Index, hash: u128) -> ToLearner {
 }
 
 fn identity(id: u64, epoch: Option<Epoch>, active: bool) -> ToLearner {
-    let (acceptor, storage) = (acceptor(id), directory(id));
+    let acceptor = acceptor(id);
+    let storage = directory(id);
     ToLearner::Identity(Identity { nonce: 0, acceptor, storage, epoch, active })
 }
 
@@ -310,6 +322,7 @@ fn durable(through: u64) -> ToAcceptor {
     }
 }
 
+/// Returns the numbers of the slots that were delivered.
 fn delivered(effects: &[Effect]) -> Vec<u64> {
     let slot = |effect: &Effect| {
         if let Effect::Deliver(delivered) = effect { Some(delivered.slot.get()) } else { None }
@@ -324,13 +337,13 @@ fn events(effects: &[Effect]) -> Vec<Event> {
     effects.iter().filter_map(event).collect()
 }
 
-/// Where it fetched missing slots from: a learner, or the acceptors.
+/// Returns the source of each fetch: a learner, or `None` for the acceptors.
 fn fetched_from(effects: &[Effect]) -> Vec<Option<NodeId>> {
     let source = |event| if let Event::Fetches { peer, .. } = event { Some(peer) } else { None };
     events(effects).into_iter().filter_map(source).collect()
 }
 
-/// The first slot of each page that it requested from another learner.
+/// Returns the first slot of each page that was requested from another learner.
 fn pages_asked(effects: &[Effect]) -> Vec<u64> {
     let slot = |event| {
         if let Event::Fetches { slot, peer: Some(_) } = event { Some(slot.get()) } else { None }
@@ -338,7 +351,7 @@ fn pages_asked(effects: &[Effect]) -> Vec<u64> {
     events(effects).into_iter().filter_map(slot).collect()
 }
 
-/// The reads that it answered.
+/// Returns the tokens of the reads that became ready.
 fn ready(effects: &[Effect]) -> Vec<u64> {
     let token = |effect: &Effect| {
         if let Effect::Ready { token, .. } = effect { Some(token.0) } else { None }
@@ -346,12 +359,14 @@ fn ready(effects: &[Effect]) -> Vec<u64> {
     effects.iter().filter_map(token).collect()
 }
 
+/// Returns the nonce of the first request for an acceptor's highest vote, if there is one.
 fn asked_mark(effects: &[Effect]) -> Option<u64> {
     to_acceptors(effects).into_iter().find_map(|(_, message)| {
         if let ToAcceptor::HighestVote { nonce } = message { Some(nonce) } else { None }
     })
 }
 
+/// Returns the requests that ask a proposer to decide missing slots.
 fn fills(effects: &[Effect]) -> Vec<(u64, ToProposer)> {
     let is_fill = |message: &ToProposer| matches!(message, ToProposer::ResolveSlots { .. });
     to_proposers(effects).into_iter().filter(|(_, message)| is_fill(message)).collect()
@@ -368,7 +383,7 @@ fn checkpoints(effects: &[Effect]) -> Vec<(Index, u128)> {
     to_learners(effects).into_iter().filter_map(told).collect()
 }
 
-/// The ticks that it proposed, when its clock showed 17 microseconds.
+/// Returns the proposed ticks, each with a clock reading of 17 microseconds.
 fn ticks(effects: &[Effect]) -> Vec<Outbound> {
     let tick = |effect: &Effect| {
         if let Effect::Tick(tick) = effect { Some(tick.read_at(17)) } else { None }

@@ -21,7 +21,7 @@ fn a_learner_pauses_only_if_many_slots_are_missing() {
     assert_eq!(pages_asked(&lab.tell(entries_of(8, 61..=70, 92))), [0; 0]);
     assert_eq!(pages_asked(&lab.pass(RESEND - 1)), [0; 0]);
     assert_eq!(pages_asked(&lab.pass(1)), [71]);
-    // The next time it falls behind, it starts without pauses again.
+    // The next time that the learner falls behind, it starts without pauses again.
     lab.tell(entries_of(8, 71..=92, 92));
     lab.tell(trimmed_votes(4, 99));
     assert_eq!(pages_asked(&lab.pass(GAP + 1)), [93]);
@@ -62,7 +62,8 @@ fn a_learner_fetches_at_least_twice_as_much_as_clients_write() {
     let mut lab = Lab::formed();
     lab.tell(trimmed_votes(4, 900));
     let mut asked = pages_asked(&lab.pass(GAP + 1));
-    let (mut fetched, mut written) = (0, 0);
+    let mut fetched = 0;
+    let mut written = 0;
     // Clients write one slot every millisecond. A page of ten slots arrives one millisecond after
     // its request.
     while fetched < 200 && written < 1_000 {
@@ -166,16 +167,17 @@ fn the_leader_is_not_asked_during_a_pause() {
     assert!(is_asked, "the next page does not come");
 }
 
-/// How many slots are written until 900 are fetched, if the acceptors have room for `capacity`
-/// values. From slot `live` on, clients write one slot every millisecond. A page of ten slots
-/// arrives one millisecond after its request.
-fn written_meanwhile(lab: &mut Lab, capacity: usize, live: u64) -> u64 {
+/// Returns how many slots clients write while the learner fetches 900, if the acceptors have space
+/// for `capacity` values. From slot `first_new` on, clients write one slot every millisecond. A
+/// page of ten slots arrives one millisecond after its request.
+fn written_meanwhile(lab: &mut Lab, capacity: usize, first_new: u64) -> u64 {
     let kept_bytes_max = capacity * value(2).len();
     lab.step(Input::Settings(LearnerSettings { kept_bytes_max, ..config().settings }));
     let mut asked = pages_asked(&lab.pass(GAP + 1));
-    let (mut fetched, mut written) = (0, 0);
+    let mut fetched = 0;
+    let mut written = 0;
     while fetched < 900 && written < 900 {
-        lab.tell(ToLearner::Chosen(accepted(ballot(5, 1), live + written)));
+        lab.tell(ToLearner::Chosen(accepted(ballot(5, 1), first_new + written)));
         written += 1;
         let is_asked = asked.pop();
         asked = pages_asked(&lab.pass(1));

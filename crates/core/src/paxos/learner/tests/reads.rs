@@ -12,7 +12,8 @@ fn a_read_waits_for_the_highest_vote_of_a_quorum() {
     lab.tell(highest_vote(4, nonce, 1));
     lab.tell(highest_vote(20, nonce, 1));
     assert_eq!(ready(&lab.seen), [0; 0]);
-    // Acceptor 5 has voted in slot 2. It may be chosen, and a caller may already have its answer.
+    // Acceptor 5 has voted in slot 2. The slot may be chosen, and its write may already be
+    // confirmed.
     lab.tell(highest_vote(5, nonce, 2));
     assert_eq!(ready(&lab.seen), [0; 0]);
     let answered = lab.choose(2);
@@ -73,7 +74,7 @@ fn reads_never_go_backwards() {
     for number in 1..=20 {
         lab.choose(number);
         let nonce = lab.read(number);
-        // Different acceptors answer each time, and one of them may be far behind.
+        // Different acceptors reply each time, and one of them may be far behind.
         let (one, other) = if number % 2 == 0 { (4, 5) } else { (5, 6) };
         lab.tell(highest_vote(one, nonce, 0));
         let answer = lab.tell(highest_vote(other, nonce, number));
@@ -112,7 +113,7 @@ fn a_busy_learner_asks_the_last_quorum_first_and_soon_the_others() {
     lab.tell(highest_vote(4, nonce, 0));
     assert_eq!(asked(&lab.pass(6)), [5, 6]);
     assert_eq!(ready(&lab.tell(highest_vote(5, nonce, 0))), [17]);
-    // The new quorum counts after a short pause, but not after a long one.
+    // The learner reuses the new quorum after a short pause, but not after a long pause.
     for (pause, acceptors) in [(1, &[4, 5][..]), (6, &[4, 5, 6])] {
         lab.pass(pause);
         let next = lab.step(Input::Read(ReadToken(18)));

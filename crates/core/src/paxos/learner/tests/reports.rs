@@ -30,10 +30,12 @@ fn acceptors_get_a_report_after_progress_and_when_they_return() {
     lab.step(Input::Durable(slot(2)));
     assert_eq!(to_acceptors(&lab.pass(REPORT)), ACCEPTORS.map(|id| (id, durable(2))));
     assert_eq!(to_acceptors(&lab.pass(REPORT)), []);
-    // Sometimes it repeats the report, so that an acceptor whose journal has grown can trim it.
+    // Now and then the learner repeats the report, so that an acceptor whose journal has grown can
+    // trim it.
     let later: Vec<_> = (0..10).flat_map(|_| to_acceptors(&lab.pass(REPORT))).collect();
     assert_eq!(later, ACCEPTORS.map(|id| (id, durable(2))));
-    // It also hears which votes of it are remembered, because its directory may be an old copy.
+    // A returning acceptor is also reminded of its highest vote, because its directory may be an
+    // old copy.
     let remembered = ToAcceptor::Remembered { ballot: ballot(5, 1), slot: slot(2) };
     let told = to_acceptors(&lab.step(Input::LinkUp(node(5))));
     assert_eq!(told, [(5, remembered), (5, durable(2)), (5, fetch(3))]);

@@ -13,7 +13,7 @@ fn new_settings_apply_to_a_gap_at_once() {
     lab.choose(2);
     lab.pass(1_000);
     let asked = |effects: &[Effect]| {
-        effects.iter().any(|it| matches!(it, Effect::Event(Event::Fetches { .. })))
+        effects.iter().any(|effect| matches!(effect, Effect::Event(Event::Fetches { .. })))
     };
     assert!(!asked(&lab.seen));
     lab.step(Input::Settings(fast));
@@ -39,9 +39,9 @@ fn learners_with_different_checkpoint_settings_compare_common_indices() {
     for number in 1..=8 {
         lab.choose(number);
     }
-    let at: Vec<u64> = checkpoints(&lab.seen).iter().map(|it| it.0.get()).collect();
+    let at: Vec<u64> = checkpoints(&lab.seen).iter().map(|(index, _)| index.get()).collect();
     assert_eq!(at, [2, 4, 6]);
-    // This learner still compares every third index.
+    // The other learner still takes a checkpoint at every third index.
     assert_eq!(lab.tell(checkpoint(index(3), 1)), []);
     assert!(!lab.status().diverged);
     lab.tell(checkpoint(index(6), 1));

@@ -13,7 +13,7 @@ fn a_learner_continues_after_a_snapshot_that_came_in_parts() {
     let place = |offset| Some(SnapshotPart { slot: slot(30), offset: wide(offset) });
     let asked = lab.tell(part_of(8, 30, &snapshot, 0, first));
     assert_eq!(parts_asked(&asked), [(8, place(first.len()))]);
-    // Parts of another learner, repeated ones and later ones change nothing.
+    // A part from another learner, a repeated part and an early part are all ignored.
     for ignored in [
         part_of(9, 30, &snapshot, first.len(), second),
         part_of(8, 30, &snapshot, 0, first),
@@ -21,9 +21,9 @@ fn a_learner_continues_after_a_snapshot_that_came_in_parts() {
     ] {
         assert_eq!(lab.tell(ignored), []);
     }
-    // The answer is lost: the learner asks again for the same part.
+    // The reply is lost, so the learner asks again for the same part.
     let asked = parts_asked(&lab.pass(RESEND + GAP));
-    assert!(!asked.is_empty() && asked.iter().all(|it| *it == (8, place(first.len()))));
+    assert!(!asked.is_empty() && asked.iter().all(|request| *request == (8, place(first.len()))));
     lab.tell(part_of(8, 30, &snapshot, first.len(), second));
     let effects = lab.tell(part_of(8, 30, &snapshot, snapshot.len() - third.len(), third));
     assert!(effects.contains(&Effect::Restore(Box::new(log.snapshot()))));
@@ -132,14 +132,14 @@ fn a_snapshot_is_taken_only_if_no_other_learner_sends_the_slots() {
     assert_eq!(delivered(&lab.tell(entries_of(9, 2..=35, 35))).len(), 34);
     assert_eq!(lab.status().oldest_index, Index::FIRST);
 
-    // The others have only snapshots too, or do not answer.
+    // The other learners have only snapshots too, or do not reply.
     for id in [9, 8] {
         let mut lab = behind();
         lab.tell(offer(id, snapshot.len()));
         assert_eq!(lab.learner.log(), Some(&log), "learner {id}");
     }
 
-    // The entries come late, while a snapshot arrives.
+    // The entries arrive late, while a snapshot is being downloaded.
     let mut lab = behind();
     assert_eq!(parts_asked(&lab.tell(offer(8, 9))).len(), 1);
     assert_eq!(delivered(&lab.tell(entries_of(9, 2..=3, 35))), [2, 3]);

@@ -63,7 +63,7 @@ fn the_log_is_held_while_another_learner_gets_further() {
     assert_eq!(ask(&mut lab, 1, 80), Some(slot(4)));
     assert_eq!(ask(&mut lab, 6, 0), Some(slot(5)));
     assert_eq!(ask(&mut lab, 6, 0), None);
-    // A long transfer takes long to install.
+    // After a large transfer, the hold lasts until the receiver can have installed it.
     ask(&mut lab, 1, 16 << 30);
     assert_eq!(lab.learner.held_slot(at(lab.now + 1_000_000)), Some(slot(4)));
     assert_eq!(lab.learner.held_slot(at(lab.now + 1_100_000)), None);
@@ -76,7 +76,8 @@ fn a_page_for_another_learner_has_its_first_entry_and_as_many_more_as_fit() {
         let (first_index, skipped) = (index(number), Vec::new());
         Arc::new(StoredEntry { slot, ballot, first_index, skipped, at_ms: 0, batch })
     };
-    let (lab, tail) = (Lab::formed(), (3..=6).map(entry).collect());
+    let lab = Lab::formed();
+    let tail = (3..=6).map(entry).collect();
     let page = |from, bytes_max| {
         let source = lab.learner.find_entries(slot(from), &tail, &Marks::default(), bytes_max)?;
         let EntriesSource::Memory(entries) = source else { panic!("nothing is on disk") };

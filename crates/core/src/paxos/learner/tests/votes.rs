@@ -15,7 +15,8 @@ fn slots_are_delivered_in_their_order_whatever_the_order_of_votes() {
 
 #[test]
 fn the_order_of_votes_does_not_matter() {
-    let (mut one, mut other) = (Lab::formed(), Lab::formed());
+    let mut one = Lab::formed();
+    let mut other = Lab::formed();
     for number in 1..=6 {
         one.choose(number);
         other.choose(7 - number);
