@@ -4,28 +4,28 @@ use super::*;
 
 #[test]
 fn the_first_message_of_a_new_cluster_makes_the_learner_ask_for_the_epoch_at_once() {
-    let mut lab = Lab::new(None);
-    lab.pass(1);
+    let mut host = Host::new(None);
+    host.advance(1);
     let asked = ACCEPTORS.map(|id| (id, ToAcceptor::Identify { nonce: 0 }));
-    assert_eq!(to_acceptors(&lab.tell(proposed(1))), asked);
-    assert_eq!(lab.tell(proposed(2)), [], "from now on it asks at its usual pace");
+    assert_eq!(to_acceptors(&host.receive(proposed(1))), asked);
+    assert_eq!(host.receive(proposed(2)), [], "later requests wait for the timer");
 }
 
 #[test]
 fn the_epoch_is_taken_from_a_quorum_where_it_is_in_force() {
-    let mut lab = Lab::new(None);
-    lab.pass(REPORT);
-    let asked = to_acceptors(&lab.seen);
+    let mut host = Host::new(None);
+    host.advance(REPORT_MS);
+    let asked = to_acceptors(&host.effects);
     assert_eq!(asked[..3], ACCEPTORS.map(|id| (id, ToAcceptor::Identify { nonce: 0 })));
     let foreign = Epoch { cluster: "eleven".to_owned(), ..epoch() };
     for (theirs, active) in [(None, false), (Some(epoch()), false), (Some(foreign), true)] {
-        assert_eq!(lab.tell(identity(4, theirs, active)), []);
+        assert_eq!(host.receive(identity(4, theirs, active)), []);
     }
-    assert_eq!(lab.tell(identity(4, Some(epoch()), true)), []);
-    let learned = lab.tell(identity(5, Some(epoch()), true));
-    assert!(learned.contains(&Effect::Epoch(epoch())), "it is kept before anything under it");
-    assert_eq!(lab.tell(identity(4, Some(other_epoch()), true)), []);
-    assert_eq!(lab.learner.epoch(), Some(epoch().id()));
+    assert_eq!(host.receive(identity(4, Some(epoch()), true)), []);
+    let learned = host.receive(identity(5, Some(epoch()), true));
+    assert!(learned.contains(&Effect::Epoch(epoch())), "the host is told to store the epoch");
+    assert_eq!(host.receive(identity(4, Some(other_epoch()), true)), []);
+    assert_eq!(host.learner.epoch(), Some(epoch().id()));
 }
 
 #[test]
@@ -33,29 +33,29 @@ fn a_restored_learner_joins_only_a_cluster_that_begins_with_its_log() {
     let (_, log) = snapshot_after(30);
     let last = (slot(30), ballot(0, 1));
     let restored = Epoch::restored(CLUSTER.to_owned(), LIMITS, EpochDigest(1), last);
-    let mut lab = Lab::new(Some((restored.clone(), log.clone())));
-    let told =
-        lab.step(Input::Received { from: node(1), epoch: None, message: ToLearner::AskEpoch });
+    let mut host = Host::new(Some((restored.clone(), log.clone())));
+    let outgoing =
+        host.step(Input::Received { from: node(1), epoch: None, message: ToLearner::AskEpoch });
     let answer = Outbound::Proposer(proposer(1), ToProposer::Epoch(Some(restored.clone())));
-    assert_eq!(told, [Effect::Send(answer)]);
-    lab.form();
+    assert_eq!(outgoing, [Effect::Send(answer)]);
+    host.form();
     let unlike = Effect::Event(Event::RestoredUnlike { learner: learner(7) });
-    assert_eq!(lab.seen.iter().filter(|effect| **effect == unlike).count(), 1);
-    assert!(lab.seen.contains(&Effect::Foreign));
-    assert_eq!((lab.learner.epoch(), lab.learner.log()), (None, Some(&log)));
+    assert_eq!(host.effects.iter().filter(|effect| **effect == unlike).count(), 1);
+    assert!(host.effects.contains(&Effect::Foreign));
+    assert_eq!((host.learner.epoch(), host.learner.log()), (None, Some(&log)));
 
     let formed = Epoch { succession: restored.succession, ..epoch() };
     for (id, kept) in [(7, Some((restored, log.clone()))), (8, None)] {
-        let mut lab = Lab::new(kept);
+        let mut host = Host::new(kept);
         for id in ACCEPTORS {
-            lab.tell_under(formed.id(), identity(id, Some(formed.clone()), true));
+            host.receive_in_epoch(formed.id(), identity(id, Some(formed.clone()), true));
         }
-        assert_eq!(lab.learner.epoch(), Some(formed.id()), "learner {id}");
-        let mut delivered = lab.status().delivered_slot;
+        assert_eq!(host.learner.epoch(), Some(formed.id()), "learner {id}");
+        let mut delivered = host.status().delivered_slot;
         if id == 8 {
             // The empty learner fetches all slots from the restored learner.
-            lab.tell_under(formed.id(), entries_of(8, 1..=30, 30));
-            delivered = lab.status().delivered_slot;
+            host.receive_in_epoch(formed.id(), entries_of(8, 1..=30, 30));
+            delivered = host.status().delivered_slot;
         }
         assert_eq!(delivered, slot(30), "learner {id}");
     }

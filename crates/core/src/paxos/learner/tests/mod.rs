@@ -38,13 +38,13 @@ use crate::types::{
     Slot,
 };
 
-const WINDOW: u64 = 8;
-const GAP: u64 = 20;
-const RESEND: u64 = 50;
-const FILL_AFTER: u64 = 200;
-const REPORT: u64 = 500;
+const WINDOW_SLOTS: u64 = 8;
+const GAP_MS: u64 = 20;
+const RESEND_MS: u64 = 50;
+const FILL_AFTER_MS: u64 = 200;
+const REPORT_MS: u64 = 500;
 /// The distance between two checkpoints, in positions of the log.
-const CHECKPOINT: u64 = 3;
+const CHECKPOINT_INTERVAL: u64 = 3;
 /// Twenty slots with one short value each.
 const PROMPT_BYTES: usize = 20 * 64;
 
@@ -58,22 +58,22 @@ fn snapshot_after(slots: u64) -> (Vec<u8>, StateMachine) {
 }
 
 /// Returns the message in which learner `id` sends `part` of its snapshot after slot `number`.
-fn part_of(id: u64, number: u64, snapshot: &[u8], offset: usize, part: &[u8]) -> ToLearner {
+fn snapshot_part(id: u64, number: u64, snapshot: &[u8], offset: usize, part: &[u8]) -> ToLearner {
     ToLearner::Snapshot {
         learner: learner(id),
-        part: SnapshotPart { slot: slot(number), offset: wide(offset) },
-        length: wide(snapshot.len()),
+        part: SnapshotPart { slot: slot(number), offset: to_u64(offset) },
+        length: to_u64(snapshot.len()),
         bytes: Bytes::copy_from_slice(part),
     }
 }
 
-fn wide(length: usize) -> u64 {
+fn to_u64(length: usize) -> u64 {
     u64::try_from(length).unwrap()
 }
 
 /// Returns the requests for entries: the learner that was asked, and the part of a snapshot, if
 /// any.
-fn parts_asked(effects: &[Effect]) -> Vec<(u64, Option<SnapshotPart>)> {
+fn part_requests(effects: &[Effect]) -> Vec<(u64, Option<SnapshotPart>)> {
     let part = |(to, message)| {
         if let ToLearner::FetchEntries { part, .. } = message { Some((to, part)) } else { None }
     };
@@ -81,40 +81,40 @@ fn parts_asked(effects: &[Effect]) -> Vec<(u64, Option<SnapshotPart>)> {
 }
 
 /// A host for the learner under test, which has id 7. The clock, `now`, counts milliseconds.
-struct Lab {
+struct Host {
     learner: Learner,
     now: u64,
     /// All effects so far.
-    seen: Vec<Effect>,
+    effects: Vec<Effect>,
     /// The bytes of the snapshot that is being downloaded.
     incoming: Vec<u8>,
 }
 
-impl Lab {
+impl Host {
     fn new(kept: Option<(Epoch, StateMachine)>) -> Self {
         let mut learner = Learner::new(config(), at(0), kept);
         learner.keep_parts_on_disk();
-        let mut lab = Self { learner, now: 0, seen: Vec::new(), incoming: Vec::new() };
-        lab.step(Input::Peers {
+        let mut host = Self { learner, now: 0, effects: Vec::new(), incoming: Vec::new() };
+        host.step(Input::Peers {
             learners: learners(),
             proposers: proposers(),
             acceptors: acceptors(),
         });
-        lab
+        host
     }
 
     /// Returns a learner that has just joined the first epoch.
     fn formed() -> Self {
-        let mut lab = Self::new(None);
-        lab.form();
-        lab.seen.clear();
-        lab
+        let mut host = Self::new(None);
+        host.form();
+        host.effects.clear();
+        host
     }
 
     /// Makes all acceptors report that the first epoch is in force.
     fn form(&mut self) {
         for id in ACCEPTORS {
-            self.tell(identity(id, Some(epoch()), true));
+            self.receive(identity(id, Some(epoch()), true));
         }
     }
 
@@ -125,7 +125,7 @@ impl Lab {
         self.learner.flush(at(self.now), &mut out);
         self.install(&mut out);
         self.learner.check_invariants();
-        self.seen.extend(out.clone());
+        self.effects.extend(out.clone());
         out
     }
 
@@ -146,17 +146,17 @@ impl Lab {
         self.learner.finish_install(at(self.now), arrived.from, unpacked, out);
     }
 
-    fn tell(&mut self, message: ToLearner) -> Vec<Effect> {
-        self.tell_under(epoch().id(), message)
+    fn receive(&mut self, message: ToLearner) -> Vec<Effect> {
+        self.receive_in_epoch(epoch().id(), message)
     }
 
     /// Passes the learner a message from a node that is in `epoch`.
-    fn tell_under(&mut self, epoch: EpochId, message: ToLearner) -> Vec<Effect> {
+    fn receive_in_epoch(&mut self, epoch: EpochId, message: ToLearner) -> Vec<Effect> {
         self.step(Input::Received { from: node(1), epoch: Some(epoch), message })
     }
 
     /// Advances the clock by `ms` milliseconds, and returns the effects of the learner's ticks.
-    fn pass(&mut self, ms: u64) -> Vec<Effect> {
+    fn advance(&mut self, ms: u64) -> Vec<Effect> {
         let mut out = Vec::new();
         for _ in 0..ms {
             self.now += 1;
@@ -165,22 +165,22 @@ impl Lab {
                 self.learner.flush(at(self.now), &mut out);
             }
         }
-        self.seen.extend(out.clone());
+        self.effects.extend(out.clone());
         out
     }
 
     /// Makes slot `number` chosen: a leader proposes a value, and two acceptors vote for it.
     fn choose(&mut self, number: u64) -> Vec<Effect> {
-        let mut out = self.tell(proposed(number));
-        out.extend(self.tell(vote(4, number)));
-        out.extend(self.tell(vote(5, number)));
+        let mut out = self.receive(proposed(number));
+        out.extend(self.receive(vote(4, number)));
+        out.extend(self.receive(vote(5, number)));
         out
     }
 
     /// Submits a read while no round is running. Returns the nonce of the round that it starts.
     fn read(&mut self, token: u64) -> u64 {
         let asked = self.step(Input::Read(ReadToken(token)));
-        asked_mark(&asked).unwrap()
+        round_nonce(&asked).unwrap()
     }
 
     fn status(&self) -> LearnerStatus {
@@ -195,7 +195,7 @@ impl Lab {
                 None
             }
         };
-        self.seen.iter().filter_map(batch).collect()
+        self.effects.iter().filter_map(batch).collect()
     }
 }
 
@@ -208,12 +208,12 @@ fn config() -> LearnerConfig {
         first_nonce: 1_000,
         clock: 5,
         settings: LearnerSettings {
-            window_slots: WINDOW,
-            gap: Duration::from_millis(GAP),
-            fill_after: Duration::from_millis(FILL_AFTER),
-            resend: Duration::from_millis(RESEND),
-            report: Duration::from_millis(REPORT),
-            checkpoint_indices: CHECKPOINT,
+            window_slots: WINDOW_SLOTS,
+            gap: Duration::from_millis(GAP_MS),
+            fill_after: Duration::from_millis(FILL_AFTER_MS),
+            resend: Duration::from_millis(RESEND_MS),
+            report: Duration::from_millis(REPORT_MS),
+            checkpoint_indices: CHECKPOINT_INTERVAL,
             prompt_bytes: PROMPT_BYTES,
             kept_bytes_max: 1 << 20,
         },
@@ -344,7 +344,7 @@ fn fetched_from(effects: &[Effect]) -> Vec<Option<NodeId>> {
 }
 
 /// Returns the first slot of each page that was requested from another learner.
-fn pages_asked(effects: &[Effect]) -> Vec<u64> {
+fn requested_pages(effects: &[Effect]) -> Vec<u64> {
     let slot = |event| {
         if let Event::Fetches { slot, peer: Some(_) } = event { Some(slot.get()) } else { None }
     };
@@ -352,7 +352,7 @@ fn pages_asked(effects: &[Effect]) -> Vec<u64> {
 }
 
 /// Returns the tokens of the reads that became ready.
-fn ready(effects: &[Effect]) -> Vec<u64> {
+fn ready_reads(effects: &[Effect]) -> Vec<u64> {
     let token = |effect: &Effect| {
         if let Effect::Ready { token, .. } = effect { Some(token.0) } else { None }
     };
@@ -360,27 +360,27 @@ fn ready(effects: &[Effect]) -> Vec<u64> {
 }
 
 /// Returns the nonce of the first request for an acceptor's highest vote, if there is one.
-fn asked_mark(effects: &[Effect]) -> Option<u64> {
+fn round_nonce(effects: &[Effect]) -> Option<u64> {
     to_acceptors(effects).into_iter().find_map(|(_, message)| {
         if let ToAcceptor::HighestVote { nonce } = message { Some(nonce) } else { None }
     })
 }
 
 /// Returns the requests that ask a proposer to decide missing slots.
-fn fills(effects: &[Effect]) -> Vec<(u64, ToProposer)> {
+fn fill_requests(effects: &[Effect]) -> Vec<(u64, ToProposer)> {
     let is_fill = |message: &ToProposer| matches!(message, ToProposer::ResolveSlots { .. });
     to_proposers(effects).into_iter().filter(|(_, message)| is_fill(message)).collect()
 }
 
 fn checkpoints(effects: &[Effect]) -> Vec<(Index, u128)> {
-    let told = |(_, message)| {
+    let outgoing = |(_, message)| {
         if let ToLearner::Checkpoint { index, hash, .. } = message {
             Some((index, hash))
         } else {
             None
         }
     };
-    to_learners(effects).into_iter().filter_map(told).collect()
+    to_learners(effects).into_iter().filter_map(outgoing).collect()
 }
 
 /// Returns the proposed ticks, each with a clock reading of 17 microseconds.
@@ -430,7 +430,7 @@ fn to_learners(effects: &[Effect]) -> Vec<(u64, ToLearner)> {
     sent(effects).filter_map(to).collect()
 }
 
-fn to_clients(effects: &[Effect]) -> Vec<(NodeId, ToGateway)> {
+fn to_gateways(effects: &[Effect]) -> Vec<(NodeId, ToGateway)> {
     let to = |outbound| {
         if let Outbound::Gateway(to, message) = outbound { Some((to, message)) } else { None }
     };

@@ -3,10 +3,10 @@
 use super::*;
 
 #[test]
-fn it_sends_other_learners_only_what_is_on_its_own_disk() {
-    let mut lab = Lab::formed();
-    lab.choose(1);
-    lab.choose(2);
+fn a_learner_sends_other_learners_only_durable_slots() {
+    let mut host = Host::formed();
+    host.choose(1);
+    host.choose(2);
     let ask =
         |from| ToLearner::FetchEntries { learner: learner(8), from_slot: slot(from), part: None };
     let nothing = |through| {
@@ -15,58 +15,58 @@ fn it_sends_other_learners_only_what_is_on_its_own_disk() {
             ToLearner::Entries { learner: learner(7), entries: Vec::new(), delivered_slot };
         Effect::Send(Outbound::Learner(learner(8), message))
     };
-    assert_eq!(lab.tell(ask(1)), [nothing(0)]);
-    lab.step(Input::Durable(slot(1)));
+    assert_eq!(host.receive(ask(1)), [nothing(0)]);
+    host.step(Input::Durable(slot(1)));
     let (to, from_slot) = (learner(8), slot(1));
-    assert_eq!(lab.tell(ask(1)), [Effect::SendEntries { to, from_slot }]);
-    assert_eq!(lab.tell(ask(2)), [nothing(1)]);
+    assert_eq!(host.receive(ask(1)), [Effect::SendEntries { to, from_slot }]);
+    assert_eq!(host.receive(ask(2)), [nothing(1)]);
 }
 
 #[test]
 fn a_learner_that_has_deleted_slots_sends_a_snapshot_instead() {
-    let mut lab = Lab::formed();
+    let mut host = Host::formed();
     for number in 1..=6 {
-        lab.choose(number);
+        host.choose(number);
     }
-    lab.step(Input::Durable(slot(6)));
-    lab.step(Input::Deleted(slot(4), index(3)));
-    assert_eq!(lab.status().oldest_index, index(4));
+    host.step(Input::Durable(slot(6)));
+    host.step(Input::Deleted(slot(4), index(3)));
+    assert_eq!(host.status().oldest_index, index(4));
     let to = learner(8);
     let ask = |from, part| ToLearner::FetchEntries { learner: to, from_slot: slot(from), part };
     let part = |number, offset| SnapshotPart { slot: slot(number), offset };
     let sends = |offset| [Effect::SendSnapshot { to, part: part(4, offset) }];
-    assert_eq!(lab.tell(ask(1, None)), sends(0));
-    assert_eq!(lab.tell(ask(4, Some(part(4, 70)))), sends(70));
+    assert_eq!(host.receive(ask(1, None)), sends(0));
+    assert_eq!(host.receive(ask(4, Some(part(4, 70)))), sends(70));
     // The snapshot that the other learner was receiving is deleted.
-    assert_eq!(lab.tell(ask(4, Some(part(3, 70)))), sends(0));
-    assert_eq!(lab.tell(ask(5, None)), [Effect::SendEntries { to, from_slot: slot(5) }]);
+    assert_eq!(host.receive(ask(4, Some(part(3, 70)))), sends(0));
+    assert_eq!(host.receive(ask(5, None)), [Effect::SendEntries { to, from_slot: slot(5) }]);
 }
 
 #[test]
-fn the_log_is_held_while_another_learner_gets_further() {
-    let mut lab = Lab::formed();
+fn the_log_is_held_while_another_learner_makes_progress() {
+    let mut host = Host::formed();
     for number in 1..=6 {
-        lab.choose(number);
+        host.choose(number);
     }
-    lab.step(Input::Durable(slot(6)));
-    lab.step(Input::Deleted(slot(4), index(3)));
-    let ask = |lab: &mut Lab, from, offset| {
+    host.step(Input::Durable(slot(6)));
+    host.step(Input::Deleted(slot(4), index(3)));
+    let ask = |host: &mut Host, from, offset| {
         let part = Some(SnapshotPart { slot: slot(4), offset });
-        lab.tell(ToLearner::FetchEntries { learner: learner(8), from_slot: slot(from), part });
-        lab.now += 40 * RESEND;
-        lab.learner.held_slot(at(lab.now))
+        host.receive(ToLearner::FetchEntries { learner: learner(8), from_slot: slot(from), part });
+        host.now += 40 * RESEND_MS;
+        host.learner.held_slot(at(host.now))
     };
-    assert_eq!(ask(&mut lab, 5, 0), None, "it has needed no snapshot");
-    assert_eq!(ask(&mut lab, 1, 0), Some(slot(4)));
-    assert_eq!(ask(&mut lab, 1, 70), Some(slot(4)));
-    assert_eq!(ask(&mut lab, 1, 0), None, "it has begun again");
-    assert_eq!(ask(&mut lab, 1, 80), Some(slot(4)));
-    assert_eq!(ask(&mut lab, 6, 0), Some(slot(5)));
-    assert_eq!(ask(&mut lab, 6, 0), None);
+    assert_eq!(ask(&mut host, 5, 0), None, "a learner that needs no snapshot gets no hold");
+    assert_eq!(ask(&mut host, 1, 0), Some(slot(4)));
+    assert_eq!(ask(&mut host, 1, 70), Some(slot(4)));
+    assert_eq!(ask(&mut host, 1, 0), None, "starting over is no progress");
+    assert_eq!(ask(&mut host, 1, 80), Some(slot(4)));
+    assert_eq!(ask(&mut host, 6, 0), Some(slot(5)));
+    assert_eq!(ask(&mut host, 6, 0), None);
     // After a large transfer, the hold lasts until the receiver can have installed it.
-    ask(&mut lab, 1, 16 << 30);
-    assert_eq!(lab.learner.held_slot(at(lab.now + 1_000_000)), Some(slot(4)));
-    assert_eq!(lab.learner.held_slot(at(lab.now + 1_100_000)), None);
+    ask(&mut host, 1, 16 << 30);
+    assert_eq!(host.learner.held_slot(at(host.now + 1_000_000)), Some(slot(4)));
+    assert_eq!(host.learner.held_slot(at(host.now + 1_100_000)), None);
 }
 
 #[test]
@@ -76,10 +76,10 @@ fn a_page_for_another_learner_has_its_first_entry_and_as_many_more_as_fit() {
         let (first_index, skipped) = (index(number), Vec::new());
         Arc::new(StoredEntry { slot, ballot, first_index, skipped, at_ms: 0, batch })
     };
-    let lab = Lab::formed();
+    let host = Host::formed();
     let tail = (3..=6).map(entry).collect();
     let page = |from, bytes_max| {
-        let source = lab.learner.find_entries(slot(from), &tail, &Marks::default(), bytes_max)?;
+        let source = host.learner.find_entries(slot(from), &tail, &Marks::default(), bytes_max)?;
         let EntriesSource::Memory(entries) = source else { panic!("nothing is on disk") };
         Some(entries.iter().map(|it| it.slot.get()).collect::<Vec<_>>())
     };
