@@ -103,7 +103,7 @@ struct Pages {
     /// Whether another learner was asked, and no link has come up since.
     has_asked_learner: bool,
     /// Whether more than one page was missing.
-    spans_several_pages: bool,
+    has_needed_several: bool,
     /// When the first and the latest page of entries arrived, while their sender has more to send.
     entries_span: Option<(Instant, Instant)>,
 }
@@ -337,7 +337,7 @@ impl CatchUp {
         // the acceptors cannot reach, so the learner asks less and less often.
         self.fill_at = now + self.fill_backoff.wait(settings.fill_after);
         let is_long_lag =
-            self.pages.spans_several_pages || self.target.beyond(delivered) > FILL_SLOTS_MAX;
+            self.pages.has_needed_several || self.target.beyond(delivered) > FILL_SLOTS_MAX;
         let has_untried_sources =
             is_long_lag && self.attempts <= 2 * learners && !planted(Bug::ResolveLongLag);
         // No leader can decide a trimmed slot, so do not disturb the leader for one.
@@ -457,7 +457,7 @@ impl CatchUp {
     pub(crate) fn on_votes(&mut self, trimmed: Slot, next_slot: Option<Slot>) {
         self.trimmed = self.trimmed.max(trimmed);
         self.raise_target(trimmed.max(next_slot.unwrap_or(Slot::ZERO)));
-        self.pages.spans_several_pages |= next_slot.is_some();
+        self.pages.has_needed_several |= next_slot.is_some();
     }
 
     /// Records a request to another learner. This also ends any pause.
@@ -498,7 +498,7 @@ impl CatchUp {
             return false;
         }
         self.pages.entries_span = Some((first, now));
-        self.pages.spans_several_pages = true;
+        self.pages.has_needed_several = true;
         // There is no pause after a page without values of the list. Slots that only write keys are
         // soon deleted, so such a lag is short (ADR 0018).
         if progress.after.index == progress.before.index {
