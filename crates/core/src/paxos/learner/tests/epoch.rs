@@ -60,3 +60,36 @@ fn a_restored_learner_joins_only_a_cluster_that_begins_with_its_log() {
         assert_eq!(delivered, slot(30), "learner {id}");
     }
 }
+
+#[test]
+fn a_restored_learner_delivers_salvaged_slots_before_it_knows_its_epoch() {
+    let (_, log) = snapshot_after(30);
+    let last = (slot(30), ballot(0, 1));
+    let restored = Epoch::restored(CLUSTER.to_owned(), LIMITS, EpochDigest(1), last);
+    let mut host = Host::new(Some((restored, log)));
+    let effects = salvage(&mut host, 29..=32);
+    assert_eq!(delivered(&effects), [31, 32]);
+    assert_eq!(to_gateways(&effects).len(), 1);
+    assert_eq!(host.learner.epoch(), None);
+}
+
+#[test]
+fn an_empty_learner_fetches_salvaged_slots_after_it_has_joined() {
+    let mut host = Host::new(None);
+    assert_eq!(salvage(&mut host, 1..=2), []);
+    assert_eq!(host.status().highest_seen, slot(2));
+    host.form();
+    assert_eq!(to_acceptors(&host.advance(GAP_MS)), ACCEPTORS.map(|id| (id, fetch(1))));
+}
+
+/// Passes the learner `slots` as if they had been recovered from its own damaged files.
+fn salvage(host: &mut Host, slots: std::ops::RangeInclusive<u64>) -> Vec<Effect> {
+    let entry = |number| {
+        let Accepted { slot, ballot, batch } = accepted(ballot(5, 1), number);
+        let first_index = index_of(number);
+        StoredEntry { slot, ballot, first_index, skipped: Vec::new(), at_ms: 0, batch }
+    };
+    let mut out = Vec::new();
+    host.learner.on_salvaged(at(host.now), slots.map(entry).collect(), &mut out);
+    out
+}
