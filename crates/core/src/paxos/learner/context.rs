@@ -58,16 +58,19 @@ impl Context {
         Self { config, peers, disk, keeps_parts_on_disk: false, state_part_bytes_max: None }
     }
 
+    #[inline]
     pub(super) const fn me(&self) -> LearnerId {
         self.config.me
     }
 
+    #[inline]
     pub(super) const fn settings(&self) -> &LearnerSettings {
         &self.config.settings
     }
 
     /// Returns for how many slots after the last delivered one the learner keeps votes and values.
     /// A paused learner keeps none.
+    #[inline]
     pub(super) const fn window_slots(&self) -> u64 {
         if self.disk.is_paused { 0 } else { self.config.settings.window_slots }
     }
@@ -87,6 +90,7 @@ impl Disk {
     }
 
     /// Asserts that the disk is not ahead of the state in memory.
+    #[inline]
     pub(super) fn assert_invariants(&self, delivered: Slot) {
         assert!(self.durable <= delivered, "only delivered slots are on disk");
         assert!(self.deleted_slot <= delivered, "only delivered slots are deleted");

@@ -49,6 +49,7 @@ impl History {
         self.revisions_max = revisions;
     }
 
+    #[inline]
     pub(super) const fn deadline(&self) -> Option<Instant> {
         self.free_at
     }

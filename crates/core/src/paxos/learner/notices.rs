@@ -21,6 +21,7 @@ const RESULT_BYTES_PER_MESSAGE: usize = 1 << 20;
 pub(super) struct Notices(BTreeMap<NodeId, Vec<Notice>>);
 
 impl Notices {
+    #[inline]
     pub(super) fn push(&mut self, gateway: NodeId, notice: Notice) {
         self.0.entry(gateway).or_default().push(notice);
     }

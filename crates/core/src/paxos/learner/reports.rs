@@ -31,6 +31,7 @@ impl ReportTimer {
         Self { due_at: now }
     }
 
+    #[inline]
     pub(super) const fn deadline(&self) -> Instant {
         self.due_at
     }

@@ -122,6 +122,7 @@ impl Ticks {
         self.has_older_peers = has_older_peers;
     }
 
+    #[inline]
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.due
     }

@@ -244,10 +244,12 @@ impl CatchUp {
         self.fill_at = self.fill_at.min(now);
     }
 
+    #[inline]
     pub(crate) const fn target(&self) -> Slot {
         self.target
     }
 
+    #[inline]
     pub(crate) const fn is_stranded(&self) -> bool {
         self.is_stranded
     }

@@ -128,6 +128,7 @@ impl Reads {
     }
 
     /// Whether the learner has caught up, and needed no slot after `slot` for that.
+    #[inline]
     pub(super) fn has_caught_up_by(&self, slot: Slot) -> bool {
         self.caught_up_at.is_some_and(|caught_up_at| caught_up_at <= slot)
     }

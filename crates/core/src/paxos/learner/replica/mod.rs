@@ -23,7 +23,7 @@ use crate::kv::Store;
 use crate::paxos::event::Event;
 use crate::paxos::message::Notice;
 use crate::paxos::state_machine::{Delivered, StateMachine};
-use crate::types::{Bug, FormatVersion, Index, Instant, LearnerId, Slot, planted};
+use crate::types::{Bug, Epoch, FormatVersion, Index, Instant, LearnerId, Slot, planted};
 
 /// The state machine of a learner, and what the learner remembers of the slots applied to it.
 #[derive(Debug)]
@@ -37,6 +37,19 @@ pub(super) struct Replica {
     has_diverged: bool,
 }
 
+/// The result of [`Replica::apply`].
+#[derive(Debug)]
+#[must_use]
+pub(super) enum Applied {
+    /// The slot was applied, and handed to the host.
+    Done,
+    /// The slot was applied, and is the seal after which `epoch` begins. The caller must handle the
+    /// epoch, and then pass `delivered` to [`hand_to_host`].
+    Seal { epoch: Box<Epoch>, delivered: Delivered },
+    /// The slot needs a newer binary. The replica is unusable, and the host was told to stop.
+    Unreadable,
+}
+
 impl Replica {
     pub(super) fn new(log: StateMachine) -> Self {
         Self {
@@ -48,6 +61,7 @@ impl Replica {
         }
     }
 
+    #[inline]
     pub(super) const fn log(&self) -> &StateMachine {
         &self.log
     }
@@ -56,6 +70,7 @@ impl Replica {
         &self.key_writes
     }
 
+    #[inline]
     pub(super) const fn has_diverged(&self) -> bool {
         self.has_diverged
     }
@@ -76,11 +91,8 @@ impl Replica {
         self.recent_hashes.get(slot).or_else(current)
     }
 
-    /// Applies `chosen` as the next slot, and adds the outcomes of its commands to `notices`. The
-    /// caller must handle a new epoch in the result, and then pass the result to [`hand_to_host`].
-    ///
-    /// Returns `None` if the slot needs a newer binary. The replica is unusable then.
-    #[inline]
+    /// Applies `chosen` as the next slot, adds the outcomes of its commands to `notices`, and hands
+    /// the slot to the host. A seal is returned to the caller instead.
     pub(super) fn apply(
         &mut self,
         now: Instant,
@@ -89,7 +101,7 @@ impl Replica {
         report_timer: &mut ReportTimer,
         notices: &mut Notices,
         out: &mut Vec<Effect>,
-    ) -> Option<Delivered> {
+    ) -> Applied {
         let log = &mut self.log;
         let slot = log.slot().next();
         let position_before = log.position();
@@ -99,7 +111,7 @@ impl Replica {
             Ok(delivered) => delivered,
             Err(error) => {
                 out.push(Effect::Unreadable(error));
-                return None;
+                return Applied::Unreadable;
             }
         };
         assert!(log.position() >= position_before, "the position of the log only rises");
@@ -121,7 +133,11 @@ impl Replica {
             let notice = Notice { id: delivery.id, outcome: delivery.outcome, slot, ballot, keys };
             notices.push(delivery.origin, notice);
         }
-        Some(delivered)
+        if let Some(epoch) = delivered.begins.take() {
+            return Applied::Seal { epoch, delivered };
+        }
+        hand_to_host(delivered, out);
+        Applied::Done
     }
 
     /// Frees some of the memory of compacted history. The state stays the same.

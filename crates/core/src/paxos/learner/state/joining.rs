@@ -15,7 +15,7 @@ use crate::paxos::learner::Effect;
 use crate::paxos::learner::catch_up::{EntriesReply, PageProgress};
 use crate::paxos::learner::context::Context;
 use crate::paxos::learner::notices::Notices;
-use crate::paxos::learner::replica::{self, Replica};
+use crate::paxos::learner::replica::{self, Applied, Replica};
 use crate::paxos::learner::tally::Chosen;
 use crate::paxos::message::{Accepted, Identity, Outbound, ToLearner, ToProposer};
 use crate::paxos::state_machine::StateMachine;
@@ -145,13 +145,14 @@ impl Joining {
             }
             let chosen = Chosen { ballot, batch };
             let Common { context, report_timer, .. } = common;
-            let applied = replica.apply(now, context, chosen, report_timer, &mut notices, out);
-            // This binary cannot read the slot, and the host stops.
-            let Some(mut delivered) = applied else { return };
-            if let Some(epoch) = delivered.begins.take() {
-                self.discovery.hint(&epoch);
+            match replica.apply(now, context, chosen, report_timer, &mut notices, out) {
+                Applied::Done => {}
+                Applied::Seal { epoch, delivered } => {
+                    self.discovery.hint(&epoch);
+                    replica::hand_to_host(delivered, out);
+                }
+                Applied::Unreadable => return,
             }
-            replica::hand_to_host(delivered, out);
         }
         if !progress.advance_to(replica.log()) {
             common.catch_up.on_useless_page(now, &progress);

@@ -17,7 +17,7 @@ use crate::paxos::learner::catch_up::{EntriesReply, PageProgress, SnapshotReply,
 use crate::paxos::learner::context::Context;
 use crate::paxos::learner::notices::Notices;
 use crate::paxos::learner::reads::HighestVote;
-use crate::paxos::learner::replica::{self, Replica};
+use crate::paxos::learner::replica::{self, Applied, Replica};
 use crate::paxos::learner::reports::{self, Reports};
 use crate::paxos::learner::tally::{Chosen, Votes};
 use crate::paxos::learner::upload::{FetchRequest, Uploads};
@@ -85,6 +85,7 @@ impl Member {
         &self.membership
     }
 
+    #[inline]
     pub(super) const fn log(&self) -> &StateMachine {
         self.replica.log()
     }
@@ -102,11 +103,13 @@ impl Member {
     }
 
     /// Whether the state machine may be wrong.
+    #[inline]
     pub(super) const fn is_faulty(&self) -> bool {
         self.replica.has_diverged() || self.audit.is_disputed()
     }
 
     /// Whether the learner knows of an undelivered slot, and has the disk space to take it.
+    #[inline]
     pub(crate) fn is_lagging(&self, common: &Common) -> bool {
         !common.context.disk.is_paused && common.catch_up.target() > self.delivered()
     }
@@ -158,6 +161,7 @@ impl Member {
 // The event loop.
 impl Member {
     /// Handles a message from the node `from`, which is in `sender_epoch`.
+    #[inline]
     pub(crate) fn receive(
         &mut self,
         common: &mut Common,
@@ -243,6 +247,7 @@ impl Member {
         self.reports.on_peers();
     }
 
+    #[inline]
     pub(crate) fn flush(&mut self, common: &mut Common, now: Instant, out: &mut Vec<Effect>) {
         self.deliver_chosen(common, now, out);
         let log = self.replica.log();
@@ -275,6 +280,7 @@ impl Member {
         }
     }
 
+    #[inline]
     pub(crate) fn deadline(&self, common: &Common) -> Instant {
         let mut deadline = common.deadline();
         if let Some(round_at) = common.reads.deadline() {
@@ -487,14 +493,16 @@ impl Member {
         out: &mut Vec<Effect>,
     ) -> bool {
         let Common { context, report_timer, .. } = common;
-        let applied = self.replica.apply(now, context, chosen, report_timer, notices, out);
-        let Some(mut delivered) = applied else { return false };
-        if let Some(epoch) = delivered.begins.take() {
-            // The host stores the new epoch before its seal, so that a restart with the seal on
-            // disk is in the right epoch.
-            self.on_epoch(common, now, *epoch, out);
+        match self.replica.apply(now, context, chosen, report_timer, notices, out) {
+            Applied::Done => {}
+            Applied::Seal { epoch, delivered } => {
+                // The host stores the new epoch before its seal, so that a restart with the seal on
+                // disk is in the right epoch.
+                self.on_epoch(common, now, *epoch, out);
+                replica::hand_to_host(delivered, out);
+            }
+            Applied::Unreadable => return false,
         }
-        replica::hand_to_host(delivered, out);
         true
     }
 

@@ -50,6 +50,7 @@ impl State {
         Self::Member(Member::new(membership, replica))
     }
 
+    #[inline]
     pub(super) fn member(&self) -> Option<&Member> {
         match self {
             Self::Member(member) => Some(member),
@@ -65,6 +66,7 @@ impl State {
     }
 
     /// Returns the state machine, or `None` while the learner is joining without a backup.
+    #[inline]
     pub(super) fn log(&self) -> Option<&StateMachine> {
         match self {
             Self::Member(member) => Some(member.log()),
@@ -72,6 +74,7 @@ impl State {
         }
     }
 
+    #[inline]
     pub(super) fn delivered_slot(&self) -> Slot {
         self.log().map_or(Slot::ZERO, StateMachine::slot)
     }
@@ -127,12 +130,14 @@ impl Common {
     }
 
     /// Returns the deadline of the work that is done in both states.
+    #[inline]
     pub(super) fn deadline(&self) -> Instant {
         let report_at = self.report_timer.deadline();
         self.history.deadline().map_or(report_at, |free_at| report_at.min(free_at))
     }
 
     /// Whether a new learner has caught up, and the slots that this took are durable.
+    #[inline]
     pub(super) fn has_stored_catch_up(&self) -> bool {
         self.reads.has_caught_up_by(self.context.disk.durable)
     }
@@ -143,6 +148,7 @@ impl Common {
     }
 
     /// Lets the host know, once, that the log on disk has caught up.
+    #[inline]
     fn report_caught_up(&mut self) {
         if self.has_stored_catch_up() {
             self.repair.on_caught_up();
@@ -150,6 +156,7 @@ impl Common {
     }
 
     /// Reschedules the timers that depend on the keys, which may have changed.
+    #[inline]
     fn on_keys_changed(&mut self, now: Instant, keys: &Store) {
         self.ticks.on_keys_changed(now, keys);
         self.history.on_keys_changed(now, keys);
