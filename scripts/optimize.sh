@@ -85,7 +85,7 @@ config=$work/cluster.yaml
 start_nodes() {
     export PAXOSD_ENDPOINTS=http://127.0.0.1:26001,http://127.0.0.1:26002
     sed -E 's/id: *([0-9]+),(.*)api_port: ([0-9]+), monitor_port: [0-9]+/id: \1,\2api_port: 2\3, monitor_port: 290\1/' \
-        crates/cli/src/endpoint/default.yaml >"$config"
+        crates/cli/src/connect/config/default.yaml >"$config"
     "$counting" dev --config "$config" --data "$work/data" >>"$work/log" 2>&1 &
     servers+=("$!")
 }

@@ -9,7 +9,7 @@ digest=
 is_broken=
 # Set if the nodes can use no part of the edit before they restart.
 all_waits=
-# The records of crates/cli/src/manifests/rollout.rs, the protections that end and begin, and the
+# The records of crates/cli/src/commands/setup/diff/rollout.rs, the protections that end and begin, and the
 # new ways in.
 effects=
 declare -a weakened=() demanded=() published=()

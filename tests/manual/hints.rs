@@ -43,7 +43,8 @@ fn every_option_is_one_of_the_command_that_names_it() {
             return (!is_known).then(|| "`etcd` has no such flag".to_owned());
         }
         // A file of one verb speaks about that verb. Other files speak about any.
-        let verb = file.strip_prefix("crates/cli/src/").and_then(|it| it.split(['/', '.']).next());
+        let in_group = file.strip_prefix("crates/cli/src/commands/");
+        let verb = in_group.and_then(|path| path.split(['/', '.']).nth(1));
         let verb = verb.and_then(|verb| program.find_subcommand(verb)).unwrap_or(&program);
         // The scripts and the alerts also name options of their own, and of other programs.
         let is_known = !file.starts_with("crates/") || has_option(verb, option);

@@ -273,7 +273,7 @@ fn status_and_logs_ask_for_a_token_too() {
         stage.wait_until(verb, |code, said| code == 4 && said.contains("needs a valid token"));
     }
     let (code, said) = run(stage.command(&["why"]).env("PAXOSD_TOKEN", "mistyped"));
-    assert!(code == 4 && said.contains("no token of this cluster is like this one"), "{said}");
+    assert!(code == 4 && said.contains("this token is not valid in this cluster"), "{said}");
 }
 
 #[test]

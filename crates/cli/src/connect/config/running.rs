@@ -6,7 +6,7 @@ use std::sync::Once;
 
 use paxosd_config::{Config, ConfigErrors, Env, variable};
 use paxosd_node::last_good::{self, LastGood};
-use paxosd_node::roster::applied;
+use paxosd_node::member_table::applied;
 use paxosd_storage::roster;
 
 use crate::output;
