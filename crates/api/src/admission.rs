@@ -241,7 +241,7 @@ fn is_unchecked(
     if admission.caller == Caller::Node {
         may_be_forwarded && !request.headers().contains_key(CHECKS_USERS)
     } else {
-        !shared.access.obeys_users && !admission.is_of_files
+        !shared.access.obeys_users && !admission.is_node_or_file_caller
     }
 }
 

@@ -4,7 +4,7 @@
 //! cannot open its next segment must exit, so connections never get all files.
 
 use paxosd_core::types::Role;
-use paxosd_http::{REFUSALS_MAX, RESERVE};
+use paxosd_http::{REFUSALS_MAX, RESERVED_CONNECTIONS};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing::warn;
 
@@ -58,9 +58,9 @@ fn port_connections(limit: usize, port: Port, role: Role, peers: usize) -> usize
         Role::Learner | Role::Client | Role::Proposer => 2,
     };
     let callers = limit.saturating_sub(reserved) / files_per_connection;
-    // Each port also admits `RESERVE` connections beyond its limit. Subtract them, but leave at
+    // Each port also admits `RESERVED_CONNECTIONS` connections beyond its limit. Subtract them, but leave at
     // least half of the connections if the limit on files is low.
-    let callers = callers - (2 * RESERVE).min(callers / 2);
+    let callers = callers - (2 * RESERVED_CONNECTIONS).min(callers / 2);
     let monitor = callers / 4;
     let port_connections = match port {
         Port::Api => callers - monitor,

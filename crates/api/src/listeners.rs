@@ -53,9 +53,9 @@ pub async fn bind(shared: &Shared) -> anyhow::Result<Listeners> {
         });
         for url in Url::all_in(listen_urls).chain(default_url) {
             // As in etcd, 0.0.0.0 in a URL includes IPv6.
-            let is_everywhere =
-                if listen_urls.is_empty() { host.is_none() } else { url.is_everywhere() };
-            let place = if is_everywhere {
+            let is_wildcard =
+                if listen_urls.is_empty() { host.is_none() } else { url.is_wildcard() };
+            let place = if is_wildcard {
                 Place::Everywhere(url.port)
             } else {
                 Place::At(Address::new(&url.host, url.port))

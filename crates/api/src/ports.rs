@@ -75,7 +75,8 @@ pub fn start(
         write_path,
         is_client.then(|| other_roles.clone()),
     );
-    let monitor = service(cluster.ignoring_namesakes(), table(MONITOR.iter())?, None, None);
+    let monitor =
+        service(cluster.ignoring_same_name_clusters(), table(MONITOR.iter())?, None, None);
     for ((listener, place), url, destination) in listeners.0 {
         let port = match destination {
             Destination::Own(port) => port,
@@ -274,7 +275,8 @@ impl PortService {
         };
         // The caller is known now, so the connection can be counted against its share of the port.
         if let Some(claim) = request.extensions().get::<Claim>()
-            && let Some(refusal) = claim.refusal_of((!needs.is_open()).then_some(&admission.caller))
+            && let Some(refusal) =
+                claim.charge_or_refuse((!needs.is_open()).then_some(&admission.caller))
             && !is_urgent(needs, endpoint, Query::of(request.uri()))
         {
             return (Ok(refusal), None);

@@ -10,7 +10,7 @@ use paxosd_config::NodeConfig;
 use paxosd_core::kv::users::{Edit, Table, User};
 use paxosd_core::kv::{Refusal, Request as Change};
 use paxosd_core::types::{Revision, Role};
-use paxosd_http::access::{Admission, Entry, Tokens, rights_of};
+use paxosd_http::access::{Admission, Entry, Tokens, permissions_of};
 use paxosd_http::body::{json as json_response, parse_json};
 use paxosd_http::{Address, Guard, HttpClient, Problem, Right};
 use paxosd_node::Shared;
@@ -329,7 +329,7 @@ fn token_file_conflict(name: &str) -> Problem {
 /// Returns one user as an entry of `GET /users`.
 fn user_json(table: &Table, (name, user): (&String, &User)) -> Value {
     let scope = table.scope_of(user);
-    let may = rights_of(table, user, scope.reaches_any());
+    let may = permissions_of(table, user, scope.reaches_any());
     let (prefixes, read_prefixes) = prefixes_of(&scope);
     json!({
         "name": name,

@@ -74,7 +74,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>, env: &Env) -> Exit {
         Ok(()) => Exit::Done,
         Err(failure) => {
             if !failure.message.is_empty() {
-                output::complain(&failure.to_string());
+                output::print_to_stderr(&failure.to_string());
             }
             failure.exit
         }

@@ -11,7 +11,7 @@ impl Config {
     /// that naming scheme.
     #[doc(hidden)]
     #[must_use]
-    pub fn usual_name(&self, id: NodeId) -> Option<String> {
+    pub fn default_node_name(&self, id: NodeId) -> Option<String> {
         let all_have_default_names =
             self.nodes.iter().all(|node| default_name(node.id).as_ref() == Some(&node.name));
         default_name(id).filter(|_| all_have_default_names && !self.machines.is_empty())

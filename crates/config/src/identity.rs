@@ -8,7 +8,7 @@ use paxosd_core::types::{NodeId, Role, RoleError};
 use super::environment::{Env, variable};
 use super::error::{ConfigError, ConfigErrors, Location, did_you_mean};
 use super::locate::KeyPath;
-use super::rules::{host_and_port, host_error, not_a_label};
+use super::rules::{dns_label_error, host_and_port, host_error};
 use super::schema::{Config, NodeConfig};
 
 /// The monitor port of a node that the file does not list, unless `PAXOSD_MONITOR_PORT` sets it.
@@ -265,7 +265,7 @@ impl Config {
         let refuse =
             |variable: &str, message| error_at(Location::Variable(variable.to_owned()), message);
         let mut errors = Vec::new();
-        errors.extend(not_a_label(&node.name).map(|reason| refuse(PAXOSD_NAME, reason)));
+        errors.extend(dns_label_error(&node.name).map(|reason| refuse(PAXOSD_NAME, reason)));
         errors.extend(host_error(&node.host).map(|reason| refuse(PAXOSD_HOST, reason)));
         if self.machines.iter().any(|machine| !machine.has_node_ports()) {
             let message = "machines with shared ports accept no node that the file does not list; \

@@ -62,7 +62,7 @@ use paxosd_core::types::xxh3::xxh3_64;
 use paxosd_core::types::{AcceptorId, NodeId, Quorum, Role};
 pub use ports::Entrance;
 #[doc(hidden)]
-pub use rules::not_a_label;
+pub use rules::dns_label_error;
 pub use schema::{
     Acceptor, Api, Backup, Callers, Client, Cluster, Config, Election, Etcd, Events, Gossip,
     Journal, Keys, Learner, Limits, Log, LogFormat, LogLevel, NodeConfig, Proposer, Tls, TlsMode,

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use super::error::ConfigError;
 use super::lenient;
 use super::locate::KeyPath;
-use super::rules::{host_error, not_a_label};
+use super::rules::{dns_label_error, host_error};
 use super::schema::{Config, Kind, NodeConfig, Settings};
 use super::source::SourceText;
 use super::url::Url;
@@ -223,7 +223,7 @@ impl<'a> MachineChecker<'a> {
         let is_taken = !self.names.insert(name) || is_a_node;
         let taken = is_taken
             .then(|| format!("a machine or a node is already called `{name}`; write another name"));
-        self.refuse(&path.key("name"), not_a_label(name).or(taken));
+        self.refuse(&path.key("name"), dns_label_error(name).or(taken));
         self.refuse(&path.key("host"), host_error(&machine.host));
     }
 

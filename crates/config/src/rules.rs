@@ -114,7 +114,7 @@ impl RuleChecker<'_> {
     /// Checks the cluster's name, `data_dir` and `listen_address`.
     fn check_top_level(&mut self) {
         let cluster = &self.config.cluster.name;
-        if let Some(message) = not_a_label(cluster) {
+        if let Some(message) = dns_label_error(cluster) {
             self.refuse(&KeyPath::top("cluster").key("name"), message);
         }
         if self.config.data_dir.as_os_str().is_empty() {
@@ -133,7 +133,7 @@ impl RuleChecker<'_> {
         let config = self.config;
         for (position, node) in config.nodes.iter().enumerate() {
             let path = config.node_path(position);
-            if let Some(message) = not_a_label(&node.name) {
+            if let Some(message) = dns_label_error(&node.name) {
                 self.refuse(&path.key("name"), message);
             }
             if !names.insert(node.name.as_str()) {
@@ -349,7 +349,7 @@ impl RuleChecker<'_> {
 /// Checks that `name` is a DNS label, because names are also hosts and directories. Returns the
 /// error message if not.
 #[must_use]
-pub fn not_a_label(name: &str) -> Option<String> {
+pub fn dns_label_error(name: &str) -> Option<String> {
     let is_alphanumeric = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit();
     let is_valid = (1..=63).contains(&name.len())
         && name.chars().all(|letter| is_alphanumeric(letter) || letter == '-')

@@ -61,7 +61,7 @@ impl Config {
     /// `lines`, or `None` if it would be valid.
     #[doc(hidden)]
     #[must_use]
-    pub fn fault_with(&self, lines: &[Machine]) -> Option<String> {
+    pub fn error_with_machines(&self, lines: &[Machine]) -> Option<String> {
         let (config, errors) = self.replace_machines(lines);
         errors.into_iter().chain(rules::check(&config)).next().map(|it| it.message)
     }

@@ -26,7 +26,7 @@ impl Url {
 
     /// Whether the host is a wildcard address (`0.0.0.0` or `::`), meaning all local addresses.
     #[must_use]
-    pub fn is_everywhere(&self) -> bool {
+    pub fn is_wildcard(&self) -> bool {
         self.host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified())
     }
 

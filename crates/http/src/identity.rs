@@ -155,10 +155,10 @@ impl ClusterId {
     }
 
     /// Returns this identity for a port that other nodes do not call. Calls there from another
-    /// cluster with the same name do not affect `is_wanted_by_namesake` of the original.
+    /// cluster with the same name do not affect `was_called_by_same_name_cluster` of the original.
     #[doc(hidden)]
     #[must_use]
-    pub fn ignoring_namesakes(self) -> Self {
+    pub fn ignoring_same_name_clusters(self) -> Self {
         Self { same_name_cluster_called_at: Arc::default(), ..self }
     }
 
@@ -168,7 +168,7 @@ impl ClusterId {
     /// Without TLS, anyone who can reach the node can trigger this. So only the node's health
     /// status may depend on it.
     #[doc(hidden)]
-    pub fn is_wanted_by_namesake(&self, time: Duration) -> bool {
+    pub fn was_called_by_same_name_cluster(&self, time: Duration) -> bool {
         let called_at = self.same_name_cluster_called_at.lock();
         called_at.is_some_and(|at| at.elapsed() < time)
     }

@@ -57,7 +57,9 @@ pub use query::Query;
 pub use routes::Found;
 pub use routes::{Missed, RouteMatch, Router};
 #[doc(hidden)]
-pub use server::{Claim, ConnectionSlots, Holder, Listener, RESERVE, called_from, serve_fairly};
+pub use server::{
+    Claim, ConnectionSlots, Listener, QuotaOwner, RESERVED_CONNECTIONS, called_from, serve_fairly,
+};
 pub use server::{REFUSALS_MAX, ServerLimits, Service, serve};
 pub use shared_ports::SharedPorts;
 pub use stream::Stream;

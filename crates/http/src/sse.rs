@@ -137,7 +137,7 @@ impl Reader {
     /// Like [`Reader::read`], but without a limit on the length of an event. One revision can
     /// delete all keys of a store, which makes a very long event.
     #[doc(hidden)]
-    pub fn read_any(&mut self, bytes: &[u8]) -> Vec<String> {
+    pub fn read_unlimited(&mut self, bytes: &[u8]) -> Vec<String> {
         self.read_with_limit(bytes, usize::MAX).expect("no event is larger than all memory")
     }
 

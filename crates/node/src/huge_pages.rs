@@ -25,7 +25,7 @@ pub struct HugePages {
 
 impl HugePages {
     /// Switches huge pages off.
-    pub fn put_off() -> Self {
+    pub fn disable() -> Self {
         let is_disabled = transparent_huge_pages_are_disabled() == Ok(false)
             && disable_transparent_huge_pages(true).is_ok();
         Self { is_disabled }

@@ -188,7 +188,7 @@ pub async fn watch_links(
     while let Some(Some(event)) = shared.stop.run_until_cancelled(events.recv()).await {
         match event {
             LinkEvent::OutboundUp(node) => inboxes.link(node, true).await,
-            LinkEvent::InboundUp { node, .. } => shared.links.call_back(node),
+            LinkEvent::InboundUp { node, .. } => shared.links.on_inbound_link_up(node),
             LinkEvent::OutboundDown(node) | LinkEvent::InboundDown { node, .. } => {
                 // Replies from that node may have been lost, so always report the break. Then
                 // report the link as up again if sending still works: only the inbound direction

@@ -44,7 +44,7 @@ impl KnownNames {
             return node.name.clone();
         }
         let known = self.0.lock().get(&node).cloned();
-        let name = known.or_else(|| config.usual_name(node));
+        let name = known.or_else(|| config.default_node_name(node));
         let name = name.or_else(|| exclusive_host(config, directory, node));
         name.filter(|name| config.named(name).is_none()).unwrap_or_else(|| {
             let role = directory.0.get(&node).map_or("node", |peer| peer.role.as_str());

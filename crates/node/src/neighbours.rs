@@ -79,10 +79,10 @@ impl Neighbours {
     }
 
     /// Returns whether, within the last `time`, another cluster with the same name has contacted
-    /// any node of this process as its member. See [`ClusterId::is_wanted_by_namesake`].
-    pub(super) fn is_wanted_by_namesake(&self, time: std::time::Duration) -> bool {
+    /// any node of this process as its member. See [`ClusterId::was_called_by_same_name_cluster`].
+    pub(super) fn was_called_by_same_name_cluster(&self, time: std::time::Duration) -> bool {
         let mut started = self.gossips.values().filter_map(OnceLock::get);
-        started.any(|(_, cluster)| cluster.is_wanted_by_namesake(time))
+        started.any(|(_, cluster)| cluster.was_called_by_same_name_cluster(time))
     }
 
     /// Returns the local member table and the membership state that the nodes on the machine of

@@ -156,7 +156,7 @@ pub fn is_second_cluster(shared: &Shared) -> bool {
     let life = shared.life.get();
     life.refusal() == Some(ServiceRefusal::SecondCluster)
         || life.may_be_second_cluster()
-            && shared.neighbours.is_wanted_by_namesake(SECOND_CLUSTER_WINDOW)
+            && shared.neighbours.was_called_by_same_name_cluster(SECOND_CLUSTER_WINDOW)
 }
 
 /// Starts a task that waits until the quorum probe first passes. The task then logs the line that

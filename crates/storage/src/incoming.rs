@@ -32,7 +32,7 @@ pub struct Incoming {
     unsynced: u64,
     /// A range of the transfer that the learner does not need. `add` skips a part that lies
     /// entirely within this range.
-    pub needless: Range<u64>,
+    pub skipped_range: Range<u64>,
     /// The disk space before this offset has been freed.
     freed: Cell<u64>,
 }
@@ -47,7 +47,7 @@ impl Incoming {
         let file = File::options().read(true).write(true).create(true).truncate(true).open(&path);
         let file = file.map_err(DiskError::writing("create", &path, 0))?;
         remove(&path).map_err(DiskError::io("remove", &path))?;
-        Ok(Self { file, path, bytes: 0, unsynced: 0, needless: 0..0, freed: Cell::new(0) })
+        Ok(Self { file, path, bytes: 0, unsynced: 0, skipped_range: 0..0, freed: Cell::new(0) })
     }
 
     /// How many bytes have arrived.
@@ -62,7 +62,7 @@ impl Incoming {
     pub fn add(&mut self, part: &[u8]) -> Result<(), DiskError> {
         let length = u64::try_from(part.len()).unwrap_or(u64::MAX);
         let writing = |act| DiskError::writing(act, &self.path, length);
-        if self.bytes < self.needless.start || self.bytes + length > self.needless.end {
+        if self.bytes < self.skipped_range.start || self.bytes + length > self.skipped_range.end {
             self.file.write_all_at(part, self.bytes).map_err(writing("write"))?;
         }
         self.bytes += length;

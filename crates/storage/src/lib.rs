@@ -57,7 +57,7 @@ pub use paxosd_core::backup::{
     values_part,
 };
 #[doc(hidden)]
-pub use quarantine::{has_state_aside, outvoted_folders, snapshot_aside};
+pub use quarantine::{has_quarantined_state, outvoted_folders, quarantined_snapshot};
 pub use reader::Reader;
 pub use recover::{Survivors, SurvivorsError};
 #[doc(hidden)]

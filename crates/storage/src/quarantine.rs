@@ -51,7 +51,7 @@ impl Directory {
     /// Moves all of a learner's data into a new `outvoted-N` folder for the operator to inspect,
     /// and leaves the learner empty. Returns the path of that folder.
     #[doc(hidden)]
-    pub fn set_outvoted_aside(&self) -> Result<PathBuf, DiskError> {
+    pub fn quarantine_outvoted_state(&self) -> Result<PathBuf, DiskError> {
         let dir = self.path();
         let to = unused_folder(self.path(), OUTVOTED);
         // Move the files that contain values first. If a crash interrupts the move, a later repair
@@ -93,8 +93,8 @@ impl LogDirectory for Directory {
         }
     }
 
-    fn take_back(&mut self) -> Result<(), StorageError> {
-        if !has_state_aside(self.path()) {
+    fn restore_quarantined_state(&mut self) -> Result<(), StorageError> {
+        if !has_quarantined_state(self.path()) {
             return Ok(());
         }
         let dir = self.path().to_owned();
@@ -103,7 +103,7 @@ impl LogDirectory for Directory {
         let volumes = value_files::lengths(&quarantine_dir)?.into_keys().map(Volume::generation_of);
         let snapshots =
             Snapshots::of(&quarantine_dir).all()?.into_iter().rev().map(FileId::Snapshot);
-        // Move the checkpoint and the snapshots last. Until one of them is back, `has_state_aside`
+        // Move the checkpoint and the snapshots last. Until one of them is back, `has_quarantined_state`
         // stays true, so the next start resumes the move after a crash.
         let files = volumes.map(FileId::Log).chain([FileId::Start, FileId::Checkpoint]);
         for file in files.chain(snapshots) {
@@ -136,7 +136,7 @@ impl LogDirectory for Directory {
 /// Returns the newest quarantined snapshot of the learner in `dir`, if that snapshot is intact and
 /// later than `slot`. The keys of the key-value store are not loaded.
 #[must_use]
-pub fn snapshot_aside(dir: &Path, slot: Slot) -> Option<Checkpoint> {
+pub fn quarantined_snapshot(dir: &Path, slot: Slot) -> Option<Checkpoint> {
     let snapshots = Snapshots::of(&dir.join(DAMAGED));
     let newest = snapshots.all().ok()?.pop().filter(|cut| cut.slot > slot)?;
     snapshots.open(newest).ok()?.without_keys().ok()
@@ -144,7 +144,7 @@ pub fn snapshot_aside(dir: &Path, slot: Slot) -> Option<Checkpoint> {
 
 /// Returns whether the learner in `dir` has neither a checkpoint nor a snapshot, while one in its
 /// quarantine has become readable again.
-pub fn has_state_aside(dir: &Path) -> bool {
+pub fn has_quarantined_state(dir: &Path) -> bool {
     let quarantine_dir = dir.join(DAMAGED);
     let snapshots = |dir| Snapshots::of(dir).all().unwrap_or_default();
     let mut states =

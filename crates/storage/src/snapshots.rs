@@ -244,7 +244,7 @@ impl Files for Directory {
         Ok(quarantine::link_into_quarantine(self.path(), file)?)
     }
 
-    fn drop_aside(&mut self, file: Generation) -> Result<(), StorageError> {
+    fn delete_quarantined(&mut self, file: Generation) -> Result<(), StorageError> {
         Ok(quarantine::delete_quarantined_file(self.path(), file)?)
     }
 

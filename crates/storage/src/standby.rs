@@ -49,7 +49,7 @@ impl Directory {
     /// Durably records that `epoch` names the acceptor's original storage id, by renaming the
     /// standby's folder. The standby's journal must not be open.
     #[doc(hidden)]
-    pub fn stay(&self, standby: Standby, epoch: u64) -> Result<(), DiskError> {
+    pub fn record_own_epoch(&self, standby: Standby, epoch: u64) -> Result<(), DiskError> {
         rename_durably(
             &standby_folder(self.path(), standby.own_epoch),
             &standby_folder(self.path(), epoch),

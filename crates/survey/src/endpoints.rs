@@ -9,7 +9,7 @@ use super::cluster::{Finding, Severity};
 use super::{Kind, LONG_TIMEOUT, Plan, TIMEOUT};
 
 /// Returns a finding about the first machine whose API port cannot be reached from this process.
-pub async fn closed_entrance(client: &HttpClient, plan: &Plan) -> Option<Finding> {
+pub async fn unreachable_api_port(client: &HttpClient, plan: &Plan) -> Option<Finding> {
     let mut trying = JoinSet::new();
     for machine in &plan.machines {
         let mut targets = plan.nodes.iter().filter(|node| machine.nodes.contains(&node.name));
@@ -57,6 +57,6 @@ mod tests {
         (node.role, node.api) = (Role::Client, node.ask_at.clone());
         let nodes = [(); 4].map(|()| node.name.clone());
         plan.machines = vec![Machine { name: "machine1".to_owned(), nodes }];
-        assert!(closed_entrance(&client(), &plan).await.is_none());
+        assert!(unreachable_api_port(&client(), &plan).await.is_none());
     }
 }

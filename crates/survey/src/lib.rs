@@ -54,7 +54,7 @@ pub use cluster::Cluster;
 #[doc(hidden)]
 pub use edit::PendingEdit;
 #[doc(hidden)]
-pub use entrances::closed_entrance;
+pub use entrances::unreachable_api_port;
 pub use findings::Kind;
 #[doc(hidden)]
 pub use hosts::own_slow_lookups;

@@ -15,7 +15,7 @@ use paxosd_core::paxos::codec::snapshot::Snapshot;
 use paxosd_core::paxos::log_file::{LogReader as _, snapshot_parts};
 use paxosd_core::paxos::scrub::FileId;
 use paxosd_core::types::{Index, Slot};
-use paxosd_http::access::{Admission, hashes_refused};
+use paxosd_http::access::{Admission, user_hashes_forbidden_error};
 use paxosd_http::body::BodySender;
 use paxosd_http::{Body, Problem, Query};
 use paxosd_node::client::LocalLearner;
@@ -71,8 +71,8 @@ pub(super) async fn backup(
     let source = source(learner, contents.slot, state).await?;
     // Check for users only after the backup's last slot is fixed. A user who was added in any slot
     // of the backup is then noticed, and the password hashes do not leak.
-    if !caller.may_have_hashes && local.store(false, timeout).await?.users().is_used() {
-        return Err(hashes_refused());
+    if !caller.may_read_user_hashes && local.store(false, timeout).await?.users().is_used() {
+        return Err(user_hashes_forbidden_error());
     }
     Ok(respond(streams, local, permit, contents.to_bytes(), contents, source))
 }

@@ -304,7 +304,7 @@ impl EtcdCall {
         keys: &KeyRange,
         check: fn(&Scope, &KeyRange) -> Result<(), OutOfScope>,
     ) -> Result<(), Error> {
-        let mut permissions = self.service.kv.rights(&self.caller);
+        let mut permissions = self.service.kv.permissions(&self.caller);
         Ok(permissions.check(|scope| check(scope, keys), |_| Some(range_of(keys))).await?)
     }
 

@@ -5,7 +5,7 @@ use hyper::body::Incoming;
 use hyper::header::CONTENT_LENGTH;
 use hyper::{Request, Response};
 use paxosd_etcd::Snapshot;
-use paxosd_http::access::hashes_refused;
+use paxosd_http::access::user_hashes_forbidden_error;
 use paxosd_http::body::BodySender;
 use paxosd_http::{Body, Problem, Query};
 use paxosd_node::client::problem::{RETRY, stopping};
@@ -29,7 +29,7 @@ impl StoreService {
         })?;
         let store = self.store(Query::of(request.uri())).await?;
         if store.users().is_used() && !Query::of(request.uri()).flag("hashes", false)? {
-            return Err(hashes_refused());
+            return Err(user_hashes_forbidden_error());
         }
         let snapshot = spawn_blocking(move || Snapshot::of(&store)).await;
         let snapshot = snapshot.map_err(|_| stopping())?;

@@ -24,7 +24,7 @@ impl KvService {
         caller: &Admission,
         request: &Request<Incoming>,
     ) -> HttpResult {
-        let mut permissions = self.kv.rights(caller);
+        let mut permissions = self.kv.permissions(caller);
         permissions.check(|scope| check_uri(scope, request.uri()), |_| None).await?;
         let query = Query::of(request.uri());
         let timeout = timeout_of(&self.settings.config(), query)?;

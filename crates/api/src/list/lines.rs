@@ -316,7 +316,7 @@ impl Reader {
             timeout_ms: self.timeout_ms,
             is_list: false,
         };
-        let pass = self.service.list.rights(&self.caller).pass();
+        let pass = self.service.list.permissions(&self.caller).pass();
         let submitted = self.service.submit(pass, write.clone()).await;
         let memory = (request_memory, shared_memory);
         queue_slot.send(self.reply(line.number, submitted, pass, write, permit, memory));

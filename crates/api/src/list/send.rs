@@ -166,7 +166,7 @@ impl ListService {
     /// Writes the values, and responds with `status` when they are delivered.
     async fn write(&self, caller: &Admission, write: Write, status: &'static str) -> HttpResult {
         let is_list = write.is_list;
-        let mut permissions = self.list.rights(caller);
+        let mut permissions = self.list.permissions(caller);
         // A write that does not wait cannot be submitted again if learners refuse its pass. So
         // bring the pass up to date first.
         if !write.wait {

@@ -24,7 +24,7 @@ use paxosd_core::types::Role;
 
 use crate::args::{GatewayArgs, OverviewArgs};
 use crate::connect::client::{client_of, http_client, resolve_hosts};
-use crate::connect::config::{check_ca, cluster, endpoint_of, expected_cluster, told_urls};
+use crate::connect::config::{check_ca, cluster, endpoint_of, expected_cluster, given_urls};
 use crate::connect::nodes::{FoundIn, Nodes};
 use crate::endpoint::Endpoint;
 use crate::output::exit::{Exit, Failure};
@@ -92,7 +92,7 @@ pub(crate) async fn find_gateways(
 
 /// Returns the endpoints of the client nodes, and the configuration if they come from one.
 fn clients(args: &GatewayArgs, env: &Env) -> Result<(Vec<Endpoint>, Option<Config>), Failure> {
-    if let Some(urls) = told_urls(&args.urls, args.config.as_deref(), env)? {
+    if let Some(urls) = given_urls(&args.urls, args.config.as_deref(), env)? {
         check_ca(&urls, env)?;
         return Ok((urls, None));
     }

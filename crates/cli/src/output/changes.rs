@@ -6,7 +6,7 @@ use super::exit::{Exit, Failure};
 
 /// Returns a function that converts the error of a write into a failure. If the outcome is unknown,
 /// the failure begins with "it is not known whether" and `what`, and has `hint` as its first hint.
-pub(crate) fn doubting(what: &str, hint: &str) -> impl FnOnce(Error) -> Failure {
+pub(crate) fn write_failure(what: &str, hint: &str) -> impl FnOnce(Error) -> Failure {
     move |error| {
         let failure = Failure::from(error);
         if failure.exit == Exit::Unknown {

@@ -29,7 +29,7 @@ use textwrap::{Options, WordSeparator, WordSplitter, WrapAlgorithm};
 use self::exit::{Exit, Failure};
 use self::table::GAP;
 pub(crate) use self::table::{Cell, NOTHING, Table};
-pub(crate) use self::text::{counted, for_shell, shown};
+pub(crate) use self::text::{counted, shell_quoted, shown};
 
 /// How a response is printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -152,7 +152,7 @@ pub(crate) fn answer<T>(
 
 /// Writes `text` to standard error with the prefix `paxosd:`. It is used for errors, warnings and
 /// progress messages. A write error is ignored, because there is nowhere to report it.
-pub(crate) fn complain(text: &str) {
+pub(crate) fn print_to_stderr(text: &str) {
     let lines: Vec<Cow<'_, str>> = text.split('\n').map(printable).collect();
     let text = wrapped(&format!("paxosd: {}", lines.join("\n")), columns(io::stderr()));
     drop(writeln!(io::stderr().lock(), "{text}"));
@@ -211,7 +211,7 @@ pub(crate) fn hanging(line: &str, indent: usize, width: usize) -> String {
 }
 
 /// Whether to use colours: on a terminal, unless the user has set `NO_COLOR`.
-pub(crate) fn takes_colour(env: &Env) -> bool {
+pub(crate) fn should_use_colour(env: &Env) -> bool {
     io::stdout().is_terminal() && wants_colour(env)
 }
 
@@ -229,7 +229,7 @@ pub(crate) enum Tone {
     /// A healthy state, in green.
     Good,
     /// A state that needs attention, in yellow.
-    Uneasy,
+    Warning,
     /// A failure, in red.
     Bad,
 }
@@ -242,7 +242,7 @@ impl Tone {
             Self::Plain => return text.to_owned(),
             Self::Strong => "1",
             Self::Good => "32",
-            Self::Uneasy => "33",
+            Self::Warning => "33",
             Self::Bad => "31",
         };
         if colour { format!("\x1b[{code}m{text}\x1b[0m") } else { text.to_owned() }

@@ -5,11 +5,11 @@ use paxosd_client::Notice;
 use crate::output;
 
 /// Reports on standard error that a stream has lost or regained its connection.
-pub(crate) fn tell(notice: Notice<'_>) {
+pub(crate) fn report_connection_change(notice: Notice<'_>) {
     if let Notice::Disconnected(error) = notice {
-        output::complain(&format!("{error}\n  waiting for a node that answers"));
+        output::print_to_stderr(&format!("{error}\n  waiting for a node that answers"));
     } else {
-        output::complain("a node answers again");
+        output::print_to_stderr("a node answers again");
     }
 }
 

@@ -13,7 +13,11 @@ use crate::output;
 
 /// Runs `work`, and meanwhile shows the label `what` with the elapsed time. If `work` transfers
 /// data, `moved` is its counter of bytes.
-pub(crate) fn showing<T>(what: &str, moved: Option<&AtomicU64>, work: impl FnOnce() -> T) -> T {
+pub(crate) fn with_progress<T>(
+    what: &str,
+    moved: Option<&AtomicU64>,
+    work: impl FnOnce() -> T,
+) -> T {
     let bytes = || moved.map(|moved| moved.load(Ordering::Relaxed));
     let bar = ProgressBar::new_spinner();
     let before = bytes().unwrap_or(0);
@@ -27,7 +31,7 @@ pub(crate) fn showing<T>(what: &str, moved: Option<&AtomicU64>, work: impl FnOnc
                 let text =
                     format!("{what}: {}{} s", size.unwrap_or_default(), bar.elapsed().as_secs());
                 if bar.is_hidden() {
-                    output::complain(&text);
+                    output::print_to_stderr(&text);
                 }
                 bar.set_message(text);
                 bar.tick();

@@ -20,7 +20,7 @@ pub(crate) fn shown(bytes: &[u8]) -> String {
 }
 
 /// Returns `path` as a single shell word, quoted if necessary.
-pub(crate) fn for_shell(path: &Path) -> String {
+pub(crate) fn shell_quoted(path: &Path) -> String {
     let text = path.display().to_string();
     if text.chars().all(|letter| letter.is_ascii_alphanumeric() || "/._-".contains(letter)) {
         return text;

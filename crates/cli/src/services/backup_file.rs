@@ -11,7 +11,7 @@ use crate::output::exit::{Exit, Failure};
 use crate::output::{self, counted};
 
 /// The file name that means standard input or standard output.
-pub(crate) const STANDARD: &str = "-";
+pub(crate) const STDIO_NAME: &str = "-";
 
 /// Creates the temporary file for a backup that will replace `file`.
 pub(crate) fn begin(file: &Path) -> io::Result<Replacement> {
@@ -19,7 +19,7 @@ pub(crate) fn begin(file: &Path) -> io::Result<Replacement> {
     // A symbolic link is replaced, not followed. Following a link such as `latest` would overwrite
     // an older backup.
     if let Ok(to) = file.read_link() {
-        output::complain(&format!(
+        output::print_to_stderr(&format!(
             "warning: the backup replaces the link {}; {} stays as it is",
             file.display(),
             to.display()
@@ -47,7 +47,7 @@ pub(crate) fn has_backup(file: &Path) -> bool {
 
 /// Opens `file` for reading, or standard input if `file` is `-`.
 pub(crate) fn input(file: &Path) -> Result<Box<dyn Read>, Failure> {
-    if file == Path::new(STANDARD) {
+    if file == Path::new(STDIO_NAME) {
         return Ok(Box::new(BufReader::new(io::stdin())));
     }
     let opened = File::open(file);
@@ -56,7 +56,7 @@ pub(crate) fn input(file: &Path) -> Result<Box<dyn Read>, Failure> {
 }
 
 /// The failure for a backup that cannot be written because of `error`.
-pub(crate) fn unwritten(file: &Path, error: &io::Error) -> Failure {
+pub(crate) fn backup_write_failure(file: &Path, error: &io::Error) -> Failure {
     Failure::io(format!("write {}", file.display()), error)
 }
 

@@ -27,7 +27,7 @@ pub(crate) fn run(args: &RunArgs, env: &Env, warnings: &[String]) -> Result<(), 
     if let Some(parent) = args.parent {
         die_with(parent)?;
     }
-    let huge_pages = HugePages::put_off();
+    let huge_pages = HugePages::disable();
     let file = config_file(args.config.as_deref(), env);
     let config = Config::load(&file, env)?;
     let nodes = selected_nodes(args, file, &config, env).map_err(|errors| {

@@ -68,8 +68,9 @@ impl Config {
         for acceptor in
             epoch.acceptors.keys().filter(|acceptor| self.node(acceptor.node()).is_none())
         {
-            let name =
-                self.usual_name(acceptor.node()).map(|name| format!("the machine of {name}"));
+            let name = self
+                .default_node_name(acceptor.node())
+                .map(|name| format!("the machine of {name}"));
             let name = name.unwrap_or_else(|| format!("the acceptor with id {acceptor}"));
             let message = format!("a voting member is missing; list {name} again");
             errors.push(self.source.error(&list, message));

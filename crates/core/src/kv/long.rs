@@ -21,7 +21,7 @@ pub(crate) struct WorkBudget<'a> {
 
 impl Store {
     /// Returns a fresh budget, or `None` if the store is so small that no request can be slow.
-    pub(crate) fn effort(&self) -> Option<WorkBudget<'_>> {
+    pub(crate) fn work_budget(&self) -> Option<WorkBudget<'_>> {
         let is_large = self.len() + self.leases.len() > VISITS_MAX
             || self.history_bytes() > CHANGE_OVERHEAD_BYTES * to_u64(VISITS_MAX);
         is_large.then_some(WorkBudget { store: self, visits_left: VISITS_MAX, is_repeat: false })
@@ -29,8 +29,8 @@ impl Store {
 
     /// Whether the result of `request` can be rebuilt quickly from the history.
     pub(crate) fn recalls_quickly(&self, request: &Request) -> bool {
-        self.effort().is_none_or(|effort| {
-            WorkBudget { is_repeat: true, ..effort }.request(request).is_some()
+        self.work_budget().is_none_or(|work_budget| {
+            WorkBudget { is_repeat: true, ..work_budget }.request(request).is_some()
         })
     }
 }

@@ -59,7 +59,7 @@ impl<S: Storage> Durable<S> {
     pub fn open(config: AcceptorConfig, storage: S) -> Result<(Self, Recovery), JournalError> {
         let mut acceptor = Acceptor::new(config);
         let (mut journal, recovery) =
-            Journal::open_votes(storage, |_, record| acceptor.replay(record))?;
+            Journal::open_for_acceptor(storage, |_, record| acceptor.replay(record))?;
         journal.note_end();
         let damaged = BTreeSet::new();
         let recalls = Recalls::default();

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// A node is considered far away from this round-trip time on. For nearer nodes, sending extra
 /// messages to save a round trip costs more than it gains.
-pub(super) const FAR: Duration = Duration::from_millis(1);
+pub(super) const FAR_ROUND_TRIP: Duration = Duration::from_millis(1);
 
 /// The number of samples in a group. The minimum covers the last complete group and the current
 /// one, so at least this many samples and fewer than twice as many.
@@ -15,7 +15,7 @@ const GROUP_SAMPLES: u8 = 16;
 
 /// The minimum of the most recent duration samples.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Least {
+pub(super) struct RecentMinimum {
     /// The minimum of the last complete group of samples.
     previous_group: Option<Duration>,
     /// The minimum of the group that is being filled.
@@ -24,7 +24,7 @@ pub(super) struct Least {
     count: u8,
 }
 
-impl Least {
+impl RecentMinimum {
     pub(super) fn add(&mut self, sample: Duration) {
         self.current_group = Some(self.current_group.map_or(sample, |minimum| minimum.min(sample)));
         self.count += 1;
@@ -34,12 +34,12 @@ impl Least {
     }
 
     /// Returns the minimum, however few samples it is based on. `None` if there is no sample.
-    pub(super) fn so_far(self) -> Option<Duration> {
+    pub(super) fn provisional(self) -> Option<Duration> {
         self.previous_group.into_iter().chain(self.current_group).min()
     }
 
     /// Returns the minimum once a whole group of samples has been collected, and zero before.
-    pub(super) fn certain(self) -> Duration {
-        self.previous_group.and(self.so_far()).unwrap_or_default()
+    pub(super) fn confirmed_or_zero(self) -> Duration {
+        self.previous_group.and(self.provisional()).unwrap_or_default()
     }
 }

@@ -6,7 +6,7 @@
 use std::fmt;
 
 use super::codec::record::{Record, Summary};
-use super::journal::{Generation, Salt, Salvaged, SegmentEnd, StorageError, is_whole_volume};
+use super::journal::{Generation, Salt, Salvaged, SegmentEnd, StorageError, is_intact_value_file};
 use super::log_file::{Cut, LogReader, LogStart, Unreadable, Volume};
 use crate::types::StorageId;
 
@@ -69,7 +69,7 @@ impl Check {
                     && read()?.is_some_and(|file| end.is_reached_by(&file))
             }
             Expected::Volume(volume) => read()?
-                .is_some_and(|file| is_whole_volume(&file, volume.generation(), volume.bytes)),
+                .is_some_and(|file| is_intact_value_file(&file, volume.generation(), volume.bytes)),
             Expected::State(file) => reader.is_complete(*file)?,
             Expected::Start(oldest) => read()?.map_or(oldest.is_none(), |bytes| {
                 let is_recent =
@@ -92,7 +92,7 @@ impl FileId {
         };
         let file = reader.read_file(self)?.unwrap_or_default();
         if Volume::number_of(generation).is_some() {
-            return Ok(Salvaged { salt, ..Salvaged::of_volume(&file, generation) });
+            return Ok(Salvaged { salt, ..Salvaged::of_value_file(&file, generation) });
         }
         let found = Salvaged::of_segment(&file, generation, salt);
         if !found.records.is_empty() || file.is_empty() {

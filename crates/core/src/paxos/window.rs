@@ -54,7 +54,7 @@ const LATENCY_STEP: Duration = Duration::from_millis(10);
 
 /// Tracks the bytes of the writes in flight, and adapts their limit to the measured throughput.
 ///
-/// For each write, the owner checks [`Window::has_room_for`], and calls [`Window::enter`] at the
+/// For each write, the owner checks [`Window::has_capacity_for`], and calls [`Window::enter`] at the
 /// first attempt. It calls [`Window::measure`] if the reply arrives, and [`Window::leave`] in any
 /// case when the write is over.
 #[derive(Debug, Clone)]
@@ -115,15 +115,15 @@ impl Window {
     }
 
     /// Returns how many more bytes may be sent.
-    pub(super) fn room(&self) -> usize {
+    pub(super) fn free_bytes(&self) -> usize {
         let limit = if planted(Bug::IgnoreThroughput) { BYTES_MAX } else { self.limit };
         limit.saturating_sub(self.bytes)
     }
 
     /// Returns whether a write of this size may be sent. An empty window admits any write, however
     /// large.
-    pub(super) fn has_room_for(&self, bytes: usize) -> bool {
-        self.bytes == 0 || bytes <= self.room()
+    pub(super) fn has_capacity_for(&self, bytes: usize) -> bool {
+        self.bytes == 0 || bytes <= self.free_bytes()
     }
 
     /// Adds a write that is sent for the first time, and returns its share of the window.
@@ -225,18 +225,22 @@ mod tests {
         let (mut window, mut now) = (Window::default(), Instant::default());
         let mut settle = |took: fn(usize) -> usize| {
             for _ in 0..30 {
-                let share = window.enter(now, window.room());
+                let share = window.enter(now, window.free_bytes());
                 now = now + Duration::from_micros(took(share.bytes).try_into().unwrap());
                 window.measure(now, share);
                 window.leave(share);
             }
-            window.room()
+            window.free_bytes()
         };
         assert_eq!(settle(|bytes| bytes / 1000), BYTES_MAX);
         assert!((499_000..501_000).contains(&settle(|bytes| bytes * 2)));
         assert_eq!(settle(|_| 1_600_000), BYTES_MAX);
         window.enter(now + MEASUREMENT_LIFETIME * 3, 0);
-        assert_eq!(window.room(), UNMEASURED_BYTES_MAX, "the link may have changed meanwhile");
+        assert_eq!(
+            window.free_bytes(),
+            UNMEASURED_BYTES_MAX,
+            "the link may have changed meanwhile"
+        );
         assert_eq!(window.estimated_time(BYTES_MAX), Duration::ZERO);
     }
 
@@ -247,7 +251,7 @@ mod tests {
             window.measure(now + BACKLOG_TARGET * 2, share);
             window.leave(share);
         }
-        assert_eq!(window.room(), INITIAL_BYTES / 2);
+        assert_eq!(window.free_bytes(), INITIAL_BYTES / 2);
     }
 
     #[test]

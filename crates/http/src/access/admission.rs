@@ -40,11 +40,11 @@ pub struct Admission {
     may_append: bool,
     /// Whether the caller may take a backup that contains the hashes of the users' secrets.
     #[doc(hidden)]
-    pub may_have_hashes: bool,
+    pub may_read_user_hashes: bool,
     /// Whether the caller is a node or an entry of the token file. If so, the user table does not
     /// affect it.
     #[doc(hidden)]
-    pub is_of_files: bool,
+    pub is_node_or_file_caller: bool,
     /// For a user of the user table, its pass: a number that changes whenever the user may have
     /// lost a permission. Requests carry the pass, so that learners can refuse a stale one (ADR
     /// 0052).
@@ -135,7 +135,7 @@ impl Admission {
 impl<'a> Identity<'a> {
     /// Returns whether the caller is a node or an entry of the token file, as opposed to a user of
     /// the user table.
-    pub(super) fn is_of_files(self) -> bool {
+    pub(super) fn is_node_or_file_caller(self) -> bool {
         matches!(self, Self::Node) || self.account().is_some_and(|account| account.user.is_none())
     }
 
@@ -158,8 +158,8 @@ impl<'a> Identity<'a> {
             may_administer: may(Right::Administer),
             may_read_list: self.permissions_on_all_keys().contains(&Right::Read),
             may_append: self.permissions_on_all_keys().contains(&Right::Write),
-            may_have_hashes: may(Right::Administer) || may(Right::Backup),
-            is_of_files: self.is_of_files(),
+            may_read_user_hashes: may(Right::Administer) || may(Right::Backup),
+            is_node_or_file_caller: self.is_node_or_file_caller(),
             user_pass: self.account().and_then(|account| Some(account.user.as_ref()?.pass)),
             is_unchecked: false,
             needs,

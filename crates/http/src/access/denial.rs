@@ -47,7 +47,7 @@ fn to_problem(denial: Denial) -> Problem {
 /// Returns the error for a backup by a caller that may read, but may not see the hashes of the
 /// users' secrets.
 #[must_use]
-pub fn hashes_refused() -> Problem {
+pub fn user_hashes_forbidden_error() -> Problem {
     Problem::forbidden("Not allowed")
         .detail("backups of a cluster with users need the right `backup` or `administer`")
         .hint("`paxosd users add NAME --may backup` makes such a token")

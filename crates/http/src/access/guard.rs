@@ -171,7 +171,7 @@ impl Guard {
         let credentials = self.credentials_of(request);
         let has_no_credentials = credentials.token.is_none() && credentials.certificate.is_none();
         let is_decided_by_files = has_no_credentials && self.is_on()
-            || self.identify(&credentials, needs).is_ok_and(Identity::is_of_files);
+            || self.identify(&credentials, needs).is_ok_and(Identity::is_node_or_file_caller);
         let is_for_nodes = needs == Needs::Node || credentials.port == Some(SeparatePort::Peers);
         self.users.is_some() && !is_for_nodes && !is_decided_by_files
     }

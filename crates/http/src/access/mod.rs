@@ -35,12 +35,12 @@ pub use self::credentials::SeparatePort;
 pub use self::cross_site::ListedWebsite;
 pub use self::denial::Denial;
 #[doc(hidden)]
-pub use self::denial::hashes_refused;
+pub use self::denial::user_hashes_forbidden_error;
 pub use self::guard::{Guard, UnlistedRights};
 pub use self::tokens::{Entry, Tokens, is_name};
 pub use self::users::Users;
 #[doc(hidden)]
-pub use self::users::{LOGIN_PREFIX, rights_of};
+pub use self::users::{LOGIN_PREFIX, permissions_of};
 
 /// The request header with which a node declares that it checks its callers against the user table.
 /// CLI commands send it too. After `auth enable`, learners return no values to nodes that omit it.

@@ -121,7 +121,7 @@ impl Users {
 
 /// Returns the permissions of `user`. `key_access` says whether the user counts as able to read and
 /// to write keys, in that order.
-pub fn rights_of(table: &Table, user: &User, key_access: [bool; 2]) -> Vec<Right> {
+pub fn permissions_of(table: &Table, user: &User, key_access: [bool; 2]) -> Vec<Right> {
     let [reads, writes] = key_access;
     let powers = table.powers_of(user);
     let permissions = [
@@ -139,8 +139,9 @@ fn build_account(table: &Table, name: &str, user: &User) -> Account {
     // etcd checks permissions only on keys. So a user that was created through etcd's API needs no
     // role to grant a lease or to list the members.
     let is_etcd_user = matches!(user.credential, Credential::Password(_) | Credential::NoPassword);
-    let may = rights_of(table, user, if is_etcd_user { [true; 2] } else { scope.reaches_any() });
-    let on_all_keys = rights_of(table, user, scope.reaches_all());
+    let may =
+        permissions_of(table, user, if is_etcd_user { [true; 2] } else { scope.reaches_any() });
+    let on_all_keys = permissions_of(table, user, scope.reaches_all());
     let user = Some(UserPermissions { pass: user.pass(), on_all_keys });
     Account { name: name.into(), may, scope, user }
 }

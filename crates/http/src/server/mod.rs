@@ -34,11 +34,11 @@ pub(super) use self::connection::{drain, record_tls, too_many_connections_respon
 pub use self::listener::Listener;
 pub(super) use self::quota::ConnectionQuota;
 #[doc(hidden)]
-pub use self::quota::{Claim, Holder, called_from};
+pub use self::quota::{Claim, QuotaOwner, called_from};
 pub(super) use self::slots::BusyBody;
 use self::slots::ConnectionSlot;
 #[doc(hidden)]
-pub use self::slots::{ConnectionSlots, RESERVE};
+pub use self::slots::{ConnectionSlots, RESERVED_CONNECTIONS};
 pub(super) use self::socket::ServedSocket;
 use super::body::Body;
 use super::tls::Tls;
@@ -113,7 +113,7 @@ pub async fn serve<S: Service>(
 
 /// Like [`serve`], but can share the connections fairly among callers. If `shared` is set, the
 /// service also receives the requests of connections above the limit. It must then call
-/// [`Claim::refusal_of`] for each request that has a [`Claim`] extension.
+/// [`Claim::charge_or_refuse`] for each request that has a [`Claim`] extension.
 #[doc(hidden)]
 pub async fn serve_fairly<S: Service>(
     listener: Listener,

@@ -32,7 +32,7 @@ pub fn called_from() -> Option<IpAddr> {
 
 /// The party whose quota a connection or a watch is charged to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Holder {
+pub enum QuotaOwner {
     /// All other nodes together.
     Nodes,
     /// An authenticated caller with this name.
@@ -41,7 +41,7 @@ pub enum Holder {
     At(Option<IpAddr>),
 }
 
-impl Holder {
+impl QuotaOwner {
     /// Returns the holder for `caller`, which is connected from the address `from`.
     #[must_use]
     pub fn of(caller: &Caller, from: Option<IpAddr>) -> Self {
@@ -53,7 +53,7 @@ impl Holder {
     }
 }
 
-impl fmt::Display for Holder {
+impl fmt::Display for QuotaOwner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Nodes => f.write_str("the other nodes"),
@@ -130,9 +130,9 @@ impl Claim {
     ///
     /// Pass `None` for a request that needs no authentication, such as a login. A later request
     /// then identifies the caller.
-    pub fn refusal_of(&self, caller: Option<&Caller>) -> Option<Response<Body>> {
+    pub fn charge_or_refuse(&self, caller: Option<&Caller>) -> Option<Response<Body>> {
         let quota = self.0.upgrade()?;
-        let holder = Holder::of(caller.unwrap_or(&Caller::Anybody), quota.from);
+        let holder = QuotaOwner::of(caller.unwrap_or(&Caller::Anybody), quota.from);
         let mut slot = quota.slot.lock();
         let connections_max = quota.connections_max;
         if quota.is_above_limit && !slot.as_ref().is_some_and(ConnectionSlot::is_charged) {
@@ -158,7 +158,7 @@ impl Claim {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::RESERVE;
+    use crate::server::RESERVED_CONNECTIONS;
 
     #[test]
     fn the_reserve_is_for_all_callers_but_the_one_that_has_filled_the_port() {
@@ -169,15 +169,15 @@ mod tests {
             let caller = Caller::Named(name.into());
             // The caller logs in first, which is an anonymous request.
             claim
-                .refusal_of(None)
-                .or_else(|| claim.refusal_of(Some(&caller)))
+                .charge_or_refuse(None)
+                .or_else(|| claim.charge_or_refuse(Some(&caller)))
                 .is_none()
                 .then_some(quota)
         };
         let greedy: Vec<_> = (0..99).map_while(|_| connect("greedy")).collect();
         assert_eq!(slots.largest_holder(), Some(("greedy".to_owned(), 70)));
         let others: Vec<_> = (0..99).map_while(|number| connect(&number.to_string())).collect();
-        assert_eq!(others.len(), RESERVE);
+        assert_eq!(others.len(), RESERVED_CONNECTIONS);
         drop((greedy, others));
         assert_eq!(slots.largest_holder(), None);
     }

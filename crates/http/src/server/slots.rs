@@ -17,7 +17,7 @@ use paxosd_core::types::locks::Mutex;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use super::quota::Holder;
+use super::quota::QuotaOwner;
 use crate::body::{Body, BodyError};
 
 /// One slot in this many is kept free for new callers, as long as there are idle connections to
@@ -33,7 +33,7 @@ const GRACE_PERIOD: Duration = Duration::from_millis(200);
 
 /// How many connections above the limit are served, for callers that hold less than half of the
 /// limit. A port with a smaller limit reserves only as many slots as that limit.
-pub const RESERVE: usize = 64;
+pub const RESERVED_CONNECTIONS: usize = 64;
 
 /// The connection slots of one port. Clones share them.
 #[derive(Debug, Clone, Default)]
@@ -46,7 +46,7 @@ struct SlotTable {
     /// The state of each connection that holds a slot, by slot number.
     activities: BTreeMap<u64, Arc<Activity>>,
     /// How many connections each known caller has.
-    holders: BTreeMap<Holder, usize>,
+    holders: BTreeMap<QuotaOwner, usize>,
 }
 
 /// A permit for one connection to be served. Dropping it frees the slot.
@@ -55,7 +55,7 @@ pub(super) struct ConnectionSlot {
     slots: ConnectionSlots,
     number: u64,
     activity: Arc<Activity>,
-    holder: Option<Holder>,
+    holder: Option<QuotaOwner>,
 }
 
 /// Whether a connection is busy, idle or evicted.
@@ -95,12 +95,12 @@ impl ConnectionSlots {
     pub(super) fn take_reserved(
         &self,
         connections_max: usize,
-        holder: &Holder,
+        holder: &QuotaOwner,
         activity: Arc<Activity>,
     ) -> Option<ConnectionSlot> {
         self.take_if_allowed(activity, |taken| {
             let held = taken.holders.get(holder).copied().unwrap_or(0);
-            taken.activities.len() < connections_max + RESERVE.min(connections_max)
+            taken.activities.len() < connections_max + RESERVED_CONNECTIONS.min(connections_max)
                 && 2 * held < connections_max
         })
     }
@@ -178,7 +178,7 @@ impl ConnectionSlot {
     }
 
     /// Charges the connection to `holder`, unless it is already charged to a caller.
-    pub(super) fn charge_to(&mut self, holder: Holder) {
+    pub(super) fn charge_to(&mut self, holder: QuotaOwner) {
         if self.holder.is_none() {
             *self.slots.0.lock().holders.entry(holder.clone()).or_default() += 1;
             self.holder = Some(holder);

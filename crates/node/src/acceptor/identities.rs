@@ -97,7 +97,9 @@ impl Identities {
                 // Close the standby's journal, if that is the open one, before its folder is
                 // renamed.
                 let own = self.rereads.is_none().then_some(durable);
-                disk::retry_while_disk_full(|| self.directory.stay(standby, own_epoch))?;
+                disk::retry_while_disk_full(|| {
+                    self.directory.record_own_epoch(standby, own_epoch)
+                })?;
                 self.standby = Some(Standby { own_epoch, ..standby });
                 durable = if let Some(own) = own { own } else { self.replay(shared)??.0 };
             }

@@ -62,13 +62,13 @@ impl Access {
     /// Returns whether a change of the user table can change the permissions of this caller.
     #[doc(hidden)]
     pub const fn depends_on_users(&self, admission: &Admission) -> bool {
-        self.obeys_users && !admission.is_of_files && !admission.is_lasting()
+        self.obeys_users && !admission.is_node_or_file_caller && !admission.is_lasting()
     }
 
     /// Returns the *pass* that this caller's requests must carry: the number by which learners
     /// verify that the caller's permissions have not been revoked (ADR 0052).
     pub(crate) fn pass_of(&self, admission: &Admission) -> Option<Pass> {
-        if self.obeys_users && admission.is_of_files {
+        if self.obeys_users && admission.is_node_or_file_caller {
             return self.guard.borrow().users.as_ref()?.replica().file_pass();
         }
         admission.user_pass

@@ -76,7 +76,7 @@ impl KvClient {
         mut wanted: Option<Box<WantedExtras>>,
         timeout: Duration,
     ) -> Result<Changed, CallError> {
-        let mut permissions = self.rights(caller);
+        let mut permissions = self.permissions(caller);
         check_permissions(&mut permissions, &change, wanted.as_deref()).await?;
         let config = self.shared.config();
         let limits = config.txn_limits();

@@ -10,7 +10,7 @@ use paxosd_core::kv::{Lookup, LookupContent, LookupResult, TxnLimits};
 use paxosd_core::reads::{Attempt, Read, Route};
 use paxosd_core::types::Revision;
 use paxosd_http::Body;
-use paxosd_http::access::{Admission, hashes_refused};
+use paxosd_http::access::{Admission, user_hashes_forbidden_error};
 use tokio::time::timeout;
 
 use super::learners::{GRACE, post};
@@ -62,10 +62,10 @@ impl KvClient {
     /// Returns the permissions of `caller`, for use during one request.
     #[doc(hidden)]
     #[must_use]
-    pub fn rights<'a>(&'a self, caller: &'a Admission) -> Permissions<'a> {
-        let mut rights = Permissions::of(&self.shared, caller);
-        rights.waits_for_leader = self.waits_for_leader;
-        rights
+    pub fn permissions<'a>(&'a self, caller: &'a Admission) -> Permissions<'a> {
+        let mut permissions = Permissions::of(&self.shared, caller);
+        permissions.waits_for_leader = self.waits_for_leader;
+        permissions
     }
 
     /// See [`confirm_users`](super::confirm_users).
@@ -128,7 +128,7 @@ impl KvClient {
         timeout: Duration,
     ) -> Result<LookupResult, CallError> {
         let has_keys = matches!(lookup, Lookup::Range(_) | Lookup::Txn(_));
-        let mut permissions = self.rights(caller);
+        let mut permissions = self.permissions(caller);
         let limits = self.shared.config().txn_limits();
         let mut request = lookup.clone();
         let found = loop {
@@ -250,21 +250,23 @@ impl KvClient {
         is_linearizable: bool,
     ) -> Result<Response<Body>, CallError> {
         let stale = if is_linearizable { "" } else { "&consistency=stale" };
-        let path = &format!("/saved-keys?hashes={}{stale}", caller.may_have_hashes);
+        let path = &format!("/saved-keys?hashes={}{stale}", caller.may_read_user_hashes);
         let ask = |Attempt { learner, .. }| async move {
             let to = address_of(&self.shared, learner)?;
             let request = post(&Bytes::new());
             let response = self.shared.http.proxy(&to, path, request, STREAM_DURATION_MAX).await?;
-            let is_refused = response.status() == StatusCode::FORBIDDEN && !caller.may_have_hashes;
+            let is_refused =
+                response.status() == StatusCode::FORBIDDEN && !caller.may_read_user_hashes;
             served_if(response.status() == StatusCode::OK || is_refused, response)
         };
         let searching =
             Box::pin(search(&self.shared, Read::new(&[Route::Http], false, SAVE_TIMEOUT), ask));
         match timeout(SAVE_TIMEOUT, searching).await {
             Ok(Ok(response)) if response.status() == StatusCode::OK => Ok(response),
-            Ok(Ok(_)) => {
-                Err(CallError::Denied { denial: hashes_refused().into(), has_token: true })
-            }
+            Ok(Ok(_)) => Err(CallError::Denied {
+                denial: user_hashes_forbidden_error().into(),
+                has_token: true,
+            }),
             Ok(Err(_)) | Err(_) => Err(CallError::LookupFailed(None)),
         }
     }

@@ -80,7 +80,7 @@ impl ListClient {
     /// Returns the permissions of `caller`, for use during one request.
     #[doc(hidden)]
     #[must_use]
-    pub fn rights<'a>(&'a self, caller: &'a Admission) -> Permissions<'a> {
+    pub fn permissions<'a>(&'a self, caller: &'a Admission) -> Permissions<'a> {
         Permissions::of(&self.shared, caller)
     }
 

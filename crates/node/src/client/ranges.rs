@@ -204,7 +204,7 @@ impl KvClient {
         is_linearizable: bool,
         timeout: Duration,
     ) -> Result<RangeRead, CallError> {
-        let mut permissions = self.rights(caller);
+        let mut permissions = self.permissions(caller);
         loop {
             permissions
                 .check(

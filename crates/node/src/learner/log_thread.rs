@@ -15,7 +15,8 @@ use paxosd_core::paxos::log_file::{
 use paxosd_core::types::Slot;
 use paxosd_http::budget::OwnedPermit;
 use paxosd_storage::{
-    Directory, DiskError, Incoming, Segments, free_bytes, has_state_aside, snapshot_aside,
+    Directory, DiskError, Incoming, Segments, free_bytes, has_quarantined_state,
+    quarantined_snapshot,
 };
 use paxosd_survey::files::NAMED_MAX;
 use tokio::sync::{mpsc, oneshot};
@@ -182,10 +183,10 @@ impl LogThread {
     /// Reopening may not help, so it is tried only on the first, second, fourth, eighth, ...
     /// occasion.
     fn reason_to_reopen(&mut self, log: &Log) -> Option<Reopening> {
-        let why = if has_state_aside(&self.path) {
+        let why = if has_quarantined_state(&self.path) {
             Reopening::Readable
         } else {
-            let quarantined = snapshot_aside(&self.path, log.slot())?;
+            let quarantined = quarantined_snapshot(&self.path, log.slot())?;
             log.is_outdated_by(&quarantined).then_some(Reopening::Outdated)?
         };
         self.found_readable += 1;
@@ -204,8 +205,8 @@ impl LogThread {
             incoming.add(bytes)?;
         }
         if offset == 0 {
-            let needless = log.needless_bytes(&read(incoming));
-            incoming.needless = needless.unwrap_or_default();
+            let skipped_range = log.needless_bytes(&read(incoming));
+            incoming.skipped_range = skipped_range.unwrap_or_default();
         }
         Ok(())
     }
@@ -230,7 +231,8 @@ impl LogThread {
                 && unwritten + incoming.bytes().min(stored_twice_max) < free_bytes(&self.path)
         };
         let Some(incoming) = self.incoming.take().filter(fits) else { return Checked::NoSpace };
-        let Some(transfer) = reception.check(slot, &read(&incoming), &incoming.needless) else {
+        let Some(transfer) = reception.check(slot, &read(&incoming), &incoming.skipped_range)
+        else {
             return Checked::Damaged;
         };
         self.incoming = Some(incoming);
@@ -309,7 +311,7 @@ impl LogThread {
                 );
             }
             Reopening::Outvoted => {
-                let folder = disk::retry_while_disk_full(|| directory.set_outvoted_aside())?;
+                let folder = disk::retry_while_disk_full(|| directory.quarantine_outvoted_state())?;
                 let text = format!(
                     "most learners have another state; taking theirs, and keeping this one in {}",
                     folder.display()

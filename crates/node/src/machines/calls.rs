@@ -213,7 +213,7 @@ fn machine_fault(config: &Config, table: &Table, machine: &Machine) -> Option<St
     if let Err(error) = machine.address.host.parse::<Host>() {
         return Some(error.to_string());
     }
-    if machine.address.port == 0 || config.peer_url(&machine.address).is_everywhere() {
+    if machine.address.port == 0 || config.peer_url(&machine.address).is_wildcard() {
         return Some("other machines cannot call this address".to_owned());
     }
     let others = table.entries.iter().map(|it| &it.machine);
@@ -232,5 +232,5 @@ fn machine_fault(config: &Config, table: &Table, machine: &Machine) -> Option<St
         other.number != machine.number
             && other.address.host.eq_ignore_ascii_case(&machine.address.host)
     });
-    config.fault_with(&same_host.chain([machine]).cloned().collect::<Vec<_>>())
+    config.error_with_machines(&same_host.chain([machine]).cloned().collect::<Vec<_>>())
 }

@@ -391,7 +391,7 @@ impl LogDirectory for SimStorage {
         Ok(())
     }
 
-    fn take_back(&mut self) -> Result<(), StorageError> {
+    fn restore_quarantined_state(&mut self) -> Result<(), StorageError> {
         if self.0.borrow().has_state_aside() {
             self.set_aside(SetAside::Segments)?;
             self.0.borrow_mut().take_state_back();
@@ -468,7 +468,7 @@ impl Files for SimStorage {
         Ok(())
     }
 
-    fn drop_aside(&mut self, file: Generation) -> Result<(), StorageError> {
+    fn delete_quarantined(&mut self, file: Generation) -> Result<(), StorageError> {
         let disk = &mut *self.0.borrow_mut();
         disk.unsettled.push(Change::Aside(disk.aside.clone()));
         disk.aside.remove(&file);

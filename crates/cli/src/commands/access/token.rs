@@ -28,7 +28,7 @@ pub(crate) fn token(args: &TokenArgs, env: &Env) -> Result<(), Failure> {
         let is_new = !file.exists();
         add(file, &entry.line())?;
         if is_new {
-            output::complain(&new_file_notice(file, env));
+            output::print_to_stderr(&new_file_notice(file, env));
         }
     }
     if args.common_name.is_some() { Ok(()) } else { output::line(&secret) }

@@ -11,7 +11,7 @@ use serde_json::{Map, json};
 
 use crate::args::{Format, GatewayArgs, NewUser, UsersArgs, UsersCommand};
 use crate::connect::connect;
-use crate::output::changes::doubting;
+use crate::output::changes::write_failure;
 use crate::output::exit::Failure;
 use crate::output::{self, NOTHING, Table, shown};
 use crate::services::token::secret;
@@ -51,11 +51,13 @@ pub(crate) async fn users(args: UsersArgs, env: &Env) -> Result<(), Failure> {
         }
         UsersCommand::Revoke { name, gateways } => {
             let path = format!("/users/{}", utf8_percent_encode(&name, NON_ALPHANUMERIC));
-            let doubt = doubting("the user is revoked", "it is safe to try again");
+            let doubt = write_failure("the user is revoked", "it is safe to try again");
             let text = |response: UsersResponse| {
                 response.warn();
                 if response.in_file.contains(&name) {
-                    output::complain("warning: the token file still has a caller of that name");
+                    output::print_to_stderr(
+                        "warning: the token file still has a caller of that name",
+                    );
                 }
                 format!("ok: {} is revoked", shown(name.as_bytes()))
             };
@@ -82,7 +84,7 @@ async fn add(user: &NewUser, env: &Env) -> Result<(), Failure> {
     let call = Call::post(Effect::Write, "/users", &entry)?;
     let added = connect(&user.gateways, env).await?.call::<UsersResponse>(call).await;
     let hint = "revoke the user if `paxosd users list` shows it, and add it again";
-    let response = match added.map_err(doubting("the user was added", hint)) {
+    let response = match added.map_err(write_failure("the user was added", hint)) {
         Err(failure) if user.gateways.output == Format::Json => return output::raw(Err(failure)),
         reply => reply?,
     };
@@ -111,12 +113,12 @@ async fn rotate(
         .await?
         .call::<UsersResponse>(Call::post(Effect::Write, &path, &body)?)
         .await;
-    match done.map_err(doubting("the token has changed", "run the same command again")) {
+    match done.map_err(write_failure("the token has changed", "run the same command again")) {
         Err(failure) if gateways.output == Format::Json => return output::raw(Err(failure)),
         reply => reply?.warn(),
     }
     if !finish {
-        output::complain(
+        output::print_to_stderr(
             "the old token works until you run this command with --finish;\nwithout --finish, \
              another run invalidates this new token",
         );
@@ -139,9 +141,12 @@ async fn list(gateways: &GatewayArgs, env: &Env) -> Result<(), Failure> {
         let cells = [&user.name, &user.credential, &may, &user.keys()];
         table.row(cells.map(|text| shown(text.as_bytes()).into()));
     }
-    output::line(&table.render(output::takes_colour(env), output::width()))?;
+    output::line(&table.render(output::should_use_colour(env), output::width()))?;
     if !response.in_file.is_empty() {
-        output::complain(&format!("the token file also has {}", response.in_file.join(", ")));
+        output::print_to_stderr(&format!(
+            "the token file also has {}",
+            response.in_file.join(", ")
+        ));
     }
     response.warn();
     Ok(())
@@ -151,7 +156,7 @@ impl UsersResponse {
     /// Warns if the cluster does not require authentication, so that users have no effect yet.
     fn warn(&self) {
         if !self.in_force {
-            output::complain(
+            output::print_to_stderr(
                 "warning: users are not in effect yet\n  hint: name a file in api.tokens_file, \
                  which may be empty, or run `etcdctl auth enable`",
             );

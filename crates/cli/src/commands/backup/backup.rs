@@ -15,7 +15,9 @@ use crate::connect::client::{client_of, hints};
 use crate::connect::nodes::{Node, Nodes};
 use crate::output::exit::{Exit, Failure};
 use crate::output::{self, counted};
-use crate::services::backup_file::{STANDARD, begin, input, keys_in, unusable, unwritten};
+use crate::services::backup_file::{
+    STDIO_NAME, backup_write_failure, begin, input, keys_in, unusable,
+};
 
 /// How long a learner may take to begin its response.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -29,10 +31,10 @@ pub(crate) async fn backup(args: BackupArgs, env: &Env) -> Result<(), Failure> {
     if args.check {
         return output::line(&check(input(&args.file)?, &args.file)?);
     }
-    let is_stdout = args.file == Path::new(STANDARD);
+    let is_stdout = args.file == Path::new(STDIO_NAME);
     if !is_stdout {
         Replacement::check(&args.file).map_err(|error| {
-            unwritten(&args.file, &error).hint("name a file, or `-` for standard output")
+            backup_write_failure(&args.file, &error).hint("name a file, or `-` for standard output")
         })?;
     }
     let nodes = Nodes::find(&args.at.urls, args.config.as_deref(), env).await?;
@@ -60,7 +62,7 @@ pub(crate) async fn backup(args: BackupArgs, env: &Env) -> Result<(), Failure> {
         let Ok(next) = Stream::open(&nodes, &mut learners, args.stale).await else {
             return Err(failure);
         };
-        output::complain(&format!("{}; asking {}", failure.message, next.learner));
+        output::print_to_stderr(&format!("{}; asking {}", failure.message, next.learner));
         stream = next;
     }
 }
@@ -69,7 +71,7 @@ pub(crate) async fn backup(args: BackupArgs, env: &Env) -> Result<(), Failure> {
 /// learner has failed, so another learner may succeed. The outer error is a local I/O error.
 async fn save(mut stream: Stream, file: &Path) -> Result<Result<String, Failure>, Failure> {
     // An older backup stays until the new one is complete and checked.
-    let failed = |error| unwritten(file, &error);
+    let failed = |error| backup_write_failure(file, &error);
     let mut new = begin(file).map_err(failed)?;
     let summary = loop {
         match stream.next().await {
@@ -127,7 +129,8 @@ impl Stream {
         }
         let client = client_of(&nodes.client, learners.iter().map(|node| &node.api), TIMEOUT)?;
         let response = client.ask(&Call::get(path).untimed()).await;
-        let body = response.map_err(|error| Failure::from(error).offering(&[hints::STALE]))?;
+        let body =
+            response.map_err(|error| Failure::from(error).with_option_hints(&[hints::STALE]))?;
         let learner = learners.remove(body.node).name.clone();
         if !body.is_stream() {
             return Err(Failure::new(Exit::Error, format!("{learner} did not send a backup")));

@@ -38,7 +38,7 @@ pub(crate) fn recover(args: &RecoverArgs, env: &Env) -> Result<(), Failure> {
     let cluster = &founder.identity.cluster;
     if epoch.cluster == *cluster {
         let message = format!("the old cluster has the name `{cluster}` too");
-        let hint = if founder.has_flags() { RENAME_MEMBERS_HINT } else { RENAME_HINT };
+        let hint = if founder.is_from_etcd_flags() { RENAME_MEMBERS_HINT } else { RENAME_HINT };
         return Err(Failure::new(Exit::Refused, message).hint(hint));
     }
     founder.check(*index)?;
@@ -131,9 +131,10 @@ fn acceptor_name(id: AcceptorId, founder: &Founder) -> String {
     let mut nodes = founder.config.nodes.iter();
     match nodes.find(|node| node.role == Role::Acceptor && AcceptorId(node.id) == id) {
         Some(node) => format!("{} (id {id})", node.name),
-        None => {
-            founder.config.usual_name(id.node()).unwrap_or_else(|| format!("the one with id {id}"))
-        }
+        None => founder
+            .config
+            .default_node_name(id.node())
+            .unwrap_or_else(|| format!("the one with id {id}")),
     }
 }
 

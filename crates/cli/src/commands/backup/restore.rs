@@ -32,8 +32,8 @@ pub(crate) fn restore(args: &RestoreArgs, env: &Env) -> Result<(), Failure> {
     }
     if etcd::is_snapshot(&args.file) {
         etcd::restore(&args.file, &founder)?;
-        if founder.has_flags() {
-            output::complain(machines::FLAGS);
+        if founder.is_from_etcd_flags() {
+            output::print_to_stderr(machines::FLAGS);
         }
         return Ok(());
     }
@@ -65,7 +65,7 @@ fn restore_archive(args: &RestoreArgs, founder: &Founder, env: &Env) -> Result<(
     let later = later_changes(&url, &args.moment, (&epoch, slot), env);
     if !later.users.is_empty() {
         let names = Vec::from_iter(later.users).join(", ");
-        output::complain(&format!(
+        output::print_to_stderr(&format!(
             "warning: the restore undoes the changes of these users or roles: {}\n  hint: their \
              old tokens, passwords and permissions work again. When the cluster runs, repeat \
              `paxosd users revoke NAME` or `paxosd users rotate NAME`",

@@ -106,7 +106,10 @@ async fn scrub_node(nodes: &Nodes, node: &Node) -> Result<(FileReport, FileRepor
             changed_at = Instant::now();
             if printed_at.elapsed() >= PRINT_INTERVAL {
                 let ScrubReport { checked, files, .. } = files.scrub;
-                output::complain(&format!("{}: {checked} of {files} files checked", node.name));
+                output::print_to_stderr(&format!(
+                    "{}: {checked} of {files} files checked",
+                    node.name
+                ));
                 printed_at = changed_at;
             }
         }

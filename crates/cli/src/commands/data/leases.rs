@@ -9,9 +9,9 @@ use serde_json::json;
 use crate::args::{
     AnyLeasesCommand, Format, GatewayArgs, LeaseArgs, LeasesCommand, LeasesOptions, OverviewArgs,
 };
-use crate::connect::client::hints::{TIMEOUT, of_read};
+use crate::connect::client::hints::{TIMEOUT, read_failure};
 use crate::connect::{connect, overview};
-use crate::output::changes::{confirmation, doubting};
+use crate::output::changes::{confirmation, write_failure};
 use crate::output::exit::Failure;
 use crate::output::{self, Cell, NOTHING, Table, shown};
 
@@ -21,13 +21,15 @@ pub(crate) async fn leases(options: LeasesOptions, env: &Env) -> Result<(), Fail
     match command {
         LeasesCommand::Grant { ttl, gateways } => {
             let granted = connect(&gateways, env).await?.grant(Duration::from_secs(ttl)).await;
-            let doubt =
-                doubting("a lease was created", "try again; an unused lease expires by itself");
+            let doubt = write_failure(
+                "a lease was created",
+                "try again; an unused lease expires by itself",
+            );
             output::answer(gateways.output, granted.map_err(doubt), |lease| lease.id().to_string())
         }
         LeasesCommand::Revoke(args) => {
             let revoked = connect(&args.gateways, env).await?.revoke(args.id).await;
-            let doubt = doubting("the lease has ended", "it is safe to try again");
+            let doubt = write_failure("the lease has ended", "it is safe to try again");
             output::answer(args.gateways.output, revoked.map_err(doubt), confirmation)
         }
         LeasesCommand::Renew { lease, keep } => renew(&lease, keep, env).await,
@@ -41,7 +43,7 @@ pub(crate) async fn leases(options: LeasesOptions, env: &Env) -> Result<(), Fail
 async fn renew(args: &LeaseArgs, keep_renewing: bool, env: &Env) -> Result<(), Failure> {
     let client = connect(&args.gateways, env).await?.on_notice(|notice| {
         if let Notice::Disconnected(error) = notice {
-            output::complain(&error.to_string());
+            output::print_to_stderr(&error.to_string());
         }
     });
     let format = args.gateways.output;
@@ -66,7 +68,7 @@ async fn show(args: &LeaseArgs, env: &Env) -> Result<(), Failure> {
 async fn list(args: &OverviewArgs, env: &Env) -> Result<(), Failure> {
     let overview = overview(args, env).await?;
     if args.gateways.output == Format::Json {
-        return output::json(overview.first_page::<LeaseStatus>().await.map_err(of_read));
+        return output::json(overview.first_page::<LeaseStatus>().await.map_err(read_failure));
     }
     let mut table = Table::new([("ID", 0), ("LEFT", 0), ("TTL", 2), ("KEYS", 1), ("FIRST KEY", 0)]);
     let add_row = |LeaseStatus { id, ttl, left, key_count, keys, .. }| {
@@ -78,10 +80,10 @@ async fn list(args: &OverviewArgs, env: &Env) -> Result<(), Failure> {
             keys.first().map_or_else(|| NOTHING.to_owned(), |entry| shown(&entry.key)).into(),
         ]);
     };
-    let has_more = overview.for_each(add_row).await.map_err(of_read)?;
-    output::line(&table.render(output::takes_colour(env), output::width()))?;
+    let has_more = overview.for_each(add_row).await.map_err(read_failure)?;
+    output::line(&table.render(output::should_use_colour(env), output::width()))?;
     if has_more {
-        output::complain("there are more leases; name a prefix, or see --limit");
+        output::print_to_stderr("there are more leases; name a prefix, or see --limit");
     }
     Ok(())
 }
@@ -102,7 +104,7 @@ async fn prune(idle_min_s: Option<u64>, args: &GatewayArgs, env: &Env) -> Result
     };
     let client = connect(args, env).await?;
     let classified = client.overview("", u64::MAX).for_each(classify).await;
-    classified.map_err(|error| Failure::from(error).offering(&[TIMEOUT]))?;
+    classified.map_err(|error| Failure::from(error).with_option_hints(&[TIMEOUT]))?;
     let revoked = client.prune(&unused).await?;
     output::line(&match args.output {
         Format::Json => json!({ "revoked": revoked, "recent": recent }).to_string(),

@@ -5,7 +5,7 @@ use paxosd_client::internal::LockStatus;
 use paxosd_config::Env;
 
 use crate::args::{Format, OverviewArgs};
-use crate::connect::client::hints::of_read;
+use crate::connect::client::hints::read_failure;
 use crate::connect::overview;
 use crate::output::exit::Failure;
 use crate::output::{self, Cell, NOTHING, Table, shown};
@@ -14,7 +14,7 @@ use crate::output::{self, Cell, NOTHING, Table, shown};
 pub(crate) async fn locks(args: &OverviewArgs, env: &Env) -> Result<(), Failure> {
     let overview = overview(args, env).await?;
     if args.gateways.output == Format::Json {
-        return output::json(overview.first_page::<LockStatus>().await.map_err(of_read));
+        return output::json(overview.first_page::<LockStatus>().await.map_err(read_failure));
     }
     let mut table =
         Table::new([("NAME", 0), ("HOLDER", 0), ("LEASE", 2), ("WAITING", 1), ("NEXT", 3)]);
@@ -27,10 +27,10 @@ pub(crate) async fn locks(args: &OverviewArgs, env: &Env) -> Result<(), Failure>
             waiters.first().map_or_else(|| NOTHING.to_owned(), owner).into(),
         ]);
     };
-    let has_more = overview.for_each(add_row).await.map_err(of_read)?;
-    output::line(&table.render(output::takes_colour(env), output::width()))?;
+    let has_more = overview.for_each(add_row).await.map_err(read_failure)?;
+    output::line(&table.render(output::should_use_colour(env), output::width()))?;
     if has_more {
-        output::complain("there are more locks; name a prefix, or see --limit");
+        output::print_to_stderr("there are more locks; name a prefix, or see --limit");
     }
     Ok(())
 }

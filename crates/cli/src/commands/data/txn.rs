@@ -61,7 +61,7 @@ fn warn_of_nulls(text: &str) {
     for (name, _) in
         conditions.filter_map(Value::as_object).flatten().filter(|field| field.1.is_null())
     {
-        output::complain(&format!(
+        output::print_to_stderr(&format!(
             "warning: `{name}` of a condition is null, so it is not checked"
         ));
     }
@@ -73,7 +73,7 @@ fn to_failure(error: Error) -> Failure {
         || "read the keys before you try again".to_owned(),
         |key| format!("to repeat it safely, run it again with --key {key:?}"),
     );
-    let failure = Failure::from(error).offering(&[KEY, TIMEOUT]);
+    let failure = Failure::from(error).with_option_hints(&[KEY, TIMEOUT]);
     if failure.exit != Exit::Unknown {
         return failure;
     }

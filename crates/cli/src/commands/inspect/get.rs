@@ -49,7 +49,7 @@ async fn follow(mut stream: Answer, args: &GetArgs) -> Result<(), Failure> {
             return Ok(());
         };
         if let Some(pointer) = &args.pick {
-            let events = reader.read_any(&bytes);
+            let events = reader.read_unlimited(&bytes);
             let parts: Result<String, Failure> =
                 events.iter().map(|event| part(event.as_bytes(), pointer, &args.fields)).collect();
             bytes = parts?.into();

@@ -11,7 +11,8 @@ use paxosd_survey::health_problem;
 use crate::args::{HealthArgs, USUAL_FILE};
 use crate::connect::client::{anonymous_client, why};
 use crate::connect::config::{
-    check_ca, config_file, has_file, load_running, own_host, own_machine, shipped_dev, told_urls,
+    built_in_dev_config, check_ca, config_file, given_urls, has_file, load_running, own_host,
+    own_machine,
 };
 use crate::connect::credentials::trusted;
 use crate::connect::dev;
@@ -52,7 +53,7 @@ async fn endpoints(args: &HealthArgs, env: &Env) -> Result<Vec<Endpoint>, Failur
     // Ignore any endpoints that the environment also has.
     let is_own =
         !is_named && ["PAXOSD_NAME", "NODE_ID"].iter().any(|name| variable(env, name).is_some());
-    let urls = if is_own { None } else { told_urls(&[], args.config.as_deref(), env)? };
+    let urls = if is_own { None } else { given_urls(&[], args.config.as_deref(), env)? };
     let Some(urls) = urls else { return monitors_from_config(args, env) };
     if !is_named {
         return Ok(urls);
@@ -98,7 +99,7 @@ fn monitors_from_config(args: &HealthArgs, env: &Env) -> Result<Vec<Endpoint>, F
         running.is_none() && !has_file(flag, env) && !Path::new(USUAL_FILE).exists();
     let config = match &args.name {
         // Without any file, a name can only refer to a node of the default `paxosd dev` cluster.
-        Some(_) if has_no_config => Ok(shipped_dev()?),
+        Some(_) if has_no_config => Ok(built_in_dev_config()?),
         _ => load_running(&running.unwrap_or_else(|| config_file(flag, env)), env),
     };
     let found = config.and_then(|config| {

@@ -130,7 +130,7 @@ pub(crate) async fn logs(args: LogsArgs, env: &Env) -> Result<(), Failure> {
                 events.extend(page.iter().map(|event| (source, event)));
             }
             Ok(_) => {}
-            Err(failure) => output::complain(&failure.message),
+            Err(failure) => output::print_to_stderr(&failure.message),
         }
     }
     // Merge by time. The clocks of the nodes may differ, so the order is only approximate.
@@ -283,8 +283,10 @@ async fn follow(
                     break;
                 }
             }
-            Update::Disconnected(why) => output::complain(&format!("{why}; waiting for {name}")),
-            Update::Reconnected => output::complain(&format!("{name} is back")),
+            Update::Disconnected(why) => {
+                output::print_to_stderr(&format!("{why}; waiting for {name}"));
+            }
+            Update::Reconnected => output::print_to_stderr(&format!("{name} is back")),
         }
     }
     following.shutdown().await;

@@ -12,7 +12,7 @@ use crate::connect::nodes::Nodes;
 use crate::output;
 use crate::output::exit::{Exit, Failure};
 use crate::services::survey::{
-    check_writes, headline, machines, records, remarks, state_of, strangers, table,
+    check_writes, foreign_nodes, headline, machines, records, remarks, state_of, table,
 };
 
 /// How long the leader may take to report its round-trip times.
@@ -24,14 +24,16 @@ pub(crate) async fn status(args: StatusArgs, env: &Env) -> Result<(), Failure> {
     let mut cluster = state_of(&nodes, env).await?;
     match args.output {
         StatusFormat::Table => {
-            let colour = output::takes_colour(env);
+            let colour = output::should_use_colour(env);
             let width = output::width();
             let headline = output::wrapped(&headline(&cluster, colour), width);
             let is_by_node = args.nodes || cluster.machines.is_empty();
             let table = if is_by_node { table } else { machines::table };
             output::line(&format!("{headline}\n\n{}", table(&cluster, colour, width)))?;
             let distance = round_trips(&nodes, &cluster).await;
-            for remark in distance.into_iter().chain(strangers(&cluster)).chain(remarks(&cluster)) {
+            for remark in
+                distance.into_iter().chain(foreign_nodes(&cluster)).chain(remarks(&cluster))
+            {
                 output::line(&output::wrapped(&remark, width))?;
             }
         }

@@ -38,7 +38,7 @@ pub(crate) async fn why(args: WhyArgs, env: &Env) -> Result<(), Failure> {
     } else if cluster.nodes.iter().all(|node| node.state == "down") {
         return Err(all_down(&cluster));
     } else {
-        let colour = output::takes_colour(env);
+        let colour = output::should_use_colour(env);
         let width = output::width();
         output::line(&output::wrapped(&format_findings(&cluster, colour), width))?;
     }

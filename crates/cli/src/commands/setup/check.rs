@@ -35,7 +35,7 @@ pub(crate) fn check(args: &CheckArgs, env: &Env) -> Result<(), Failure> {
         ));
     }
     for warning in warnings {
-        output::complain(&format!("warning: {warning}"));
+        output::print_to_stderr(&format!("warning: {warning}"));
     }
     if errors.is_empty() {
         return output::line(&summary);

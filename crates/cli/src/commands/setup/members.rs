@@ -20,7 +20,7 @@ use crate::endpoint::Endpoint;
 use crate::output;
 use crate::output::exit::{Exit, Failure};
 use crate::services::member_calls;
-use crate::services::survey::{SILENT, state_of};
+use crate::services::survey::{UNRESPONSIVE_STATES, state_of};
 
 const PATH: &str = "/members";
 
@@ -194,7 +194,7 @@ fn warn_if_replacement_votes(command: &MembersCommand, current: &MembersResponse
     if let MembersCommand::Replace { new: Some(new), .. } = command
         && next.acceptors.len() < current.acceptors.len()
     {
-        output::complain(&format!(
+        output::print_to_stderr(&format!(
             "warning: {new} votes already, so the cluster gets one acceptor fewer"
         ));
     }
@@ -229,7 +229,9 @@ async fn check_last_copies(
             .nodes
             .iter()
             .find(|node| node.name == learner || node.id.to_string() == learner);
-        if node.is_some_and(|node| node.role == Role::Learner && SILENT.contains(&&*node.state)) {
+        if node.is_some_and(|node| {
+            node.role == Role::Learner && UNRESPONSIVE_STATES.contains(&&*node.state)
+        }) {
             let message = format!("{name} is down, and may have the last copy. {}", lost.text);
             return Err(Failure::new(Exit::Refused, message)
                 .hint("start it, so that the others can repair; if it is lost, add --force"));

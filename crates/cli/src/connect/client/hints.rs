@@ -26,7 +26,7 @@ impl Failure {
     /// Uses the node's hint if that hint names HTTP parameters, and all of them correspond to
     /// `options` of this command. This replaces the current hint, so call it before adding other
     /// hints.
-    pub(crate) fn offering(self, options: &[&str]) -> Self {
+    pub(crate) fn with_option_hints(self, options: &[&str]) -> Self {
         match self.cause.as_ref().and_then(|error| with_options(error.hint()?, options)) {
             Some(hint) => self.hint(hint),
             None => self,
@@ -36,16 +36,16 @@ impl Failure {
 
 /// Converts the error of a read into a failure, for a command that has `--stale` and
 /// `--timeout-ms`.
-pub(crate) fn of_read(error: Error) -> Failure {
+pub(crate) fn read_failure(error: Error) -> Failure {
     let gap = error.skipped();
-    let failure = Failure::from(error).offering(&[STALE, TIMEOUT]);
+    let failure = Failure::from(error).with_option_hints(&[STALE, TIMEOUT]);
     let Some(gap) = gap else { return failure };
     failure
         .also_hint(&format!("the restore has lost what you had read from index {} on", gap.start))
 }
 
 /// Rewrites the HTTP routes in the `hint` of `node` as commands. Returns `None` if the hint names
-/// an HTTP parameter; [`Failure::offering`] handles those hints.
+/// an HTTP parameter; [`Failure::with_option_hints`] handles those hints.
 pub(super) fn for_any_command(hint: &str, node: Option<&str>) -> Option<String> {
     if options_in(hint).next().is_some() {
         return None;

@@ -55,7 +55,7 @@ fn named_file(flag: Option<&Path>, env: &Env) -> Option<PathBuf> {
 /// Loads the configuration on which `paxosd dev` bases its cluster, and returns it with its path.
 /// It is `flag`, else `PAXOSD_CONFIG`, else config/cluster.yaml, else the built-in configuration,
 /// which has no path.
-pub(crate) fn dev_base(
+pub(crate) fn load_dev_base_config(
     flag: Option<&Path>,
     env: &Env,
 ) -> Result<(Config, Option<PathBuf>), Failure> {
@@ -69,7 +69,7 @@ pub(crate) fn dev_base(
 }
 
 /// Returns the configuration that `paxosd dev` derives from the built-in one.
-pub(crate) fn shipped_dev() -> Result<Config, Failure> {
+pub(crate) fn built_in_dev_config() -> Result<Config, Failure> {
     // Only the addresses matter here, and the environment does not change them.
     Ok(Config::parse(USUAL_FILE.to_owned(), BUILT_IN_CONFIG.to_owned(), &Env::new())?.for_dev()?)
 }
@@ -77,7 +77,7 @@ pub(crate) fn shipped_dev() -> Result<Config, Failure> {
 /// Returns a configuration with the nodes of the `paxosd dev` that runs in this directory, or else
 /// with the default nodes.
 fn local_cluster() -> Result<Config, Failure> {
-    let mut config = shipped_dev()?;
+    let mut config = built_in_dev_config()?;
     if let Some(Ok(running)) = running_config().map(|file| Config::load(&file, &Env::new())) {
         config.nodes = running.nodes;
     }
@@ -88,12 +88,12 @@ fn local_cluster() -> Result<Config, Failure> {
 /// else the installed one, else that of `paxosd dev`. If a machine on this host has a local member
 /// table, that table replaces the machines of the file.
 pub(crate) fn cluster(flag: Option<&Path>, env: &Env) -> Result<Config, Failure> {
-    as_written(flag, env).map(|config| running::with_local_member_table(&config))
+    cluster_as_written(flag, env).map(|config| running::with_local_member_table(&config))
 }
 
 /// Like `cluster`, but keeps the machines that the file lists, even if a local member table
 /// differs.
-pub(crate) fn as_written(flag: Option<&Path>, env: &Env) -> Result<Config, Failure> {
+pub(crate) fn cluster_as_written(flag: Option<&Path>, env: &Env) -> Result<Config, Failure> {
     let Some(file) = cluster_file(flag, env) else { return local_cluster() };
     load_running(&file, env).map_err(|errors| match named_file(flag, env) {
         Some(_) => errors.into(),
@@ -116,7 +116,7 @@ pub(crate) fn expected_cluster(
 
 /// Returns the URLs that the user gave: `urls`, or else `PAXOSD_ENDPOINTS` unless `flag` names a
 /// configuration file. Returns `None` if there are none.
-pub(crate) fn told_urls(
+pub(crate) fn given_urls(
     urls: &[Endpoint],
     flag: Option<&Path>,
     env: &Env,

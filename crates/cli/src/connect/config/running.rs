@@ -58,7 +58,7 @@ fn accepted(
     };
     let Ok(running) = Config::parse(file.display().to_string(), text, env) else { return loaded };
     WARNING.call_once(|| {
-        output::complain(&format!(
+        output::print_to_stderr(&format!(
             "warning: the nodes here keep their last good configuration. Correct the file before \
              they restart:\n{mistakes}"
         ));

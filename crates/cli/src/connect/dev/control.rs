@@ -19,7 +19,7 @@ use super::folder::Folder;
 use crate::output::exit::{Exit, Failure};
 
 /// How many commands may wait for the supervisor.
-pub(crate) const ORDERS_MAX: usize = 16;
+pub(crate) const PENDING_REQUESTS_MAX: usize = 16;
 
 /// The longest line in bytes.
 const LINE_BYTES_MAX: u64 = 64 << 10;
@@ -73,7 +73,7 @@ impl Reply {
 }
 
 /// A request, and the channel for its reply.
-pub(crate) type Asked = (Request, oneshot::Sender<Reply>);
+pub(crate) type PendingRequest = (Request, oneshot::Sender<Reply>);
 
 /// Returns a path to the socket that is valid while `run_dir` is open. The path goes through /proc,
 /// because a socket path is limited to 107 bytes and the directory's path may be longer.
@@ -107,7 +107,7 @@ pub(crate) fn close(folder: &Folder) {
 /// Accepts connections forever, and forwards their commands to the supervisor through `commands`.
 pub(crate) async fn serve(
     listener: UnixListener,
-    commands: mpsc::Sender<Asked>,
+    commands: mpsc::Sender<PendingRequest>,
     tasks: TaskTracker,
 ) {
     loop {
@@ -124,7 +124,10 @@ pub(crate) async fn serve(
 }
 
 /// Reads one command from `stream`, forwards it to the supervisor, and writes the reply.
-async fn handle_connection(stream: UnixStream, commands: mpsc::Sender<Asked>) -> io::Result<()> {
+async fn handle_connection(
+    stream: UnixStream,
+    commands: mpsc::Sender<PendingRequest>,
+) -> io::Result<()> {
     let (read, mut write) = stream.into_split();
     let mut line = String::new();
     let mut read = tokio::io::BufReader::new(read.take(LINE_BYTES_MAX));
@@ -185,7 +188,7 @@ mod tests {
         assert_eq!(tell(&folder, &Request::Status).unwrap(), None);
         let claim = folder.claim().unwrap();
         assert_eq!(tell(&folder, &Request::Status).unwrap(), None);
-        let (orders, mut asked) = mpsc::channel(ORDERS_MAX);
+        let (orders, mut asked) = mpsc::channel(PENDING_REQUESTS_MAX);
         let serving = tokio::spawn(serve(listen(&folder).unwrap(), orders, TaskTracker::new()));
         let kill = || Request::Kill { node: "a".to_owned() };
         let telling = {

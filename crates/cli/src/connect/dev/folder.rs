@@ -208,7 +208,7 @@ impl Folder {
 
     /// Returns the last lines that the log of `node` has after the byte offset `start`. The result
     /// is empty if there is no log.
-    pub(crate) fn last_words(&self, node: &str, start: u64) -> Vec<String> {
+    pub(crate) fn log_tail(&self, node: &str, start: u64) -> Vec<String> {
         let tail = || {
             let mut file = File::open(self.log_file(node)).ok()?;
             let length = file.metadata().ok()?.len();
@@ -255,12 +255,12 @@ mod tests {
     fn the_log_tail_has_the_last_lines_of_this_run() {
         let dir = tempfile::tempdir().unwrap();
         let folder = Folder::at(dir.path()).unwrap();
-        assert!(folder.last_words("a", 0).is_empty());
+        assert!(folder.log_tail("a", 0).is_empty());
         drop(folder.claim().unwrap());
         let long = format!("{}\n1\n2\n3\n4\n5\n", "x".repeat(10_000));
         fs::write(folder.log_file("a"), long).unwrap();
-        assert_eq!(folder.last_words("a", 0), ["1", "2", "3", "4", "5"]);
-        assert_eq!(folder.last_words("a", 10_007), ["4", "5"], "not those of an earlier run");
-        assert_eq!(folder.last_words("a", 20_000), folder.last_words("a", 0));
+        assert_eq!(folder.log_tail("a", 0), ["1", "2", "3", "4", "5"]);
+        assert_eq!(folder.log_tail("a", 10_007), ["4", "5"], "not those of an earlier run");
+        assert_eq!(folder.log_tail("a", 20_000), folder.log_tail("a", 0));
     }
 }

@@ -20,7 +20,7 @@ use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::reports::Answers;
+use super::reports::ReportResponses;
 use super::{FoundIn, Node, Nodes};
 use crate::connect::client::http_client;
 use crate::connect::config::check_ca;
@@ -34,7 +34,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) async fn nodes_at(urls: Vec<Endpoint>, env: &Env) -> Result<Nodes, Failure> {
     check_ca(&urls, env)?;
     let client = http_client(None, env)?;
-    let responses = Answers::collect(&client, urls, |report| report.can_write).await;
+    let responses = ReportResponses::collect(&client, urls, |report| report.can_write).await;
     let best = responses.reports.into_iter().max_by_key(|(_, it)| (it.can_write, it.healthy()));
     let found = match (best, responses.too_old) {
         (Some((url, report)), _) => from_report(&client, &url, report).await,

@@ -15,9 +15,9 @@ use paxosd_http::{Address, HttpClient};
 use paxosd_survey::Cluster;
 use paxosd_survey::cluster::Machine;
 
-use self::reports::Answers;
+use self::reports::ReportResponses;
 use crate::connect::client::{http_client, http_client_of};
-use crate::connect::config::{cluster, endpoint_of, expected_cluster, has_file, told_urls};
+use crate::connect::config::{cluster, endpoint_of, expected_cluster, given_urls, has_file};
 use crate::endpoint::Endpoint;
 use crate::output::exit::{Exit, Failure};
 
@@ -67,7 +67,7 @@ impl Nodes {
         flag: Option<&Path>,
         env: &Env,
     ) -> Result<Self, Failure> {
-        let Some(urls) = told_urls(urls, flag, env)? else {
+        let Some(urls) = given_urls(urls, flag, env)? else {
             return Self::of(cluster(flag, env)?, flag, env);
         };
         // Prefer a file that lists exactly these addresses, because it describes the same cluster.
@@ -106,7 +106,7 @@ impl Nodes {
             Some(_) | None => (http_client(None, env).ok()?, false),
         };
         let known = self.with_role(Role::Client).map(|it| it.api.clone()).collect();
-        let reports = Answers::collect(&client, known, |it| it.can_write).await.reports;
+        let reports = ReportResponses::collect(&client, known, |it| it.can_write).await.reports;
         match reports.into_iter().max_by_key(|(_, it)| (it.can_write, it.healthy())) {
             Some((url, report)) if report.machines_in_log || !is_file => {
                 discover::from_report(&client, &url, report).await
@@ -116,7 +116,8 @@ impl Nodes {
             None if is_file && matches!(self.source, FoundIn::Report(_)) => {
                 let listed = found.iter().flat_map(|it| it.with_role(Role::Client));
                 let listed = listed.map(|it| it.api.clone()).collect();
-                let reports = Answers::collect(&client, listed, |it| it.can_write).await.reports;
+                let reports =
+                    ReportResponses::collect(&client, listed, |it| it.can_write).await.reports;
                 found.filter(|_| reports.iter().any(|(_, it)| it.can_write))
             }
             // After a restore, the same machines belong to another cluster. So retry them without

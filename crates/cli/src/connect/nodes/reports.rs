@@ -25,7 +25,7 @@ pub(crate) const WAITING_TO_JOIN: &str = "this machine waits to join its cluster
 
 /// The responses of the nodes to `GET /cluster`.
 #[derive(Debug, Default)]
-pub(crate) struct Answers {
+pub(crate) struct ReportResponses {
     /// The reports, each with the endpoint that sent it. Only the last one can be sufficient.
     pub reports: Vec<(Endpoint, Cluster)>,
     /// The failure to report if a node has refused the caller, or the caller does not trust a
@@ -37,7 +37,7 @@ pub(crate) struct Answers {
     pub reasons: Vec<String>,
 }
 
-impl Answers {
+impl ReportResponses {
     /// Queries `endpoints` until one sends a report that `is_sufficient`, or all have been tried.
     pub(crate) async fn collect(
         client: &HttpClient,

@@ -24,9 +24,9 @@ use super::bucket::Archive;
 use super::learners::Cluster;
 use super::s3::InColdStorage;
 use crate::args::archive::RunArgs;
-use crate::output::complain;
 use crate::output::exit::{Exit, Failure};
-use crate::output::progress::showing;
+use crate::output::print_to_stderr;
+use crate::output::progress::with_progress;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
@@ -92,7 +92,7 @@ pub(crate) fn run(args: &RunArgs, env: &Env) -> Result<(), Failure> {
 /// directory that it creates, because other processes may need access to an existing one.
 fn warn_if_public(directory: &str) {
     if fs::metadata(directory).is_ok_and(|metadata| metadata.mode() & 0o005 == 0o005) {
-        complain(
+        print_to_stderr(
             "warning: the archive is not encrypted, and its directory is open to all users\n  \
              hint: close it with `chmod o-rx`",
         );
@@ -153,10 +153,10 @@ fn stop_at_signal(archive: &Archive, events: SyncSender<Event>) -> io::Result<()
             _ = term.recv() => {}
             _ = int.recv() => {}
         }
-        complain("stopping after a last increment");
+        print_to_stderr("stopping after a last increment");
         events.try_send(Event::Stop).ok();
         int.recv().await;
-        complain("the last increment may not be stored");
+        print_to_stderr("the last increment may not be stored");
         #[expect(clippy::exit, reason = "the main thread may wait for S3 for minutes")]
         std::process::exit(1);
     });
@@ -192,7 +192,7 @@ impl Host<'_> {
             return self.on_base(&base.chain, Err(error));
         }
         if self.last_base_warning.is_none() {
-            complain(&format!("a new chain begins at revision {}", base.head.revision));
+            print_to_stderr(&format!("a new chain begins at revision {}", base.head.revision));
         }
         // Use the earlier of this machine's time and the cluster's time. Otherwise a single clock
         // that is far ahead would expire all chains.
@@ -205,7 +205,7 @@ impl Host<'_> {
             // Delete broken chains before the upload. If the archiver is killed during every base,
             // a cleanup after the upload would never run.
             expire_broken(&*archive, &chain, now_ms).ok();
-            let stored = showing("storing and checking a base", Some(&archive.moved), || {
+            let stored = with_progress("storing and checking a base", Some(&archive.moved), || {
                 base.store(&*archive)
             });
             // Delete old chains even if the upload has failed: they may occupy the space that it
@@ -226,7 +226,7 @@ impl Host<'_> {
         match stored {
             Ok(_) => {
                 self.last_base_warning = None;
-                complain(&format!("the chain {chain} is complete"));
+                print_to_stderr(&format!("the chain {chain} is complete"));
             }
             Err(error) if self.is_fatal(&error) => return Err(self.archive.failure(&error)),
             Err(error) => {
@@ -249,7 +249,7 @@ impl Host<'_> {
             let lost = self.archiver.lost_object(chain);
             let why = lost
                 .map_or_else(|| "no learner has its next slots".to_owned(), lost_object_message);
-            complain(&format!("warning: the chain {chain} ends: {why}"));
+            print_to_stderr(&format!("warning: the chain {chain} ends: {why}"));
         }
         if let Some(error) = round.error {
             self.cluster.try_another();
@@ -258,7 +258,7 @@ impl Host<'_> {
                 format!("the archive falls behind: {error}"),
             );
         } else if self.last_increment_warning.take().is_some() && self.archiver.has_live_chain() {
-            complain("increments are stored again");
+            print_to_stderr("increments are stored again");
         }
         round.next_at
     }
@@ -305,15 +305,17 @@ fn lost_object_message(object: &str) -> String {
 fn delete_old(archive: &Archive, own: &str, before_ms: u64) {
     match expire(archive, own, before_ms) {
         Ok(chains) if chains.is_empty() => {}
-        Ok(chains) => complain(&format!("these old chains are deleted: {}", chains.join(", "))),
-        Err(error) => complain(&format!("warning: old chains cannot be deleted: {error}")),
+        Ok(chains) => {
+            print_to_stderr(&format!("these old chains are deleted: {}", chains.join(", ")));
+        }
+        Err(error) => print_to_stderr(&format!("warning: old chains cannot be deleted: {error}")),
     }
 }
 
 /// Logs `text` as a warning unless it equals `last`, and stores it in `last`.
 fn warn_if_changed(last: &mut Option<String>, text: String) {
     if last.as_ref() != Some(&text) {
-        complain(&format!("warning: {text}"));
+        print_to_stderr(&format!("warning: {text}"));
     }
     *last = Some(text);
 }

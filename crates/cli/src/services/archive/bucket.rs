@@ -19,8 +19,8 @@ use super::folder::{Folder, looks_remote};
 use super::s3::{self, S3};
 use super::seal::Keys;
 use crate::args::archive::AccessArgs;
-use crate::output::complain;
 use crate::output::exit::{Exit, Failure};
+use crate::output::print_to_stderr;
 
 /// How long a command that only reads the archive retries a failed request.
 const READER_RETRY_TIMEOUT: Duration = Duration::from_secs(120);
@@ -205,7 +205,7 @@ fn open_directory(place: &str, writes: bool) -> Result<Folder, Failure> {
         .map_err(|error| Failure::io(format!("open the archive {place}"), &error))?;
     if writes && (path.is_relative() || looks_remote(place)) {
         let hint = "write an absolute path, or s3://BUCKET/PATH";
-        complain(&format!(
+        print_to_stderr(&format!(
             "warning: the archive is the local directory {}\n  hint: {hint}",
             folder.path.display()
         ));

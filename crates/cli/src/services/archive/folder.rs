@@ -12,7 +12,7 @@ use paxosd_core::backup::archive::Chain;
 use paxosd_storage::Replacement;
 
 use super::bucket::Listing;
-use crate::output::complain;
+use crate::output::print_to_stderr;
 
 /// The tables of the current mounts and of the configured mounts.
 const MOUNTS: &str = "/proc/self/mounts";
@@ -147,7 +147,9 @@ impl Folder {
             {
                 self.has_warned.call_once(|| {
                     let risk = "a crash of its server can lose the newest objects";
-                    complain(&format!("warning: the archive cannot sync a directory, so {risk}"));
+                    print_to_stderr(&format!(
+                        "warning: the archive cannot sync a directory, so {risk}"
+                    ));
                 });
                 Ok(())
             }

@@ -17,7 +17,7 @@ use crate::args::archive::RunArgs;
 use crate::connect::client::client_of;
 use crate::connect::nodes::Nodes;
 use crate::output::exit::Failure;
-use crate::output::{complain, printable};
+use crate::output::{print_to_stderr, printable};
 
 /// How long a learner may take to begin its response, and the longest pause within an increment.
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -100,7 +100,7 @@ impl<'a> Cluster<'a> {
             names.join(", ")
         });
         if old != new {
-            complain(&format!("the learners are now {}", printable(&new)));
+            print_to_stderr(&format!("the learners are now {}", printable(&new)));
         }
         self.nodes = found;
     }

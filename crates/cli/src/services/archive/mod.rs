@@ -29,7 +29,7 @@ use paxosd_core::types::{Epoch, Slot};
 use self::bucket::Archive;
 use crate::args::MomentArgs;
 use crate::output::exit::{Exit, Failure};
-use crate::output::progress::showing;
+use crate::output::progress::with_progress;
 use crate::output::{self, moment, printable};
 use crate::services::backup_file::keys_in;
 
@@ -64,9 +64,11 @@ pub(crate) fn later_changes(
     let read = || {
         let archive = Archive::open(url, &moment.access, false, env).ok()?;
         let catalog = catalog_of(&archive).ok()?;
-        Some(showing("finding later changes of members and users", Some(&archive.moved), || {
-            catalog.changes_after(&archive, epoch.id().founded.0, slot)
-        }))
+        Some(with_progress(
+            "finding later changes of members and users",
+            Some(&archive.moved),
+            || catalog.changes_after(&archive, epoch.id().founded.0, slot),
+        ))
     };
     (moment.target() != Target::Newest).then(read).flatten().unwrap_or_default()
 }
@@ -92,18 +94,18 @@ pub(crate) fn replay<W: Write>(
         output::line(&format!("Going back to {}.", moment::exact(at_ms)))?;
     }
     let work = || catalog.extract(archive, (cluster, target), scratch);
-    let extract = showing("replaying the archive", Some(&archive.moved), work);
+    let extract = with_progress("replaying the archive", Some(&archive.moved), work);
     let error = extract.as_ref().err().map(ToString::to_string);
     let avoided = extract.iter().flat_map(|it| &it.avoided);
     let faults = avoided.chain(catalog.spans.iter().flat_map(|it| &it.fault));
     for fault in faults.filter(|text| Some(*text) != error.as_ref()).collect::<BTreeSet<_>>() {
-        output::complain(&format!("warning: {fault}"));
+        output::print_to_stderr(&format!("warning: {fault}"));
     }
     let mut extract = extract.map_err(|error| failure(archive, &catalog, &error))?;
     let later = catalog.incomplete_after(extract.epoch.id().founded.0, extract.log.slot());
     if let Some((chain, is_alone)) = later.filter(|_| target == Target::Newest) {
         let fault = format!("the chain {} has later writes, but is not complete", chain.name);
-        output::complain(&format!("warning: {fault}"));
+        output::print_to_stderr(&format!("warning: {fault}"));
         extract.avoided = extract.avoided.or(is_alone.then_some(fault));
     }
     let Extract { log, at_ms, epoch, .. } = &extract;
@@ -124,7 +126,7 @@ pub(crate) fn replay<W: Write>(
 }
 
 pub(crate) fn catalog_of(archive: &Archive) -> Result<Catalog, Failure> {
-    showing("listing the archive", None, || Catalog::read(archive))
+    with_progress("listing the archive", None, || Catalog::read(archive))
         .map_err(|error| archive.failure(&error))
 }
 
@@ -143,12 +145,13 @@ fn cluster_with_id_prefix(id: &str, catalog: &Catalog) -> Result<u64, Failure> {
 
 /// Lists the clusters in `catalog` for an error message, each on a new line.
 fn clusters(catalog: &Catalog) -> String {
-    let lines = catalog.clusters().into_iter().map(|id| format!("\n  {}", described(id, catalog)));
+    let lines =
+        catalog.clusters().into_iter().map(|id| format!("\n  {}", describe_cluster(id, catalog)));
     lines.collect::<Vec<_>>().concat()
 }
 
 /// Describes `cluster` in one line: its id, its name and the time of its newest data.
-pub(crate) fn described(cluster: u64, catalog: &Catalog) -> String {
+pub(crate) fn describe_cluster(cluster: u64, catalog: &Catalog) -> String {
     let own =
         catalog.spans.iter().filter(|span| span.chain.cluster == cluster && span.first.is_some());
     let newest = own.flat_map(|span| &span.last).max_by_key(|head| head.at_ms);

@@ -18,7 +18,7 @@ use object_store::path::Path;
 use paxosd_core::types::locks::Mutex;
 use tokio::time::timeout;
 
-use crate::output::complain;
+use crate::output::print_to_stderr;
 
 /// How long the server may be silent.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
@@ -148,7 +148,9 @@ impl Transport {
         let mut warned_at = self.warned_at.lock();
         if warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
             *warned_at = Some(Instant::now());
-            complain(&format!("warning: a request to S3 has failed, and is repeated: {why}"));
+            print_to_stderr(&format!(
+                "warning: a request to S3 has failed, and is repeated: {why}"
+            ));
         }
     }
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use paxosd_config::Config;
 
-use super::{chosen, names_in, owners_in};
+use super::{certificate_subjects, names_in, owners_in};
 
 /// The loopback names, which every node's certificate contains.
 pub(super) const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
@@ -30,7 +30,7 @@ pub(super) fn inherited(dir: &Path, config: &Config, name: &str) -> Vec<String> 
 fn majority_hosts(dir: &Path, config: &Config) -> Vec<String> {
     let of = |name: &str| Some(added(&names_in(dir, name))?.to_vec());
     let mut all: Vec<Vec<String>> =
-        chosen(config, &[]).iter().filter_map(|subject| of(subject.name)).collect();
+        certificate_subjects(config, &[]).iter().filter_map(|subject| of(subject.name)).collect();
     if all.is_empty() {
         // No machine of `config` has a certificate, as when the only machine is being replaced.
         all = owners_in(dir).iter().filter_map(|name| of(name)).collect();

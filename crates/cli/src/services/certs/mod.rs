@@ -46,7 +46,11 @@ pub(crate) fn make_for_callers(
 
 /// Gives each of `nodes` the additional hosts of the earlier certificates in `dir`. Returns the
 /// union of these hosts.
-pub(crate) fn inherit(dir: &Path, config: &Config, nodes: &mut [Named<'_>]) -> Vec<String> {
+pub(crate) fn inherit(
+    dir: &Path,
+    config: &Config,
+    nodes: &mut [CertificateSubject<'_>],
+) -> Vec<String> {
     let mut all = BTreeSet::new();
     for node in nodes {
         node.inherited_hosts = hosts::inherited(dir, config, node.name);
@@ -79,7 +83,7 @@ pub(crate) fn text_of(dir: &Path, name: &str, content: Content) -> Result<String
 
 /// Issues the certificates for `paxosd dev --tls`, and returns the settings that refer to them.
 pub(crate) fn for_dev(dir: &Path, config: &Config) -> Result<paxosd_config::Tls, Failure> {
-    make(dir, config, &chosen(config, &[]), 365, &[])?;
+    make(dir, config, &certificate_subjects(config, &[]), 365, &[])?;
     let file = |name: &str| dir.join(name).display().to_string();
     Ok(paxosd_config::Tls {
         // TLS is optional, so that commands without the CA's certificate still work.
@@ -94,7 +98,7 @@ pub(crate) fn for_dev(dir: &Path, config: &Config) -> Result<paxosd_config::Tls,
 /// Issues the missing certificates for nodes that were added to a local cluster. Does nothing
 /// unless the cluster uses the certificates of [`for_dev`].
 pub(crate) fn for_added(dir: &Path, config: &Config) -> Result<(), Failure> {
-    let mut added = chosen(config, &[]);
+    let mut added = certificate_subjects(config, &[]);
     added.retain(|node| !dir.join(format!("{}.crt", node.name)).exists());
     if added.is_empty() || Path::new(&config.tls.certificate_file) != dir.join("{name}.crt") {
         return Ok(());
@@ -108,7 +112,7 @@ pub(crate) fn for_machines(
     config: &Config,
     machines: &[String],
 ) -> Result<(), Failure> {
-    let mut machines = chosen(config, machines);
+    let mut machines = certificate_subjects(config, machines);
     let shared = inherit(dir, config, &mut machines).join(", ");
     make(dir, config, &machines, 365, &[])?;
     if shared.is_empty() {
@@ -119,7 +123,7 @@ pub(crate) fn for_machines(
 
 /// The subject of a certificate: a node or a machine, with the names and addresses at which it is
 /// reached.
-pub(crate) struct Named<'a> {
+pub(crate) struct CertificateSubject<'a> {
     pub(crate) name: &'a str,
     /// The nodes of a machine, which share its certificate. Empty for a single node.
     nodes: Vec<String>,
@@ -130,12 +134,20 @@ pub(crate) struct Named<'a> {
 
 /// Returns the machines and nodes that `only` names. If `only` is empty, returns all machines of
 /// `config`, or all nodes if each node has its own certificate file.
-pub(crate) fn chosen<'a>(config: &'a Config, only: &'a [String]) -> Vec<Named<'a>> {
+pub(crate) fn certificate_subjects<'a>(
+    config: &'a Config,
+    only: &'a [String],
+) -> Vec<CertificateSubject<'a>> {
     let find = |name: &'a String| {
         let machine = config.machine(name);
         let host = machine.map(|it| &*it.host).or_else(|| Some(&config.named(name)?.host));
         let nodes = machine.map(|it| it.node_names().into()).unwrap_or_default();
-        Named { name, nodes, hosts: host.into_iter().collect(), inherited_hosts: Vec::new() }
+        CertificateSubject {
+            name,
+            nodes,
+            hosts: host.into_iter().collect(),
+            inherited_hosts: Vec::new(),
+        }
     };
     if !only.is_empty() {
         only.iter().map(find).collect()
@@ -151,7 +163,7 @@ pub(crate) fn chosen<'a>(config: &'a Config, only: &'a [String]) -> Vec<Named<'a
 pub(crate) fn make(
     dir: &Path,
     config: &Config,
-    nodes: &[Named<'_>],
+    nodes: &[CertificateSubject<'_>],
     days: u32,
     hosts: &[String],
 ) -> Result<(), Failure> {
@@ -161,7 +173,7 @@ pub(crate) fn make(
         return Err(Failure::new(Exit::Refused, message).hint("give the node another name"));
     }
     let ca = authority(dir, &config.cluster.name)?;
-    for Named { name, nodes, hosts: own, inherited_hosts } in nodes {
+    for CertificateSubject { name, nodes, hosts: own, inherited_hosts } in nodes {
         let mut names = vec![*name];
         let more = nodes.iter().map(String::as_str).chain(own.iter().copied()).chain(LOOPBACK);
         for more in more.chain(inherited_hosts.iter().chain(hosts).map(String::as_str)) {
@@ -197,7 +209,7 @@ mod tests {
     use paxosd_node::access::read;
 
     use super::*;
-    use crate::connect::config::shipped_dev;
+    use crate::connect::config::built_in_dev_config;
 
     #[test]
     fn a_key_without_its_certificate_gets_advice_that_works() {
@@ -213,7 +225,7 @@ mod tests {
     #[test]
     fn each_node_gets_a_certificate_and_the_authority_stays() {
         let dir = tempfile::tempdir().unwrap();
-        let mut config = shipped_dev().unwrap();
+        let mut config = built_in_dev_config().unwrap();
         config.tls = for_dev(dir.path(), &config).unwrap();
         let ca = fs::read_to_string(dir.path().join(CA_FILE)).unwrap();
         let found = read(&config, config.named("acceptor1")).unwrap().certificates.unwrap();
@@ -227,7 +239,7 @@ mod tests {
         assert_ne!(read(&config, config.named("acceptor1")).unwrap().certificates.unwrap(), found);
         // A node that joins, and a host that is another node.
         let more = ["acceptor4".to_owned()];
-        make(dir.path(), &config, &chosen(&config, &more), 1, &[]).unwrap();
+        make(dir.path(), &config, &certificate_subjects(&config, &more), 1, &[]).unwrap();
         // While the configuration does not list the new node, the others know it only by its host.
         let mut joined = config.named("acceptor1").unwrap().clone();
         (joined.id, joined.name) = (NodeId::new(11).unwrap(), "acceptor4".to_owned());
@@ -240,12 +252,14 @@ mod tests {
         let refused = read(&config, Some(&joined)).unwrap_err();
         assert!(refused.starts_with("tls: the certificate of this node is that of acceptor2 ("));
         let host = ["client1".to_owned()];
-        let refused = make(dir.path(), &config, &chosen(&config, &more), 1, &host).unwrap_err();
+        let refused =
+            make(dir.path(), &config, &certificate_subjects(&config, &more), 1, &host).unwrap_err();
         assert!(refused.message.contains("acceptor4 could pose as the node client1"), "{refused}");
         // A node whose files would be those of the CA.
         let like_ca = ["acceptor4".to_owned(), "ca".to_owned()];
         let new = dir.path().join("new");
-        let refused = make(&new, &config, &chosen(&config, &like_ca), 1, &[]).unwrap_err();
+        let refused =
+            make(&new, &config, &certificate_subjects(&config, &like_ca), 1, &[]).unwrap_err();
         assert!(refused.message.contains("no node can be called `ca`"), "{refused}");
         assert!(!new.exists());
         // The files of another node.
@@ -264,7 +278,7 @@ mod tests {
     #[test]
     fn the_key_of_the_authority_finds_its_certificate() {
         let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let mut config = shipped_dev().unwrap();
+        let mut config = built_in_dev_config().unwrap();
         config.tls = for_dev(dir.path(), &config).unwrap();
         authority(other.path(), "another cluster").unwrap();
         let ca = dir.path().join(CA_FILE);

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use paxosd_config::{MachineConfig, Url, not_a_label};
+use paxosd_config::{MachineConfig, Url, dns_label_error};
 use paxosd_core::paxos::machines::{NamedAddress, Roster};
 use paxosd_core::types::Role;
 use paxosd_core::types::machines::{self, PeerAddress};
@@ -342,7 +342,7 @@ impl Members {
         let is_a_node =
             |name: &str| name.trim_end_matches(char::is_numeric).parse::<Role>().is_ok();
         let keeps_names =
-            self.peer_urls.keys().all(|name| not_a_label(name).is_none() && !is_a_node(name));
+            self.peer_urls.keys().all(|name| dns_label_error(name).is_none() && !is_a_node(name));
         (1..).zip(&self.peer_urls).filter_map(move |(number, (member, url))| {
             let name = if keeps_names { member.clone() } else { format!("machine{number}") };
             Some(Machine {

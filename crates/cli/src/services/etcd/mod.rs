@@ -71,7 +71,7 @@ pub(crate) fn run(mut flags: Flags, env: &Env) -> Result<(), Failure> {
     dir.resolve_data_dir_variable(&mut env, &mut flags, &config, &members.own_machine())?;
     if flags.is_on("print-config") {
         for warning in &flags.warnings {
-            output::complain(&format!("warning: {warning}"));
+            output::print_to_stderr(&format!("warning: {warning}"));
         }
         return output::bytes(text.as_bytes());
     }
@@ -136,7 +136,7 @@ fn request_join(
     if !has_data {
         dir.mark_joining(&own.name, &flags).map_err(|error| dir.unwritable(&error))?;
         if !flags.joins()? {
-            output::complain(
+            output::print_to_stderr(
                 "this member has begun to join; a new cluster needs an empty --data-dir",
             );
         }

@@ -127,7 +127,7 @@ pub(super) fn check_free(config: &Config) -> Result<(), Failure> {
         .iter()
         .flat_map(|machine| [&machine.listen_urls, &machine.peer_listen_urls]);
     for url in lists.flat_map(|urls| Url::all_in(urls)) {
-        let host = if url.is_everywhere() { "0.0.0.0" } else { &url.host };
+        let host = if url.is_wildcard() { "0.0.0.0" } else { &url.host };
         let bound = TcpListener::bind((host, url.port));
         bound.map_err(|error| Failure::io(format_args!("listen at {url}"), &error))?;
     }
@@ -223,7 +223,7 @@ fn listen_urls(flags: &Flags, name: &str, default_url: Option<&str>) -> Result<V
 
 /// Returns `url` with a wildcard host such as 0.0.0.0 replaced by 127.0.0.1.
 fn reachable(url: &Url) -> Url {
-    let host = if url.is_everywhere() { "127.0.0.1" } else { &url.host };
+    let host = if url.is_wildcard() { "127.0.0.1" } else { &url.host };
     Url { host: host.to_owned(), ..url.clone() }
 }
 
@@ -246,7 +246,7 @@ fn reaches_listener(url: &Url, is_advertised: bool, listeners: &[Url]) -> bool {
     let is_local_address =
         resolved.iter().any(|address| UdpSocket::bind((address.ip(), 0)).is_ok());
     same_port.any(|listener| {
-        listener.is_everywhere() && is_local_address
+        listener.is_wildcard() && is_local_address
             || addresses(listener).iter().any(|address| resolved.contains(address))
     })
 }

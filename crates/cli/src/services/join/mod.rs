@@ -146,7 +146,7 @@ impl Joining<'_> {
             if is_newly_without_table
                 || last_reported_at.is_none_or(|at| at.elapsed() > CALL_TIMEOUT)
             {
-                output::complain(&format!("waiting to join the cluster: {why}"));
+                output::print_to_stderr(&format!("waiting to join the cluster: {why}"));
                 last_reported_at = Some(Instant::now());
             }
             reason.send_replace(why);

@@ -88,7 +88,7 @@ pub(super) async fn serve(
 }
 
 async fn bind(url: Url) -> Result<Listener, paxosd_http::BindError> {
-    Ok(Listener::Tcp(if url.is_everywhere() {
+    Ok(Listener::Tcp(if url.is_wildcard() {
         paxosd_http::bind_all(url.port).await?
     } else {
         paxosd_http::bind(&Address::new(url.host, url.port)).await?

@@ -33,7 +33,8 @@ pub(crate) fn restore(file: &Path, founder: &Founder) -> Result<(), Failure> {
     require_format(config, FormatVersion::JUMPS, "a cluster that begins with a snapshot of etcd")?;
     // Check the target first, because a large file takes long to read.
     founder.check(Index::ZERO)?;
-    let store = read(file, founder, &mut |text| output::complain(&format!("warning: {text}")))?;
+    let store =
+        read(file, founder, &mut |text| output::print_to_stderr(&format!("warning: {text}")))?;
     let max_bytes = store.usage().total_bytes_max;
     let backup = Backup::of_keys(store, config.log_limits());
     founder.begin_with(backup, |error| unusable(file, &error))?;

@@ -13,13 +13,14 @@ pub(crate) const FLAGS: &str = "note: all members need the same --initial-cluste
   --initial-cluster-token. The old token brings back the nodes' first key.
   Flags from `paxosd init --restore` have both.";
 
-/// Returns a warning if the machines or the secrets in `config` may be out of date. `has_flags` is
+/// Returns a warning if the machines or the secrets in `config` may be out of date. `is_from_etcd_flags` is
 /// true if `config` was generated from etcd's flags.
-pub(super) fn warning(config: &Config, has_flags: bool, epoch: &Epoch) -> Option<String> {
-    other_machines(config, has_flags, epoch).or_else(|| has_flags.then(|| FLAGS.to_owned()))
+pub(super) fn warning(config: &Config, is_from_etcd_flags: bool, epoch: &Epoch) -> Option<String> {
+    other_machines(config, is_from_etcd_flags, epoch)
+        .or_else(|| is_from_etcd_flags.then(|| FLAGS.to_owned()))
 }
 
-fn other_machines(config: &Config, has_flags: bool, epoch: &Epoch) -> Option<String> {
+fn other_machines(config: &Config, is_from_etcd_flags: bool, epoch: &Epoch) -> Option<String> {
     let Some(table) = &epoch.machines else { return other_acceptors(config, epoch) };
     let saved: Vec<&Machine> =
         table.entries.iter().filter(|it| it.has_started).map(|it| &it.machine).collect();
@@ -28,7 +29,7 @@ fn other_machines(config: &Config, has_flags: bool, epoch: &Epoch) -> Option<Str
     if is_drill(&config.cluster.name) {
         return Some(format!("warning: {}", printable(&text)));
     }
-    if !has_flags {
+    if !is_from_etcd_flags {
         return Some(format!(
             "warning: {}\n  hint: unless you mean that, correct paxosd-cluster/admin/cluster.yaml, \
              run `paxosd init --restore`, and install its files",

@@ -4,7 +4,7 @@ use paxosd_core::types::Role;
 use paxosd_survey::Cluster;
 use paxosd_survey::cluster::{Machine, Node};
 
-use super::{SILENT, below_table, tone};
+use super::{UNRESPONSIVE_STATES, below_table, tone};
 use crate::output::{Cell, NOTHING, Table, Tone, printable};
 
 /// How many machines are healthy, in words. `None` if the configuration has no machines.
@@ -51,7 +51,7 @@ fn address(node: Option<&Node>) -> Cell {
 /// Returns the state of a machine as a table cell. If only some of its `nodes` have a problem, the
 /// cell names those nodes.
 fn state(nodes: &[&Node]) -> Cell {
-    if nodes.iter().all(|node| SILENT.contains(&&*node.state)) {
+    if nodes.iter().all(|node| UNRESPONSIVE_STATES.contains(&&*node.state)) {
         return Cell::new("down", Tone::Bad);
     }
     let unhealthy = nodes.iter().filter(|node| !node.healthy);

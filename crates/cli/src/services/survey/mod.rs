@@ -8,17 +8,17 @@ use paxosd_http::HttpClient;
 use paxosd_node::clock::rfc3339;
 use paxosd_survey::capacity::size;
 use paxosd_survey::cluster::{Node, Severity, Votes};
-use paxosd_survey::{Cluster, Kind, Plan, Surveyor, Target, closed_entrance};
+use paxosd_survey::{Cluster, Kind, Plan, Surveyor, Target, unreachable_api_port};
 
 use crate::connect::config::host_of;
-use crate::connect::nodes::reports::Answers;
+use crate::connect::nodes::reports::ReportResponses;
 use crate::connect::nodes::{FoundIn, Nodes};
 use crate::endpoint::Endpoint;
 use crate::output::exit::{Exit, Failure, IS_IT_RUNNING};
 use crate::output::{Cell, NOTHING, Table, Tone, printable, wrapped};
 
 /// The states of a node that does not answer.
-pub(crate) const SILENT: [&str; 2] = ["down", "no answer"];
+pub(crate) const UNRESPONSIVE_STATES: [&str; 2] = ["down", "no answer"];
 
 /// Returns the state of the cluster.
 ///
@@ -76,9 +76,10 @@ async fn reported_or_observed(nodes: &Nodes, env: &Env) -> Result<Cluster, Failu
     }
     // An older version counts the nodes in its configuration file instead of the current members.
     let is_old = reported.asked.is_some() && reported.learners.is_none();
-    let is_silent = |node: &Node| SILENT.contains(&&*node.state) && !node.api.is_empty();
+    let is_silent =
+        |node: &Node| UNRESPONSIVE_STATES.contains(&&*node.state) && !node.api.is_empty();
     if reported.can_write && !is_old && !reported.nodes.iter().any(is_silent) {
-        reported.findings.extend(closed_entrance(&nodes.client, &plan).await);
+        reported.findings.extend(unreachable_api_port(&nodes.client, &plan).await);
         return Ok(reported);
     }
     add_joined(&mut plan, &reported);
@@ -103,7 +104,7 @@ async fn reported_or_observed(nodes: &Nodes, env: &Env) -> Result<Cluster, Failu
 /// has `reported`. `is_old` is true if that node runs an older version.
 fn is_better(observed: &Cluster, reported: &Cluster, is_old: bool) -> bool {
     let responding = |cluster: &Cluster| {
-        cluster.nodes.iter().filter(|node| !SILENT.contains(&&*node.state)).count()
+        cluster.nodes.iter().filter(|node| !UNRESPONSIVE_STATES.contains(&&*node.state)).count()
     };
     let rank = |cluster: &Cluster| (cluster.can_choose(), cluster.healthy());
     // If the cluster cannot reach a node that responds to this process, a result without warnings
@@ -190,7 +191,7 @@ async fn request_report(
     let is_enough = |report: &Cluster| {
         if report.machines_in_log { report.can_write } else { lists_all_nodes(report, config) }
     };
-    let mut answers = Answers::collect(&nodes.client, monitors, is_enough).await;
+    let mut answers = ReportResponses::collect(&nodes.client, monitors, is_enough).await;
     let Some((_, mut cluster)) = answers.reports.pop() else {
         return answers.refusal.map_or(Ok(None), Err);
     };
@@ -276,19 +277,19 @@ pub(crate) fn headline(cluster: &Cluster, colour: bool) -> String {
 
 /// The nodes that belong to other clusters, one per line, and what to do about them. `None` if
 /// there are none.
-pub(crate) fn strangers(cluster: &Cluster) -> Option<String> {
+pub(crate) fn foreign_nodes(cluster: &Cluster) -> Option<String> {
     let mixed =
         cluster.findings.iter().find(|finding| finding.kind == Kind::MixedDirectories.word());
     let is_explained =
         |node: &Node| mixed.is_some_and(|finding| finding.nodes.contains(&node.name));
-    let strangers =
+    let foreign_nodes =
         cluster.nodes.iter().filter(|node| node.state == "other cluster" && !is_explained(node));
     let line = |node: &Node| {
         let reason = node.reason.as_deref().unwrap_or_default();
         let reason = reason.strip_prefix("the node there ").unwrap_or(reason);
         format!("{} {}.\n", node.name, printable(reason))
     };
-    let lines: String = strangers.map(line).collect();
+    let lines: String = foreign_nodes.map(line).collect();
     let advice = "Correct the addresses in the configuration, or name another file.";
     (!lines.is_empty()).then(|| format!("{lines}{advice}"))
 }
@@ -312,7 +313,7 @@ pub(crate) fn remarks(cluster: &Cluster) -> impl Iterator<Item = String> {
 pub(crate) const fn word(severity: Severity) -> (&'static str, Tone) {
     match severity {
         Severity::Error => ("Error", Tone::Bad),
-        Severity::Warning => ("Warning", Tone::Uneasy),
+        Severity::Warning => ("Warning", Tone::Warning),
         Severity::Info => ("Note", Tone::Strong),
     }
 }
@@ -449,7 +450,7 @@ pub(crate) fn tone(node: &Node) -> Tone {
     match node.state.as_str() {
         _ if !node.healthy => Tone::Bad,
         "leader" => Tone::Good,
-        "electing" => Tone::Uneasy,
+        "electing" => Tone::Warning,
         _ => Tone::Plain,
     }
 }
@@ -459,11 +460,11 @@ mod tests {
     use paxosd_survey::cluster::Leader;
 
     use super::*;
-    use crate::connect::config::shipped_dev;
+    use crate::connect::config::built_in_dev_config;
 
     /// The shipped nodes, each with its state, its slot and its index; those not listed are down.
     fn cluster(states: &[(&str, &str, u64, Option<u64>)]) -> Cluster {
-        let config = shipped_dev().unwrap();
+        let config = built_in_dev_config().unwrap();
         let node = |node: &NodeConfig| {
             let known = states.iter().find(|(name, ..)| *name == node.name);
             let state = known.map_or("down", |(_, state, ..)| state);
@@ -566,10 +567,10 @@ mod tests {
     #[test]
     fn a_node_of_another_cluster_is_reported_with_its_reason() {
         let mut cluster = cluster(&[]);
-        assert_eq!(strangers(&cluster), None);
+        assert_eq!(foreign_nodes(&cluster), None);
         cluster.nodes[3].state = "other cluster".to_owned();
         cluster.nodes[3].reason = Some("the node there belongs to cluster `b`, not `a`".to_owned());
-        let told = strangers(&cluster).unwrap();
+        let told = foreign_nodes(&cluster).unwrap();
         let lines: Vec<&str> = told.lines().collect();
         assert_eq!(lines[0], "acceptor1 belongs to cluster `b`, not `a`.");
         assert_eq!(lines.len(), 2);
@@ -577,7 +578,7 @@ mod tests {
 
     #[test]
     fn a_report_with_missing_nodes_does_not_cover_the_file() {
-        let config = shipped_dev().unwrap();
+        let config = built_in_dev_config().unwrap();
         let mut cluster = cluster(&[]);
         assert!(lists_all_nodes(&cluster, &config));
         cluster.nodes.pop();

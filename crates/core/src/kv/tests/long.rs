@@ -5,13 +5,13 @@ use super::*;
 #[test]
 fn only_a_request_that_visits_many_keys_is_long() {
     let (lease, mut store) = (LeaseId::new(7).unwrap(), store(&[("few/1", ""), ("few/2", "")]));
-    assert!(store.effort().is_none());
+    assert!(store.work_budget().is_none());
     store.apply(&Request::Grant(Grant { lease, ttl: 3 })).unwrap();
     for number in 0..5000 {
         let put = Put::new(format!("many/{number}"), Bytes::new());
         write(&mut store, vec![Op::Put(Put { lease: Attach::To(lease), ..put })]);
     }
-    let is_long = |store: &Store, request| store.effort().unwrap().request(&request).is_none();
+    let is_long = |store: &Store, request| store.work_budget().unwrap().request(&request).is_none();
     let within =
         |prefix: &str| KeyRange::Between(prefix.to_owned().into(), format!("{prefix}~").into());
     let deletion = |prefix| {
@@ -37,9 +37,9 @@ fn only_a_request_that_visits_many_keys_is_long() {
     assert!(!is_long(&store, deletion("many/")));
     let old = Range { at: Some(store.revision().previous()), ..Range::of(all()) };
     assert!(is_long(&store, Request::Txn(Txn::of(vec![Op::Range(old)]))));
-    let mut effort = store.effort().unwrap();
-    effort.is_repeat = true;
-    assert!(effort.request(&deletion("many/")).is_none());
+    let mut work_budget = store.work_budget().unwrap();
+    work_budget.is_repeat = true;
+    assert!(work_budget.request(&deletion("many/")).is_none());
 }
 
 #[test]

@@ -52,8 +52,10 @@ impl Gateway {
     pub(super) fn next_held(&mut self, now: Instant, out: &mut Vec<Effect>) -> Option<Sequence> {
         loop {
             let &first = self.held.first().filter(|_| self.state == SessionState::Open)?;
-            let request =
-                self.open.get(&first).filter(|request| self.window.has_room_for(request.bytes))?;
+            let request = self
+                .open
+                .get(&first)
+                .filter(|request| self.window.has_capacity_for(request.bytes))?;
             let Purpose::Caller { deadline } = request.purpose else { return Some(first) };
             let needed = self.window.estimated_time(request.bytes) * 3 / 2;
             if !self.is_too_late(now + needed, deadline) || planted(Bug::SendTooLate) {
@@ -74,7 +76,7 @@ impl Gateway {
         // A retry already has its share, and a command without payload needs none.
         if request.bytes > 0 && request.share.is_none() {
             let is_next = self.held.first().is_none_or(|&first| sequence <= first);
-            if !is_next || !self.window.has_room_for(request.bytes) {
+            if !is_next || !self.window.has_capacity_for(request.bytes) {
                 self.held.insert(sequence);
                 return false;
             }

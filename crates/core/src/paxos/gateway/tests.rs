@@ -791,7 +791,7 @@ fn a_lower_limit_keeps_open_commands_and_refuses_new_ones() {
 #[test]
 fn a_held_write_that_has_failed_is_reported_as_overload_for_a_while() {
     let mut harness = Harness::open();
-    let long = "1".repeat(harness.gateway.window.room());
+    let long = "1".repeat(harness.gateway.window.free_bytes());
     let [_, _] = [(); 2].map(|()| harness.write(&long));
     assert_eq!(harness.gateway.backlog(at(harness.now)), None);
     while !harness.gateway.held.is_empty() {
@@ -805,7 +805,7 @@ fn a_held_write_that_has_failed_is_reported_as_overload_for_a_while() {
 #[test]
 fn large_writes_are_sent_when_those_before_them_are_answered() {
     let mut harness = Harness::open();
-    let long = "1".repeat(harness.gateway.window.room() / 8 * 3);
+    let long = "1".repeat(harness.gateway.window.free_bytes() / 8 * 3);
     let ids: Vec<CommandId> = (0..4).map(|_| harness.write(&long)).collect();
     let last = harness.write("2");
     let names = |effects: &[Effect]| -> Vec<CommandId> {
@@ -825,7 +825,7 @@ fn large_writes_are_sent_when_those_before_them_are_answered() {
 #[test]
 fn a_large_write_that_was_never_sent_is_certainly_not_applied() {
     let mut harness = Harness::open();
-    let long = "1".repeat(harness.gateway.window.room());
+    let long = "1".repeat(harness.gateway.window.free_bytes());
     let (sent_one, held) = (harness.write(&long), harness.write(&long));
     let results = done(&harness.advance(TIMEOUT_MS));
     assert!(results.contains(&(sent_one, unknown(None))), "{results:?}");
@@ -840,7 +840,7 @@ fn a_large_write_that_was_never_sent_is_certainly_not_applied() {
 #[test]
 fn a_waiting_large_write_is_not_sent_just_before_its_deadline() {
     let mut harness = Harness::open();
-    let long = "1".repeat(harness.gateway.window.room());
+    let long = "1".repeat(harness.gateway.window.free_bytes());
     let (first, held) = (harness.write(&long), harness.write(&long));
     harness.advance(TIMEOUT_MS - RETRY_MS / 8);
     let effects = harness.notify(first, applied(1));

@@ -42,7 +42,7 @@ use self::body::Body;
 pub(crate) use self::frame::Salt;
 use self::frame::{ALIGNMENT, FrameReader, HEADER_BYTES, Scanned, Stamp};
 pub use self::recovery::{Recovery, Torn};
-pub(crate) use self::salvage::{Salvaged, SegmentEnd, is_whole_volume};
+pub(crate) use self::salvage::{Salvaged, SegmentEnd, is_intact_value_file};
 pub use self::storage::{Extent, Storage, StorageError};
 use super::log_file::Volume;
 use super::scrub::FileId;

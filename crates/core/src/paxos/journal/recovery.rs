@@ -78,7 +78,7 @@ impl<S: Storage> Journal<S> {
 
     /// Opens the journal of an acceptor like [`Journal::open`], but tolerates
     /// [harmless](super::harmless) damage. Such damage must not cost the acceptor its identity.
-    pub(crate) fn open_votes(
+    pub(crate) fn open_for_acceptor(
         storage: S,
         visit: impl FnMut(Position, Record) -> Result<(), String>,
     ) -> Result<(Self, Recovery), JournalError> {

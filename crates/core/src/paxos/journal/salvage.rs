@@ -41,7 +41,7 @@ impl SegmentEnd {
 
 /// Returns whether `file` has the length `bytes`, and consists only of intact batches of the value
 /// file `generation`.
-pub(crate) fn is_whole_volume(file: &Bytes, generation: Generation, bytes: u64) -> bool {
+pub(crate) fn is_intact_value_file(file: &Bytes, generation: Generation, bytes: u64) -> bool {
     u64::try_from(file.len()) == Ok(bytes)
         && batches_of(file, generation).last().is_some_and(|last| last.end == bytes)
 }
@@ -84,7 +84,7 @@ impl Salvaged {
 
     /// Salvages a value file. Its values are JSON, which cannot look like a frame, so no salt is
     /// needed.
-    pub(crate) fn of_volume(file: &Bytes, generation: Generation) -> Self {
+    pub(crate) fn of_value_file(file: &Bytes, generation: Generation) -> Self {
         Self::read(file, generation, None, true)
     }
 

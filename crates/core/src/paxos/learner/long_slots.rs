@@ -24,14 +24,16 @@ pub(super) fn find_in(message: &ToLearner, log: &StateMachine) -> Option<Slot> {
         return None;
     };
     // In a small store, no request takes long.
-    let mut effort = log.store().effort()?;
+    let mut work_budget = log.store().work_budget()?;
     let is_short = |Accepted { batch, .. }: &Accepted| {
         batch.commands().map_while(Result::ok).all(|command| {
             let (_, Operation::Keys { request }) = command.operation.split() else {
                 return true;
             };
-            effort.is_repeat = matches!(log.look_up(command.id), Outcome::Keys { .. });
-            Request::decode(request).ok().is_none_or(|request| effort.request(&request).is_some())
+            work_budget.is_repeat = matches!(log.look_up(command.id), Outcome::Keys { .. });
+            Request::decode(request)
+                .ok()
+                .is_none_or(|request| work_budget.request(&request).is_some())
         })
     };
     let is_long = !slots.iter().filter(|it| it.slot > log.slot()).all(is_short);

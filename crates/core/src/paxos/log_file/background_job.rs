@@ -184,9 +184,10 @@ impl Chore {
             Work::DeleteUnneeded(needed) => needed.delete_others(files).map(|()| false),
             Work::ValueRepair(repair) => repair.step(files, reader),
             Work::RewriteStart(start) => files.write_start(&start.to_bytes()).map(|()| false),
-            Work::DeleteQuarantined(redundant) => {
-                redundant.iter().try_for_each(|file| files.drop_aside(*file)).map(|()| false)
-            }
+            Work::DeleteQuarantined(redundant) => redundant
+                .iter()
+                .try_for_each(|file| files.delete_quarantined(*file))
+                .map(|()| false),
             Work::DeleteAllQuarantined => files.release_aside().map(|()| false),
         }
     }

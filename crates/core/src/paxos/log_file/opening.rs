@@ -35,7 +35,7 @@ pub trait LogDirectory: Files {
     /// snapshot can now be read and the directory has no newer one. A read error may have been
     /// temporary.
     #[doc(hidden)]
-    fn take_back(&mut self) -> Result<(), StorageError> {
+    fn restore_quarantined_state(&mut self) -> Result<(), StorageError> {
         Ok(())
     }
 }
@@ -104,7 +104,7 @@ impl<S: Storage> LogFile<S> {
         now_ms: u64,
     ) -> Result<Opened<S>, StorageError> {
         if !planted(Bug::LeaveStateAside) {
-            directory.take_back()?;
+            directory.restore_quarantined_state()?;
         }
         let files = directory.inventory()?;
         let SavedState { checkpoint, start, damaged } =

@@ -123,7 +123,7 @@ pub trait Files {
     /// # Errors
     /// When the disk returns an error.
     #[doc(hidden)]
-    fn drop_aside(&mut self, _file: Generation) -> Result<(), StorageError> {
+    fn delete_quarantined(&mut self, _file: Generation) -> Result<(), StorageError> {
         Ok(())
     }
 

@@ -200,7 +200,7 @@ impl Links {
     /// Reports that `node` has opened a link to this node, so that a failed dial is retried without
     /// the usual backoff.
     #[doc(hidden)]
-    pub fn call_back(&self, node: NodeId) {
+    pub fn on_inbound_link_up(&self, node: NodeId) {
         if let Some(peer) = self.peers.read().get(&node) {
             peer.inbound_link_opened.notify_one();
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use paxosd_core::types::locks::Mutex;
-use paxosd_http::Holder;
+use paxosd_http::QuotaOwner;
 use paxosd_http::budget::{Budgets, MemoryBudget, Permit};
 
 /// A caller may hold at most this many bytes for each byte that remains free. So it can take at
@@ -15,14 +15,14 @@ const HELD_PER_FREE: usize = 8;
 #[derive(Debug)]
 pub(crate) struct Shares {
     budget: &'static MemoryBudget,
-    held: Mutex<BTreeMap<Holder, usize>>,
+    held: Mutex<BTreeMap<QuotaOwner, usize>>,
 }
 
 /// Bytes that are charged to a caller until this value is dropped.
 #[derive(Debug)]
 pub(super) struct Share {
     shares: &'static Shares,
-    holder: Holder,
+    holder: QuotaOwner,
     permit: Permit,
 }
 
@@ -39,7 +39,7 @@ impl Shares {
     }
 
     /// Takes `bytes` for `holder`, unless that leaves too little for the others.
-    pub(super) fn try_take(&'static self, holder: &Holder, bytes: usize) -> Option<Share> {
+    pub(super) fn try_take(&'static self, holder: &QuotaOwner, bytes: usize) -> Option<Share> {
         let mut held_by_caller = self.held.lock();
         let permit = self.budget.try_take(bytes)?;
         let held = held_by_caller.get(holder).unwrap_or(&0) + permit.bytes();
@@ -80,7 +80,7 @@ mod tests {
         static BUDGET: MemoryBudget = MemoryBudget::new(729);
         static SHARES: Shares = Shares::new(&BUDGET);
         let take_all = |name: &str| -> Vec<_> {
-            std::iter::from_fn(|| SHARES.try_take(&Holder::Named(name.into()), 1)).collect()
+            std::iter::from_fn(|| SHARES.try_take(&QuotaOwner::Named(name.into()), 1)).collect()
         };
         let taken = ["a", "b", "c"].map(take_all);
         assert_eq!(taken.each_ref().map(Vec::len), [648, 72, 8]);

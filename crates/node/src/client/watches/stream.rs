@@ -12,7 +12,7 @@ use paxosd_core::types::Revision;
 use paxosd_core::types::locks::Mutex;
 use paxosd_core::watch::client::{Input, Notice};
 use paxosd_core::watch::{Assembler, Piece, StreamId, WatchId};
-use paxosd_http::Holder;
+use paxosd_http::QuotaOwner;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, mpsc};
 
@@ -35,7 +35,7 @@ pub struct WatchStream {
     id: StreamId,
     requests: mpsc::Sender<Request>,
     queue: Arc<Queue>,
-    holder: Holder,
+    holder: QuotaOwner,
     /// The memory permit of each watch, by watch number. It is held until the caller takes the
     /// watch's last notice.
     watches: BTreeMap<u64, Share>,
@@ -102,7 +102,7 @@ impl KvClient {
     #[doc(hidden)]
     pub fn open_watches(&self, needs_leader: bool) -> Result<WatchStream, CallError> {
         let holder = Origin::current()
-            .map_or(Holder::Nodes, |origin| Holder::of(&origin.caller, origin.address));
+            .map_or(QuotaOwner::Nodes, |origin| QuotaOwner::of(&origin.caller, origin.address));
         let permit = permit(&holder, STREAM_BYTES)?;
         let id = StreamId(self.feed.0.last_stream.fetch_add(1, Ordering::Relaxed));
         let stream = WatchStream {
@@ -329,6 +329,6 @@ fn send(to: &mpsc::Sender<Request>, request: Request) {
     assert!(!is_full, "the budget for watches limits their requests");
 }
 
-fn permit(holder: &Holder, bytes: usize) -> Result<Share, CallError> {
+fn permit(holder: &QuotaOwner, bytes: usize) -> Result<Share, CallError> {
     Shares::of_watches().try_take(holder, bytes).ok_or(CallError::TooManyWatches)
 }

@@ -8,7 +8,7 @@ use paxosd_config::{Env, MachineConfig};
 
 use crate::connect::credentials::{PAXOSD_CA_FILE, PAXOSD_TOKEN_FILE};
 use crate::output::exit::{Exit, Failure};
-use crate::output::for_shell;
+use crate::output::shell_quoted;
 use crate::services::certs::CA_FILE;
 use crate::services::certs::authority::has_authority;
 use crate::services::files::{ETC, create_dir, write};
@@ -104,7 +104,7 @@ impl Directory {
             // The command lists only the changed files, because the machine may have newer versions
             // of the others.
             let files: Vec<String> = files.iter().map(|file| format!("{name}/{file}")).collect();
-            lines.push(format!("\nCopy {} to {host}, and run there:", for_shell(&dir)));
+            lines.push(format!("\nCopy {} to {host}, and run there:", shell_quoted(&dir)));
             lines.push(format!("  sudo install -o paxosd -m 400 -t {ETC} {}", files.join(" ")));
         }
         lines.push("\nThe machines need no restart.".to_owned());

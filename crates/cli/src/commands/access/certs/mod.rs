@@ -17,22 +17,22 @@ use paxosd_http::tls::{Expiry, Position};
 use self::directory::{Changed, Directory};
 use self::new_ca::CaChange;
 use crate::args::CertsArgs;
-use crate::connect::config::{as_written, has_file};
+use crate::connect::config::{cluster_as_written, has_file};
 use crate::connect::credentials::PAXOSD_CA_FILE;
 use crate::output::exit::{Exit, Failure};
-use crate::output::{self, counted, for_shell};
+use crate::output::{self, counted, shell_quoted};
 use crate::process::wait_for;
 use crate::services::certs::authority::has_authority;
 use crate::services::certs::{
-    CA_DAYS, CA_FILE, CA_KEY_FILE, DAY, chosen, inherit, make, make_for_callers, names_in,
-    owners_in, text_of,
+    CA_DAYS, CA_FILE, CA_KEY_FILE, DAY, certificate_subjects, inherit, make, make_for_callers,
+    names_in, owners_in, text_of,
 };
 
 /// Makes a certificate for each node or for some callers, and a CA if there is none yet.
 pub(crate) fn certs(args: &CertsArgs, env: &Env) -> Result<(), Failure> {
     let directory = Directory::of(&args.dir)?;
     let file = args.config.clone().or_else(|| directory.config_file());
-    let config = as_written(file.as_deref(), env)?;
+    let config = cluster_as_written(file.as_deref(), env)?;
     let dir = &directory.tls;
     if args.new_ca {
         if !has_file(file.as_deref(), env) {
@@ -65,10 +65,10 @@ pub(crate) fn certs(args: &CertsArgs, env: &Env) -> Result<(), Failure> {
     if is_new && args.callers.is_empty() {
         warn_of_second_ca(dir, &config, env);
     }
-    let nodes = chosen(&config, &args.nodes);
+    let nodes = certificate_subjects(&config, &args.nodes);
     let first = args.callers.first().map(String::as_str).or_else(|| Some(nodes.first()?.name));
     if let Some(warning) = first.and_then(|name| ca_warning(dir, name)) {
-        output::complain(&warning);
+        output::print_to_stderr(&warning);
     }
     Ok(())
 }
@@ -83,7 +83,7 @@ fn issue_for_nodes(
 ) -> Result<String, Failure> {
     let dir = &directory.tls;
     let days = args.days;
-    let mut nodes = chosen(config, &args.nodes);
+    let mut nodes = certificate_subjects(config, &args.nodes);
     let mut kept = if args.forget_hosts { Vec::new() } else { inherit(dir, config, &mut nodes) };
     kept.retain(|host| !args.hosts.contains(host));
     make(dir, config, &nodes, days, &args.hosts)?;
@@ -145,12 +145,12 @@ fn warn_of_second_ca(dir: &Path, config: &Config, env: &Env) {
     if file.is_file() && file.canonicalize().ok() != dir.join(CA_FILE).canonicalize().ok() {
         let has_key = file.with_file_name(CA_KEY_FILE).exists();
         let ca_dir = file.parent().filter(|dir| has_key && !dir.as_os_str().is_empty());
-        output::complain(&format!(
+        output::print_to_stderr(&format!(
             "warning: the cluster has another CA, in {}. If you install the new files, its nodes \
              and callers refuse each other\n  hint: to renew certificates, run `paxosd certs {}` \
              with the directory of that CA",
             file.display(),
-            ca_dir.map_or_else(|| "DIR".to_owned(), for_shell)
+            ca_dir.map_or_else(|| "DIR".to_owned(), shell_quoted)
         ));
     }
 }

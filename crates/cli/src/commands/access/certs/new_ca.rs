@@ -29,7 +29,7 @@ use crate::output;
 use crate::output::exit::{Exit, Failure};
 use crate::services::certs::authority::{authority, has_authority};
 use crate::services::certs::{
-    CA_FILE, CA_KEY_FILE, chosen, make_for_callers, names_in, owners_in, text_of,
+    CA_FILE, CA_KEY_FILE, certificate_subjects, make_for_callers, names_in, owners_in, text_of,
 };
 use crate::services::files::write;
 use crate::services::survey::state_of;
@@ -116,7 +116,7 @@ impl CaChange<'_> {
     /// the old CA, which may be lost.
     fn trust_both(&self) -> Result<String, Failure> {
         let (tls, state_dir) = (&self.directory.tls, self.state_dir());
-        let nodes = chosen(self.config, &[]);
+        let nodes = certificate_subjects(self.config, &[]);
         let has_files = |name: &&str| owners_in(tls).contains(*name);
         let node = nodes.iter().map(|it| it.name).find(has_files).filter(|_| has_authority(tls));
         let node = node.ok_or_else(|| {
@@ -151,7 +151,7 @@ impl CaChange<'_> {
         let instructions =
             issue_for_nodes(self.args, self.directory, self.config, &callers_in(tls))?;
         let mut others = owners_in(tls);
-        let listed = chosen(self.config, &[]);
+        let listed = certificate_subjects(self.config, &[]);
         others.retain(|owner| {
             !listed.iter().any(|node| node.name == owner) && !names_in(tls, owner).is_empty()
         });
@@ -230,7 +230,7 @@ impl CaChange<'_> {
             async { state_of(&Nodes::find(&[], file.as_deref(), &env).await?, &env).await };
         let cluster = cluster.await.unwrap_or_else(|failure| {
             let why = failure.message;
-            output::complain(&format!(
+            output::print_to_stderr(&format!(
                 "warning: cannot check that the file has all members: {why}"
             ));
             Cluster::default()

@@ -10,7 +10,7 @@ use paxosd_survey::cluster::{Finding, Severity};
 use paxosd_survey::{Cluster, Kind};
 
 use crate::args::MomentArgs;
-use crate::connect::nodes::reports::Answers;
+use crate::connect::nodes::reports::ReportResponses;
 use crate::connect::nodes::{FoundIn, Nodes};
 use crate::endpoint::Endpoint;
 use crate::output::exit::{Exit, Failure};
@@ -63,7 +63,7 @@ pub(super) fn check(
                 .hint(format!("it has lost objects, or is out of date; {NEW_CHAIN_HINT}")));
         }
         Some(Err(why)) => {
-            output::complain(&format!(
+            output::print_to_stderr(&format!(
                 "warning: could not compare its end with the cluster: {why}"
             ));
         }
@@ -93,7 +93,7 @@ fn check_age(cluster: &Cluster, end: u64) -> Result<(), Failure> {
     if *severity != Severity::Info {
         return Err(failure);
     }
-    output::complain(&format!("warning: {failure}"));
+    output::print_to_stderr(&format!("warning: {failure}"));
     Ok(())
 }
 
@@ -109,7 +109,7 @@ async fn report(urls: &[Endpoint], config: Option<&Path>, env: &Env) -> Result<C
         return Ok(*report);
     }
     let endpoints = nodes.all.into_iter().map(|node| node.api).collect();
-    let mut responses = Answers::collect(&nodes.client, endpoints, |it| it.can_write).await;
+    let mut responses = ReportResponses::collect(&nodes.client, endpoints, |it| it.can_write).await;
     let why = responses.refusal.map_or_else(|| "no node answers".to_owned(), |it| it.message);
     responses.reports.pop().map(|(_, report)| report).ok_or(why)
 }

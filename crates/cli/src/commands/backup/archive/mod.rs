@@ -17,12 +17,12 @@ use paxosd_storage::{Replacement, directory_of};
 use crate::args::ArchiveArgs;
 use crate::args::archive::{AccessArgs, Order};
 use crate::output::exit::{Exit, Failure};
-use crate::output::progress::showing;
+use crate::output::progress::with_progress;
 use crate::output::{self, Table, moment};
 use crate::process::wait_for;
 use crate::services::archive::bucket::Archive;
-use crate::services::archive::{archiver, catalog_of, described, extract, failure};
-use crate::services::backup_file::{begin, has_backup, unwritten};
+use crate::services::archive::{archiver, catalog_of, describe_cluster, extract, failure};
+use crate::services::backup_file::{backup_write_failure, begin, has_backup};
 
 /// Runs a subcommand of `paxosd archive`.
 pub(crate) fn archive(args: &ArchiveArgs, env: &Env) -> Result<(), Failure> {
@@ -36,7 +36,7 @@ pub(crate) fn archive(args: &ArchiveArgs, env: &Env) -> Result<(), Failure> {
             wait_for(retire::retire(&nodes.urls, config.as_deref(), env))
         }
         Order::Extract { archive, file, moment } => {
-            let failed = |error| unwritten(file, &error);
+            let failed = |error| backup_write_failure(file, &error);
             if file.is_dir() || file == Path::new("-") {
                 return Err(failed(io::Error::other("name a file")));
             }
@@ -50,7 +50,7 @@ pub(crate) fn archive(args: &ArchiveArgs, env: &Env) -> Result<(), Failure> {
             directory.metadata().map_err(failed)?;
             let extract = extract(archive, moment, directory, env)?;
             let mut new = begin(file).map_err(failed)?;
-            showing("writing the backup", None, || extract.write_to(&mut new.file))
+            with_progress("writing the backup", None, || extract.write_to(&mut new.file))
                 .map_err(failed)?;
             new.finish().map_err(failed)
         }
@@ -79,11 +79,11 @@ fn list(url: &str, access: &AccessArgs, env: &Env) -> Result<(), Failure> {
                 ByteSize(chain.bytes).to_string().into(),
             ]);
         }
-        let table = table.render(output::takes_colour(env), output::width());
-        output::line(&format!("Cluster {}\n{table}", described(cluster, &catalog)))?;
+        let table = table.render(output::should_use_colour(env), output::width());
+        output::line(&format!("Cluster {}\n{table}", describe_cluster(cluster, &catalog)))?;
     }
     for span in catalog.spans.iter().filter(|span| span.chain.completed_ms.is_none()) {
-        output::complain(&format!("the chain {} is not complete", span.chain.name));
+        output::print_to_stderr(&format!("the chain {} is not complete", span.chain.name));
     }
     if let Some(fault) = catalog.spans.iter().rev().find_map(|span| span.fault.clone()) {
         return Err(Failure::new(Exit::Error, fault));

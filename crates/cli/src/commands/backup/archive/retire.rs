@@ -34,7 +34,9 @@ pub(super) async fn retire(
     let call = Call::new(Effect::None, Method::DELETE, "/backup/reports").untimed();
     let retired = client_of(&nodes.client, learners, TIMEOUT)?.call::<Retired>(call).await?;
     if retired.max_age_s > 0 {
-        output::complain("warning: backup.max_age_s still demands an archive; remove that setting");
+        output::print_to_stderr(
+            "warning: backup.max_age_s still demands an archive; remove that setting",
+        );
     }
     output::line("The cluster forgets its archivers, unless they still run. Their archives stay.")
 }

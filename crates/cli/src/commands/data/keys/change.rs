@@ -10,7 +10,7 @@ use paxosd_config::Env;
 use crate::args::{Format, GatewayArgs};
 use crate::connect::connect;
 use crate::output;
-use crate::output::changes::{confirmation, doubting};
+use crate::output::changes::{confirmation, write_failure};
 use crate::output::exit::Failure;
 
 /// Prints the result of a change of one key.
@@ -18,7 +18,7 @@ pub(super) fn print_key(
     written: Result<Response<Written>, Error>,
     format: Format,
 ) -> Result<(), Failure> {
-    let doubt = doubting("the key was changed", "read the key before you try again");
+    let doubt = write_failure("the key was changed", "read the key before you try again");
     output::answer(format, written.map_err(doubt), confirmation)
 }
 
@@ -58,7 +58,7 @@ pub(super) async fn delete_prefix(
     env: &Env,
 ) -> Result<(), Failure> {
     let done = connect(args, env).await?.txn(&Txn::new().then(Op::delete_prefix(prefix))).await;
-    let doubt = doubting("the keys were deleted", "list the keys before you try again");
+    let doubt = write_failure("the keys were deleted", "list the keys before you try again");
     output::answer(args.output, done.map_err(doubt), |TxnResult { revision, results, .. }| {
         let deleted: u64 = results.iter().map(|it| it.deleted).sum();
         let keys = if deleted == 1 { "key" } else { "keys" };
@@ -68,7 +68,7 @@ pub(super) async fn delete_prefix(
 
 /// Drops the history before `revision`.
 pub(super) async fn compact(revision: u64, args: &GatewayArgs, env: &Env) -> Result<(), Failure> {
-    let doubt = doubting("the history was compacted", "it is safe to try again");
+    let doubt = write_failure("the history was compacted", "it is safe to try again");
     let done = connect(args, env).await?.compact(revision).await.map_err(doubt);
     output::answer(args.output, done, |_| format!("ok: the history begins at revision {revision}"))
 }

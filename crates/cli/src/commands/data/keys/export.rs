@@ -6,7 +6,7 @@ use paxosd_client::internal::KeyFields;
 use paxosd_client::{Client, Entry, Error, LeaseStatus};
 use serde::{Deserialize, Serialize};
 
-use crate::connect::client::hints::of_read;
+use crate::connect::client::hints::read_failure;
 use crate::output;
 use crate::output::exit::Failure;
 
@@ -65,9 +65,9 @@ pub(super) async fn export(
     loop {
         let to_failure = |error| {
             if is_first {
-                of_read(error)
+                read_failure(error)
             } else {
-                of_read(error).about("the export is not complete")
+                read_failure(error).about("the export is not complete")
             }
         };
         let Some(page) = keys.next_page().await.map_err(to_failure)? else { return Ok(()) };

@@ -4,7 +4,7 @@ use paxosd_client::{Change, ChangeKind, ErrorKind};
 use paxosd_config::Env;
 
 use crate::args::{Format, HistoryArgs};
-use crate::connect::client::hints::of_read;
+use crate::connect::client::hints::read_failure;
 use crate::connect::connect;
 use crate::output::exit::{Exit, Failure};
 use crate::output::{self, shown};
@@ -18,7 +18,7 @@ pub(super) async fn history(args: &HistoryArgs, env: &Env) -> Result<(), Failure
         let page = client
             .history(&args.key, before, remaining)
             .await
-            .map_err(of_read)
+            .map_err(read_failure)
             .map_err(with_upgrade_hint);
         if args.gateways.output == Format::Json {
             return output::json(page);
@@ -33,12 +33,12 @@ pub(super) async fn history(args: &HistoryArgs, env: &Env) -> Result<(), Failure
         remaining = remaining.saturating_sub(page.versions.len().try_into().unwrap_or(u64::MAX));
         if !page.has_more {
             if oldest.entry.version > 1 {
-                output::complain("older versions are compacted");
+                output::print_to_stderr("older versions are compacted");
             }
             return Ok(());
         }
         if remaining == 0 {
-            output::complain(&format!("there are more; continue with --before {revision}"));
+            output::print_to_stderr(&format!("there are more; continue with --before {revision}"));
             return Ok(());
         }
         before = Some(revision);

@@ -14,7 +14,7 @@ use paxosd_client::Keys;
 use paxosd_config::Env;
 
 use crate::args::{AnyKeysCommand, Format, KeysCommand, KeysOptions};
-use crate::connect::client::hints::of_read;
+use crate::connect::client::hints::read_failure;
 use crate::connect::connect;
 use crate::input::standard_input;
 use crate::output::exit::Failure;
@@ -59,7 +59,7 @@ pub(crate) async fn keys(options: KeysOptions, env: &Env) -> Result<(), Failure>
         }
         KeysCommand::Get { key, revision, stale, gateways } => {
             let client = connect(&gateways, env).await?.with_stale_reads(stale);
-            let entry = client.entry(key.as_bytes(), revision).await.map_err(of_read);
+            let entry = client.entry(key.as_bytes(), revision).await.map_err(read_failure);
             if gateways.output == Format::Json {
                 return output::json(entry);
             }
@@ -74,10 +74,10 @@ pub(crate) async fn keys(options: KeysOptions, env: &Env) -> Result<(), Failure>
             let client = connect(&gateways, env).await?.with_stale_reads(stale);
             let keys = client.keys(prefix).with_values(values).at(revision).limit(limit);
             if gateways.output == Format::Json {
-                return output::json(keys.first_page().await.map_err(of_read));
+                return output::json(keys.first_page().await.map_err(read_failure));
             }
             if list(keys, values).await? {
-                output::complain(&format!("there are more than {limit} keys; see --limit"));
+                output::print_to_stderr(&format!("there are more than {limit} keys; see --limit"));
             }
             Ok(())
         }
@@ -101,7 +101,8 @@ async fn list(mut keys: Keys, with_values: bool) -> Result<bool, Failure> {
         let mark_incomplete = |failure: Failure| {
             if has_more { failure.about("the list is not complete") } else { failure }
         };
-        let Some(page) = keys.next_page().await.map_err(of_read).map_err(mark_incomplete)? else {
+        let Some(page) = keys.next_page().await.map_err(read_failure).map_err(mark_incomplete)?
+        else {
             return Ok(has_more);
         };
         let mut lines = String::new();

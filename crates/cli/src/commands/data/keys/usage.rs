@@ -12,7 +12,7 @@ use crate::output::{self, Cell, Table, shown};
 
 /// Prints one row for each folder or key, and the total.
 pub(super) async fn usage(args: &OverviewArgs, env: &Env) -> Result<(), Failure> {
-    let reply = overview(args, env).await?.usage().await.map_err(hints::of_read);
+    let reply = overview(args, env).await?.usage().await.map_err(hints::read_failure);
     if args.gateways.output == Format::Json {
         return output::json(reply);
     }
@@ -32,12 +32,12 @@ pub(super) async fn usage(args: &OverviewArgs, env: &Env) -> Result<(), Failure>
         row(usage.lease_bytes, 0, format!("(leases: {})", usage.leases));
     }
     row(usage.bytes + usage.lease_bytes, usage.count, "(total)".to_owned());
-    output::line(&table.render(output::takes_colour(env), output::width()))?;
+    output::line(&table.render(output::should_use_colour(env), output::width()))?;
     if usage.leases > usage.count {
-        output::complain("some leases have no keys; `paxosd leases prune` ends them");
+        output::print_to_stderr("some leases have no keys; `paxosd leases prune` ends them");
     }
     if usage.has_more {
-        output::complain("smaller prefixes appear only in the total; see --limit");
+        output::print_to_stderr("smaller prefixes appear only in the total; see --limit");
     }
     Ok(())
 }

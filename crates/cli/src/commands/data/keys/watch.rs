@@ -18,9 +18,9 @@ pub(super) async fn watch(
 ) -> Result<(), Failure> {
     let client = connect(args, env).await?.on_notice(|notice| {
         if let Notice::Disconnected(error) = notice {
-            output::complain(&error.to_string());
+            output::print_to_stderr(&error.to_string());
         } else {
-            output::complain("a node answers again");
+            output::print_to_stderr("a node answers again");
         }
     });
     // Request the revision even if `from` is given. The watch would retry forever, but a cluster

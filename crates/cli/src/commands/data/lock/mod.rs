@@ -47,7 +47,10 @@ pub(crate) async fn lock(args: LockArgs, env: &Env) -> Result<(), Failure> {
     let client = connect(&args.gateways, env).await?.on_notice(|notice| {
         if let Notice::WaitingFor(predecessor) = notice {
             let holder = predecessor.text().filter(|name| !name.is_empty());
-            output::complain(&format!("waiting for {}", holder.unwrap_or("another process")));
+            output::print_to_stderr(&format!(
+                "waiting for {}",
+                holder.unwrap_or("another process")
+            ));
         }
     });
     let request = client
@@ -65,7 +68,10 @@ pub(crate) async fn lock(args: LockArgs, env: &Env) -> Result<(), Failure> {
         Err(failure) => Err(failure),
     };
     if let Err(error) = lease.end().await {
-        output::complain(&format!("{error}\n  the lock is free in about {} seconds", args.ttl));
+        output::print_to_stderr(&format!(
+            "{error}\n  the lock is free in about {} seconds",
+            args.ttl
+        ));
     }
     outcome
 }
@@ -106,7 +112,10 @@ async fn run(
     };
     // Signal the command before printing, because printing can block.
     let stopped = command.stop(grace);
-    output::complain(&format!("the lock {} {state} lost: {why}; the command must stop", args.name));
+    output::print_to_stderr(&format!(
+        "the lock {} {state} lost: {why}; the command must stop",
+        args.name
+    ));
     stopped.await;
     Err(Failure::new(Exit::Error, "the command was stopped"))
 }

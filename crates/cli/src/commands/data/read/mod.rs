@@ -9,7 +9,7 @@ use paxosd_config::Env;
 use paxosd_core::types::Role;
 
 use crate::args::{Format, ReadArgs};
-use crate::connect::client::hints::of_read;
+use crate::connect::client::hints::read_failure;
 use crate::connect::find_gateways;
 use crate::output;
 use crate::output::exit::{Exit, Failure};
@@ -29,7 +29,7 @@ pub(crate) async fn read(args: ReadArgs, env: &Env) -> Result<(), Failure> {
     if args.all || args.follow || (is_long && args.gateways.output == Format::Text) {
         return pages::print(&client, &args).await;
     }
-    let page = client.read(args.from, args.limit).await.map_err(of_read);
+    let page = client.read(args.from, args.limit).await.map_err(read_failure);
     if args.gateways.output == Format::Json {
         return output::json(page);
     }
@@ -42,10 +42,10 @@ pub(crate) async fn read(args: ReadArgs, env: &Env) -> Result<(), Failure> {
     // Explain an empty result only on a terminal. A script needs no notice, but a person may think
     // that something is broken.
     if page.values.is_empty() && output::width().is_some() {
-        output::complain(&empty_page_notice(&page));
+        output::print_to_stderr(&empty_page_notice(&page));
     }
     if let (None, Some(omitted_notice)) = (args.limit, omitted_notice(&page, args.from)) {
-        output::complain(&omitted_notice);
+        output::print_to_stderr(&omitted_notice);
     }
     Ok(())
 }

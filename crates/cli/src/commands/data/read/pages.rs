@@ -4,24 +4,24 @@ use paxosd_client::Client;
 
 use super::{VALUES_DEFAULT, lines, older_omitted_notice};
 use crate::args::{Format, ReadArgs};
-use crate::connect::client::hints::of_read;
+use crate::connect::client::hints::read_failure;
 use crate::output;
 use crate::output::exit::Failure;
-use crate::output::pages::{on_one_line, tell};
+use crate::output::pages::{on_one_line, report_connection_change};
 
 /// Prints the values that `args` select, with as many requests as that takes.
 pub(super) async fn print(client: &Client, args: &ReadArgs) -> Result<(), Failure> {
-    let mut values = client.on_notice(tell).values(args.from.unwrap_or(1));
+    let mut values = client.on_notice(report_connection_change).values(args.from.unwrap_or(1));
     if args.follow {
         values = values.follow();
     }
     let mut has_begun = args.from.is_none() && !args.all;
     if has_begun {
-        values.skip_to_last(args.limit.unwrap_or(VALUES_DEFAULT)).await.map_err(of_read)?;
+        values.skip_to_last(args.limit.unwrap_or(VALUES_DEFAULT)).await.map_err(read_failure)?;
         if let (None, Some(omitted_notice)) =
             (args.limit, older_omitted_notice(values.next_index() - 1))
         {
-            output::complain(&omitted_notice);
+            output::print_to_stderr(&omitted_notice);
         }
     } else if let Some(limit) = args.limit {
         values = values.limit(limit);
@@ -32,15 +32,15 @@ pub(super) async fn print(client: &Client, args: &ReadArgs) -> Result<(), Failur
             Ok(Some(page)) => page,
             Ok(None) => return Ok(()),
             Err(error) if has_begun && error.is_temporary() => {
-                return Err(of_read(error).also_hint(&format!("go on with --from {next}")));
+                return Err(read_failure(error).also_hint(&format!("go on with --from {next}")));
             }
             Err(error) => {
                 // If the values at `next` do not exist, continue after the gap, unless `--from`
                 // names exactly that index.
                 let next = values.next_index();
                 let gap = values.skip_gap(&error).filter(|_| args.from != Some(next));
-                let last = gap.ok_or_else(|| of_read(error))?.end - 1;
-                output::complain(&format!("there are no values from {next} to {last}"));
+                let last = gap.ok_or_else(|| read_failure(error))?.end - 1;
+                output::print_to_stderr(&format!("there are no values from {next} to {last}"));
                 continue;
             }
         };

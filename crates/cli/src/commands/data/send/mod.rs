@@ -49,7 +49,7 @@ fn to_failure(error: Error) -> Failure {
         return Failure::new(Exit::Usage, format!("--key {error}"))
             .hint("use letters, digits and dashes");
     }
-    Failure::from(error).offering(&[hints::KEY, hints::TIMEOUT])
+    Failure::from(error).with_option_hints(&[hints::KEY, hints::TIMEOUT])
 }
 
 /// Whether the value may have been written although the command failed.

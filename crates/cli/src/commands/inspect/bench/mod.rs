@@ -56,13 +56,13 @@ pub(crate) async fn bench(args: BenchArgs, env: &Env) -> Result<(), Failure> {
         return Err(failure.hint("use --api etcd-json"));
     }
     if IS_QUICK_BUILD {
-        output::complain(
+        output::print_to_stderr(
             "warning: this is the quick build, which is much slower than a release\n  \
              to measure, run `./run.sh stop && ./run.sh`, and use target/release/paxosd",
         );
     }
     if args.api == Api::List && matches!(args.work, Work::Write | Work::Mixed) {
-        output::complain(
+        output::print_to_stderr(
             "warning: this appends to the real list of the cluster, and the values stay there\n  \
              --api etcd-json writes keys below paxosd-bench/ instead, which you can delete",
         );
@@ -148,7 +148,9 @@ fn millis(duration: Duration) -> u64 {
 /// Prints `report`. Fails if no request has succeeded.
 fn print_report(args: &BenchArgs, report: &Report, env: &Env) -> Result<(), Failure> {
     match args.gateways.output {
-        Format::Text => output::line(&report.text(output::takes_colour(env), output::width()))?,
+        Format::Text => {
+            output::line(&report.text(output::should_use_colour(env), output::width()))?;
+        }
         Format::Json => {
             let json = serde_json::to_string(report).map_err(|error| {
                 Failure::new(Exit::Error, format!("cannot encode the report: {error}"))

@@ -39,7 +39,7 @@ use paxosd_node::access::{self, Access};
 use self::process::Process;
 use crate::args::{DevArgs, Order};
 use crate::connect::client::anonymous_client;
-use crate::connect::config::{dev_base, no_such_node};
+use crate::connect::config::{load_dev_base_config, no_such_node};
 use crate::connect::dev::control::{self, Reply, Request};
 use crate::connect::dev::folder::{self, Folder};
 use crate::output;
@@ -92,7 +92,7 @@ fn send_order(order: &Order, folder: &Folder) -> Result<(), Failure> {
 
 /// Starts the cluster, and supervises it until a signal or a command stops it.
 fn run_cluster(args: &DevArgs, folder: Folder, env: &Env) -> Result<(), Failure> {
-    let (base, file) = dev_base(args.config.as_deref(), env)?;
+    let (base, file) = load_dev_base_config(args.config.as_deref(), env)?;
     let mut config = for_folder(&base, &folder)?;
     let processes = process::processes(&base, &config);
     let names = selected_processes(&config, &processes, &args.nodes)?;
@@ -127,7 +127,7 @@ fn run_cluster(args: &DevArgs, folder: Folder, env: &Env) -> Result<(), Failure>
         .build()
         .map_err(|error| Failure::io("start the runtime", &error))?;
     let cluster = supervisor::Parts { folder, config, processes, client };
-    let ended = runtime.block_on(supervisor::run(cluster, names, output::takes_colour(env)));
+    let ended = runtime.block_on(supervisor::run(cluster, names, output::should_use_colour(env)));
     drop(claim);
     ended
 }
@@ -196,13 +196,13 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::connect::config::shipped_dev;
+    use crate::connect::config::built_in_dev_config;
 
     #[test]
     fn the_derived_file_reads_back_as_what_it_was_derived_from() {
         let dir = tempfile::tempdir().unwrap();
         let folder = Folder::at(&dir.path().join("data")).unwrap();
-        let mut base = shipped_dev().unwrap();
+        let mut base = built_in_dev_config().unwrap();
         base.name = Some("acceptor1".to_owned());
         base.journal.max_bytes = 1 << 30;
         let config = for_folder(&base, &folder).unwrap();
@@ -220,7 +220,7 @@ mod tests {
     #[test]
     fn unshared_monitor_ports_are_kept() {
         let folder = Folder::at(Path::new("data")).unwrap();
-        let mut base = shipped_dev().unwrap();
+        let mut base = built_in_dev_config().unwrap();
         let ports = |config: &Config| -> Vec<u16> {
             config.nodes.iter().map(|node| node.monitor_port).collect()
         };
@@ -234,7 +234,7 @@ mod tests {
 
     #[test]
     fn a_node_named_like_a_directory_of_ours_is_refused() {
-        let mut base = shipped_dev().unwrap();
+        let mut base = built_in_dev_config().unwrap();
         "logs".clone_into(&mut base.nodes[3].name);
         let failure = for_folder(&base, &Folder::at(Path::new("data")).unwrap()).unwrap_err();
         assert_eq!(failure.exit, Exit::Refused);
@@ -242,7 +242,7 @@ mod tests {
 
     #[test]
     fn a_subset_names_nodes_that_are_there() {
-        let config = shipped_dev().unwrap();
+        let config = built_in_dev_config().unwrap();
         let processes = process::processes(&config, &config);
         let selected_processes = |only: &[&str]| {
             let only: Vec<String> = only.iter().map(ToString::to_string).collect();
@@ -257,7 +257,7 @@ mod tests {
 
     #[test]
     fn nodes_that_share_a_process_start_together() {
-        let config = shipped_dev().unwrap();
+        let config = built_in_dev_config().unwrap();
         let mut original = config.clone();
         for node in &mut original.nodes {
             node.host = format!("machine{}", node.name.chars().last().unwrap());

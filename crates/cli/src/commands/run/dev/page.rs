@@ -28,7 +28,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::connect::dev::control::{Asked, Reply, Request as Order};
+use crate::connect::dev::control::{PendingRequest, Reply, Request as Order};
 
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
@@ -97,7 +97,7 @@ const ROUTES: [(Method, &str, (Needs, Endpoint)); 6] = [
 struct PageServer {
     live: Arc<Live<Nodes>>,
     router: Router<(Needs, Endpoint)>,
-    orders: mpsc::Sender<Asked>,
+    orders: mpsc::Sender<PendingRequest>,
     client: HttpClient,
     config: Config,
     paused: Paused,
@@ -109,7 +109,7 @@ pub(super) async fn start(
     live: watch::Receiver<Config>,
     client: &HttpClient,
     paused: Paused,
-    orders: mpsc::Sender<Asked>,
+    orders: mpsc::Sender<PendingRequest>,
     closing: CancellationToken,
     tasks: &TaskTracker,
 ) -> Option<Address> {
@@ -283,7 +283,7 @@ mod tests {
 
     use super::*;
     use crate::connect::client::anonymous_client;
-    use crate::connect::config::shipped_dev;
+    use crate::connect::config::built_in_dev_config;
 
     /// A mock client node that responds with the idempotency key and the path of a write.
     struct Echo;
@@ -314,7 +314,7 @@ mod tests {
         let own_port =
             async |config: &Config| listen(config).await.unwrap().local_addr().unwrap().port();
         let free = bind(&Address::new("127.0.0.1", 0)).await.unwrap().local_addr().unwrap().port();
-        let mut config = shipped_dev().unwrap();
+        let mut config = built_in_dev_config().unwrap();
         for node in &mut config.nodes {
             node.monitor_port = free + 1;
         }
@@ -331,7 +331,7 @@ mod tests {
         let port = client.local_addr().unwrap().port();
         let echo = Arc::new(Echo);
         tasks.spawn(serve(client, || LIMITS, echo, closing.clone(), tasks.clone()));
-        let mut config = shipped_dev().unwrap();
+        let mut config = built_in_dev_config().unwrap();
         for node in &mut config.nodes {
             // With monitor port 1 the page binds port 0, which selects a free port.
             node.api_port = port;

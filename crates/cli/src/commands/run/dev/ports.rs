@@ -27,13 +27,13 @@ pub(super) fn taken<'n>(nodes: impl IntoIterator<Item = &'n NodeConfig>) -> Vec<
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::connect::config::shipped_dev;
+    use crate::connect::config::built_in_dev_config;
 
     #[test]
     fn a_taken_port_is_named_with_its_node() {
         let holder = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = holder.local_addr().unwrap().port();
-        let mut node = shipped_dev().unwrap().nodes.remove(0);
+        let mut node = built_in_dev_config().unwrap().nodes.remove(0);
         node.api_port = port;
         node.monitor_port = 0;
         assert_eq!(taken([&node]), [format!("127.0.0.1:{port}  (api port of proposer1)")]);

@@ -85,17 +85,17 @@ pub(super) fn find<'p>(processes: &'p [Process], name: &str) -> Option<&'p Proce
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::connect::config::shipped_dev;
+    use crate::connect::config::built_in_dev_config;
 
     fn names(original: &Config) -> Vec<(String, String)> {
-        let config = shipped_dev().unwrap();
+        let config = built_in_dev_config().unwrap();
         let processes = processes(original, &config);
         processes.iter().map(|it| (it.name.clone(), it.node_names())).collect()
     }
 
     #[test]
     fn each_host_has_a_process_unless_there_is_only_one() {
-        let mut original = shipped_dev().unwrap();
+        let mut original = built_in_dev_config().unwrap();
         assert_eq!(names(&original).len(), 10, "all at 127.0.0.1");
         for node in &mut original.nodes {
             node.host = format!("machine{}", u8::from(node.name.ends_with('2')));
@@ -109,7 +109,7 @@ mod tests {
 
     #[test]
     fn a_process_is_found_by_its_name_and_by_its_nodes() {
-        let config = shipped_dev().unwrap();
+        let config = built_in_dev_config().unwrap();
         let mut original = config.clone();
         for node in &mut original.nodes {
             // The host of all other nodes has the same name as the node `client2`.

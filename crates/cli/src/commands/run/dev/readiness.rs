@@ -77,7 +77,7 @@ pub(super) async fn wait_until_healthy(
         () = healthy => Reply::done(format!("{label} is running")),
         _ = child.end() => {
             let mut text = format!("{label} ended right after the start");
-            for line in folder.last_words(&child.name, child.log_start) {
+            for line in folder.log_tail(&child.name, child.log_start) {
                 text = format!("{text}\n    {line}");
             }
             Reply::refused(text)

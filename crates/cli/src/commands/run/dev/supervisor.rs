@@ -21,8 +21,8 @@ use super::ports;
 use super::process::{self, Process};
 use super::readiness::{wait_until_healthy, wait_until_rejoined, wait_until_serving};
 use super::stopping::{STOP_TIMEOUT, Signals, ask_to_stop, stop_in_order};
-use crate::connect::config::{no_such_node, shipped_dev};
-use crate::connect::dev::control::{self, Asked, Reply, Request};
+use crate::connect::config::{built_in_dev_config, no_such_node};
+use crate::connect::dev::control::{self, PendingRequest, Reply, Request};
 use crate::connect::dev::folder::{self, Folder};
 use crate::output;
 use crate::output::exit::{Exit, Failure};
@@ -85,7 +85,7 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let mut signals = Signals::new()?;
     let tasks = TaskTracker::new();
-    let (orders, requests) = mpsc::channel(control::ORDERS_MAX);
+    let (orders, requests) = mpsc::channel(control::PENDING_REQUESTS_MAX);
     let listener = control::listen(&folder)?;
     let serving = tokio::spawn(control::serve(listener, orders.clone(), tasks.clone()));
     let (ended, exits) = mpsc::channel(EXITS_MAX);
@@ -178,7 +178,7 @@ impl Supervisor {
     async fn watch(
         &mut self,
         signals: &mut Signals,
-        mut requests: mpsc::Receiver<Asked>,
+        mut requests: mpsc::Receiver<PendingRequest>,
         mut exits: mpsc::Receiver<Exited>,
     ) -> Stop {
         let started = Instant::now();
@@ -232,7 +232,7 @@ impl Supervisor {
             return say(&format!("{name} (pid {pid}) has ended, as requested: {status}"));
         }
         let mut text = format!("{name} (pid {pid}) has ended unexpectedly: {status}");
-        for line in self.folder.last_words(name, *log_start) {
+        for line in self.folder.log_tail(name, *log_start) {
             text = format!("{text}\n    {line}");
         }
         let flag = self.folder.flag();
@@ -459,7 +459,7 @@ impl Supervisor {
         }
         text.push_str("\nIn another terminal:");
         // The other subcommands find the nodes of the default configuration without this variable.
-        if shipped_dev().is_ok_and(|shipped| shipped.nodes != self.config.nodes) {
+        if built_in_dev_config().is_ok_and(|shipped| shipped.nodes != self.config.nodes) {
             let file = self.folder.config_file();
             text = format!("{text}\n  export PAXOSD_CONFIG={}", file.display());
         }

@@ -109,8 +109,7 @@ fn moved(line: &str, machine: &MachineConfig, host: &str) -> Option<String> {
         [client_urls, listen_urls, peer_listen_urls, monitor_listen_urls].into_iter().flatten()
     {
         let url: Url = text.parse().ok()?;
-        let is_local =
-            url.is_everywhere() || ["localhost", "127.0.0.1", "::1"].contains(&&*url.host);
+        let is_local = url.is_wildcard() || ["localhost", "127.0.0.1", "::1"].contains(&&*url.host);
         if url.host == machine.host || !is_local {
             line = line.replace(text, &Url { host: host.to_owned(), ..url }.to_string());
         }

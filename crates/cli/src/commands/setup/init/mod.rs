@@ -24,7 +24,7 @@ use paxosd_http::access::Tokens;
 
 use crate::args::{InitArgs, InitOptions};
 use crate::output::exit::{Exit, Failure};
-use crate::output::{self, for_shell};
+use crate::output::{self, shell_quoted};
 use crate::services::certs::{self, CA_FILE};
 use crate::services::files::{self, ETC, create_dir};
 use crate::services::start::PEER_LINE;
@@ -163,7 +163,8 @@ fn create_admin(dir: &Path, admin: &Path) -> Result<(), Failure> {
 
 fn write_env(admin: &Path) -> Result<(), Failure> {
     let full = path::absolute(admin).map_err(|error| Failure::io("find the directory", &error))?;
-    let export = |(name, file)| format!("export PAXOSD_{name}={}\n", for_shell(&full.join(file)));
+    let export =
+        |(name, file)| format!("export PAXOSD_{name}={}\n", shell_quoted(&full.join(file)));
     // `PAXOSD_ENDPOINTS` takes precedence over the file, and would direct a restore drill to the
     // real cluster.
     files::write(admin, "env", &(VARIABLES.map(export).concat() + "unset PAXOSD_ENDPOINTS\n"))
@@ -199,7 +200,7 @@ fn next_steps(
     added: &[MachineConfig],
     is_new: bool,
 ) -> String {
-    let inside = |name: &str| for_shell(&dir.join(name));
+    let inside = |name: &str| shell_quoted(&dir.join(name));
     let install = format!("sudo install -o paxosd -m 400 -t {ETC}");
     let enable = ENABLE.join(" ");
     let mut lines = vec![format!(

@@ -11,7 +11,7 @@ use paxosd_core::backup::archive::DRILL;
 use super::{CONFIG, ENABLE, JOIN_MARKER_TEXT, TOKENS, create_machine, file, load, write_env};
 use crate::args::InitArgs;
 use crate::output::exit::{Exit, Failure};
-use crate::output::{self, for_shell};
+use crate::output::{self, shell_quoted};
 use crate::services::etcd::new_flags;
 use crate::services::files::{self, ETC, create_dir};
 use crate::services::{certs, token};
@@ -131,7 +131,9 @@ fn extra_files(admin: &Path, config: &Config) -> Result<Vec<(String, String)>, F
         {
             Some(file) => files.push(file),
             None if path.is_empty() || *path == config.tls.ca_file => {}
-            None => output::complain(&format!("warning: give each machine today's {path} too")),
+            None => {
+                output::print_to_stderr(&format!("warning: give each machine today's {path} too"));
+            }
         }
     }
     Ok(files)
@@ -163,7 +165,7 @@ fn next_steps(dir: &Path, machines: &[MachineConfig]) -> String {
             .to_owned(),
     ];
     for (position, MachineConfig { name, host, .. }) in machines.iter().enumerate() {
-        lines.push(format!("\nCopy {} to {host}, and run there:", for_shell(&dir.join(name))));
+        lines.push(format!("\nCopy {} to {host}, and run there:", shell_quoted(&dir.join(name))));
         lines.push(format!("  sudo install -o paxosd -m 400 -t {ETC} {name}/*"));
         let restore = format!("paxosd restore BACKUP --skip-to auto --name {name}");
         lines.extend((position == 0).then(|| format!("  sudo -u paxosd {restore}")));
@@ -172,7 +174,7 @@ fn next_steps(dir: &Path, machines: &[MachineConfig]) -> String {
     lines.extend(
         machines.iter().map(|machine| format!("  {} paxosd@{}", ENABLE.join(" "), machine.name)),
     );
-    let env = for_shell(&dir.join("admin/env"));
+    let env = shell_quoted(&dir.join("admin/env"));
     lines.push(format!("\nThen, on this machine:\n  . {env}\n  paxosd status"));
     lines.join("\n")
 }

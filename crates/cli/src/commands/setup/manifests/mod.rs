@@ -38,7 +38,9 @@ pub(crate) fn manifests(args: &ManifestsArgs, env: &Env) -> Result<(), Failure> 
     }
     let file: serde_yaml::Value = serde_yaml::from_str(config.text()).unwrap_or_default();
     if file.get("keys").is_some_and(|keys| keys.get("max_bytes").is_none()) {
-        output::complain("warning: set keys.max_bytes; 576MiB fits the pods of the learners");
+        output::print_to_stderr(
+            "warning: set keys.max_bytes; 576MiB fits the pods of the learners",
+        );
     }
     let mut files = vec![(args.dir.join("base/01-configmap.yaml"), render::config_map(&config)?)];
     files.retain(|(path, text)| !fs::read_to_string(path).is_ok_and(|old| old == *text));

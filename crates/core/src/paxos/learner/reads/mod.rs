@@ -22,7 +22,7 @@ pub use self::admission::{ReadKind, ReadRefusal, Readiness};
 pub use self::queue::ReadQueue;
 use super::Effect;
 use super::context::Context;
-use crate::paxos::least::{FAR, Least};
+use crate::paxos::least::{FAR_ROUND_TRIP, RecentMinimum};
 use crate::paxos::message::{Outbound, ToAcceptor};
 use crate::paxos::state_machine::{Jump, StateMachine};
 use crate::types::{AcceptorId, Bug, Instant, Membership, Slot, Tally, planted};
@@ -45,7 +45,7 @@ const ROUNDS_MAX: usize = 32;
 /// may include an acceptor's sync.
 const SLOW_ROUNDS: u8 = 16;
 /// A round that takes at least this long is slow.
-const SLOW_ROUND: Duration = FAR.saturating_mul(10);
+const SLOW_ROUND: Duration = FAR_ROUND_TRIP.saturating_mul(10);
 
 /// Identifies a waiting read. The host chooses the number, which must be less than `u64::MAX`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -91,7 +91,7 @@ pub(super) struct Reads {
     /// The running rounds, oldest first. Each round also serves the reads of all earlier ones.
     rounds: VecDeque<Round>,
     /// The shortest recent duration of a round, which shows whether the quorum is far away.
-    round_time: Least,
+    round_time: RecentMinimum,
     /// How many rounds in a row have taken [`SLOW_ROUND`] or longer.
     slow_rounds: u8,
     /// The acceptors whose replies completed the last round, and when it ended.
@@ -109,7 +109,7 @@ impl Reads {
             nonce,
             next_round: BTreeSet::new(),
             rounds: VecDeque::new(),
-            round_time: Least::default(),
+            round_time: RecentMinimum::default(),
             slow_rounds: 0,
             last_quorum: None,
             until_delivered: BTreeMap::new(),
@@ -145,7 +145,7 @@ impl Reads {
     /// of the old acceptors do not cover what is written in the new epoch.
     pub(super) fn restart(&mut self) {
         self.last_quorum = None;
-        self.round_time = Least::default();
+        self.round_time = RecentMinimum::default();
         self.next_round.extend(self.rounds.drain(..).flat_map(|round| round.tokens));
         if !planted(Bug::AnswerAtSeal) {
             let waiting = std::mem::take(&mut self.until_delivered);
@@ -233,7 +233,7 @@ impl Reads {
         let recent = self.last_quorum.take().filter(|(_, at)| now.since(*at) < LAST_QUORUM_TIMEOUT);
         let quorum = recent
             .map(|(quorum, _)| quorum)
-            .filter(|_| self.round_time.certain() < FAR)
+            .filter(|_| self.round_time.confirmed_or_zero() < FAR_ROUND_TRIP)
             .filter(|_| !self.nonce.is_multiple_of(ASK_ALL_EVERY));
         let resend = context.settings().resend;
         let round = Round {
@@ -315,8 +315,9 @@ impl Reads {
     fn next_round_at(&self) -> Option<Instant> {
         self.next_round.first()?;
         let Some(last) = self.rounds.back() else { return Some(Instant::default()) };
-        let time = self.round_time.certain();
-        let overlaps = time >= FAR && self.rounds.len() < ROUNDS_MAX && !planted(Bug::ReadInTurn);
+        let time = self.round_time.confirmed_or_zero();
+        let overlaps =
+            time >= FAR_ROUND_TRIP && self.rounds.len() < ROUNDS_MAX && !planted(Bug::ReadInTurn);
         overlaps.then(|| last.began_at + time / OVERLAP_MAX)
     }
 
@@ -326,7 +327,9 @@ impl Reads {
     fn record_round_time(&mut self, took: Duration, overlaps_writes: bool) {
         self.slow_rounds = if took >= SLOW_ROUND { self.slow_rounds.saturating_add(1) } else { 0 };
         let stays_slow = self.slow_rounds > SLOW_ROUNDS && !planted(Bug::StayNearBesideWrites);
-        if !overlaps_writes || stays_slow || self.round_time.so_far().is_none_or(|time| time >= FAR)
+        if !overlaps_writes
+            || stays_slow
+            || self.round_time.provisional().is_none_or(|time| time >= FAR_ROUND_TRIP)
         {
             self.round_time.add(took);
         }

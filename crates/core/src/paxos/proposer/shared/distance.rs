@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{Cluster, Random};
-use crate::paxos::least::{FAR, Least};
+use crate::paxos::least::{FAR_ROUND_TRIP, RecentMinimum};
 use crate::paxos::message::{Outbound, ToWitness};
 use crate::paxos::proposer::{Effect, ProposerSettings};
 use crate::types::{AcceptorId, Bug, Instant, planted};
@@ -45,7 +45,7 @@ pub(crate) struct Distance {
     /// When to check next whether a probe is due on any path.
     check_at: Instant,
     /// The time from a proposal to its quorum without load: one round trip and one disk sync.
-    slot_time: Least,
+    slot_time: RecentMinimum,
     /// The round trip to the nearest phase-2 quorum.
     quorum_round_trip: Duration,
     /// Whether any acceptor is far.
@@ -57,7 +57,7 @@ pub(crate) struct Distance {
 /// The measurements of the round trip to one acceptor.
 #[derive(Debug, Default)]
 struct Path {
-    round_trip: Least,
+    round_trip: RecentMinimum,
     /// The round trip of the last probe, until the host has taken it for the metrics.
     unreported: Option<Duration>,
     /// The nonce of the probe that awaits its reply, and when that probe was sent.
@@ -87,8 +87,8 @@ impl Distance {
         // A few slow probes may only show that a machine was busy while it started, so a long round
         // trip is reported only once there are enough samples.
         self.connected_paths(cluster).filter_map(|(id, samples)| {
-            let least = samples.so_far()?;
-            (least < FAR || least == samples.certain()).then_some((id, least))
+            let least = samples.provisional()?;
+            (least < FAR_ROUND_TRIP || least == samples.confirmed_or_zero()).then_some((id, least))
         })
     }
 
@@ -171,7 +171,7 @@ impl Distance {
             } else if path.probe_at <= now {
                 let nonce = random.next_nonce();
                 // An acceptor that is still starting does not reply, so retry sooner at first.
-                let has_replied = path.round_trip.so_far().is_some();
+                let has_replied = path.round_trip.provisional().is_some();
                 path.probe_at = now + if has_replied { PROBE_PERIOD } else { PROBE_PERIOD / 4 };
                 path.pending = Some((nonce, now));
                 out.push(Effect::Send(Outbound::Witness(id, ToWitness::IsLeaderAlive { nonce })));
@@ -197,7 +197,7 @@ impl Distance {
         path.unreported = Some(elapsed);
         // Under load, a probe waits for the CPUs. That must not make a near acceptor seem far,
         // because the additional messages would only add to the load.
-        if !is_busy || path.round_trip.so_far().is_none_or(|least| least >= FAR) {
+        if !is_busy || path.round_trip.provisional().is_none_or(|least| least >= FAR_ROUND_TRIP) {
             path.add_sample(now, elapsed);
         }
         self.classify(cluster);
@@ -206,15 +206,15 @@ impl Distance {
     /// Decides from the samples whether any acceptor, and whether the nearest quorum, is far.
     fn classify(&mut self, cluster: &Cluster) {
         let mut round_trips: Vec<Duration> =
-            self.connected_paths(cluster).map(|(_, samples)| samples.certain()).collect();
+            self.connected_paths(cluster).map(|(_, samples)| samples.confirmed_or_zero()).collect();
         round_trips.sort_unstable();
-        let slot_time = self.slot_time.certain();
+        let slot_time = self.slot_time.confirmed_or_zero();
         let is_far = |was_far: bool, round_trip: Option<Duration>| {
             // Hysteresis: once far, a round trip counts one and a half times.
             let halves = if was_far && !planted(Bug::FlapWithDistance) { 3 } else { 2 };
             round_trip.is_some_and(|round_trip| {
                 let weighted = round_trip * halves / 2;
-                weighted >= FAR && weighted * SLOT_ROUND_TRIPS_MAX >= slot_time
+                weighted >= FAR_ROUND_TRIP && weighted * SLOT_ROUND_TRIPS_MAX >= slot_time
             })
         };
         let to_quorum = round_trips.get(cluster.quorum().phase2() - 1).copied();
@@ -223,7 +223,10 @@ impl Distance {
         self.quorum_round_trip = to_quorum.unwrap_or_default();
     }
 
-    fn connected_paths(&self, cluster: &Cluster) -> impl Iterator<Item = (AcceptorId, Least)> {
+    fn connected_paths(
+        &self,
+        cluster: &Cluster,
+    ) -> impl Iterator<Item = (AcceptorId, RecentMinimum)> {
         let connected = self.paths.iter().filter(|(id, _)| cluster.is_connected(id.node()));
         connected.map(|(id, path)| (*id, path.round_trip))
     }
@@ -234,14 +237,15 @@ impl Path {
     /// change of the distance is confirmed quickly. Each such recheck that was in vain costs one
     /// period without rechecks, so jitter at most doubles the number of probes.
     fn add_sample(&mut self, now: Instant, elapsed: Duration) {
-        let is_unexpected =
-            |known: Duration| elapsed >= FAR && (known < FAR || elapsed >= known * 2);
+        let is_unexpected = |known: Duration| {
+            elapsed >= FAR_ROUND_TRIP && (known < FAR_ROUND_TRIP || elapsed >= known * 2)
+        };
         let rechecks = std::mem::take(&mut self.rechecks);
-        if !is_unexpected(self.round_trip.certain()) {
+        if !is_unexpected(self.round_trip.confirmed_or_zero()) {
             self.recheck_from = self.recheck_from.max(now + PROBE_PERIOD * rechecks);
         }
         self.round_trip.add(elapsed);
-        if is_unexpected(self.round_trip.certain()) && now >= self.recheck_from {
+        if is_unexpected(self.round_trip.confirmed_or_zero()) && now >= self.recheck_from {
             self.probe_at = now;
             self.rechecks = rechecks + 1;
         }
@@ -258,7 +262,10 @@ mod tests {
         for number in 0..1000 {
             let now = path.probe_at;
             path.probe_at = now + PROBE_PERIOD;
-            path.add_sample(now, if number % 10 == 0 { FAR / 2 } else { FAR * 2 });
+            path.add_sample(
+                now,
+                if number % 10 == 0 { FAR_ROUND_TRIP / 2 } else { FAR_ROUND_TRIP * 2 },
+            );
         }
         assert!(path.probe_at >= Instant::default() + PROBE_PERIOD * 490);
     }

@@ -101,7 +101,7 @@ impl Queue {
         in_flight: usize,
         window: &Window,
     ) -> bool {
-        if self.writes.first_command_bytes().is_some_and(|bytes| !window.has_room_for(bytes)) {
+        if self.writes.first_command_bytes().is_some_and(|bytes| !window.has_capacity_for(bytes)) {
             return !self.urgent.waiting.is_empty();
         }
         let bytes_min = settings
@@ -151,16 +151,18 @@ impl Queue {
         timestamp_ms: impl FnOnce() -> Option<u64>,
     ) -> PackedBatch {
         // Preallocate only if the size of the batch is known in advance.
-        let takes_all = self.len() <= commands_max && self.bytes() <= bytes_max.min(window.room());
+        let takes_all =
+            self.len() <= commands_max && self.bytes() <= bytes_max.min(window.free_bytes());
         let commands = if takes_all { self.len() } else { 0 };
         let bytes = if takes_all { self.bytes() } else { 0 };
         let mut builder = BatchBuilder::with_capacity(commands, bytes);
         let mut submission_ids = Vec::with_capacity(commands);
         let mut appends = false;
-        // Moves at most `room` bytes from a lane into the batch, and returns how many it has moved.
-        let mut take = |lane: &mut Lane, room: usize| {
+        // Moves at most `free_bytes` bytes from a lane into the batch, and returns how many it has moved.
+        let mut take = |lane: &mut Lane, free_bytes: usize| {
             let mut taken = 0;
-            while let Some(next) = lane.first_command_bytes().filter(|next| taken + next <= room)
+            while let Some(next) =
+                lane.first_command_bytes().filter(|next| taken + next <= free_bytes)
                 && (submission_ids.is_empty()
                     || builder.len() + next <= bytes_max && submission_ids.len() < commands_max)
                 && let Some((submission_id, command)) = lane.pop()
@@ -173,11 +175,12 @@ impl Queue {
             }
             taken
         };
-        let first = self.writes.first_command_bytes().filter(|bytes| window.has_room_for(*bytes));
+        let first =
+            self.writes.first_command_bytes().filter(|bytes| window.has_capacity_for(*bytes));
         if first.is_none() || !self.is_write_due {
             take(&mut self.urgent, usize::MAX);
         }
-        let write_bytes = take(&mut self.writes, window.room().max(first.unwrap_or(0)));
+        let write_bytes = take(&mut self.writes, window.free_bytes().max(first.unwrap_or(0)));
         self.is_write_due = first.is_some() && write_bytes == 0;
         PackedBatch {
             batch: builder.finish_at(appends.then(timestamp_ms).flatten()),

@@ -20,7 +20,7 @@ fn few_slots_are_in_flight_if_their_batches_are_large() {
     let mut lab = Lab::leading();
     let settings = ProposerSettings { queue_bytes_max: 1 << 30, ..config(1).settings };
     lab.step(Input::Settings(settings));
-    let long = "1".repeat(Window::default().room() / 5 * 2);
+    let long = "1".repeat(Window::default().free_bytes() / 5 * 2);
     for number in 1..=4 {
         lab.submit(number, &[write(1, number, &[&long])]);
     }

@@ -11,11 +11,11 @@ use paxosd_core::kv::{KeyRange, Store};
 use super::Import;
 use crate::args::ImportArgs;
 use crate::output::exit::Failure;
-use crate::output::progress::showing;
+use crate::output::progress::with_progress;
 use crate::services::backup_file::{input, unusable};
 
 pub(super) async fn import(args: &ImportArgs, env: &Env) -> Result<(), Failure> {
-    let store = showing("reading the backup", None, || read(&args.file))?;
+    let store = with_progress("reading the backup", None, || read(&args.file))?;
     let mut import = Import::new(args, env).await?;
     import.summary.revision = store.revision().get();
     let ttl = |id| i64::try_from(store.lease(id)?.ttl).ok();

@@ -129,7 +129,7 @@ fn open(path: &Path) -> Result<Saved<File>, Failure> {
     let saved = Saved::open(File::open(path).map_err(failed)?);
     let saved = saved.map_err(|error| unusable(path, &error))?;
     if !saved.has_checksum() {
-        output::complain(&format!(
+        output::print_to_stderr(&format!(
             "warning: {} has no checksum, so damage may go unnoticed\n  a copy of etcd's own \
              database has none, but a file of `etcdctl snapshot save` must have one",
             path.display()
@@ -248,7 +248,9 @@ impl<'a> Import<'a> {
             && let Some(Raised { revision, raised }) = self.client.raise_revision(saved).await?
         {
             if raised {
-                output::complain(&format!("the revision is now {revision}, above the file's"));
+                output::print_to_stderr(&format!(
+                    "the revision is now {revision}, above the file's"
+                ));
                 self.summary.raised_to = Some(revision);
             }
             return Ok(());
@@ -265,7 +267,7 @@ impl<'a> Import<'a> {
                 "some nodes run an older version, or cluster.format_max is below 7; change that, \
                  and import the file again"
             };
-            output::complain(&format!(
+            output::print_to_stderr(&format!(
                 "warning: cannot raise the revision from {revision} above the file's {saved}\n  \
                  {why}\n  until then, restart all programs that watch keys, or they miss changes"
             ));
@@ -429,13 +431,15 @@ impl<'a> Import<'a> {
         }
         for prefix in &self.unmatched_prefixes {
             let prefix = output::printable(prefix);
-            output::complain(&format!("warning: no key of the file begins with `{prefix}`"));
+            output::print_to_stderr(&format!("warning: no key of the file begins with `{prefix}`"));
         }
         let Some((keys, hint)) = self.summary.too_large() else { return Ok(()) };
         if self.args.dry_run {
             // The running cluster may have another limit.
             let limit = self.request_bytes_max;
-            output::complain(&format!("warning: if limits.request_bytes is {limit}, {keys}"));
+            output::print_to_stderr(&format!(
+                "warning: if limits.request_bytes is {limit}, {keys}"
+            ));
             return Ok(());
         }
         Err(Failure::new(Exit::Refused, format!("left out, because {keys}")).hint(hint))
