@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use criterion::{BatchSize, Criterion};
 use paxosd::paxos::message::{
-    Identity, Outbound, Submission, ToAcceptor, ToProposer, ToWitness, Vote,
+    Identity, Outbound, Submission, ToAcceptor, ToPreVoteResponder, ToProposer, Vote,
 };
 use paxosd::paxos::proposer::{
     Effect, Input, Peers, Proposer, ProposerConfig, ProposerSettings, ProposerStatus,
@@ -201,7 +201,7 @@ fn answer(effect: &Effect) -> Option<ToProposer> {
                 led: Vec::new(),
             })
         }
-        Effect::Send(Outbound::Witness(acceptor, ToWitness::IsLeaderAlive { nonce })) => {
+        Effect::Send(Outbound::Witness(acceptor, ToPreVoteResponder::IsLeaderAlive { nonce })) => {
             Some(ToProposer::LeaderAlive { acceptor, nonce, led: false, promised: None })
         }
         Effect::Send(_) | Effect::Event(_) | Effect::Epoch(_) | Effect::Left => None,

@@ -6,7 +6,9 @@ use paxosd::etcd::messages::{
     PutResponse, RangeRequest, RangeResponse, TxnRequest, TxnResponse,
 };
 use paxosd::etcd::{Error, Member};
-use paxosd::kv::{Answer, Grant, LeaseId, Op, OpAnswer, Range, Request, Store, Txn, TxnAnswer};
+use paxosd::kv::{
+    Grant, LeaseId, Op, OpResult, Range, Request, RequestResult, Store, Txn, TxnResult,
+};
 use paxosd::types::Revision;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -29,12 +31,12 @@ fn apply(store: &mut Store, path: &str, body: &Value) -> Result<Value, Error> {
         }
         "/v3/kv/put" => {
             let put = Op::Put(read::<PutRequest>(body).try_into()?);
-            let OpAnswer::Put(previous) = one(store, put)? else { panic!("another answer") };
+            let OpResult::Put(previous) = one(store, put)? else { panic!("another answer") };
             written(&PutResponse { header: header(store), ..previous.into() })
         }
         "/v3/kv/deleterange" => {
             let delete = Op::Delete(read::<DeleteRangeRequest>(body).into());
-            let OpAnswer::Delete(answer) = one(store, delete)? else { panic!("another answer") };
+            let OpResult::Delete(answer) = one(store, delete)? else { panic!("another answer") };
             written(&DeleteRangeResponse { header: header(store), ..answer.into() })
         }
         "/v3/kv/txn" => {
@@ -63,12 +65,14 @@ fn apply(store: &mut Store, path: &str, body: &Value) -> Result<Value, Error> {
     })
 }
 
-fn one(store: &mut Store, op: Op) -> Result<OpAnswer, Error> {
+fn one(store: &mut Store, op: Op) -> Result<OpResult, Error> {
     Ok(txn(store, Txn::of(vec![op]))?.answers.pop().unwrap())
 }
 
-fn txn(store: &mut Store, txn: Txn) -> Result<TxnAnswer, Error> {
-    let Answer::Txn(answer) = store.apply(&Request::Txn(txn))? else { panic!("another answer") };
+fn txn(store: &mut Store, txn: Txn) -> Result<TxnResult, Error> {
+    let RequestResult::Txn(answer) = store.apply(&Request::Txn(txn))? else {
+        panic!("another answer")
+    };
     Ok(answer)
 }
 

@@ -1,5 +1,5 @@
 //! Serves the ports that the nodes of a machine share. The prefix of a path selects the node, as
-//! [`Entrance`] describes. The client node owns the listeners, because it has no log to replay and
+//! [`NodeEndpoint`] describes. The client node owns the listeners, because it has no log to replay and
 //! so starts at once.
 
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use std::time::Duration;
 use hyper::body::Incoming;
 use hyper::http::uri::PathAndQuery;
 use hyper::{Method, Request, Response, Uri};
-use paxosd_config::Entrance;
+use paxosd_config::NodeEndpoint;
 use paxosd_core::types::Role;
 use paxosd_core::types::locks::RwLock;
 use paxosd_http::{Body, OfCluster, Problem, Service, Tls};
@@ -155,7 +155,7 @@ impl MachinePort {
 fn split_role_prefix(uri: &Uri) -> Option<(Role, Uri)> {
     let path_and_query = uri.path_and_query()?.as_str();
     [Role::Proposer, Role::Acceptor, Role::Learner].into_iter().find_map(|role| {
-        let rest = path_and_query.strip_prefix(Entrance::prefix_of(role))?;
+        let rest = path_and_query.strip_prefix(NodeEndpoint::prefix_of(role))?;
         let rest = match rest.chars().next() {
             Some('/') => rest.to_owned(),
             Some('?') | None => format!("/{rest}"),

@@ -12,7 +12,7 @@ use paxosd_core::kv::{Refusal, Request as Change};
 use paxosd_core::types::{Revision, Role};
 use paxosd_http::access::{Admission, Entry, Tokens, permissions_of};
 use paxosd_http::body::{json as json_response, parse_json};
-use paxosd_http::{Address, Guard, HttpClient, Problem, Right};
+use paxosd_http::{Address, Guard, HttpClient, Permission, Problem};
 use paxosd_node::Shared;
 use paxosd_node::access::Access;
 use paxosd_node::client::{CallError, KvClient, confirm_users};
@@ -335,7 +335,7 @@ fn user_json(table: &Table, (name, user): (&String, &User)) -> Value {
         "name": name,
         "credential": user.credential.kind(),
         "roles": user.roles,
-        "may": may.into_iter().map(Right::as_str).collect::<Value>(),
+        "may": may.into_iter().map(Permission::as_str).collect::<Value>(),
         "is_limited": scope.reaches_any() != scope.reaches_all(),
         "prefixes": prefixes,
         "read_prefixes": read_prefixes,

@@ -84,7 +84,7 @@ pub use self::wire::txn::{OpResult, TxnResult};
 #[doc(hidden)]
 pub mod internal {
     pub use crate::clock::uptime;
-    pub use crate::failover::{Answer, Call, Effect, HedgedAttempts};
+    pub use crate::failover::{Call, Effect, HedgedAttempts, RawResponse};
     pub use crate::overview::{Item, Overview};
     pub use crate::wire::keys::KeyFields;
     pub use crate::wire::problem::Problem;

@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use tokio::time::{sleep, timeout};
 
 use crate::client::{Outage, RETRY_PAUSE};
-use crate::failover::{Answer, Call};
+use crate::failover::{Call, RawResponse};
 use crate::wire::url_encode;
 use crate::{Changes, Client, Error, ErrorKind, Response, Result};
 
@@ -182,7 +182,7 @@ impl Cursor {
 
 /// The server-sent events of one node. Each has one line of data, of any length.
 struct EventStream {
-    response: Answer,
+    response: RawResponse,
     unread: BytesMut,
     /// Whether any data has arrived. The first event gets a longer timeout, because it may be a
     /// very large event on which the previous node timed out.

@@ -60,7 +60,7 @@ pub use machines::MachineConfig;
 pub use origin::Origin;
 use paxosd_core::types::xxh3::xxh3_64;
 use paxosd_core::types::{AcceptorId, NodeId, Quorum, Role};
-pub use ports::Entrance;
+pub use ports::NodeEndpoint;
 #[doc(hidden)]
 pub use rules::dns_label_error;
 pub use schema::{
@@ -75,6 +75,10 @@ pub use text::{Encoding, NotText};
 pub use units::Unit;
 #[doc(hidden)]
 pub use url::Url;
+
+// The released names of renamed items.
+#[doc(hidden)]
+pub use self::NodeEndpoint as Entrance;
 
 /// The monitor ports of a development cluster start after this number, in the order of ids.
 const DEV_MONITOR_BASE: u16 = 8000;

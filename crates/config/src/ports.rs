@@ -27,14 +27,14 @@ const PEER_PORT: u16 = 7001;
 
 /// The endpoint of a node on its host: a port and a path prefix.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Entrance {
+pub struct NodeEndpoint {
     /// The TCP port.
     pub port: u16,
     /// The prefix to put before each request path. Empty if the node has the port to itself.
     pub prefix: &'static str,
 }
 
-impl Entrance {
+impl NodeEndpoint {
     /// The endpoint of the node with `role` behind the shared `port` of its machine.
     #[must_use]
     pub const fn shared(port: u16, role: Role) -> Self {
@@ -156,34 +156,34 @@ impl Config {
 
     /// Returns the endpoint at which callers reach the API of `node`.
     #[must_use]
-    pub fn api_entrance(&self, node: &NodeConfig) -> Entrance {
+    pub fn api_entrance(&self, node: &NodeConfig) -> NodeEndpoint {
         self.caller_endpoint(node, node.api_port)
     }
 
     /// Returns the endpoint at which callers query the status of `node`. On a machine with shared
     /// ports, this is not the monitor port, which may be closed to callers.
     #[must_use]
-    pub fn state_entrance(&self, node: &NodeConfig) -> Entrance {
+    pub fn state_entrance(&self, node: &NodeConfig) -> NodeEndpoint {
         self.caller_endpoint(node, node.monitor_port)
     }
 
     /// Returns the callers' port of the node's machine if `node` shares that port, and otherwise
     /// `own_port`. With `callers.separate`, returns the peer port instead of the callers' port,
     /// because a command that reads the file connects as a node does.
-    fn caller_endpoint(&self, node: &NodeConfig, own_port: u16) -> Entrance {
+    fn caller_endpoint(&self, node: &NodeConfig, own_port: u16) -> NodeEndpoint {
         let shared = |machine: &MachineConfig| {
             let peer_port = machine.open_peer_port().filter(|_| self.callers.separate);
-            Entrance::shared(peer_port.unwrap_or(machine.caller_port()), node.role)
+            NodeEndpoint::shared(peer_port.unwrap_or(machine.caller_port()), node.role)
         };
-        self.sharing_machine(&node.name).map_or(Entrance::own(own_port), shared)
+        self.sharing_machine(&node.name).map_or(NodeEndpoint::own(own_port), shared)
     }
 
     /// Returns the endpoint at which monitoring tools reach `node`.
     #[must_use]
-    pub fn monitor_entrance(&self, node: &NodeConfig) -> Entrance {
+    pub fn monitor_entrance(&self, node: &NodeConfig) -> NodeEndpoint {
         let endpoint = self.state_entrance(node);
         let port = self.sharing_machine(&node.name).and_then(|machine| machine.monitor_port);
-        Entrance { port: port.unwrap_or(endpoint.port), ..endpoint }
+        NodeEndpoint { port: port.unwrap_or(endpoint.port), ..endpoint }
     }
 
     /// Translates the nominal node address `host`:`port` into the peer port and prefix to which a
@@ -192,7 +192,7 @@ impl Config {
     /// A host that the file does not list may be new or about to leave. It is assumed to have the
     /// same ports as `own_host`.
     #[must_use]
-    pub fn peer_entrance(&self, own_host: &str, host: &str, port: u16) -> Option<Entrance> {
+    pub fn peer_entrance(&self, own_host: &str, host: &str, port: u16) -> Option<NodeEndpoint> {
         let machines_on = |host| {
             self.machines.iter().filter(move |machine| machine.host.eq_ignore_ascii_case(host))
         };
@@ -203,7 +203,7 @@ impl Config {
                     .into_iter()
                     .zip(ROLES)
                     .find(|(node_port, _)| *node_port == port)?;
-                Some(Entrance::shared(machine.open_peer_port()?, role))
+                Some(NodeEndpoint::shared(machine.open_peer_port()?, role))
             })
         };
         // When the first machine of a host is removed, the next machine keeps its offset ports
@@ -239,7 +239,7 @@ mod tests {
         Config::parse(String::new(), text.to_owned(), &Env::new()).unwrap()
     }
 
-    fn shown(Entrance { port, prefix }: Entrance) -> String {
+    fn shown(NodeEndpoint { port, prefix }: NodeEndpoint) -> String {
         format!("{port}{prefix}")
     }
 

@@ -15,7 +15,7 @@ use super::{Config, ConfigError, MachineConfig, Url, rules};
 impl Config {
     /// The name of the file in which `paxosd etcd` stores its local member table.
     #[doc(hidden)]
-    pub const ROSTER_OF_FLAGS: &str = "member.roster";
+    pub const MEMBER_TABLE_OF_FLAGS: &str = "member.roster";
 
     /// The prefix of a YAML comment that gives the number of a machine which the file's newest
     /// entries replace. It is a comment because older binaries would reject a new key.
@@ -34,9 +34,9 @@ impl Config {
     /// Returns the path of the file in which the machine `name` stores its local member table.
     #[doc(hidden)]
     #[must_use]
-    pub fn roster_file(&self, name: &str) -> PathBuf {
+    pub fn member_table_file(&self, name: &str) -> PathBuf {
         if self.is_from_flags() {
-            return Path::new(&self.source.file).with_file_name(Self::ROSTER_OF_FLAGS);
+            return Path::new(&self.source.file).with_file_name(Self::MEMBER_TABLE_OF_FLAGS);
         }
         self.data_dir.join(format!("{name}.roster"))
     }

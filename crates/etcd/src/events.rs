@@ -10,12 +10,12 @@ use paxosd_core::watch::{Outline, Piece};
 use prost::Message as _;
 use prost::encoding::{WireType, encode_key, encode_varint};
 
-use super::answers::{self, FRAGMENT_BYTES_MAX, fragments};
 use super::error::{Code, Error};
 use super::messages::{KeyValue, WatchResponse};
 use super::ranges::{
     KEY_TAG, VALUE_TAG, entry_bytes, field_bytes, numeric_fields, put_number, to_u64, write_json,
 };
+use super::responses::{self, FRAGMENT_BYTES_MAX, fragments};
 
 /// The protobuf tags of `WatchResponse.events`, and of the fields of an `Event`.
 const EVENTS_TAG: u32 = 11;
@@ -104,7 +104,7 @@ impl WatchWriter {
     pub fn events(&mut self, head: WatchResponse, events: &[Event], may_split: bool) {
         let bytes: usize = events.iter().map(encoded_len).sum();
         if may_split && bytes > FRAGMENT_BYTES_MAX {
-            let events = events.iter().map(answers::event).collect();
+            let events = events.iter().map(responses::event).collect();
             for part in fragments(WatchResponse { events, ..head }, true) {
                 self.message(&part);
             }
@@ -373,7 +373,7 @@ mod tests {
             is_json: bool,
         ) {
             let expected =
-                [WatchResponse { events: events.iter().map(answers::event).collect(), ..head() }];
+                [WatchResponse { events: events.iter().map(responses::event).collect(), ..head() }];
             let mut writer = WatchWriter::new(is_json);
 
             writer.events(head(), &events, true);
@@ -394,7 +394,7 @@ mod tests {
             let flags: Vec<bool> = messages.iter().map(|message| message.fragment).collect();
             assert_eq!(flags, if may_split { &[true, true, false][..] } else { &[false] });
             let written = messages.into_iter().flat_map(|message| message.events);
-            assert!(written.eq(events.iter().map(answers::event)));
+            assert!(written.eq(events.iter().map(responses::event)));
         }
     }
 

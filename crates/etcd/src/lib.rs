@@ -17,7 +17,6 @@
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
-mod answers;
 #[doc(hidden)]
 pub mod auth;
 pub mod bolt;
@@ -29,13 +28,13 @@ mod frames;
 pub mod messages;
 pub mod ranges;
 mod requests;
+mod responses;
 mod schema;
 mod snapshot;
 #[doc(hidden)]
 pub mod wal;
 mod weight;
 
-pub use self::answers::{Member, event, fragments};
 #[doc(hidden)]
 pub use self::bolt::is_database;
 pub use self::calls::{Rpc, route_of};
@@ -44,5 +43,6 @@ pub use self::error::{Code, Error};
 pub use self::frames::Packed;
 pub use self::frames::{Frames, frame, message_in, unframe};
 pub use self::requests::watch;
+pub use self::responses::{Member, event, fragments};
 pub use self::snapshot::{Saved, SavedError, Snapshot};
 pub use self::weight::{weigh_json, weigh_txn};

@@ -219,7 +219,7 @@ pub(super) fn to_u64(number: usize) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use paxosd_core::kv::{Key, RangeAnswer};
+    use paxosd_core::kv::{Key, RangeResult};
     use paxosd_core::types::Revision;
     use proptest::prelude::*;
 
@@ -242,7 +242,7 @@ mod tests {
             let parts: Vec<Bytes> = parts.collect();
             let shown = |it: &Entry| if with_values { it.clone() } else { it.without_value() };
             let all = entries.iter().map(shown).collect();
-            let whole = RangeAnswer { entries: all, has_more, count };
+            let whole = RangeResult { entries: all, has_more, count };
             let whole = RangeResponse { header: header.clone(), ..whole.into() };
 
             for (part, entries) in parts.iter().zip(entries.chunks(2)) {

@@ -1,7 +1,7 @@
 //! Converts results of the key-value store into etcd's response messages.
 
 use bytes::Bytes;
-use paxosd_core::kv::{self, DeleteAnswer, Entry, Head, LeaseId, OpAnswer, RangeAnswer, TxnAnswer};
+use paxosd_core::kv::{self, DeleteResult, Entry, Head, LeaseId, OpResult, RangeResult, TxnResult};
 use paxosd_core::types::Revision;
 use prost::Message as _;
 
@@ -43,8 +43,8 @@ fn op_header(revision: Revision) -> ResponseHeader {
     ResponseHeader { revision: to_i64(revision.get()), ..ResponseHeader::default() }
 }
 
-impl From<RangeAnswer> for RangeResponse {
-    fn from(RangeAnswer { entries, has_more, count }: RangeAnswer) -> Self {
+impl From<RangeResult> for RangeResponse {
+    fn from(RangeResult { entries, has_more, count }: RangeResult) -> Self {
         let kvs = entries.iter().map(KeyValue::from).collect();
         Self { header: None, kvs, more: has_more, count: to_i64(count) }
     }
@@ -56,8 +56,8 @@ impl From<Option<Entry>> for PutResponse {
     }
 }
 
-impl From<DeleteAnswer> for DeleteRangeResponse {
-    fn from(DeleteAnswer { count, previous }: DeleteAnswer) -> Self {
+impl From<DeleteResult> for DeleteRangeResponse {
+    fn from(DeleteResult { count, previous }: DeleteResult) -> Self {
         let prev_kvs = previous.iter().map(KeyValue::from).collect();
         Self { header: None, deleted: to_i64(count), prev_kvs }
     }
@@ -67,15 +67,15 @@ impl TxnResponse {
     /// Converts the result of a transaction. `before` is the store's revision before the
     /// transaction.
     #[must_use]
-    pub fn new(result: TxnAnswer, before: Revision) -> Self {
+    pub fn new(result: TxnResult, before: Revision) -> Self {
         let mut now = before;
         Self::from_result(result, before, &mut now)
     }
 
     /// Converts the result of a transaction, which may be nested. `now` tracks the revision that
     /// the current operation sees: it advances past `before` at the first write.
-    fn from_result(result: TxnAnswer, before: Revision, now: &mut Revision) -> Self {
-        let TxnAnswer { succeeded, answers } = result;
+    fn from_result(result: TxnResult, before: Revision, now: &mut Revision) -> Self {
+        let TxnResult { succeeded, answers } = result;
         let responses =
             answers.into_iter().map(|op| ResponseOp::from_result(op, before, now)).collect();
         Self { header: None, succeeded, responses }
@@ -83,25 +83,25 @@ impl TxnResponse {
 }
 
 impl ResponseOp {
-    fn from_result(result: OpAnswer, before: Revision, now: &mut Revision) -> Self {
+    fn from_result(result: OpResult, before: Revision, now: &mut Revision) -> Self {
         match result {
-            OpAnswer::Range(result) => {
+            OpResult::Range(result) => {
                 let range = RangeResponse { header: Some(op_header(*now)), ..result.into() };
                 Self { response_range: Some(range), ..Self::default() }
             }
-            OpAnswer::Put(previous) => {
+            OpResult::Put(previous) => {
                 *now = before.next();
                 let put = PutResponse { header: Some(op_header(*now)), ..previous.into() };
                 Self { response_put: Some(put), ..Self::default() }
             }
-            OpAnswer::Delete(result) => {
+            OpResult::Delete(result) => {
                 if result.count > 0 {
                     *now = before.next();
                 }
                 let delete = DeleteRangeResponse { header: Some(op_header(*now)), ..result.into() };
                 Self { response_delete_range: Some(delete), ..Self::default() }
             }
-            OpAnswer::Txn(result) => {
+            OpResult::Txn(result) => {
                 let header = Some(ResponseHeader::default());
                 let txn = TxnResponse { header, ..TxnResponse::from_result(result, before, now) };
                 Self { response_txn: Some(txn), ..Self::default() }

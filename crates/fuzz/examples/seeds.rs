@@ -15,9 +15,9 @@ use paxosd::kv::{
 use paxosd::paxos::codec::frame;
 use paxosd::paxos::codec::record::{Record, Summary};
 use paxosd::paxos::message::{
-    Accepted, Envelope, Identity, JournalPressure, Message, Notice, Question, ReadPage, Reading,
-    Refusal, RejectReason, SnapshotPart, Subject, Submission, ToAcceptor, ToGateway, ToLearner,
-    ToProposer, ToWitness, Vote,
+    Accepted, Envelope, ForwardedRead, Identity, JournalPressure, Message, Notice, ReadPage,
+    Reading, Refusal, RejectReason, SnapshotPart, Subject, Submission, ToAcceptor, ToGateway,
+    ToLearner, ToPreVoteResponder, ToProposer, Vote,
 };
 use paxosd::paxos::state_machine::Outcome;
 use paxosd::types::{
@@ -322,9 +322,9 @@ fn to_acceptors() -> Vec<Message> {
             slot,
             format: FormatVersion::NEWEST,
         }),
-        Message::Witness(ToWitness::Heartbeat { ballot }),
-        Message::Witness(ToWitness::IsLeaderAlive { nonce: 8 }),
-        Message::Witness(ToWitness::Resign { ballot }),
+        Message::Witness(ToPreVoteResponder::Heartbeat { ballot }),
+        Message::Witness(ToPreVoteResponder::IsLeaderAlive { nonce: 8 }),
+        Message::Witness(ToPreVoteResponder::Resign { ballot }),
     ]
 }
 
@@ -384,7 +384,7 @@ fn to_others() -> Vec<Message> {
     let reading = Reading { linearizable: true, after: Index::new(2), from, limit: 5 };
     let lookup = Bytes::from_static(b"key");
     let subjects = [Subject::Values(reading), Subject::Keys { linearizable: true, lookup }];
-    let questions = subjects.map(|subject| Question { number: 6, subject }).into();
+    let questions = subjects.map(|subject| ForwardedRead { number: 6, subject }).into();
     let part = SnapshotPart { slot, offset: 0 };
     let learners = [
         ToLearner::Vote(vote()),

@@ -2,7 +2,7 @@
 //! refuse every request that can be read, and a snapshot of it must give the same store.
 
 use bytes::{Buf, Bytes};
-use paxosd::kv::{Answer, Request, Store};
+use paxosd::kv::{Request, RequestResult, Store};
 
 /// Reads `bytes` as a request, an answer and a store, and then as a list of requests, each after
 /// its length.
@@ -14,7 +14,7 @@ pub fn run(bytes: &[u8]) {
     if let Ok(request) = Request::decode(bytes.clone()) {
         assert_eq!(request.to_bytes(), bytes, "a request has one encoding");
     }
-    if let Ok(answer) = Answer::decode(bytes.clone()) {
+    if let Ok(answer) = RequestResult::decode(bytes.clone()) {
         assert_eq!(answer.to_bytes(), bytes, "an answer has one encoding");
     }
     let store = Store::decode(bytes.clone()).ok();

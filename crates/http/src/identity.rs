@@ -27,7 +27,7 @@ use paxosd_core::types::EpochDigest;
 use paxosd_core::types::locks::{Mutex, RwLock};
 
 use super::body::Body;
-use super::link::{self, Twins};
+use super::link::{self, DuplicateDetector};
 use super::problem::Problem;
 use super::server::Service;
 use super::tls::{Secured, Tls};
@@ -58,7 +58,7 @@ pub struct ClusterId {
     /// The digest of the first epoch, as a number and as a header value. `None` until it is known.
     epoch: Arc<RwLock<Option<(EpochDigest, HeaderValue)>>>,
     /// The tracker of duplicate processes. `None` unless the caller is a node.
-    duplicates: Option<Twins>,
+    duplicates: Option<DuplicateDetector>,
     /// When a node of another cluster with the same name last called this node.
     same_name_cluster_called_at: Arc<Mutex<Option<Instant>>>,
 }
@@ -126,7 +126,7 @@ impl ClusterId {
     /// Returns this identity for use by a node, which refuses calls from the duplicate processes
     /// that `duplicates` has detected.
     #[must_use]
-    pub fn with_twins(self, duplicates: Twins) -> Self {
+    pub fn with_twins(self, duplicates: DuplicateDetector) -> Self {
         Self { duplicates: Some(duplicates), ..self }
     }
 
@@ -505,7 +505,7 @@ mod tests {
                 version: 1,
                 format: FormatVersion::NEWEST,
             };
-            let duplicates = Twins::new(&me, link::Listed::new(BTreeMap::new));
+            let duplicates = DuplicateDetector::new(&me, link::Listed::new(BTreeMap::new));
             duplicates.runs(me.node, Address::new("here", 1));
             (cluster("paxos", None).with_twins(duplicates.clone()), duplicates, me)
         };

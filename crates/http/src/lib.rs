@@ -39,7 +39,7 @@ pub mod sse;
 pub mod stream;
 pub mod tls;
 
-pub use access::{Bearer, Caller, Guard, Needs, Right};
+pub use access::{Bearer, Caller, Guard, Needs, Permission};
 pub use address::Address;
 pub use body::{Body, BodyLimit};
 #[doc(hidden)]
@@ -67,3 +67,7 @@ pub use tls::{Certificates, Tls, TlsMode};
 
 #[cfg(test)]
 mod fixture;
+
+// The released names of renamed items.
+#[doc(hidden)]
+pub use self::Permission as Right;

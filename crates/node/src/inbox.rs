@@ -5,8 +5,10 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use paxosd_core::paxos::acceptor::Request;
 use paxosd_core::paxos::codec::frame::Parts;
-use paxosd_core::paxos::detours::Detours;
-use paxosd_core::paxos::message::{Envelope, Message, ToGateway, ToLearner, ToProposer, ToWitness};
+use paxosd_core::paxos::message::{
+    Envelope, Message, ToGateway, ToLearner, ToPreVoteResponder, ToProposer,
+};
+use paxosd_core::paxos::relays::RelayRouter;
 use paxosd_core::types::{EpochId, NodeId, Role};
 use paxosd_http::budget::{Budgets, MemoryBudget, Permit};
 use paxosd_http::link::{BadFrame, Deliver, LinkEvent, LinkId};
@@ -86,7 +88,7 @@ pub struct Inboxes {
     /// The acceptor's thread.
     pub acceptor: Option<AcceptorInbox>,
     /// The acceptor's pre-vote responder.
-    pub witness: Option<mpsc::Sender<Input<ToWitness, ()>>>,
+    pub responder: Option<mpsc::Sender<Input<ToPreVoteResponder, ()>>>,
     /// The proposer.
     pub proposer: Option<mpsc::Sender<Input<ToProposer, super::proposer::Call>>>,
     /// The learner.
@@ -103,7 +105,7 @@ impl Inboxes {
             budget: Budgets::of_process().inbox(role),
             node: Weak::new(),
             acceptor: None,
-            witness: None,
+            responder: None,
             proposer: None,
             learner: None,
             gateway: None,
@@ -119,7 +121,7 @@ impl Inboxes {
     /// either `envelope` itself or the message that it carries. Returns `None` if the relay has
     /// consumed it.
     fn through_relay(&self, envelope: Envelope) -> Option<Envelope> {
-        if !Detours::concerns(&envelope.message) {
+        if !RelayRouter::concerns(&envelope.message) {
             return Some(envelope);
         }
         self.node
@@ -146,7 +148,7 @@ impl Inboxes {
                 self.acceptor.as_ref().is_some_and(|inbox| inbox.offer(sorted.acceptor).is_ok());
             dropped += if is_queued { 0 } else { count };
         }
-        dropped += sorted.witness.offer(self.witness.as_ref(), self.budget);
+        dropped += sorted.responder.offer(self.responder.as_ref(), self.budget);
         dropped += sorted.proposer.offer(self.proposer.as_ref(), self.budget);
         dropped += sorted.learner.offer(self.learner.as_ref(), self.budget);
         dropped + sorted.gateway.offer(self.gateway.as_ref(), self.budget)
@@ -162,7 +164,7 @@ impl Inboxes {
                 .peers
                 .with_relay_state(|detours, now, out| detours.on_link(now, node, is_up, out));
         }
-        if let Some(inbox) = &self.witness {
+        if let Some(inbox) = &self.responder {
             forward(inbox, input(node, is_up)).await;
         }
         if let Some(inbox) = &self.proposer {
@@ -233,9 +235,9 @@ impl Deliver for Inboxes {
         }
         let missing =
             |role: &str| BadFrame(format!("a message for a {role}, but this node has none"));
-        if !sorted.witness.is_empty() {
-            let inbox = self.witness.as_ref().ok_or_else(|| missing("witness"))?;
-            forward(inbox, sorted.witness.input(self.budget).await).await;
+        if !sorted.responder.is_empty() {
+            let inbox = self.responder.as_ref().ok_or_else(|| missing("witness"))?;
+            forward(inbox, sorted.responder.input(self.budget).await).await;
         }
         if !sorted.acceptor.is_empty() {
             let inbox = self.acceptor.as_ref().ok_or_else(|| missing("acceptor"))?;
@@ -273,7 +275,7 @@ async fn forward<T>(inbox: &mpsc::Sender<T>, input: T) {
 #[derive(Default)]
 struct MessagesByRole {
     acceptor: Turn,
-    witness: RoleMessages<ToWitness>,
+    responder: RoleMessages<ToPreVoteResponder>,
     proposer: RoleMessages<ToProposer>,
     learner: RoleMessages<ToLearner>,
     gateway: RoleMessages<ToGateway>,
@@ -349,7 +351,7 @@ impl MessagesByRole {
                 self.acceptor.push((Caller::Peer, Request { from, epoch, message }));
             }
             Message::Witness(message) => {
-                self.witness.push(Received { from, epoch, message }, bytes);
+                self.responder.push(Received { from, epoch, message }, bytes);
             }
             Message::Proposer(message) => {
                 self.proposer.push(Received { from, epoch, message }, bytes);
@@ -399,7 +401,7 @@ mod tests {
         let budget: &'static MemoryBudget = Box::leak(Box::new(MemoryBudget::new(1 << 20)));
         let sorted = |bytes| {
             let mut sorted = RoleMessages::default();
-            let message = ToWitness::IsLeaderAlive { nonce: 1 };
+            let message = ToPreVoteResponder::IsLeaderAlive { nonce: 1 };
             sorted.push(Received { from: NodeId::new(1).unwrap(), epoch: None, message }, bytes);
             sorted
         };

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use paxosd_config::MachineConfig;
-use paxosd_core::paxos::machines::{Life, Roster, ServiceRefusal};
+use paxosd_core::paxos::machines::{Life, LocalMemberTable, ServiceRefusal};
 use paxosd_core::types::machines::Machine;
 use tokio::sync::{RwLock, RwLockReadGuard, watch};
 use tokio::time::timeout;
@@ -32,7 +32,7 @@ pub struct SharedLife {
 }
 
 impl SharedLife {
-    pub(super) fn of(member_table: Option<&Roster>) -> Self {
+    pub(super) fn of(member_table: Option<&LocalMemberTable>) -> Self {
         let shared = Self::default();
         if let Some(member_table) = member_table {
             shared.life.send_modify(|life| life.on_epoch(member_table.own(), member_table.epoch()));

@@ -1,27 +1,28 @@
-//! The local member table ([`Roster`]), which the nodes of a machine share.
+//! The local member table ([`LocalMemberTable`]), which the nodes of a machine share.
 //!
 //! The nodes' configuration lists the machines of this table instead of those in the file. So
 //! dialling, certificate checks and admission all follow the table.
 
 use paxosd_config::{Config, MachineConfig};
-use paxosd_core::paxos::machines::{File, Roster};
+use paxosd_core::paxos::machines::{File, LocalMemberTable};
 use paxosd_core::types::{Ballot, Epoch, Role};
-use paxosd_storage::roster;
+use paxosd_storage::member_table;
 use tokio::sync::watch;
 
 use super::Shared;
 
 /// A machine's local member table. It is `None` until the first member call has created the
 /// cluster's table of machines.
-pub(crate) type SharedMemberTable = watch::Sender<Option<Roster>>;
+pub(crate) type SharedMemberTable = watch::Sender<Option<LocalMemberTable>>;
 
 /// Reads the local member table of `machine` from disk, and applies any edits that were made to the
 /// configuration file while the machine was down. Blocks.
 pub(super) fn load(config: &Config, machine: &MachineConfig) -> SharedMemberTable {
-    let mut stored = roster::load(&config.roster_file(&machine.name)).filter(|member_table| {
-        member_table.epoch().cluster == config.cluster.name
-            && member_table.own().number == machine.number()
-    });
+    let mut stored =
+        member_table::load(&config.member_table_file(&machine.name)).filter(|member_table| {
+            member_table.epoch().cluster == config.cluster.name
+                && member_table.own().number == machine.number()
+        });
     if let Some(member_table) = &mut stored {
         record_file_edits(member_table, config);
     }
@@ -31,8 +32,8 @@ pub(super) fn load(config: &Config, machine: &MachineConfig) -> SharedMemberTabl
 /// Returns the configuration `file` with its machines replaced by those of `member_table`. Returns
 /// `file` unchanged if there is no table, or if `file` does not list this machine.
 #[must_use]
-pub fn applied(file: &Config, member_table: Option<&Roster>) -> Config {
-    let is_listed = |table: &&Roster| {
+pub fn applied(file: &Config, member_table: Option<&LocalMemberTable>) -> Config {
+    let is_listed = |table: &&LocalMemberTable| {
         file.lines().into_iter().flatten().any(|line| line.number == table.own().number)
     };
     member_table
@@ -42,7 +43,7 @@ pub fn applied(file: &Config, member_table: Option<&Roster>) -> Config {
 
 /// Records the machines that `file` lists in `member_table`, as the operator's edits. Skips the
 /// file of `paxosd etcd`, which is generated from the table and so contains no edits.
-fn record_file_edits(member_table: &mut Roster, file: &Config) {
+fn record_file_edits(member_table: &mut LocalMemberTable, file: &Config) {
     let is_ours = file.cluster.name == member_table.epoch().cluster && !file.is_from_flags();
     if let Some(lines) = file.lines().filter(|_| is_ours) {
         member_table.on_file(&File { lines, replaced: file.replaced_machines() });
@@ -52,7 +53,7 @@ fn record_file_edits(member_table: &mut Roster, file: &Config) {
 impl Shared {
     /// Returns a copy of the local member table, or `None` if the cluster has no table of machines.
     #[doc(hidden)]
-    pub fn roster(&self) -> Option<Roster> {
+    pub fn member_table(&self) -> Option<LocalMemberTable> {
         self.member_table.borrow().clone()
     }
 
@@ -72,7 +73,11 @@ impl Shared {
     pub fn take_table(&self, epoch: &Epoch) {
         let config = self.config();
         let first = || {
-            Roster::new(epoch.clone(), config.machine_of(&self.me.name)?.line()?, &config.lines()?)
+            LocalMemberTable::new(
+                epoch.clone(),
+                config.machine_of(&self.me.name)?.line()?,
+                &config.lines()?,
+            )
         };
         self.change_member_table(|member_table| match member_table {
             Some(member_table) if member_table.epoch().id().shares_cluster(&epoch.id()) => {
@@ -86,8 +91,8 @@ impl Shared {
     }
 
     /// Returns the local member table as it will be if the node accepts `file`.
-    pub(super) fn member_table_with(&self, file: &Config) -> Option<Roster> {
-        let mut member_table = self.roster()?;
+    pub(super) fn member_table_with(&self, file: &Config) -> Option<LocalMemberTable> {
+        let mut member_table = self.member_table()?;
         record_file_edits(&mut member_table, file);
         Some(member_table)
     }
@@ -106,7 +111,7 @@ impl Shared {
 
     /// Applies `change` to the local member table, and notifies subscribers if the table has
     /// changed.
-    pub(super) fn change_member_table(&self, change: impl FnOnce(&mut Option<Roster>)) {
+    pub(super) fn change_member_table(&self, change: impl FnOnce(&mut Option<LocalMemberTable>)) {
         self.member_table.send_if_modified(|member_table| {
             let before = member_table.clone();
             change(member_table);

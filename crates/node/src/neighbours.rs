@@ -220,13 +220,13 @@ pub(super) fn value_bytes(message: &Message) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use paxosd_core::paxos::message::ToWitness;
+    use paxosd_core::paxos::message::ToPreVoteResponder;
     use paxosd_core::types::Role;
 
     use super::*;
     use crate::inbox::Input;
 
-    type Inbox = mpsc::Receiver<Input<ToWitness, ()>>;
+    type Inbox = mpsc::Receiver<Input<ToPreVoteResponder, ()>>;
 
     fn node(id: u64) -> NodeId {
         NodeId::new(id).unwrap()
@@ -234,14 +234,14 @@ mod tests {
 
     /// Creates the inboxes of an acceptor whose pre-vote responder can queue `inputs_max` inputs.
     fn acceptor(inputs_max: usize) -> (Arc<Inboxes>, Inbox) {
-        let (witness, inbox) = mpsc::channel(inputs_max);
+        let (responder, inbox) = mpsc::channel(inputs_max);
         let mut inboxes = Inboxes::of(Role::Acceptor);
-        inboxes.witness = Some(witness);
+        inboxes.responder = Some(responder);
         (Arc::new(inboxes), inbox)
     }
 
     fn pre_vote_request(nonce: u64) -> Envelope {
-        let message = Message::Witness(ToWitness::IsLeaderAlive { nonce });
+        let message = Message::Witness(ToPreVoteResponder::IsLeaderAlive { nonce });
         Envelope { from: node(1), epoch: None, message }
     }
 
@@ -249,8 +249,10 @@ mod tests {
         let mut nonces = Vec::new();
         while let Ok(Input::Messages(messages)) = inbox.try_recv() {
             nonces.extend(messages.map(|received| match received.message {
-                ToWitness::IsLeaderAlive { nonce } => nonce,
-                ToWitness::Heartbeat { .. } | ToWitness::Resign { .. } => panic!("not sent"),
+                ToPreVoteResponder::IsLeaderAlive { nonce } => nonce,
+                ToPreVoteResponder::Heartbeat { .. } | ToPreVoteResponder::Resign { .. } => {
+                    panic!("not sent")
+                }
             }));
         }
         nonces

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use paxosd_config::{Config, ConfigErrors, Followed, NodeConfig, Origin};
-use paxosd_core::paxos::machines::Roster;
+use paxosd_core::paxos::machines::LocalMemberTable;
 use paxosd_core::types::machines::Machine;
 use tokio::signal::unix::Signal;
 use tokio::sync::watch;
@@ -105,8 +105,8 @@ impl Watcher {
     /// error in the current file must not keep the node from learning of new machines.
     async fn apply_member_table(&mut self) {
         let running = self.shared.config();
-        let member_table = self.shared.roster();
-        let machines = member_table.as_ref().map(Roster::machines);
+        let member_table = self.shared.member_table();
+        let machines = member_table.as_ref().map(LocalMemberTable::machines);
         if machines == self.machines {
             return;
         }

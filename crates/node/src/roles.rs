@@ -73,10 +73,10 @@ pub(super) fn start_roles(shared: &Arc<Shared>) -> anyhow::Result<(Roles, Inboxe
     };
     match shared.me.role {
         Role::Acceptor => {
-            let (witness, inbox) = mpsc::channel(inputs_max);
+            let (responder, inbox) = mpsc::channel(inputs_max);
             let acceptor = acceptor::start(shared, inbox)?;
             shared.neighbours.acceptor.get_or_init(|| (acceptor.clone(), shared.metrics.clone()));
-            inboxes.witness = Some(witness);
+            inboxes.responder = Some(responder);
             inboxes.acceptor = Some(acceptor.inbox());
             roles.acceptor = Some(acceptor);
         }

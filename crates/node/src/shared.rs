@@ -154,8 +154,9 @@ impl Shared {
     #[doc(hidden)]
     #[must_use]
     pub fn member_id(&self, client: NodeId) -> u64 {
-        let listed =
-            self.roster().and_then(|member_table| Some(member_table.table().of_node(client)?.id.0));
+        let listed = self
+            .member_table()
+            .and_then(|member_table| Some(member_table.table().of_node(client)?.id.0));
         listed.unwrap_or(client.get().into())
     }
 

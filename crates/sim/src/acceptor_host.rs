@@ -8,9 +8,9 @@ use std::time::Duration;
 use paxosd_core::paxos::acceptor::{AcceptorConfig, EpochReply, IdleAcceptor, Request, Standing};
 use paxosd_core::paxos::durable::Durable;
 use paxosd_core::paxos::journal::{JournalError, Storage as _};
-use paxosd_core::paxos::message::{Envelope, Message, ToAcceptor, ToWitness};
+use paxosd_core::paxos::message::{Envelope, Message, ToAcceptor, ToPreVoteResponder};
+use paxosd_core::paxos::pre_vote::{PreVoteResponder, Voter};
 use paxosd_core::paxos::standby::{Rereads, Standby, Switch};
-use paxosd_core::paxos::witness::{Voter, Witness};
 use paxosd_core::types::{
     AcceptorId, Epoch, EpochId, Instant, LearnerId, Membership, NodeId, StorageId,
 };
@@ -31,7 +31,7 @@ pub(crate) struct AcceptorHost {
     voter: Voter,
     /// What it answers from while it is idle.
     idle: IdleAcceptor,
-    witness: Witness,
+    witness: PreVoteResponder,
     disk: SharedDisk,
     learners: BTreeSet<LearnerId>,
     journal_bytes_max: u64,
@@ -58,7 +58,7 @@ impl AcceptorHost {
             }
             opened => (opened?, None),
         };
-        let witness = Witness::new(now, timeout);
+        let witness = PreVoteResponder::new(now, timeout);
         let voter = durable.voter(journal_bytes_max);
         Ok(Self {
             me,
@@ -101,7 +101,7 @@ impl AcceptorHost {
         &mut self,
         now: Instant,
         sender: (NodeId, Option<EpochId>),
-        message: &ToWitness,
+        message: &ToPreVoteResponder,
     ) -> Option<Output> {
         let answer = self.witness.answer(now, (self.me, &self.voter), sender, message)?;
         Some(Output::Send(self.voter.membership.as_ref().map(Membership::id), answer))

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use paxosd_core::paxos::detours::{Detours, Hops};
 use paxosd_core::paxos::message::{Envelope, Message};
+use paxosd_core::paxos::relays::{Hops, RelayRouter};
 use paxosd_core::types::{FormatVersion, Instant, NodeId, Role};
 
 use crate::host::Arrival;
@@ -17,7 +17,7 @@ impl World {
     /// Gives a node that starts its detours, unless its program is too old to know them.
     pub(crate) fn start_detours(&mut self, id: NodeId) {
         let is_new = self.programs.get(&id).is_some_and(|&it| it >= FormatVersion::DETOURS);
-        let detours = Detours::new(id, role_of(id), self.now, self.options.timeout);
+        let detours = RelayRouter::new(id, role_of(id), self.now, self.options.timeout);
         let Some(node) = self.nodes.get_mut(&id) else { return };
         node.detours = is_new.then_some(detours);
         let life = node.life;
@@ -67,7 +67,7 @@ impl World {
     /// A node that runs takes a message from a link.
     pub(crate) fn receive(&mut self, id: NodeId, envelope: Envelope) {
         let has_detours = self.nodes.get(&id).is_some_and(|node| node.detours.is_some());
-        let envelope = if has_detours && Detours::concerns(&envelope.message) {
+        let envelope = if has_detours && RelayRouter::concerns(&envelope.message) {
             self.with_detours(id, |detours, now, out| detours.receive(now, envelope, out)).flatten()
         } else {
             Some(envelope)
@@ -84,7 +84,7 @@ impl World {
     pub(crate) fn with_detours<T>(
         &mut self,
         id: NodeId,
-        act: impl FnOnce(&mut Detours, Instant, &mut Hops) -> T,
+        act: impl FnOnce(&mut RelayRouter, Instant, &mut Hops) -> T,
     ) -> Option<T> {
         let detours = self.nodes.get_mut(&id)?.detours.as_mut()?;
         let (before, mut hops) = (detours.leader(), Hops::new());

@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use paxosd_core::kv::{Grant, LeaseId, Op, Put, Request, Txn};
-use paxosd_core::paxos::detours::{Detours, Hops};
 use paxosd_core::paxos::log_file::StoredEntry;
 use paxosd_core::paxos::message::{Envelope, Message, ToGateway};
 use paxosd_core::paxos::proposer::Members;
+use paxosd_core::paxos::relays::{Hops, RelayRouter};
 use paxosd_core::types::{Ballot, Incarnation, Instant, ProposerId, Role};
 
 use crate::costs::{Layout, grant, node, put, send};
@@ -144,7 +144,7 @@ pub(crate) fn a_backlog_of_proposals_is_sent_once() {
 /// The bytes may come from another node than the leader, so they count only for a while.
 pub(crate) fn a_full_link_is_no_cut_one() {
     let (leader, start, out) = (node(PROPOSERS), Instant::default(), &mut Hops::new());
-    let mut detours = Detours::new(node(CLIENTS), Role::Client, start, SECOND);
+    let mut detours = RelayRouter::new(node(CLIENTS), Role::Client, start, SECOND);
     detours.set_peers([(leader, Role::Proposer)]);
     detours.on_link(start, leader, true, out);
     let ballot = Ballot { round: 1, proposer: ProposerId(leader), incarnation: Incarnation(1) };
@@ -230,8 +230,8 @@ impl World {
         let damaged = self.nodes.get(&node(learner)).expect("there are three learners");
         let files = SimStorage(damaged.disk.clone());
         let [_, volumes, ..] = files.files_by_kind();
-        for volume in volumes {
-            files.harm(volume, harm, &place);
+        for value_file in volumes {
+            files.harm(value_file, harm, &place);
         }
     }
 

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use paxosd_core::gossip::Gossip;
 use paxosd_core::paxos::acceptor::{EpochReply, Reply};
-use paxosd_core::paxos::detours::Detours;
 use paxosd_core::paxos::event::Event as CoreEvent;
 use paxosd_core::paxos::journal::JournalError;
-use paxosd_core::paxos::message::{Envelope, Message, ToWitness};
+use paxosd_core::paxos::message::{Envelope, Message, ToPreVoteResponder};
+use paxosd_core::paxos::relays::RelayRouter;
 use paxosd_core::types::{
     AcceptorId, EpochId, FormatVersion, Instant, LearnerId, NodeId, ProposerId, Role, Slot,
     StorageId,
@@ -77,7 +77,7 @@ pub(crate) struct Node {
     pub(crate) life: u64,
     pub(crate) host: Option<Host>,
     pub(crate) gossip: Option<Gossip>,
-    pub(crate) detours: Option<Detours>,
+    pub(crate) detours: Option<RelayRouter>,
     /// Counts what its gossip drew chance for.
     pub(crate) words: u64,
     pub(crate) disk: SharedDisk,
@@ -440,7 +440,7 @@ impl World {
         &mut self,
         id: NodeId,
         sender: (NodeId, Option<EpochId>),
-        message: &ToWitness,
+        message: &ToPreVoteResponder,
     ) {
         let now = self.now;
         self.actor = Some(id);

@@ -25,13 +25,13 @@ mod error;
 mod fixture;
 mod identity;
 mod incoming;
+#[doc(hidden)]
+pub mod member_table;
 mod parallel_decode;
 mod quarantine;
 mod reader;
 mod recover;
 mod restore;
-#[doc(hidden)]
-pub mod roster;
 mod scan;
 mod segments;
 mod snapshots;

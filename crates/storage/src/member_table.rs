@@ -1,4 +1,4 @@
-//! Stores a machine's local member table ([`Roster`]), its copy of the cluster's table of machines.
+//! Stores a machine's local member table ([`LocalMemberTable`]), its copy of the cluster's table of machines.
 //!
 //! The file has two lines: a checksum, and then the JSON that the checksum covers.
 
@@ -7,7 +7,7 @@ use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use paxosd_core::paxos::machines::{Notes, Roster};
+use paxosd_core::paxos::machines::{LocalMemberTable, Notes};
 use paxosd_core::types::machines::Table;
 use paxosd_core::types::{Batch, Epoch};
 use serde::{Deserialize, Serialize};
@@ -38,8 +38,8 @@ impl TableEpoch {
 
     /// Returns the epoch of a local member table.
     #[must_use]
-    pub fn of(roster: &Roster) -> Self {
-        Self(roster.epoch().clone())
+    pub fn of(member_table: &LocalMemberTable) -> Self {
+        Self(member_table.epoch().clone())
     }
 
     #[must_use]
@@ -73,24 +73,26 @@ impl TryFrom<String> for TableEpoch {
 /// Reads the local member table from `file`. Returns `None` if the file is missing or damaged. That
 /// is recoverable, because the machine's acceptor and learner store the epoch too.
 #[must_use]
-pub fn load(file: &Path) -> Option<Roster> {
+pub fn load(file: &Path) -> Option<LocalMemberTable> {
     let text = fs::read_to_string(file).ok()?;
     let (_, json) = text.split_once('\n').filter(|(sum, json)| *sum == checksum(json))?;
     let Stored { notes, epoch } = serde_json::from_str(json).ok()?;
-    Roster::stored(epoch.0, notes)
+    LocalMemberTable::stored(epoch.0, notes)
 }
 
-/// Durably writes `roster` to `file`, unless the file already contains it. If `roster` is `None`,
+/// Durably writes `member_table` to `file`, unless the file already contains it. If `member_table` is `None`,
 /// deletes the file.
-pub fn store(file: &Path, roster: Option<&Roster>) -> Result<(), DiskError> {
-    let parts = |roster: &Roster| (roster.epoch().id(), roster.notes().clone());
-    if load(file).as_ref().map(parts) == roster.map(parts) {
+pub fn store(file: &Path, member_table: Option<&LocalMemberTable>) -> Result<(), DiskError> {
+    let parts =
+        |member_table: &LocalMemberTable| (member_table.epoch().id(), member_table.notes().clone());
+    if load(file).as_ref().map(parts) == member_table.map(parts) {
         return Ok(());
     }
-    let Some(roster) = roster else {
+    let Some(member_table) = member_table else {
         return durable::remove(file).map_err(DiskError::io("delete", file));
     };
-    let stored = Stored { notes: roster.notes().clone(), epoch: TableEpoch::of(roster) };
+    let stored =
+        Stored { notes: member_table.notes().clone(), epoch: TableEpoch::of(member_table) };
     let json = format!("{}\n", serde_json::json!(stored));
     replace_file(file, format!("{}\n{json}", checksum(&json)).as_bytes())
 }

@@ -12,7 +12,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use paxosd_core::paxos::journal::{Generation, StorageError};
-use paxosd_core::paxos::log_file::{Checkpoint, Inventory, LogDirectory, SetAside, Volume};
+use paxosd_core::paxos::log_file::{
+    Checkpoint, Inventory, LogDirectory, QuarantineScope, ValueFile,
+};
 use paxosd_core::paxos::scrub::FileId;
 use paxosd_core::types::Slot;
 
@@ -75,9 +77,9 @@ impl LogDirectory for Directory {
         files.cuts = self.snapshots().all()?;
         files.has_checkpoint = checkpoint::has_checkpoint(dir);
         files.aside = list_segments(&quarantine_dir.join(segments::DIRECTORY))?;
-        files
-            .aside
-            .extend(value_files::lengths(&quarantine_dir)?.into_keys().map(Volume::generation_of));
+        files.aside.extend(
+            value_files::lengths(&quarantine_dir)?.into_keys().map(ValueFile::generation_of),
+        );
         Ok(files)
     }
 
@@ -99,8 +101,9 @@ impl LogDirectory for Directory {
         }
         let dir = self.path().to_owned();
         let quarantine_dir = self.path().join(DAMAGED);
-        self.set_aside(SetAside::Segments)?;
-        let volumes = value_files::lengths(&quarantine_dir)?.into_keys().map(Volume::generation_of);
+        self.set_aside(QuarantineScope::Segments)?;
+        let volumes =
+            value_files::lengths(&quarantine_dir)?.into_keys().map(ValueFile::generation_of);
         let snapshots =
             Snapshots::of(&quarantine_dir).all()?.into_iter().rev().map(FileId::Snapshot);
         // Move the checkpoint and the snapshots last. Until one of them is back, `has_quarantined_state`
@@ -112,13 +115,13 @@ impl LogDirectory for Directory {
         Ok(())
     }
 
-    fn set_aside(&mut self, scope: SetAside) -> Result<(), StorageError> {
+    fn set_aside(&mut self, scope: QuarantineScope) -> Result<(), StorageError> {
         let dir = self.path();
         let quarantine_dir = self.path().join(DAMAGED);
         let found = self.inventory()?;
         let mut files: Vec<FileId> = found.segments.into_iter().map(FileId::Log).collect();
-        if scope == SetAside::Everything {
-            files.extend(found.volumes.into_keys().map(Volume::generation_of).map(FileId::Log));
+        if scope == QuarantineScope::Everything {
+            files.extend(found.volumes.into_keys().map(ValueFile::generation_of).map(FileId::Log));
             files.extend(found.cuts.into_iter().map(FileId::Snapshot));
             files.extend([FileId::Checkpoint, FileId::Start]);
         }

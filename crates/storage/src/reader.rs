@@ -11,7 +11,7 @@ use bytes::Bytes;
 use paxosd_core::paxos::journal::{
     Extent, Frame, Generation, JournalError, Position, StorageError, find_batch, read_batch,
 };
-use paxosd_core::paxos::log_file::{LogReader, Volume};
+use paxosd_core::paxos::log_file::{LogReader, ValueFile};
 use paxosd_core::paxos::scrub::FileId;
 use paxosd_core::types::locks::Mutex;
 use rustix::buffer::spare_capacity;
@@ -33,8 +33,8 @@ pub struct Reader {
     dir: Arc<Path>,
     /// A cache of open segment files.
     files: Arc<Mutex<BTreeMap<Generation, Arc<OpenFile>>>>,
-    /// The log's value files, as last passed to `expect_volumes`.
-    volumes: Arc<Mutex<Arc<[Volume]>>>,
+    /// The log's value files, as last passed to `expect_value_files`.
+    volumes: Arc<Mutex<Arc<[ValueFile]>>>,
     /// The files in which a read has failed since `suspects` last returned.
     suspects: Arc<AssertUnwindSafe<watch::Sender<BTreeSet<FileId>>>>,
 }
@@ -91,7 +91,7 @@ impl Reader {
 
     /// Records the log's current value files, so that reads can check their lengths.
     #[doc(hidden)]
-    pub fn expect_volumes(&self, volumes: Arc<[Volume]>) {
+    pub fn expect_value_files(&self, volumes: Arc<[ValueFile]>) {
         *self.volumes.lock() = volumes;
     }
 
@@ -131,7 +131,7 @@ impl Reader {
 
     /// Opens a segment or value file, or returns it from the cache.
     fn file(&self, generation: Generation) -> Result<Arc<OpenFile>, DiskError> {
-        if Volume::number_of(generation).is_some() {
+        if ValueFile::number_of(generation).is_some() {
             // Do not cache a value file. It is deleted without a call to `close`, and an open
             // handle would keep its disk space in use.
             let path = uncached::path_of(&self.dir, FileId::Log(generation));
@@ -177,7 +177,10 @@ impl LogReader for Reader {
 
     fn volume_bytes(&self, number: u64) -> Option<u64> {
         let volumes = self.volumes.lock();
-        volumes.iter().find(|volume| volume.number == number).map(|volume| volume.bytes)
+        volumes
+            .iter()
+            .find(|value_file| value_file.number == number)
+            .map(|value_file| value_file.bytes)
     }
 
     fn suspect(&self, file: FileId) {

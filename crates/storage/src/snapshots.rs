@@ -109,7 +109,9 @@ impl Snapshots {
         let (source, bytes_before_snapshot) = start.source_of(offset);
         let bytes = match source {
             TransferSource::Start(bytes) => bytes.slice(..bytes.len().min(bytes_max)),
-            TransferSource::Volume(volume, offset) => reader.bytes(volume, offset, bytes_max)?,
+            TransferSource::Volume(value_file, offset) => {
+                reader.bytes(value_file, offset, bytes_max)?
+            }
             TransferSource::Snapshot(offset) => snapshot.part(offset, bytes_max)?,
         };
         Ok(Some((bytes_before_snapshot + snapshot.length, bytes)))

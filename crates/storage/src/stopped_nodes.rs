@@ -11,7 +11,7 @@ use paxosd_core::paxos::durable::Durable;
 use paxosd_core::paxos::journal::{
     Extent, Generation, JournalError, Recovery, Storage, StorageError, Torn,
 };
-use paxosd_core::paxos::log_file::{Cut, LogFile, Mark, Volume};
+use paxosd_core::paxos::log_file::{Cut, LogFile, Mark, ValueFile};
 use paxosd_core::paxos::scrub::sound_records;
 use paxosd_core::paxos::state_machine::StateMachine;
 use paxosd_core::types::{AcceptorId, Epoch, Index, Slot, StorageId};
@@ -158,7 +158,7 @@ impl SurvivingLearner {
         let cut = self.store.deleted();
         let end = self.begin_slot().next();
         let mut parts: Vec<_> =
-            self.usable_value_files().iter().map(|volume| (volume.mark(), end)).collect();
+            self.usable_value_files().iter().map(|value_file| (value_file.mark(), end)).collect();
         // If the log's first snapshot is damaged, `begin` is a later one. The values between the
         // two are still in the segments.
         let slot = cut.slot.next();
@@ -172,13 +172,13 @@ impl SurvivingLearner {
     /// Returns the index of the oldest value that can be recovered from this learner.
     pub(super) fn oldest_index(&self) -> Index {
         let after_cut = self.begin.map_or(Index::FIRST, |cut| cut.index.next());
-        self.usable_value_files().first().map_or(after_cut, |volume| volume.first)
+        self.usable_value_files().first().map_or(after_cut, |value_file| value_file.first)
     }
 
     /// Returns the value files after the last hole (a range of lost values). Earlier files are
     /// unusable, because a backup cannot contain holes.
-    fn usable_value_files(&self) -> &[Volume] {
-        self.store.start().volumes.rsplit(Volume::is_hole).next().unwrap_or_default()
+    fn usable_value_files(&self) -> &[ValueFile] {
+        self.store.start().volumes.rsplit(ValueFile::is_hole).next().unwrap_or_default()
     }
 
     /// Returns the slot of the snapshot `begin`, after which the usable slots start, or slot 0.

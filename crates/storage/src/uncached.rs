@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use paxosd_core::paxos::journal::{Extent, StorageError};
-use paxosd_core::paxos::log_file::{Decoder, Volume};
+use paxosd_core::paxos::log_file::{Decoder, ValueFile};
 use paxosd_core::paxos::scrub::FileId;
 use rustix::fs::{Advice, OFlags, fadvise, fcntl_setfl};
 use rustix::io::{Errno, pread, retry_on_intr};
@@ -21,7 +21,7 @@ const BLOCK_BYTES: usize = 4096;
 /// The path of `file` in the node's directory `dir`.
 pub(super) fn path_of(dir: &Path, file: FileId) -> PathBuf {
     match file {
-        FileId::Log(generation) => match Volume::number_of(generation) {
+        FileId::Log(generation) => match ValueFile::number_of(generation) {
             Some(number) => value_files::path_of(dir, number),
             None => segments::path_of(&dir.join(segments::DIRECTORY), generation),
         },

@@ -76,11 +76,11 @@ pub(super) fn register_files<S: Storage>(
 ) -> Result<LogFile<S>, DiskError> {
     let cuts = super::Snapshots::of(dir).all()?;
     let log = log.with_start(read_start(dir)?).with_snapshots(&cuts);
-    for volume in log.start().volumes.iter().filter(|volume| !volume.is_hole()) {
-        let path = path_of(dir, volume.number);
+    for value_file in log.start().volumes.iter().filter(|value_file| !value_file.is_hole()) {
+        let path = path_of(dir, value_file.number);
         let bytes = fs::metadata(&path).map_err(DiskError::io("inspect", &path))?.len();
-        if bytes != volume.bytes {
-            let reason = format!("it has {bytes} bytes instead of {}", volume.bytes);
+        if bytes != value_file.bytes {
+            let reason = format!("it has {bytes} bytes instead of {}", value_file.bytes);
             return Err(DiskError::Damaged { path, reason });
         }
     }

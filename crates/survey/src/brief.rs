@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use paxosd_http::link::Twin;
+use paxosd_http::link::DuplicateProcess;
 use serde::{Deserialize, Serialize};
 
 use super::capacity::Capacity;
@@ -90,7 +90,7 @@ pub struct Brief {
     /// The age of a hanging disk sync, or else the duration of the faster of the last two syncs.
     pub sync_ms: u64,
     /// The duplicate processes that this node refuses: processes that claim the id of another node.
-    pub twins: Vec<Twin>,
+    pub twins: Vec<DuplicateProcess>,
     pub first_unchosen_slot: Option<u64>,
     /// The highest slot that an acceptor has voted for. `voted_slot` is another name for it.
     pub durable_slot: Option<u64>,

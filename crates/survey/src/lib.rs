@@ -12,7 +12,7 @@
 //! - `ask` queries one node. `measured` parses its metrics, and `progress` computes rates from two
 //!   consecutive surveys.
 //! - `members` determines which nodes are members of the current epoch, and `findings` diagnoses
-//!   problems. [`capacity`] has the warnings about the store and the disks. `entrances` checks that
+//!   problems. [`capacity`] has the warnings about the store and the disks. `endpoints` checks that
 //!   the API ports are reachable, and `hosts` checks the DNS.
 //! - [`Live`] serves surveys and protocol events to many callers. `events` collects the events,
 //!   `sample` drops some if there are too many, and `feed` buffers the newest ones.
@@ -22,7 +22,7 @@ mod brief;
 pub mod capacity;
 pub mod cluster;
 mod edit;
-mod entrances;
+mod endpoints;
 mod events;
 mod feed;
 #[doc(hidden)]
@@ -54,7 +54,7 @@ pub use cluster::Cluster;
 #[doc(hidden)]
 pub use edit::PendingEdit;
 #[doc(hidden)]
-pub use entrances::unreachable_api_port;
+pub use endpoints::unreachable_api_port;
 pub use findings::Kind;
 #[doc(hidden)]
 pub use hosts::own_slow_lookups;
@@ -64,7 +64,7 @@ pub use logins::{FailingLogins, Opening};
 #[doc(hidden)]
 pub use measured::{Histogram, Measured};
 pub use members::id_in;
-use paxosd_config::{Config, Entrance, MachineConfig, NodeConfig};
+use paxosd_config::{Config, MachineConfig, NodeConfig, NodeEndpoint};
 use paxosd_core::types::{NodeId, Role};
 use paxosd_http::Address;
 pub use surveyor::Surveyor;
@@ -176,7 +176,7 @@ impl Target {
     #[must_use]
     pub fn listed(config: &Config, node: &NodeConfig) -> Self {
         let api = config.api_entrance(node);
-        let at = |endpoint: Entrance| Address::new(&node.host, endpoint.port);
+        let at = |endpoint: NodeEndpoint| Address::new(&node.host, endpoint.port);
         Self {
             api: at(api),
             monitor: Some(at(config.monitor_entrance(node))),

@@ -112,10 +112,10 @@ fn an_old_file_evicts_nobody_and_why_names_it() {
     add(&mut site, "127.0.0.13 --replace machine3", "machine4");
     site.wait_for_members(&[1, 2, 4]);
     for name in &FIRST[..2] {
-        let roster = || fs::read(site.path(&format!("{name}/data/{name}.roster"))).unwrap();
-        let before = roster();
+        let member_table = || fs::read(site.path(&format!("{name}/data/{name}.roster"))).unwrap();
+        let before = member_table();
         give(&site, ADMIN_FILE, &[name]);
-        site.wait("it has noted the file", || roster() != before);
+        site.wait("it has noted the file", || member_table() != before);
     }
     give(&site, "cluster.yaml", &FIRST[..2]);
     site.wait_for("why", "file of machine1, machine2 do not count");

@@ -5,7 +5,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
 use std::process::{Command, Output};
 
-use paxosd::http::Right;
+use paxosd::http::Permission;
 use paxosd::http::access::Tokens;
 use serde_json::json;
 use testkit::config::write_config;
@@ -199,7 +199,7 @@ fn tokens_are_switched_on_and_changed_while_the_cluster_works() {
         "the tokens, keys and certificates stay as they were: api.tokens_file",
     );
     assert_eq!(status(port, "POST", "/send", WRITER), 200);
-    fs::write(&tokens, Tokens::line("tests", TOKEN, &[Right::Read])).unwrap();
+    fs::write(&tokens, Tokens::line("tests", TOKEN, &[Permission::Read])).unwrap();
     cluster.poll("the removed token is refused", || {
         (status(port, "POST", "/send", WRITER) == 401).then_some(())
     });

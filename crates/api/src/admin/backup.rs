@@ -165,7 +165,7 @@ pub(super) async fn source(
     let snapshot = (deleted.slot > Slot::ZERO).then(|| snapshots.open(deleted)).transpose();
     let snapshot = snapshot.map_err(|_| backup_unavailable("it is deleting old values"))?;
     let parts = PartsLeft::new(deleted.slot.next(), last, mark).after(snapshot);
-    let values = volumes.iter().map(|volume| (volume.mark(), deleted.slot.next()));
+    let values = volumes.iter().map(|value_file| (value_file.mark(), deleted.slot.next()));
     Ok(BackupParts::Log(parts.with_values(values)))
 }
 

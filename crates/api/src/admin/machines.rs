@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
-use paxosd_core::paxos::machines::{CallRefusal, FileEdit, MACHINES_KEY, MemberCall, Roster};
+use paxosd_core::paxos::machines::{
+    CallRefusal, FileEdit, LocalMemberTable, MACHINES_KEY, MemberCall,
+};
 use paxosd_core::types::Epoch;
 use paxosd_core::types::machines::Entry;
 use paxosd_http::body::{BodyLimit, json as json_response, read_json};
@@ -20,7 +22,7 @@ use paxosd_node::machines::calls::{
 };
 use paxosd_node::machines::epochs::{self, KnownEpoch};
 use paxosd_node::machines::joins::{self, JoinRequest, NAME_BYTES_MAX};
-use paxosd_storage::roster::TableEpoch;
+use paxosd_storage::member_table::TableEpoch;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -88,12 +90,18 @@ impl MembersService {
 
     /// Applies the member changes in this leader's configuration file, on an operator's request,
     /// even though too few machines report the same file.
-    pub(super) async fn apply_edit(&self, roster: Roster, timeout: Duration) -> HttpResult {
-        let call = MemberCall::Edit(roster.epoch().number(), roster.edit().clone());
+    pub(super) async fn apply_edit(
+        &self,
+        member_table: LocalMemberTable,
+        timeout: Duration,
+    ) -> HttpResult {
+        let call = MemberCall::Edit(member_table.epoch().number(), member_table.edit().clone());
         Origin::name_object(Some(call.to_string()));
         let response = self.run(CallRequest { call, has_begun: None }, timeout).await?;
         match response.result {
-            Ok(_) if self.shared.roster().is_some_and(|current| !current.edit().is_empty()) => {
+            Ok(_)
+                if self.shared.member_table().is_some_and(|current| !current.edit().is_empty()) =>
+            {
                 Err(Problem::conflict("The members have changed meanwhile")
                     .hint("look at GET /members, and decide again"))
             }
@@ -169,11 +177,11 @@ impl MembersService {
     /// these reports itself, and does not trust the caller. An edit for an earlier epoch passes,
     /// because it changes nothing.
     async fn is_edit_confirmed(&self, epoch: u64, edit: &FileEdit) -> bool {
-        let known = self.gossip.ask(Call::View).await.zip(self.shared.roster());
-        known.is_some_and(|(view, roster)| {
-            epoch < roster.epoch().number()
-                || epoch == roster.epoch().number()
-                    && roster.unconfirmed_by(edit, &view.published(MACHINES_KEY)).is_empty()
+        let known = self.gossip.ask(Call::View).await.zip(self.shared.member_table());
+        known.is_some_and(|(view, member_table)| {
+            epoch < member_table.epoch().number()
+                || epoch == member_table.epoch().number()
+                    && member_table.unconfirmed_by(edit, &view.published(MACHINES_KEY)).is_empty()
         })
     }
 }

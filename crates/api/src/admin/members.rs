@@ -153,8 +153,10 @@ impl MembersService {
             if !status.is_leader {
                 return Err(self.refusal_error(&ChangeRefusal::NotLeader));
             }
-            if let Some(roster) = self.shared.roster() {
-                return self.apply_edit(roster, timeout_or_default(timeout_ms, TIMEOUT_MS)).await;
+            if let Some(member_table) = self.shared.member_table() {
+                return self
+                    .apply_edit(member_table, timeout_or_default(timeout_ms, TIMEOUT_MS))
+                    .await;
             }
             let plan = file::plan(&self.shared, &self.proposer, &self.gossip, &epoch).await;
             let current = Members::of(&epoch);

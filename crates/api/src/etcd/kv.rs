@@ -4,7 +4,7 @@
 //! it gets etcd's timeout error, which says that the outcome is unknown.
 
 use paxosd_core::kv::{
-    Answer, Lookup, LookupContent, Op, OpAnswer, Refusal, Request as Change, Txn, TxnAnswer,
+    Lookup, LookupContent, Op, OpResult, Refusal, Request as Change, RequestResult, Txn, TxnResult,
 };
 use paxosd_core::types::Revision;
 use paxosd_etcd::Error;
@@ -25,7 +25,7 @@ impl EtcdCall {
         let (result, after) = self.apply(Op::Put(request.try_into()?)).await?;
         let header = self.header(after);
         match result {
-            Some(OpAnswer::Put(previous)) => Ok(PutResponse { header, ..previous.into() }),
+            Some(OpResult::Put(previous)) => Ok(PutResponse { header, ..previous.into() }),
             // The result is lost, but the key was written, and the caller needs nothing else.
             None if !wants_previous => Ok(PutResponse { header, prev_kv: None }),
             Some(_) | None => Err(Error::timed_out()),
@@ -38,16 +38,16 @@ impl EtcdCall {
     ) -> Result<DeleteRangeResponse, Error> {
         self.check_permissions(request.prev_kv, true)?;
         let (result, after) = self.apply(Op::Delete(request.into())).await?;
-        let Some(OpAnswer::Delete(result)) = result else { return Err(Error::timed_out()) };
+        let Some(OpResult::Delete(result)) = result else { return Err(Error::timed_out()) };
         Ok(DeleteRangeResponse { header: self.header(after), ..result.into() })
     }
 
     /// Applies one operation as a transaction. Returns its result, or `None` if that was lost, and
     /// the revision after it.
-    async fn apply(&self, op: Op) -> Result<(Option<OpAnswer>, Revision), Error> {
+    async fn apply(&self, op: Op) -> Result<(Option<OpResult>, Revision), Error> {
         let changed = self.change(Change::Txn(Txn::of(vec![op]))).await?;
         let result = match changed.answer {
-            Some(Answer::Txn(TxnAnswer { mut answers, .. })) => answers.pop(),
+            Some(RequestResult::Txn(TxnResult { mut answers, .. })) => answers.pop(),
             Some(_) | None => None,
         };
         Ok((result, changed.after))
@@ -68,7 +68,7 @@ impl EtcdCall {
             (result, found.revision, found.revision)
         } else {
             match self.change(Change::Txn(txn)).await? {
-                Changed { answer: Some(Answer::Txn(result)), before, after } => {
+                Changed { answer: Some(RequestResult::Txn(result)), before, after } => {
                     (result, before, after)
                 }
                 Changed { .. } => return Err(Error::timed_out()),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::Response;
 use paxosd_core::kv::{
-    Answer, Grant, LeaseId, Lookup, LookupContent, Refusal, Request as Change, told_ttl,
+    Grant, LeaseId, Lookup, LookupContent, Refusal, Request as Change, RequestResult, told_ttl,
 };
 use paxosd_etcd::Error;
 use paxosd_etcd::messages::{
@@ -73,7 +73,7 @@ impl EtcdCall {
     /// Returns the TTL in `changed`, less the time since `received_at`, or 0 for an expired lease.
     /// Returns `None` if the result was lost, or if no time remains.
     fn remaining_ttl(&self, changed: &Changed, received_at: Duration) -> Option<i64> {
-        let Some(Answer::Lease(ttl)) = changed.answer else { return None };
+        let Some(RequestResult::Lease(ttl)) = changed.answer else { return None };
         let elapsed = self.service.shared.clock.uptime().saturating_sub(received_at);
         let ttl = if ttl == 0 { 0 } else { told_ttl(ttl, elapsed)? };
         Some(i64::try_from(ttl).unwrap_or(i64::MAX))

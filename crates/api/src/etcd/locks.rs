@@ -21,9 +21,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use paxosd_core::kv::{
-    Answer, Attach, Compare, Content, Delete, Entry, KeyRange, LeaseId, Lookup, LookupContent, Op,
-    OpAnswer, Put, Range, Refusal, Relation, Request as Change, Sort, SortBy, Target, Txn,
-    TxnAnswer, Watch, Window,
+    Attach, Compare, Content, Delete, Entry, KeyRange, LeaseId, Lookup, LookupContent, Op,
+    OpResult, Put, Range, Refusal, Relation, Request as Change, RequestResult, Sort, SortBy,
+    Target, Txn, TxnResult, Watch, Window,
 };
 use paxosd_core::types::Revision;
 use paxosd_core::types::locks::Mutex;
@@ -296,10 +296,10 @@ impl EtcdCall {
             read(oldest_key_range(&name)),
         ]);
         let changed = self.change(Change::Txn(txn)).await?;
-        let Some(Answer::Txn(TxnAnswer { answers, .. })) = changed.answer else {
+        let Some(RequestResult::Txn(TxnResult { answers, .. })) = changed.answer else {
             return Err(Error::timed_out());
         };
-        let [_, OpAnswer::Range(own), OpAnswer::Range(first)] = &answers[..] else {
+        let [_, OpResult::Range(own), OpResult::Range(first)] = &answers[..] else {
             return Err(unexpected_result());
         };
         let own = own.entries.first().ok_or_else(unexpected_result)?;

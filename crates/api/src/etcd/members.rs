@@ -14,7 +14,7 @@ use paxosd_node::advertised::listed_urls;
 use paxosd_node::audit::Origin;
 use paxosd_node::client::reason;
 use paxosd_node::gossip::Call;
-use paxosd_storage::roster::TableEpoch;
+use paxosd_storage::member_table::TableEpoch;
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 
@@ -71,11 +71,11 @@ impl EtcdCall {
     async fn list_from_table(&self) -> Option<Result<MemberListResponse, Error>> {
         let shared = &self.service.shared;
         let kv = &self.service.kv;
-        shared.roster()?;
+        shared.member_table()?;
         // After a linearizable read, this node has every finished membership change. Without a
         // quorum, the last known table is listed.
         kv.revision(true, LIST_TIMEOUT).await.ok();
-        let epoch = TableEpoch::of(&shared.roster()?);
+        let epoch = TableEpoch::of(&shared.member_table()?);
         // Callers wipe a machine as soon as it leaves the list. So keep listing removed machines
         // until a slot of the new epoch is delivered, which shows that a quorum has that epoch.
         let is_settled = kv
@@ -117,11 +117,11 @@ impl EtcdCall {
     /// Returns whether this machine is a learner in etcd's sense: a member that waits to be
     /// promoted.
     pub(super) fn is_learner(&self) -> bool {
-        self.service.shared.roster().is_some_and(|roster| {
-            roster
+        self.service.shared.member_table().is_some_and(|member_table| {
+            member_table
                 .table()
-                .numbered(roster.own().number)
-                .is_some_and(|entry| entry.is_learner_in(roster.epoch()))
+                .numbered(member_table.own().number)
+                .is_some_and(|entry| entry.is_learner_in(member_table.epoch()))
         })
     }
 
@@ -165,10 +165,11 @@ impl EtcdCall {
         if self.node_on_machine_of(leader.id, Role::Client) != Some(shared.me.id) {
             return Err(refused("etcdserver: not leader"));
         }
-        let target = shared.roster().map_or(NodeId::new(request.targetID).ok(), |roster| {
-            let machine = &roster.table().member(MemberId(request.targetID))?.machine;
-            machine.votes_in(roster.epoch()).then(|| machine.client())
-        });
+        let target =
+            shared.member_table().map_or(NodeId::new(request.targetID).ok(), |member_table| {
+                let machine = &member_table.table().member(MemberId(request.targetID))?.machine;
+                machine.votes_in(member_table.epoch()).then(|| machine.client())
+            });
         let target =
             target.filter(|node| self.node_on_machine_of(*node, Role::Client) == Some(*node));
         let successor = target.and_then(|node| self.node_on_machine_of(node, Role::Proposer));

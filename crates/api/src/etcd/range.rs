@@ -6,7 +6,7 @@ use std::mem::take;
 use bytes::Bytes;
 use hyper::header::{CONTENT_TYPE, HeaderMap};
 use hyper::{Response, StatusCode};
-use paxosd_core::kv::{Entry, Range, RangeAnswer};
+use paxosd_core::kv::{Entry, Range, RangeResult};
 use paxosd_etcd::Error;
 use paxosd_etcd::messages::{RangeRequest, RangeResponse, RangeStreamResponse};
 use paxosd_etcd::ranges::{
@@ -272,7 +272,7 @@ async fn stream_parts(
 
 /// Splits a long result that an older learner returned in one piece into several messages. Sends
 /// all but the last message, and returns that.
-async fn split_and_send(mut result: RangeAnswer, responses: &mut ResponseStream) -> RangeResponse {
+async fn split_and_send(mut result: RangeResult, responses: &mut ResponseStream) -> RangeResponse {
     let bytes = result.entries.iter().map(Entry::bytes).sum();
     if bytes > MESSAGE_BYTES {
         let _permit = permit_for(&Budgets::of_process().range_texts, bytes).await;

@@ -5,7 +5,7 @@
 //! values, which a retry gets instead of being applied again.
 
 use hyper::{Request, Uri};
-use paxosd_core::kv::{self, Answer, Extras, OpAnswer, Receipt, Txn};
+use paxosd_core::kv::{self, Extras, OpResult, Receipt, RequestResult, Txn};
 use paxosd_core::paxos::state_machine::Outcome;
 use paxosd_core::types::{CommandId, FormatVersion, IdempotencyKey, Revision};
 use paxosd_http::access::{Admission, hash};
@@ -27,7 +27,7 @@ pub(super) struct Applied {
     /// Whether the transaction's conditions held. `None` if the result was lost.
     pub(super) succeeded: Option<bool>,
     /// The result of each operation on keys. `None` if the results are no longer known.
-    pub(super) answers: Option<Vec<OpAnswer>>,
+    pub(super) answers: Option<Vec<OpResult>>,
     /// The store's revision before the transaction.
     pub(super) before: Revision,
     /// The store's revision after the transaction. It equals `before` if no key has changed.
@@ -67,9 +67,9 @@ impl KvService {
             changed => changed?,
         };
         let (receipt, answer) = match answer {
-            Some(Answer::WithReceipt(receipt, answer)) => (Some(*receipt), answer),
-            Some(Answer::Txn(answer)) => (None, Some(answer)),
-            Some(Answer::Done | Answer::Lease(_)) | None => (None, None),
+            Some(RequestResult::WithReceipt(receipt, answer)) => (Some(*receipt), answer),
+            Some(RequestResult::Txn(answer)) => (None, Some(answer)),
+            Some(RequestResult::Done | RequestResult::Lease(_)) | None => (None, None),
         };
         let succeeded = answer.as_ref().map(|it| it.succeeded).or(receipt.map(|it| it.succeeded));
         let answers = answer.map(|it| it.answers);

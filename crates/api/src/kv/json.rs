@@ -9,7 +9,7 @@ use hyper::header::{
 };
 use hyper::{Response, StatusCode, Uri};
 use paxosd_client::internal::KeyFields;
-use paxosd_core::kv::{Entry, Head, KeyRange, LeaseId, OutOfScope, Range, RangeAnswer, Scope};
+use paxosd_core::kv::{Entry, Head, KeyRange, LeaseId, OutOfScope, Range, RangeResult, Scope};
 use paxosd_core::types::Revision;
 use paxosd_http::body::json as json_response;
 use paxosd_http::{Body, Problem, Query};
@@ -50,7 +50,7 @@ pub(crate) fn range_of(key: Bytes, query: Query<'_>) -> Result<Range, Problem> {
 }
 
 /// Returns the JSON response for the read of one key, or 404 if `found` is empty.
-pub(crate) fn single_key_response(key: &[u8], found: &RangeAnswer) -> HttpResult {
+pub(crate) fn single_key_response(key: &[u8], found: &RangeResult) -> HttpResult {
     let entry = found.entries.first().ok_or_else(|| key_not_found(key))?;
     Ok(with_etag(json_response(StatusCode::OK, &describe(entry, true)), entry.modified()))
 }
@@ -58,7 +58,7 @@ pub(crate) fn single_key_response(key: &[u8], found: &RangeAnswer) -> HttpResult
 /// Returns the bare value of one key as the response, or 404 if `found` is empty. Any writer may
 /// have stored the value, so the headers keep a browser from running it as a page or script of this
 /// site.
-pub(super) fn raw_value(key: &[u8], found: &RangeAnswer) -> HttpResult {
+pub(super) fn raw_value(key: &[u8], found: &RangeResult) -> HttpResult {
     let entry = found.entries.first().ok_or_else(|| key_not_found(key))?;
     let mut response = Response::new(Body::full(Bytes::copy_from_slice(entry.value())));
     for (name, value) in [

@@ -153,8 +153,8 @@ impl KvService {
         let timeout = timeout_of(&self.settings.config(), Query::of(request.uri()))?;
         let changed = self.kv.change_for(caller, change, timeout).await?;
         let ttl = match changed.answer {
-            Some(kv::Answer::Lease(0)) => return Err(lease_not_found(lease)),
-            Some(kv::Answer::Lease(ttl)) => ttl,
+            Some(kv::RequestResult::Lease(0)) => return Err(lease_not_found(lease)),
+            Some(kv::RequestResult::Lease(ttl)) => ttl,
             Some(_) | None => 0,
         };
         let remaining = told_ttl(ttl, self.clock.uptime().saturating_sub(received));

@@ -14,8 +14,8 @@ use hyper::{Request, StatusCode};
 use paxosd_client::internal::{Action, AppendBody, ConditionBody, PutBody, Selection, TxnBody};
 use paxosd_config::Limits;
 use paxosd_core::kv::{
-    Attach, Compare, Delete, DeleteAnswer, Extras, KeyRange, LeaseId, Lookup, LookupContent, Named,
-    Op, OpAnswer, Put, Range, RangeAnswer, Relation, Target, Txn, TxnAnswer,
+    Attach, Compare, Delete, DeleteResult, Extras, KeyRange, LeaseId, Lookup, LookupContent, Named,
+    Op, OpResult, Put, Range, RangeResult, Relation, Target, Txn, TxnResult,
 };
 use paxosd_core::types::{Index, Revision};
 use paxosd_http::access::Admission;
@@ -44,7 +44,7 @@ impl KvService {
         if txn.is_read_only() && !uses_list {
             let timeout = timeout_of(&self.settings.config(), Query::of(request.uri()))?;
             let found = self.kv.look_up_for(caller, &Lookup::Txn(txn), true, timeout).await?;
-            let LookupContent::Txn(TxnAnswer { succeeded, answers }) = found.content else {
+            let LookupContent::Txn(TxnResult { succeeded, answers }) = found.content else {
                 return Err(result_lost_error(found.revision));
             };
             let body = kinds.describe(succeeded, Some(&answers), found.revision, Index::ZERO);
@@ -236,7 +236,7 @@ impl Kinds {
     fn describe(
         &self,
         succeeded: bool,
-        answers: Option<&[OpAnswer]>,
+        answers: Option<&[OpResult]>,
         revision: Revision,
         last_index: Index,
     ) -> Value {
@@ -250,12 +250,12 @@ impl Kinds {
                 return json!({ "index": index.get() });
             }
             match answers.next() {
-                Some(OpAnswer::Range(RangeAnswer { entries, has_more, .. })) => {
+                Some(OpResult::Range(RangeResult { entries, has_more, .. })) => {
                     list(&Vec::from_iter(entries), true, *has_more, revision)
                 }
-                Some(OpAnswer::Delete(DeleteAnswer { count, .. })) => json!({ "deleted": count }),
+                Some(OpResult::Delete(DeleteResult { count, .. })) => json!({ "deleted": count }),
                 _ if *kind == Kind::Put => json!({ "revision": revision.get() }),
-                Some(OpAnswer::Put(_) | OpAnswer::Txn(_)) | None => json!({ "omitted": true }),
+                Some(OpResult::Put(_) | OpResult::Txn(_)) | None => json!({ "omitted": true }),
             }
         };
         let results: Value = kinds.iter().map(result).collect();

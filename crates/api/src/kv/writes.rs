@@ -6,7 +6,7 @@ use hyper::header::{HeaderMap, IF_MATCH, IF_NONE_MATCH};
 use hyper::{Request, Response, StatusCode};
 use paxosd_client::Written;
 use paxosd_core::kv::{
-    Attach, Compare, Content, Delete, DeleteAnswer, Extras, KeyRange, LeaseId, Op, OpAnswer, Put,
+    Attach, Compare, Content, Delete, DeleteResult, Extras, KeyRange, LeaseId, Op, OpResult, Put,
     Range, Relation, Target, Txn,
 };
 use paxosd_core::paxos::state_machine::Outcome;
@@ -79,7 +79,7 @@ impl KvService {
         let applied = self.apply(caller, &request, txn, Extras::default()).await?;
         let revision = applied.after.get();
         let body = match applied.answers.as_deref() {
-            Some([OpAnswer::Delete(DeleteAnswer { count, .. })]) => {
+            Some([OpResult::Delete(DeleteResult { count, .. })]) => {
                 json!({ "revision": revision, "deleted": count })
             }
             None if applied.receipt.is_some() => json!({ "revision": revision, "omitted": true }),
@@ -117,7 +117,7 @@ impl KvService {
         );
         let problem = applied.add_repeated_to_error(problem);
         Err(match applied.answers.as_deref() {
-            Some([OpAnswer::Range(found)]) => {
+            Some([OpResult::Range(found)]) => {
                 let revision = found.entries.first().map_or(0, |entry| entry.modified().get());
                 problem.detail(format!("its revision is {revision}")).member("revision", revision)
             }

@@ -7,7 +7,7 @@ use hyper::Method;
 use paxosd_core::types::Role;
 use paxosd_etcd::Rpc;
 use paxosd_http::routes::RouteError;
-use paxosd_http::{Needs, Right, Router, duplex, link};
+use paxosd_http::{Needs, Permission, Router, duplex, link};
 use paxosd_node::machines::{EPOCH_PATH, calls, epochs, joins};
 
 use super::kv::Overview;
@@ -130,27 +130,27 @@ pub(super) struct RouteTarget {
 }
 
 pub(super) const OPEN: Needs = Needs::Nothing;
-pub(super) const READ: Needs = Needs::OneOf(&[Right::Read]);
-pub(super) const WRITE: Needs = Needs::OneOf(&[Right::Write]);
-pub(super) const ADMINISTER: Needs = Needs::OneOf(&[Right::Administer]);
-const METRICS: Needs = Needs::OneOf(&[Right::Read, Right::Monitor]);
-const ARCHIVE: Needs = Needs::OneOf(&[Right::Backup, Right::Administer]);
+pub(super) const READ: Needs = Needs::OneOf(&[Permission::Read]);
+pub(super) const WRITE: Needs = Needs::OneOf(&[Permission::Write]);
+pub(super) const ADMINISTER: Needs = Needs::OneOf(&[Permission::Administer]);
+const METRICS: Needs = Needs::OneOf(&[Permission::Read, Permission::Monitor]);
+const ARCHIVE: Needs = Needs::OneOf(&[Permission::Backup, Permission::Administer]);
 /// The permission `read` is enough only until the cluster has users, because a backup then contains
 /// their password hashes. The learner checks that.
-const BACKUP: Needs = Needs::OneOf(&[Right::Read, Right::Backup, Right::Administer]);
+const BACKUP: Needs = Needs::OneOf(&[Permission::Read, Permission::Backup, Permission::Administer]);
 
 // A caller that is limited to key prefixes may use only routes with `Needs::OnKeys`. Their handlers
 // check the keys.
 const READ_KEYS: Needs = Needs::OnKeys(&READ);
 const WRITE_KEYS: Needs = Needs::OnKeys(&WRITE);
 /// For transactions and locks, which both read and write.
-const READ_AND_WRITE: Needs = Needs::OnKeys(&Needs::AllOf(&[Right::Read, Right::Write]));
-const READ_OR_WRITE: Needs = Needs::OnKeys(&Needs::OneOf(&[Right::Read, Right::Write]));
+const READ_AND_WRITE: Needs = Needs::OnKeys(&Needs::AllOf(&[Permission::Read, Permission::Write]));
+const READ_OR_WRITE: Needs = Needs::OnKeys(&Needs::OneOf(&[Permission::Read, Permission::Write]));
 /// For the outcome of a write, which a caller that can only write must be able to query too.
 const OUTCOME: Needs = READ_OR_WRITE;
 /// For reading users and roles. The handler limits a user to its own entry and its own roles.
 const OWN_PERMISSIONS: Needs =
-    Needs::OnKeys(&Needs::OneOf(&[Right::Read, Right::Write, Right::Administer]));
+    Needs::OnKeys(&Needs::OneOf(&[Permission::Read, Permission::Write, Permission::Administer]));
 
 /// The routes of every monitor port, which API ports serve too. None of them writes.
 pub(super) const MONITOR: &[Route] = &[

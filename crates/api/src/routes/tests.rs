@@ -15,8 +15,13 @@ use super::*;
 
 const ROLES: [Role; 4] = [Role::Proposer, Role::Acceptor, Role::Learner, Role::Client];
 
-const PERMISSIONS: [Right; 5] =
-    [Right::Read, Right::Write, Right::Administer, Right::Backup, Right::Monitor];
+const PERMISSIONS: [Permission; 5] = [
+    Permission::Read,
+    Permission::Write,
+    Permission::Administer,
+    Permission::Backup,
+    Permission::Monitor,
+];
 
 fn all_routes() -> impl Iterator<Item = &'static Route> {
     MONITOR.iter().chain(EVERY_ROLE).chain(ROLES.into_iter().flat_map(role_routes))
@@ -208,7 +213,7 @@ fn every_route_of_every_role_refuses_callers_without_the_right_token_or_certific
         ];
         assert_eq!(unknown, [expected(false, 401); 4], "{call}");
         assert_eq!(with_token(key), 200, "{call}");
-        for right in PERMISSIONS.map(Right::as_str) {
+        for right in PERMISSIONS.map(Permission::as_str) {
             assert_eq!(with_token(right), expected(has(right), 403), "{call} {right}");
         }
         assert_eq!(with_token("team"), expected(has("prefix"), 403), "{call}");
@@ -237,7 +242,7 @@ fn every_route_gives_the_users_of_the_table_exactly_their_permissions() {
         Edit::GrantRole("root".into(), "root".into()),
         add("team", "may: [read, write], prefixes: [a/]"),
     ];
-    edits.extend(PERMISSIONS.map(Right::as_str).map(|it| add(it, &format!("may: [{it}]"))));
+    edits.extend(PERMISSIONS.map(Permission::as_str).map(|it| add(it, &format!("may: [{it}]"))));
     let (certificates, [root, team]) = node_and_callers(["root", "team"]);
     let key = "0123456789abcdef0123456789abcdef";
     let (keys, issuers) = (NodeKeys::parse(key).ok(), certificates.issuers().cloned());
@@ -261,7 +266,7 @@ fn every_route_gives_the_users_of_the_table_exactly_their_permissions() {
             for token in [None, Some("unknown"), Some("paxosd-login.expired")] {
                 check(guard, token, None, false, 401);
             }
-            for right in PERMISSIONS.map(Right::as_str) {
+            for right in PERMISSIONS.map(Permission::as_str) {
                 check(guard, Some(right), None, has(right), 403);
             }
             check(guard, Some("team"), None, has("prefix"), 403);
@@ -316,7 +321,7 @@ fn the_manual_lists_every_route_with_the_permissions_that_it_needs() {
 
 /// Formats `needs` as the manual writes it.
 fn in_words(needs: Needs) -> String {
-    let names = |rights: &[Right]| rights.iter().map(|it| it.as_str()).collect::<Vec<_>>();
+    let names = |rights: &[Permission]| rights.iter().map(|it| it.as_str()).collect::<Vec<_>>();
     match needs {
         Needs::Nothing => "none".to_owned(),
         Needs::Encryption => "none, but TLS if required".to_owned(),

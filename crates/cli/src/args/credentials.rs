@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 use paxosd_config::Unit;
-use paxosd_http::Right;
+use paxosd_http::Permission;
 
 use super::{GatewayArgs, InUnit};
 
@@ -164,13 +164,13 @@ pub enum May {
 impl May {
     /// Returns the corresponding permission in the token file.
     #[must_use]
-    pub const fn right(self) -> Right {
+    pub const fn right(self) -> Permission {
         match self {
-            Self::Read => Right::Read,
-            Self::Write => Right::Write,
-            Self::Administer => Right::Administer,
-            Self::Backup => Right::Backup,
-            Self::Monitor => Right::Monitor,
+            Self::Read => Permission::Read,
+            Self::Write => Permission::Write,
+            Self::Administer => Permission::Administer,
+            Self::Backup => Permission::Backup,
+            Self::Monitor => Permission::Monitor,
         }
     }
 }

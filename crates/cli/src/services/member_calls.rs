@@ -7,7 +7,7 @@ use paxosd_core::paxos::machines::{CallRefusal, MemberCall};
 use paxosd_http::{ClientError, HttpClient};
 use paxosd_node::client::reason;
 use paxosd_node::machines::calls::{CallRequest, CallResponse, PATH};
-use paxosd_storage::roster::TableEpoch;
+use paxosd_storage::member_table::TableEpoch;
 use serde_json::json;
 
 use crate::endpoint::Endpoint;

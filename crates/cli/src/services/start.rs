@@ -8,7 +8,7 @@ use std::fs;
 use paxosd_config::{Config, MachineConfig, Url};
 use paxosd_core::paxos::machines::{Directory, Intent, List, Order, Peers, Start, StartRefusal};
 use paxosd_core::types::Role;
-use paxosd_storage::roster;
+use paxosd_storage::member_table;
 
 use crate::output::exit::{Exit, Failure};
 use crate::services::join::Joining;
@@ -41,10 +41,10 @@ pub(crate) fn decide(
 /// they cannot belong to another machine. And the configuration file lets the machine reach new
 /// machines without querying its peers.
 pub(crate) fn prepare(config: &Config, own: &MachineConfig) -> Result<(), Failure> {
-    let file = config.roster_file(&own.name);
-    let directory = if roster::has_data(&config.data_dir, own.number()) {
+    let file = config.member_table_file(&own.name);
+    let directory = if member_table::has_data(&config.data_dir, own.number()) {
         Directory::Member
-    } else if roster::load(&file).is_some_and(|table| table.machines().len() > 1) {
+    } else if member_table::load(&file).is_some_and(|table| table.machines().len() > 1) {
         Directory::Wiped
     } else {
         Directory::Empty
@@ -75,7 +75,9 @@ pub(crate) fn prepare(config: &Config, own: &MachineConfig) -> Result<(), Failur
             .also_hint(&format!("for a new, empty cluster, delete {}", file.display()))),
         // Replace or delete the stored table. An old table is invalid, because a restored cluster
         // may be about to form.
-        Start::Ask | Start::Form | Start::Join => roster::store(&file, received_table.as_ref())
-            .map_err(|error| anyhow::Error::new(error).into()),
+        Start::Ask | Start::Form | Start::Join => {
+            member_table::store(&file, received_table.as_ref())
+                .map_err(|error| anyhow::Error::new(error).into())
+        }
     }
 }

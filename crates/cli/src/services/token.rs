@@ -59,7 +59,7 @@ pub(crate) fn add(file: &Path, line: &str) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
-    use paxosd_http::Right;
+    use paxosd_http::Permission;
 
     use super::*;
 
@@ -67,15 +67,15 @@ mod tests {
     fn an_entry_is_added_and_the_rest_of_the_file_stays() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("tokens.yaml");
-        add(&file, &Tokens::line("one", "1", &[Right::Read])).unwrap();
+        add(&file, &Tokens::line("one", "1", &[Permission::Read])).unwrap();
         let text = fs::read_to_string(&file).unwrap();
         assert!(text.starts_with(FILE_HEADER), "{text}");
         // Simulate a manual edit that leaves no final newline.
         fs::write(&file, format!("{text}# mine")).unwrap();
-        add(&file, &Tokens::line("two", "2", &[Right::Write])).unwrap();
+        add(&file, &Tokens::line("two", "2", &[Permission::Write])).unwrap();
         let text = fs::read_to_string(&file).unwrap();
         assert!(text.contains("# mine\n- {name: \"two\""), "{text}");
-        let again = add(&file, &Tokens::line("one", "3", &[Right::Read])).unwrap_err();
+        let again = add(&file, &Tokens::line("one", "3", &[Permission::Read])).unwrap_err();
         assert!(again.exit == Exit::Refused && again.message.contains("called `one`"), "{again}");
         assert_eq!(fs::read_to_string(&file).unwrap(), text);
     }

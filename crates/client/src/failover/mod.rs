@@ -11,10 +11,10 @@
 //!
 //! If no node serves the request, `failures` combines their errors into one.
 
-mod answer;
 mod call;
 mod failures;
 mod once;
+mod raw_response;
 mod turns;
 
 use std::collections::VecDeque;
@@ -24,9 +24,9 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
-pub use self::answer::Answer;
 pub use self::call::{Call, Effect};
 use self::failures::Failures;
+pub use self::raw_response::RawResponse;
 pub use self::turns::HedgedAttempts;
 use crate::{Client, Error, ErrorKind, Outcome, Response, Result};
 
@@ -92,7 +92,7 @@ impl Client {
 
     /// Sends `call`, and returns the undecoded response. After a temporary error, tries the next
     /// node if the call's [`Effect`] allows that. Any other refusal is final.
-    pub async fn ask(&self, call: &Call) -> Result<Answer> {
+    pub async fn ask(&self, call: &Call) -> Result<RawResponse> {
         let response = match call.effect {
             Effect::None | Effect::Idempotent => self.hedged(call).await,
             Effect::Write => Box::pin(self.at_most_once(call)).await,
@@ -147,13 +147,13 @@ impl Client {
         (first..self.nodes.len()).chain(0..first).collect()
     }
 
-    async fn attempt(&self, node: usize, call: &Call, left: Duration) -> Result<Answer> {
+    async fn attempt(&self, node: usize, call: &Call, left: Duration) -> Result<RawResponse> {
         let transport = self.nodes.get(node).expect("positions come from this list");
-        answer::attempt(node, transport.as_ref(), call, left).await
+        raw_response::attempt(node, transport.as_ref(), call, left).await
     }
 
     /// Sends a request that is safe to repeat, and returns the first successful response.
-    async fn hedged(&self, call: &Call) -> Result<Answer> {
+    async fn hedged(&self, call: &Call) -> Result<RawResponse> {
         let mut turns = self.turns();
         let mut failures = Failures::default();
         while let Some((_, response)) = turns.next(call).await {
@@ -172,7 +172,7 @@ impl Client {
 
     /// Sends a write that is not safe to repeat. Tries the next node only if the previous node
     /// certainly did not apply the write.
-    async fn at_most_once(&self, call: &Call) -> Result<Answer> {
+    async fn at_most_once(&self, call: &Call) -> Result<RawResponse> {
         let deadline = Instant::now() + self.timeout;
         let left = || deadline.saturating_duration_since(Instant::now());
         let mut rest = self.nodes_in_order();
@@ -226,6 +226,6 @@ impl Client {
 /// Returns the error of a probe if it shows that the node is unhealthy. A 4xx response does not:
 /// the lease need not exist, the token may have no permission to read, and a proposer serves no
 /// leases.
-fn probe_failure(response: Result<Answer>) -> Option<Error> {
+fn probe_failure(response: Result<RawResponse>) -> Option<Error> {
     response.err().filter(|error| error.problem().is_none_or(|it| it.http_status.is_server_error()))
 }

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 use super::failures::Failures;
-use super::{Answer, Call, Effect, HedgedAttempts};
+use super::{Call, Effect, HedgedAttempts, RawResponse};
 use crate::client::RETRY_PAUSE;
 use crate::wire::problem::Problem;
 use crate::{Client, Error, ErrorKind, Outcome, Response, Result};
@@ -102,7 +102,7 @@ impl Client {
         &self,
         call: &Call,
         is_supported: bool,
-    ) -> Result<Answer, RoundError> {
+    ) -> Result<RawResponse, RoundError> {
         let deadline = Instant::now() + self.timeout;
         let left = || deadline.saturating_duration_since(Instant::now());
         if !is_supported && call.body_bytes() > UNPROBED_BYTES_MAX {
@@ -144,7 +144,7 @@ impl Client {
 
 /// Tries each node once. After a final refusal, starts no more attempts, but waits for those in
 /// flight.
-async fn round(mut turns: HedgedAttempts<'_>, call: &Call) -> Result<Answer, RoundError> {
+async fn round(mut turns: HedgedAttempts<'_>, call: &Call) -> Result<RawResponse, RoundError> {
     let mut failures = Failures::default();
     let mut failed: fn(Error) -> RoundError = RoundError::Temporary;
     while let Some((_, response)) = turns.next(call).await {

@@ -19,7 +19,7 @@ use crate::{Error, ErrorKind, Outcome, Result};
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
 
 /// A successful response that has not been decoded yet.
-pub struct Answer {
+pub struct RawResponse {
     /// The index of the responding node among the client's nodes.
     pub node: usize,
     /// The complete body. Empty if the response is a stream.
@@ -30,7 +30,7 @@ pub struct Answer {
     stream: Option<Mutex<Body>>,
 }
 
-impl Answer {
+impl RawResponse {
     /// Returns whether the body is a stream, of watch events or of a backup.
     pub const fn is_stream(&self) -> bool {
         self.stream.is_some()
@@ -46,9 +46,9 @@ impl Answer {
     }
 }
 
-impl fmt::Debug for Answer {
+impl fmt::Debug for RawResponse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Answer").field("node", &self.node).finish_non_exhaustive()
+        f.debug_struct("RawResponse").field("node", &self.node).finish_non_exhaustive()
     }
 }
 
@@ -59,7 +59,7 @@ pub(super) async fn attempt(
     node: &dyn Transport,
     call: &Call,
     left: Duration,
-) -> Result<Answer> {
+) -> Result<RawResponse> {
     let time_limit = left + TIMEOUT_MARGIN;
     let response =
         timeout(time_limit, exchange(position, node, call, left)).await.unwrap_or_else(|_| {
@@ -79,7 +79,7 @@ async fn exchange(
     node: &dyn Transport,
     call: &Call,
     left: Duration,
-) -> Result<Answer> {
+) -> Result<RawResponse> {
     let (head, mut stream) = node.send(call.request(left)?).await?.into_parts();
     let status = head.status;
     let headers = head.headers;
@@ -87,7 +87,7 @@ async fn exchange(
     let is_stream = kind.starts_with(b"text/event-stream") || kind == b"application/octet-stream";
     if status.is_success() && is_stream {
         let stream = Some(Mutex::new(stream));
-        return Ok(Answer { node: position, body: Bytes::new(), headers, stream });
+        return Ok(RawResponse { node: position, body: Bytes::new(), headers, stream });
     }
     let mut body = Vec::new();
     let bytes_max = call.response_bytes_max;
@@ -108,5 +108,5 @@ async fn exchange(
     if !status.is_success() {
         return Err(Problem::read(status, body.into()).into_error(node, call.is_for_leader));
     }
-    Ok(Answer { node: position, body: body.into(), headers, stream: None })
+    Ok(RawResponse { node: position, body: body.into(), headers, stream: None })
 }

@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, timeout};
 
-use super::{Answer, Call};
+use super::{Call, RawResponse};
 use crate::{Client, Result};
 
 /// How long to wait for a node before the request is also sent to the next node.
@@ -22,7 +22,7 @@ pub struct HedgedAttempts<'c> {
     client: &'c Client,
     /// The nodes that have not been tried yet.
     untried: VecDeque<usize>,
-    in_flight: FuturesUnordered<BoxFuture<'c, (usize, Result<Answer>)>>,
+    in_flight: FuturesUnordered<BoxFuture<'c, (usize, Result<RawResponse>)>>,
     timeout: Duration,
     began: Option<Instant>,
     /// The delay before the next node is tried as well. `None` disables hedging.
@@ -50,7 +50,7 @@ impl<'c> HedgedAttempts<'c> {
 
     /// Returns the index and the result of the next attempt that finishes. `None` if there are no
     /// more attempts.
-    pub async fn next(&mut self, call: &Call) -> Option<(usize, Result<Answer>)> {
+    pub async fn next(&mut self, call: &Call) -> Option<(usize, Result<RawResponse>)> {
         let first = self.client.preferred_node();
         let mut waiting =
             CancellationGuard { client: self.client, first, since: Some(Instant::now()) };
@@ -59,7 +59,7 @@ impl<'c> HedgedAttempts<'c> {
         ended
     }
 
-    async fn wait(&mut self, call: &Call) -> Option<(usize, Result<Answer>)> {
+    async fn wait(&mut self, call: &Call) -> Option<(usize, Result<RawResponse>)> {
         loop {
             self.start_next_attempt(call);
             let Some(hedge) = self.hedge.filter(|_| !self.untried.is_empty()) else {

@@ -10,9 +10,9 @@ use std::{iter, mem};
 
 use super::versions::{Versions, merge_overlay, to_u64};
 use super::{
-    Attach, Compare, Content, Delete, DeleteAnswer, Entry, Head, Key, KeyRange, LeaseId, Op,
-    OpAnswer, Put, Range, RangeAnswer, Refusal, Relation, Sort, SortBy, Target, Txn, TxnAnswer,
-    TxnLimits,
+    Attach, Compare, Content, Delete, DeleteResult, Entry, Head, Key, KeyRange, LeaseId, Op,
+    OpResult, Put, Range, RangeResult, Refusal, Relation, Sort, SortBy, Target, Txn, TxnLimits,
+    TxnResult,
 };
 use crate::types::Revision;
 
@@ -74,11 +74,11 @@ impl<'a> Evaluation<'a> {
     }
 
     /// Evaluates a transaction, which must have passed [`Txn::check`].
-    pub(super) fn run(&mut self, txn: &Txn) -> Result<TxnAnswer, Refusal> {
+    pub(super) fn run(&mut self, txn: &Txn) -> Result<TxnResult, Refusal> {
         let succeeded = txn.compares.iter().all(|compare| self.holds(compare));
         let branch = if succeeded { &txn.then } else { &txn.or_else };
         let answers = branch.iter().map(|op| self.apply(op)).collect::<Result<_, _>>()?;
-        Ok(TxnAnswer { succeeded, answers })
+        Ok(TxnResult { succeeded, answers })
     }
 
     /// Returns the changes in order, and the size in bytes that a store of `bytes` has after them.
@@ -86,16 +86,16 @@ impl<'a> Evaluation<'a> {
         (self.changes, (bytes + self.added_bytes).saturating_sub(self.freed_bytes))
     }
 
-    fn apply(&mut self, op: &Op) -> Result<OpAnswer, Refusal> {
+    fn apply(&mut self, op: &Op) -> Result<OpResult, Refusal> {
         Ok(match op {
             Op::Range(range) => {
                 let answer = self.range(range)?;
                 answer.entries.iter().try_for_each(|entry| self.charge_result(entry))?;
-                OpAnswer::Range(answer)
+                OpResult::Range(answer)
             }
-            Op::Put(put) => OpAnswer::Put(self.put(put)?),
-            Op::Delete(delete) => OpAnswer::Delete(self.delete(delete)?),
-            Op::Txn(txn) => OpAnswer::Txn(self.run(txn)?),
+            Op::Put(put) => OpResult::Put(self.put(put)?),
+            Op::Delete(delete) => OpResult::Delete(self.delete(delete)?),
+            Op::Txn(txn) => OpResult::Txn(self.run(txn)?),
         })
     }
 
@@ -137,7 +137,7 @@ impl<'a> Evaluation<'a> {
         Ok(previous)
     }
 
-    fn delete(&mut self, delete: &Delete) -> Result<DeleteAnswer, Refusal> {
+    fn delete(&mut self, delete: &Delete) -> Result<DeleteResult, Refusal> {
         let mut changes = mem::take(&mut self.changes);
         let first_deletion = changes.len();
         let mut freed_bytes = 0;
@@ -157,7 +157,7 @@ impl<'a> Evaluation<'a> {
         self.changes = changes;
         self.freed_bytes += freed_bytes;
         previous.iter().try_for_each(|entry| self.charge_result(entry))?;
-        Ok(DeleteAnswer { count, previous })
+        Ok(DeleteResult { count, previous })
     }
 
     fn write(&mut self, entry: Entry, before: Option<&Entry>) {
@@ -175,7 +175,7 @@ impl<'a> Evaluation<'a> {
     }
 
     /// Reads keys. The read sees the earlier writes of the transaction, unless it names a revision.
-    pub(super) fn range(&self, range: &Range) -> Result<RangeAnswer, Refusal> {
+    pub(super) fn range(&self, range: &Range) -> Result<RangeResult, Refusal> {
         match range.at {
             None => Ok(range.select(self.entries(&range.keys))),
             Some(at) if at > self.at => Err(Refusal::FutureRevision),
@@ -216,7 +216,7 @@ impl Range {
     }
 
     /// Filters first, then sorts, then cuts at the limit.
-    fn select<'a>(&self, entries: impl Iterator<Item = &'a Entry>) -> RangeAnswer {
+    fn select<'a>(&self, entries: impl Iterator<Item = &'a Entry>) -> RangeResult {
         let limit = self.limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
         let needed = match (self.content, self.sort) {
             (Content::Count, _) => 0,
@@ -241,7 +241,7 @@ impl Range {
             Content::Keys => found.into_iter().map(Entry::without_value).collect(),
             Content::Whole | Content::Count => found.into_iter().cloned().collect(),
         };
-        RangeAnswer { entries, has_more, count }
+        RangeResult { entries, has_more, count }
     }
 }
 

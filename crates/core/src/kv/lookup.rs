@@ -2,8 +2,8 @@
 
 use super::users::{Fetched, TokenHash};
 use super::{
-    Entry, Events, KeyRange, LeaseId, LeaseStatus, Range, RangeAnswer, Refusal, Store, Txn,
-    TxnAnswer, TxnLimits, Watch,
+    Entry, Events, KeyRange, LeaseId, LeaseStatus, Range, RangeResult, Refusal, Store, Txn,
+    TxnLimits, TxnResult, Watch,
 };
 use crate::types::{Bug, Pass, Revision, planted};
 
@@ -48,9 +48,9 @@ pub struct LookupResult {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LookupContent {
     /// The keys of a range.
-    Range(RangeAnswer),
+    Range(RangeResult),
     /// The result of a transaction.
-    Txn(TxnAnswer),
+    Txn(TxnResult),
     /// A lease, or `None` if it does not exist or has expired.
     Lease(Option<LeaseStatus>),
     /// The ids of the leases, in order.

@@ -21,7 +21,6 @@
 //! - `snapshot`, `adoption`: save and load a store, and import one from etcd.
 
 mod adoption;
-mod answer;
 mod check;
 mod entry;
 mod evaluation;
@@ -35,6 +34,7 @@ mod overview;
 mod quota;
 mod renewals;
 mod request;
+mod result;
 mod scan;
 mod scope;
 mod short;
@@ -46,7 +46,6 @@ mod versions;
 mod watch;
 
 pub use self::adoption::{Adoption, AdoptionError};
-pub use self::answer::{Answer, DeleteAnswer, OpAnswer, RangeAnswer, Refusal, TxnAnswer};
 pub use self::check::TxnLimits;
 pub use self::entry::{Entry, Head, Key, LeaseId};
 use self::evaluation::Evaluation;
@@ -62,6 +61,7 @@ pub use self::request::{
     Attach, Compare, Content, Delete, Grant, KeyRange, Op, Put, Range, Relation, Request, Sort,
     SortBy, Target, Txn, Window,
 };
+pub use self::result::{DeleteResult, OpResult, RangeResult, Refusal, RequestResult, TxnResult};
 pub use self::scan::{CopyAge, Extent, NextPage, PageCounts, Scan};
 pub use self::scope::{OutOfScope, Scope};
 pub(super) use self::snapshot::{Beginning, LeaseState, Piece, Pieces, Restoring};
@@ -70,6 +70,18 @@ use self::versions::{Versions, to_u64};
 pub use self::watch::{Changes, Event, Events, Watch};
 use crate::types::xxh3::{Hash128, xxh3_64};
 use crate::types::{Bug, Epoch, Revision, planted};
+
+// The released names of renamed items.
+#[doc(hidden)]
+pub use self::DeleteResult as DeleteAnswer;
+#[doc(hidden)]
+pub use self::OpResult as OpAnswer;
+#[doc(hidden)]
+pub use self::RangeResult as RangeAnswer;
+#[doc(hidden)]
+pub use self::RequestResult as Answer;
+#[doc(hidden)]
+pub use self::TxnResult as TxnAnswer;
 
 /// The maximum time to live of a lease, in seconds.
 const TTL_SECONDS_MAX: u64 = 9_000_000_000;
@@ -252,7 +264,7 @@ impl Store {
     ///
     /// # Errors
     /// When the request is refused. The store is then unchanged.
-    pub fn apply(&mut self, request: &Request) -> Result<Answer, Refusal> {
+    pub fn apply(&mut self, request: &Request) -> Result<RequestResult, Refusal> {
         self.apply_recording(request, &mut Vec::new())
     }
 
@@ -263,51 +275,55 @@ impl Store {
         &mut self,
         request: &Request,
         recorded: &mut Vec<Changes>,
-    ) -> Result<Answer, Refusal> {
+    ) -> Result<RequestResult, Refusal> {
         request.check()?;
         if self.only_renews {
             return self.apply_to_leases(request);
         }
         let bytes_before = self.versions.grown_bytes();
         let answer = match request {
-            Request::Txn(txn) => Answer::Txn(self.commit_txn(txn, TxnLimits::USUAL, recorded)?),
-            Request::LargeTxn(limits, txn) => Answer::Txn(self.commit_txn(txn, *limits, recorded)?),
+            Request::Txn(txn) => {
+                RequestResult::Txn(self.commit_txn(txn, TxnLimits::USUAL, recorded)?)
+            }
+            Request::LargeTxn(limits, txn) => {
+                RequestResult::Txn(self.commit_txn(txn, *limits, recorded)?)
+            }
             Request::Compact(to) => self.compact(*to)?,
             Request::Grant(grant) => self.grant(*grant)?,
-            Request::Renew(lease) => Answer::Lease(self.renew(*lease)),
+            Request::Renew(lease) => RequestResult::Lease(self.renew(*lease)),
             Request::Revoke(lease) => {
                 self.leases.get(*lease).ok_or(Refusal::LeaseNotFound)?;
                 self.remove_lease(*lease, recorded);
-                Answer::Done
+                RequestResult::Done
             }
             Request::Tick(tick) => {
                 for lease in self.leases.tick(*tick) {
                     self.remove_lease(lease, recorded);
                 }
-                Answer::Done
+                RequestResult::Done
             }
             Request::Limit(limits) => {
                 self.limits = *limits;
-                Answer::Done
+                RequestResult::Done
             }
             Request::Skip(to) => self.skip_to(*to),
             // The store is already above that revision, so a repeated import skips nothing more.
             Request::Raise(above) if self.revision() > *above && !planted(Bug::RaiseAgain) => {
-                Answer::Done
+                RequestResult::Done
             }
             Request::Raise(above) => self.skip_to(above.plus(REVISIONS_SKIPPED)),
             Request::Resize { from, to } => {
                 self.resize(*from, *to);
-                Answer::Done
+                RequestResult::Done
             }
             Request::Expire(to) => {
                 // Age alone never compacts the reserved part of the history.
                 self.versions.compact(self.reserved_from().min(*to));
-                Answer::Done
+                RequestResult::Done
             }
             Request::Users(edit) => {
                 self.users.apply(edit)?;
-                Answer::Done
+                RequestResult::Done
             }
             Request::Within(keys, request) => {
                 // The gateway has checked the keys of the request. Only the store can check which
@@ -344,12 +360,12 @@ impl Store {
     ///
     /// Returns `None` if the history no longer goes back that far.
     #[must_use]
-    pub fn recall(&self, request: &Request, before: Revision) -> Option<Answer> {
+    pub fn recall(&self, request: &Request, before: Revision) -> Option<RequestResult> {
         // The transaction was applied, so every lease that it used existed at the time.
         let reevaluate = |txn, limits| {
             let mut evaluation =
                 Evaluation::new(&self.versions, before, &|_| true).with_limits(limits);
-            evaluation.run(txn).ok().map(Answer::Txn)
+            evaluation.run(txn).ok().map(RequestResult::Txn)
         };
         match request {
             Request::Txn(_) | Request::LargeTxn(..) if before < self.compacted() => None,
@@ -358,7 +374,7 @@ impl Store {
             Request::LargeTxn(limits, txn) => reevaluate(txn, *limits),
             Request::Within(_, request) => self.recall(request, before),
             Request::Grant(Grant { lease, .. }) | Request::Renew(lease) => {
-                Some(Answer::Lease(self.leases.get(*lease).map_or(0, |lease| lease.ttl)))
+                Some(RequestResult::Lease(self.leases.get(*lease).map_or(0, |lease| lease.ttl)))
             }
             Request::Compact(_)
             | Request::Revoke(_)
@@ -368,7 +384,7 @@ impl Store {
             | Request::Raise(_)
             | Request::Resize { .. }
             | Request::Users(_)
-            | Request::Expire(_) => Some(Answer::Done),
+            | Request::Expire(_) => Some(RequestResult::Done),
         }
     }
 
@@ -376,7 +392,7 @@ impl Store {
     ///
     /// # Errors
     /// When the revision does not exist, or not any more.
-    pub fn range(&self, range: &Range) -> Result<RangeAnswer, Refusal> {
+    pub fn range(&self, range: &Range) -> Result<RangeResult, Refusal> {
         if range.keys.first().is_empty() {
             return Err(Refusal::EmptyKey);
         }
@@ -414,11 +430,11 @@ impl Store {
     ///
     /// # Panics
     /// When the transaction could write. Such a transaction must go through the log.
-    pub fn read(&self, txn: &Txn) -> Result<TxnAnswer, Refusal> {
+    pub fn read(&self, txn: &Txn) -> Result<TxnResult, Refusal> {
         self.read_within(txn, TxnLimits::USUAL)
     }
 
-    fn read_within(&self, txn: &Txn, limits: TxnLimits) -> Result<TxnAnswer, Refusal> {
+    fn read_within(&self, txn: &Txn, limits: TxnLimits) -> Result<TxnResult, Refusal> {
         txn.check_within(limits)?;
         assert!(txn.is_read_only(), "a transaction that writes goes through the log");
         Evaluation::new(&self.versions, self.revision(), &|_| false)
@@ -501,7 +517,7 @@ impl Store {
         txn: &Txn,
         limits: TxnLimits,
         recorded: &mut Vec<Changes>,
-    ) -> Result<TxnAnswer, Refusal> {
+    ) -> Result<TxnResult, Refusal> {
         let lease_exists = |lease| self.leases.get(lease).is_some();
         let mut evaluation =
             Evaluation::new(&self.versions, self.revision(), &lease_exists).with_limits(limits);
@@ -535,7 +551,7 @@ impl Store {
         recorded.push(Changes { revision, events });
     }
 
-    fn compact(&mut self, to: Revision) -> Result<Answer, Refusal> {
+    fn compact(&mut self, to: Revision) -> Result<RequestResult, Refusal> {
         if to <= self.compacted() {
             return Err(Refusal::Compacted);
         }
@@ -543,18 +559,18 @@ impl Store {
             return Err(Refusal::FutureRevision);
         }
         self.versions.compact(to);
-        Ok(Answer::Done)
+        Ok(RequestResult::Done)
     }
 
     /// Raises the revision to `to`, unless it is already higher, and compacts all earlier
     /// revisions.
-    fn skip_to(&mut self, to: Revision) -> Answer {
+    fn skip_to(&mut self, to: Revision) -> RequestResult {
         self.versions.skip_to(to);
         self.versions.compact(self.revision());
-        Answer::Done
+        RequestResult::Done
     }
 
-    fn grant(&mut self, Grant { lease, ttl }: Grant) -> Result<Answer, Refusal> {
+    fn grant(&mut self, Grant { lease, ttl }: Grant) -> Result<RequestResult, Refusal> {
         if ttl > TTL_SECONDS_MAX {
             return Err(Refusal::TtlTooLarge);
         }
@@ -565,7 +581,7 @@ impl Store {
             return Err(Refusal::NoSpace);
         }
         self.leases.start_or_renew(lease, ttl);
-        Ok(Answer::Lease(ttl))
+        Ok(RequestResult::Lease(ttl))
     }
 
     /// Restarts the time to live of a lease. Returns that time in seconds, or 0 if the lease does

@@ -8,7 +8,7 @@
 //! also exists in the real store, and expires no earlier there. It attaches every key that the real
 //! store might attach. So whenever the copy renews a lease, the real store will renew it too.
 
-use super::{Answer, Attach, Key, Op, Refusal, Request, Store, Txn};
+use super::{Attach, Key, Op, Refusal, Request, RequestResult, Store, Txn};
 use crate::types::{Bug, planted};
 
 impl Store {
@@ -30,9 +30,9 @@ impl Store {
     /// Applies the effect of `request` on the leases and users of a copy for renewals. Only a
     /// renewal gets a result. Every other request returns an error, even if it has changed the
     /// copy.
-    pub(super) fn apply_to_leases(&mut self, request: &Request) -> Result<Answer, Refusal> {
+    pub(super) fn apply_to_leases(&mut self, request: &Request) -> Result<RequestResult, Refusal> {
         match request {
-            Request::Renew(lease) => return Ok(Answer::Lease(self.renew(*lease))),
+            Request::Renew(lease) => return Ok(RequestResult::Lease(self.renew(*lease))),
             Request::Within(keys, request) => {
                 let is_shared = |lease| self.leases.has_keys_outside(lease, keys);
                 if !matches!(**request, Request::Renew(lease) if is_shared(lease)) {

@@ -5,44 +5,44 @@ use super::{Entry, Receipt, TxnLimits};
 
 /// The result of a request that was applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Answer {
+pub enum RequestResult {
     /// The request was applied, and returns nothing.
     Done,
     /// The result of a transaction.
-    Txn(TxnAnswer),
+    Txn(TxnResult),
     /// The lease's time to live from now on, in seconds. 0 if the lease no longer exists.
     Lease(u64),
     /// The result of a transaction with extras. The results of its operations are `None` if the
     /// history no longer has them, or if they are too long for a message.
     #[doc(hidden)]
-    WithReceipt(Box<Receipt>, Option<TxnAnswer>),
+    WithReceipt(Box<Receipt>, Option<TxnResult>),
 }
 
 /// The result of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct TxnAnswer {
+pub struct TxnResult {
     /// Whether all compares held.
     pub succeeded: bool,
     /// The results of the operations of the branch that was applied.
-    pub answers: Vec<OpAnswer>,
+    pub answers: Vec<OpResult>,
 }
 
 /// The result of one operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum OpAnswer {
+pub enum OpResult {
     /// The keys that were read.
-    Range(RangeAnswer),
+    Range(RangeResult),
     /// A key was written. Contains the previous version, if that was requested.
     Put(Option<Entry>),
     /// Keys were deleted.
-    Delete(DeleteAnswer),
+    Delete(DeleteResult),
     /// The result of a nested transaction.
-    Txn(TxnAnswer),
+    Txn(TxnResult),
 }
 
 /// The keys that were read.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct RangeAnswer {
+pub struct RangeResult {
     /// The keys, in the requested order.
     pub entries: Vec<Entry>,
     /// Whether the limit cut off further keys.
@@ -53,7 +53,7 @@ pub struct RangeAnswer {
 
 /// The result of a deletion.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct DeleteAnswer {
+pub struct DeleteResult {
     /// How many keys were deleted.
     pub count: u64,
     /// The deleted versions, if they were requested.
@@ -192,7 +192,7 @@ impl Refusal {
     }
 }
 
-impl Answer {
+impl RequestResult {
     /// Whether the result exceeds the usual size limit, which only that of a `LargeTxn` can.
     pub(crate) fn is_large(&self) -> bool {
         let (Self::Txn(txn) | Self::WithReceipt(_, Some(txn))) = self else { return false };
@@ -212,22 +212,22 @@ impl Answer {
     /// transaction. Returns `None` if this is not the result of a transaction.
     #[doc(hidden)]
     #[must_use]
-    pub fn of_branch(self, succeeded: bool) -> Option<TxnAnswer> {
+    pub fn of_branch(self, succeeded: bool) -> Option<TxnResult> {
         let Self::Txn(txn) = self else { return None };
-        Some(TxnAnswer { succeeded: succeeded && txn.succeeded, ..txn })
+        Some(TxnResult { succeeded: succeeded && txn.succeeded, ..txn })
     }
 }
 
-impl TxnAnswer {
+impl TxnResult {
     /// Returns the memory of all entries in the result, including nested transactions, in bytes.
     fn entry_bytes(&self) -> usize {
-        let bytes_of = |answer: &OpAnswer| match answer {
-            OpAnswer::Range(RangeAnswer { entries, .. })
-            | OpAnswer::Delete(DeleteAnswer { previous: entries, .. }) => {
+        let bytes_of = |answer: &OpResult| match answer {
+            OpResult::Range(RangeResult { entries, .. })
+            | OpResult::Delete(DeleteResult { previous: entries, .. }) => {
                 entries.iter().map(Entry::bytes).sum()
             }
-            OpAnswer::Put(previous) => previous.as_ref().map_or(0, Entry::bytes),
-            OpAnswer::Txn(inner) => inner.entry_bytes(),
+            OpResult::Put(previous) => previous.as_ref().map_or(0, Entry::bytes),
+            OpResult::Txn(inner) => inner.entry_bytes(),
         };
         self.answers.iter().map(bytes_of).sum()
     }

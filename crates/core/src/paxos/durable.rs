@@ -9,9 +9,9 @@ use std::collections::BTreeSet;
 use super::acceptor::{Acceptor, AcceptorConfig, EpochReply, Request};
 use super::journal::{Journal, JournalError, Recovery, Storage};
 use super::message::{Space, ToAcceptor};
+use super::pre_vote::Voter;
 use super::recall::Recalls;
 use super::scrub::{Check, Expected, FileId};
-use super::witness::Voter;
 
 /// The maximum size of a journal record in bytes, not counting the batch or epoch in it.
 const RECORD_BYTES_MAX: usize = 64;

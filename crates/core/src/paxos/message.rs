@@ -18,6 +18,12 @@ use super::codec::command::format_of;
 use super::log_file::StoredEntry;
 use super::state_machine::Outcome;
 
+// The released names of renamed items.
+#[doc(hidden)]
+pub use self::ForwardedRead as Question;
+#[doc(hidden)]
+pub use self::ToPreVoteResponder as ToWitness;
+
 /// A message with its sender and its epoch, as nodes send it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Envelope {
@@ -35,7 +41,7 @@ pub enum Message {
     /// To an acceptor, which replies only after its journal is synced.
     Acceptor(ToAcceptor),
     /// To an acceptor's pre-vote responder, which replies without waiting for the journal.
-    Witness(ToWitness),
+    Witness(ToPreVoteResponder),
     /// To a proposer.
     Proposer(ToProposer),
     /// To a learner.
@@ -79,7 +85,7 @@ pub enum Outbound {
     /// To an acceptor, which replies only after its journal is synced.
     Acceptor(AcceptorId, ToAcceptor),
     /// To an acceptor's pre-vote responder, which replies without waiting for the journal.
-    Witness(AcceptorId, ToWitness),
+    Witness(AcceptorId, ToPreVoteResponder),
     /// To a proposer.
     Proposer(ProposerId, ToProposer),
     /// To a learner.
@@ -217,7 +223,7 @@ pub enum ToAcceptor {
 /// Messages to an acceptor's pre-vote responder, which replies at once, even if the acceptor's disk
 /// is slow.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ToWitness {
+pub enum ToPreVoteResponder {
     /// The leader is alive.
     Heartbeat {
         /// The leader's ballot.
@@ -557,7 +563,7 @@ pub enum ToLearner {
         /// The gateway that asks.
         gateway: NodeId,
         /// The reads.
-        questions: Vec<Question>,
+        questions: Vec<ForwardedRead>,
     },
     /// Another learner looks for damage, or repairs it.
     Repair(Repair),
@@ -737,14 +743,14 @@ pub struct Reading {
 
 /// A read that a gateway forwards to a learner.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Question {
+pub struct ForwardedRead {
     /// The gateway's number for this read, which the reply repeats.
     pub number: u64,
     /// The values or keys to read.
     pub subject: Subject,
 }
 
-/// What a [`Question`] reads.
+/// What a [`ForwardedRead`] reads.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Subject {
     /// Values of the list.
@@ -758,7 +764,7 @@ pub enum Subject {
     },
 }
 
-/// A learner's reply to a [`Question`].
+/// A learner's reply to a [`ForwardedRead`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReadPage {
     /// The number of the read request.

@@ -10,7 +10,7 @@
 //!     │     Refused,     │  │    Promise, Vote, Nack, Identity         │  │
 //!     │     Abandoned,   │  │                                          │  │
 //!     │     Leading      │  │    Heartbeat, IsLeaderAlive, Resign      │  │
-//!     │                  │  ├────────────────────────────► witness     │  │
+//!     │                  │  ├────────────────────────────► pre-vote    │  │
 //!     │                  │  │    HeartbeatAck, LeaderAlive             │  │
 //!     │        Proposed, │  │ ResolveSlots,                      Vote, │  │ HighestVote, Fetch,
 //!     │        Heartbeat │  │ Delivered    HighestVote, Votes, Identity│  │ Durable, Identify
@@ -20,15 +20,14 @@
 //!                     └───────────────────────────────────────────────────────┘
 //! ```
 //!
-//! `witness` in the chart is the acceptor's pre-vote responder. If the link between the leader and
-//! another node is cut, their messages go through a relay; see [`detours`].
+//! `pre-vote` in the chart is the acceptor's pre-vote responder. If the link between the leader and
+//! another node is cut, their messages go through a relay; see [`relays`].
 //!
 //! A role performs no I/O. Its *host*, which is the daemon or the simulator, passes it inputs and
 //! the current time, and carries out the effects that it returns.
 
 pub mod acceptor;
 pub mod codec;
-pub mod detours;
 pub mod durable;
 pub mod edits;
 mod epochs;
@@ -43,8 +42,10 @@ pub mod log_file;
 #[doc(hidden)]
 pub mod machines;
 pub mod message;
+pub mod pre_vote;
 pub mod proposer;
 mod recall;
+pub mod relays;
 mod reminders;
 pub mod scrub;
 #[doc(hidden)]
@@ -53,4 +54,9 @@ pub mod state_machine;
 #[doc(hidden)]
 pub mod terms;
 mod window;
-pub mod witness;
+
+// The released names of renamed items.
+#[doc(hidden)]
+pub use self::pre_vote as witness;
+#[doc(hidden)]
+pub use self::relays as detours;

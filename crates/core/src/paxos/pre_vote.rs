@@ -7,10 +7,14 @@
 
 use std::time::Duration;
 
-use super::message::{JournalPressure, Outbound, ToProposer, ToWitness};
+use super::message::{JournalPressure, Outbound, ToPreVoteResponder, ToProposer};
 use crate::types::{
     AcceptorId, Ballot, Bug, EpochId, Instant, Membership, NodeId, ProposerId, Relation, planted,
 };
+
+// The released names of renamed items.
+#[doc(hidden)]
+pub use self::PreVoteResponder as Witness;
 
 /// The nonce of the `LeaderAlive` that is sent in reply to a replaced leader's heartbeat. No
 /// `IsLeaderAlive` request has this nonce.
@@ -36,14 +40,13 @@ pub struct Voter {
 ///
 /// The responder reports a leader only if all of this is true: the last heartbeat is not older than
 /// the timeout, its ballot is not below the acceptor's promise, the link is up, and the leader has
-/// not resigned. The one exception is the grace period after a start; see [`Witness::new`].
+/// not resigned. The one exception is the grace period after a start; see [`PreVoteResponder::new`].
 ///
-/// The host passes each message to [`Witness::answer`], and each broken link to
-/// [`Witness::on_link_down`]. The responder has no timer, and stores nothing on disk. Safety never
+/// The host passes each message to [`PreVoteResponder::answer`], and each broken link to
+/// [`PreVoteResponder::on_link_down`]. The responder has no timer, and stores nothing on disk. Safety never
 /// depends on its replies, only on promises.
 #[derive(Debug, Clone)]
-#[doc(alias = "pre-vote responder")]
-pub struct Witness {
+pub struct PreVoteResponder {
     /// The election timeout.
     timeout: Duration,
     /// The end of the grace period after a start. Until then, the responder reports a leader if one
@@ -58,7 +61,7 @@ pub struct Witness {
     resigned: Option<Ballot>,
 }
 
-impl Witness {
+impl PreVoteResponder {
     /// Creates the responder of an acceptor that has just started. For a grace period of one
     /// `timeout`, it reports a leader, because a healthy leader may not have reached it yet.
     #[must_use]
@@ -80,7 +83,7 @@ impl Witness {
         now: Instant,
         (me, voter): (AcceptorId, &Voter),
         (from, epoch): (NodeId, Option<EpochId>),
-        message: &ToWitness,
+        message: &ToPreVoteResponder,
     ) -> Option<Outbound> {
         let reply = |message| Some(Outbound::Proposer(ProposerId(from), message));
         let Some(membership) = &voter.membership else {
@@ -107,7 +110,7 @@ impl Witness {
         self.epoch = Some(membership.id());
         self.promised = self.promised.max(voter.promised);
         match *message {
-            ToWitness::Heartbeat { ballot } => {
+            ToPreVoteResponder::Heartbeat { ballot } => {
                 self.on_heartbeat(now, ballot);
                 if self.promised > Some(ballot) && self.leader(now).is_some() {
                     // The sender has been replaced, and its successor is alive. Report that,
@@ -122,14 +125,14 @@ impl Witness {
                 let pressure = voter.pressure.clone();
                 reply(ToProposer::HeartbeatAck { acceptor: me, ballot, pressure })
             }
-            ToWitness::IsLeaderAlive { nonce } => reply(ToProposer::LeaderAlive {
+            ToPreVoteResponder::IsLeaderAlive { nonce } => reply(ToProposer::LeaderAlive {
                 acceptor: me,
                 nonce,
                 led: self.leader(now).is_some()
                     || now < self.grace_until && self.may_have_other_leader_than(from),
                 promised: self.promised,
             }),
-            ToWitness::Resign { ballot } => {
+            ToPreVoteResponder::Resign { ballot } => {
                 self.on_resign(ballot);
                 None
             }
@@ -223,22 +226,22 @@ mod tests {
     #[test]
     fn a_longer_timeout_does_not_repeat_the_wait_after_the_start() {
         let at = |ms: u64| Instant::from_nanos(ms * 1_000_000);
-        let mut witness = Witness::new(at(0), Duration::from_millis(300));
-        assert!(!witness.is_led(at(60_000)));
-        witness.set_timeout(at(60_000), Duration::from_secs(120));
-        assert!(!witness.is_led(at(60_001)));
+        let mut responder = PreVoteResponder::new(at(0), Duration::from_millis(300));
+        assert!(!responder.is_led(at(60_000)));
+        responder.set_timeout(at(60_000), Duration::from_secs(120));
+        assert!(!responder.is_led(at(60_001)));
     }
 
     #[test]
     fn repeated_settings_do_not_keep_a_dead_leader() {
         let at = |ms: u64| Instant::from_nanos(ms * 1_000_000);
         let timeout = Duration::from_millis(300);
-        let mut witness = Witness::new(at(0), timeout);
-        witness.on_heartbeat(at(1_000), Ballot::from_proposal_number(501).unwrap());
+        let mut responder = PreVoteResponder::new(at(0), timeout);
+        responder.on_heartbeat(at(1_000), Ballot::from_proposal_number(501).unwrap());
         for ms in [1_100, 1_200, 1_300] {
-            witness.set_timeout(at(ms), timeout);
+            responder.set_timeout(at(ms), timeout);
         }
-        assert!(witness.is_led(at(1_300)) && !witness.is_led(at(1_301)));
+        assert!(responder.is_led(at(1_300)) && !responder.is_led(at(1_301)));
     }
 
     const TIMEOUT: Duration = Duration::from_millis(300);
@@ -252,15 +255,15 @@ mod tests {
         Ballot { round, proposer, incarnation: Incarnation(1) }
     }
 
-    fn just_started() -> Witness {
-        Witness::new(at(0), TIMEOUT)
+    fn just_started() -> PreVoteResponder {
+        PreVoteResponder::new(at(0), TIMEOUT)
     }
 
     #[test]
     fn an_acceptor_that_has_missed_the_beginning_of_an_epoch_asks_for_it() {
         let second = Membership::new(successor(&epoch(), &[4, 5, 6], 9)).unwrap();
         let first = Membership::new(epoch()).unwrap();
-        let heartbeat = ToWitness::Heartbeat { ballot: ballot(5) };
+        let heartbeat = ToPreVoteResponder::Heartbeat { ballot: ballot(5) };
         let reply_for = |mine: Option<&Membership>, theirs: &Membership| {
             let voter = Voter { membership: mine.cloned(), votes: true, ..Voter::default() };
             let sender = (node(1), Some(theirs.id()));
@@ -276,9 +279,9 @@ mod tests {
 
     #[test]
     fn after_a_start_a_leader_is_assumed_for_one_timeout() {
-        let witness = just_started();
-        assert!(witness.is_led(at(299)));
-        assert!(!witness.is_led(at(300)));
+        let responder = just_started();
+        assert!(responder.is_led(at(299)));
+        assert!(!responder.is_led(at(300)));
     }
 
     #[test]
@@ -288,7 +291,7 @@ mod tests {
             let sender = (node(asker), Some(membership.id()));
             let membership = Some(membership);
             let voter = Voter { membership, votes: true, promised, ..Voter::default() };
-            let request = ToWitness::IsLeaderAlive { nonce: 1 };
+            let request = ToPreVoteResponder::IsLeaderAlive { nonce: 1 };
             match just_started().answer(at(1), (acceptor(4), &voter), sender, &request) {
                 Some(Outbound::Proposer(_, ToProposer::LeaderAlive { led, .. })) => led,
                 other => panic!("{other:?}"),
@@ -302,61 +305,61 @@ mod tests {
 
     #[test]
     fn a_heartbeat_counts_for_one_timeout() {
-        let mut witness = just_started();
-        witness.on_heartbeat(at(1000), ballot(5));
-        assert!(witness.is_led(at(1300)));
-        assert!(!witness.is_led(at(1301)));
+        let mut responder = just_started();
+        responder.on_heartbeat(at(1000), ballot(5));
+        assert!(responder.is_led(at(1300)));
+        assert!(!responder.is_led(at(1301)));
     }
 
     #[test]
     fn a_shorter_timeout_keeps_a_leader_that_was_in_time() {
-        let mut witness = just_started();
-        witness.on_heartbeat(at(1000), ballot(5));
-        witness.set_timeout(at(1290), TIMEOUT / 3);
-        assert!(witness.is_led(at(1390)));
-        assert!(!witness.is_led(at(1391)));
-        witness.on_heartbeat(at(2000), ballot(5));
-        witness.set_timeout(at(2101), TIMEOUT);
-        assert!(witness.is_led(at(2300)));
-        assert!(!witness.is_led(at(2301)));
+        let mut responder = just_started();
+        responder.on_heartbeat(at(1000), ballot(5));
+        responder.set_timeout(at(1290), TIMEOUT / 3);
+        assert!(responder.is_led(at(1390)));
+        assert!(!responder.is_led(at(1391)));
+        responder.on_heartbeat(at(2000), ballot(5));
+        responder.set_timeout(at(2101), TIMEOUT);
+        assert!(responder.is_led(at(2300)));
+        assert!(!responder.is_led(at(2301)));
     }
 
     #[test]
     fn a_heartbeat_below_the_promise_does_not_count() {
-        let mut witness = just_started();
-        witness.on_promise(ballot(6));
-        witness.on_heartbeat(at(1000), ballot(5));
-        assert!(!witness.is_led(at(1000)));
+        let mut responder = just_started();
+        responder.on_promise(ballot(6));
+        responder.on_heartbeat(at(1000), ballot(5));
+        assert!(!responder.is_led(at(1000)));
     }
 
     #[test]
     fn a_leader_counts_again_when_the_higher_ballot_is_silent() {
-        let mut witness = just_started();
-        witness.on_heartbeat(at(1000), ballot(6));
-        witness.on_heartbeat(at(1300), ballot(5));
-        assert_eq!(witness.leader(at(1300)), Some(ballot(6)));
-        witness.on_heartbeat(at(1301), ballot(5));
-        assert_eq!(witness.leader(at(1301)), Some(ballot(5)));
+        let mut responder = just_started();
+        responder.on_heartbeat(at(1000), ballot(6));
+        responder.on_heartbeat(at(1300), ballot(5));
+        assert_eq!(responder.leader(at(1300)), Some(ballot(6)));
+        responder.on_heartbeat(at(1301), ballot(5));
+        assert_eq!(responder.leader(at(1301)), Some(ballot(5)));
     }
 
     #[test]
     fn a_leader_that_resigned_does_not_count() {
-        let mut witness = just_started();
-        witness.on_heartbeat(at(1000), ballot(5));
-        witness.on_resign(ballot(5));
-        witness.on_heartbeat(at(1001), ballot(5));
-        assert!(!witness.is_led(at(1001)));
-        witness.on_heartbeat(at(1002), ballot(6));
-        assert!(witness.is_led(at(1002)));
+        let mut responder = just_started();
+        responder.on_heartbeat(at(1000), ballot(5));
+        responder.on_resign(ballot(5));
+        responder.on_heartbeat(at(1001), ballot(5));
+        assert!(!responder.is_led(at(1001)));
+        responder.on_heartbeat(at(1002), ballot(6));
+        assert!(responder.is_led(at(1002)));
     }
 
     #[test]
     fn a_leader_whose_link_is_broken_does_not_count() {
-        let mut witness = just_started();
-        witness.on_heartbeat(at(1000), ballot(5));
-        witness.on_link_down(NodeId::new(2).unwrap());
-        assert!(witness.is_led(at(1000)));
-        witness.on_link_down(NodeId::new(1).unwrap());
-        assert!(!witness.is_led(at(1000)));
+        let mut responder = just_started();
+        responder.on_heartbeat(at(1000), ballot(5));
+        responder.on_link_down(NodeId::new(2).unwrap());
+        assert!(responder.is_led(at(1000)));
+        responder.on_link_down(NodeId::new(1).unwrap());
+        assert!(!responder.is_led(at(1000)));
     }
 }

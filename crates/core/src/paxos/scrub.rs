@@ -7,13 +7,13 @@ use std::fmt;
 
 use super::codec::record::{Record, Summary};
 use super::journal::{Generation, Salt, Salvaged, SegmentEnd, StorageError, is_intact_value_file};
-use super::log_file::{Cut, LogReader, LogStart, Unreadable, Volume};
+use super::log_file::{Cut, LogReader, LogStart, Unreadable, ValueFile};
 use crate::types::StorageId;
 
 /// A file in the directory of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FileId {
-    /// A segment or a value file. [`Volume::number_of`] distinguishes them.
+    /// A segment or a value file. [`ValueFile::number_of`] distinguishes them.
     Log(Generation),
     /// A damaged segment or value file in quarantine. It is kept until its contents are safe
     /// elsewhere.
@@ -36,7 +36,7 @@ pub(super) enum Expected {
     /// A segment of full size, whose batches are intact up to this end.
     Segment(SegmentEnd),
     /// A complete value file.
-    Volume(Volume),
+    Volume(ValueFile),
     /// A checkpoint or a snapshot with a correct checksum.
     State(FileId),
     /// The file `start`, with this start of the log or a later one. With `None`, the file may be
@@ -50,7 +50,7 @@ impl Check {
     pub const fn file(&self) -> FileId {
         match &self.0 {
             Expected::Segment(end) => FileId::Log(end.generation),
-            Expected::Volume(volume) => FileId::Log(volume.generation()),
+            Expected::Volume(value_file) => FileId::Log(value_file.generation()),
             Expected::State(file) => *file,
             Expected::Start(_) => FileId::Start,
         }
@@ -68,8 +68,9 @@ impl Check {
                 reader.is_complete(self.file())?
                     && read()?.is_some_and(|file| end.is_reached_by(&file))
             }
-            Expected::Volume(volume) => read()?
-                .is_some_and(|file| is_intact_value_file(&file, volume.generation(), volume.bytes)),
+            Expected::Volume(value_file) => read()?.is_some_and(|file| {
+                is_intact_value_file(&file, value_file.generation(), value_file.bytes)
+            }),
             Expected::State(file) => reader.is_complete(*file)?,
             Expected::Start(oldest) => read()?.map_or(oldest.is_none(), |bytes| {
                 let is_recent =
@@ -91,7 +92,7 @@ impl FileId {
             return Ok(Salvaged::default());
         };
         let file = reader.read_file(self)?.unwrap_or_default();
-        if Volume::number_of(generation).is_some() {
+        if ValueFile::number_of(generation).is_some() {
             return Ok(Salvaged { salt, ..Salvaged::of_value_file(&file, generation) });
         }
         let found = Salvaged::of_segment(&file, generation, salt);
@@ -112,11 +113,12 @@ impl FileId {
 impl fmt::Display for FileId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Log(generation) | Self::Aside(generation) => match Volume::number_of(*generation)
-            {
-                Some(number) => write!(f, "volume {number}"),
-                None => write!(f, "segment {generation}"),
-            },
+            Self::Log(generation) | Self::Aside(generation) => {
+                match ValueFile::number_of(*generation) {
+                    Some(number) => write!(f, "volume {number}"),
+                    None => write!(f, "segment {generation}"),
+                }
+            }
             Self::Snapshot(cut) => write!(f, "the snapshot at slot {}", cut.slot),
             Self::Checkpoint => f.write_str("the checkpoint"),
             Self::Start => f.write_str("the file `start`"),

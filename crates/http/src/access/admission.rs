@@ -7,14 +7,14 @@ use paxosd_core::types::Pass;
 
 use super::credentials::Credentials;
 use super::tokens::{Account, UserPermissions};
-use super::{Caller, Hash, Needs, Right};
+use super::{Caller, Hash, Needs, Permission};
 use crate::problem::Problem;
 
-const FULL_ACCESS: &[Right] = &[Right::Read, Right::Write, Right::Administer];
+const FULL_ACCESS: &[Permission] = &[Permission::Read, Permission::Write, Permission::Administer];
 
 /// The permissions of a certificate from the callers' CA while neither a token file nor the user
 /// table lists callers.
-const READ_AND_WRITE: &[Right] = &[Right::Read, Right::Write];
+const READ_AND_WRITE: &[Permission] = &[Permission::Read, Permission::Write];
 
 /// The result of admitting a request: who the caller is, and what it may do. For a long-running
 /// call, [`Guard::still_allows`](super::Guard::still_allows) checks the admission again when the
@@ -153,12 +153,12 @@ impl<'a> Identity<'a> {
         Admission {
             caller,
             scope: self.account().map_or(Scope::ALL, |account| account.scope.clone()),
-            may_read: may(Right::Read),
-            may_write: may(Right::Write),
-            may_administer: may(Right::Administer),
-            may_read_list: self.permissions_on_all_keys().contains(&Right::Read),
-            may_append: self.permissions_on_all_keys().contains(&Right::Write),
-            may_read_user_hashes: may(Right::Administer) || may(Right::Backup),
+            may_read: may(Permission::Read),
+            may_write: may(Permission::Write),
+            may_administer: may(Permission::Administer),
+            may_read_list: self.permissions_on_all_keys().contains(&Permission::Read),
+            may_append: self.permissions_on_all_keys().contains(&Permission::Write),
+            may_read_user_hashes: may(Permission::Administer) || may(Permission::Backup),
             is_node_or_file_caller: self.is_node_or_file_caller(),
             user_pass: self.account().and_then(|account| Some(account.user.as_ref()?.pass)),
             is_unchecked: false,
@@ -185,7 +185,7 @@ impl<'a> Identity<'a> {
                     .detail(format!("`{name}` is not a node; only nodes make this call")));
             }
         };
-        let is_enough = |may: &[Right]| {
+        let is_enough = |may: &[Permission]| {
             permissions.iter().filter(|permission| may.contains(permission)).count()
                 >= required_count
         };
@@ -214,7 +214,7 @@ impl<'a> Identity<'a> {
     }
 
     /// Returns the caller's permissions, which may be restricted to key prefixes.
-    fn permissions(self) -> &'a [Right] {
+    fn permissions(self) -> &'a [Permission] {
         match self {
             Self::Anybody | Self::Node | Self::TrustedCertificate { is_root: true, .. } => {
                 FULL_ACCESS
@@ -225,7 +225,7 @@ impl<'a> Identity<'a> {
     }
 
     /// Returns the caller's permissions that are not restricted to key prefixes.
-    fn permissions_on_all_keys(self) -> &'a [Right] {
+    fn permissions_on_all_keys(self) -> &'a [Permission] {
         match self.account() {
             Some(Account { user: Some(UserPermissions { on_all_keys, .. }), .. }) => on_all_keys,
             Some(account) if account.scope.is_limited() => &[],
@@ -253,7 +253,7 @@ pub fn out_of_scope(scope: &Scope, why: OutOfScope) -> Problem {
 }
 
 /// Joins the names of permissions with `conjunction`, for an error message.
-fn join_permissions(permissions: &[Right], conjunction: &str) -> String {
+fn join_permissions(permissions: &[Permission], conjunction: &str) -> String {
     if permissions.is_empty() {
         return "do nothing".to_owned();
     }

@@ -34,7 +34,7 @@ pub struct Guard {
     /// machine. Otherwise empty.
     pub hosts: Vec<String>,
     /// The permissions of a node certificate whose node the configuration does not list.
-    pub unlisted: UnlistedRights,
+    pub unlisted: UnlistedPermissions,
     /// The user table, if `api.users` is set. The token file takes precedence.
     pub users: Option<Users>,
     /// Additional restrictions on the names in a node's certificate.
@@ -44,7 +44,7 @@ pub struct Guard {
 /// The permissions of a node certificate whose node the configuration does not list.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum UnlistedRights {
+pub enum UnlistedPermissions {
     /// Everything, because such nodes may join.
     #[default]
     All,
@@ -111,7 +111,7 @@ impl Guard {
                 ))
                 .hint(if is_excluded {
                     "it does not fit tls.peer_common_names or tls.peer_hostnames of this node"
-                } else if self.unlisted == UnlistedRights::All {
+                } else if self.unlisted == UnlistedPermissions::All {
                     "a node's certificate has its name, its host, localhost and 127.0.0.1"
                 } else {
                     "the configuration of this node must list the caller's machine"
@@ -317,9 +317,9 @@ impl Guard {
             return false;
         }
         let admits_unlisted = match self.unlisted {
-            UnlistedRights::All => true,
-            UnlistedRights::BetweenNodes => needs == Needs::Node,
-            UnlistedRights::Nothing => false,
+            UnlistedPermissions::All => true,
+            UnlistedPermissions::BetweenNodes => needs == Needs::Node,
+            UnlistedPermissions::Nothing => false,
         };
         // The callers' CA may be an intermediate below the nodes' CA. So a certificate for a host
         // alone identifies a machine only if the callers' CA has not issued it.
@@ -343,7 +343,7 @@ impl Guard {
     fn names_unlisted_machine(&self, certificate: &Certificate) -> bool {
         let is_not_a_host =
             |name: &str| !self.hosts.iter().any(|host| host.eq_ignore_ascii_case(name));
-        self.unlisted != UnlistedRights::All
+        self.unlisted != UnlistedPermissions::All
             && certificate.machine_node_names().any(is_not_a_host)
             && !self.is_listed(certificate)
     }

@@ -36,11 +36,17 @@ pub use self::cross_site::ListedWebsite;
 pub use self::denial::Denial;
 #[doc(hidden)]
 pub use self::denial::user_hashes_forbidden_error;
-pub use self::guard::{Guard, UnlistedRights};
+pub use self::guard::{Guard, UnlistedPermissions};
 pub use self::tokens::{Entry, Tokens, is_name};
 pub use self::users::Users;
 #[doc(hidden)]
 pub use self::users::{LOGIN_PREFIX, permissions_of};
+
+// The released names of renamed items.
+#[doc(hidden)]
+pub use self::Permission as Right;
+#[doc(hidden)]
+pub use self::UnlistedPermissions as UnlistedRights;
 
 /// The request header with which a node declares that it checks its callers against the user table.
 /// CLI commands send it too. After `auth enable`, learners return no values to nodes that omit it.
@@ -56,7 +62,7 @@ const EXAMPLE_ENTRY: &str = "`- {name: NAME, sha256: HASH, may: [read]}`";
 /// A permission that a caller can have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Right {
+pub enum Permission {
     /// May read values, and the state of the nodes.
     Read,
     /// May write values.
@@ -69,7 +75,7 @@ pub enum Right {
     Monitor,
 }
 
-impl Right {
+impl Permission {
     /// Returns the name of this permission in the token file.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
@@ -91,9 +97,9 @@ pub enum Needs {
     /// No permissions, but TLS if the node requires it.
     Encryption,
     /// One of these permissions, not restricted to key prefixes.
-    OneOf(&'static [Right]),
+    OneOf(&'static [Permission]),
     /// All of these permissions, not restricted to key prefixes.
-    AllOf(&'static [Right]),
+    AllOf(&'static [Permission]),
     /// The inner requirement, but callers that are restricted to key prefixes are admitted too. The
     /// handler must check the keys against [`Admission::scope`].
     OnKeys(&'static Needs),

@@ -10,13 +10,13 @@ use super::*;
 use crate::fixture::Authority;
 use crate::tls::{Certificates, ListedNode};
 
-const READ: Needs = Needs::OneOf(&[Right::Read]);
-const WRITE: Needs = Needs::OneOf(&[Right::Write]);
+const READ: Needs = Needs::OneOf(&[Permission::Read]);
+const WRITE: Needs = Needs::OneOf(&[Permission::Write]);
 const KEY: &str = "0123456789abcdef0123456789abcdef";
 
 fn guard() -> Guard {
-    let text = Tokens::line("orders", "secret-1", &[Right::Read, Right::Write])
-        + &Tokens::line("backup@b.example", "secret-2", &[Right::Read]);
+    let text = Tokens::line("orders", "secret-1", &[Permission::Read, Permission::Write])
+        + &Tokens::line("backup@b.example", "secret-2", &[Permission::Read]);
     let tokens = Tokens::parse(&text).unwrap();
     Guard { tokens: Some(tokens), keys: Some(NodeKeys::parse(KEY).unwrap()), ..Guard::default() }
 }
@@ -41,8 +41,8 @@ fn a_token_allows_what_its_entry_says_and_nothing_else() {
         (WRITE, "bearer  secret-1 ", 200),
         (READ, "Bearer secret-2", 200),
         (WRITE, "Bearer secret-2", 403),
-        (Needs::OneOf(&[Right::Administer]), "Bearer secret-1", 403),
-        (Needs::OneOf(&[Right::Read, Right::Administer]), "Bearer secret-1", 200),
+        (Needs::OneOf(&[Permission::Administer]), "Bearer secret-1", 403),
+        (Needs::OneOf(&[Permission::Read, Permission::Administer]), "Bearer secret-1", 200),
         (Needs::Node, "Bearer secret-1", 403),
         (READ, "", 401),
         (READ, "Bearer secret-3", 401),
@@ -135,7 +135,7 @@ fn a_file_with_a_mistake_is_refused_as_a_whole() {
         (format!("- {{name: a, sha256: '{hash}', may: [read], only: x}}"), "unknown field `only`"),
         ("- {name: a, sha256: '00', may: [read]}".to_owned(), "64 hex digits"),
         (format!("- {{name: a, sha256: '{}', may: [read]}}", "é".repeat(32)), "64 hex digits"),
-        (Tokens::line("a", "x", &[Right::Read]).repeat(2), "two tokens called `a`"),
+        (Tokens::line("a", "x", &[Permission::Read]).repeat(2), "two tokens called `a`"),
         ("tokens: {}".to_owned(), "not a list of tokens"),
         (format!("{KEY}\n"), "a token itself does not belong here"),
         (format!("- {KEY}\n"), "a token itself does not belong here"),
@@ -145,7 +145,7 @@ fn a_file_with_a_mistake_is_refused_as_a_whole() {
         assert!(refused.contains(error), "{text}: {refused}");
         assert!(!refused.contains(KEY), "{refused}");
     }
-    let tokens = Tokens::line("a", "x", &[Right::Read]);
+    let tokens = Tokens::line("a", "x", &[Permission::Read]);
     assert_eq!(NodeKeys::parse(&tokens), Err(SecretsError::OtherFile("with tokens")));
     assert_eq!(NodeKeys::parse("\n"), Err(SecretsError::NoKey));
     assert_eq!(NodeKeys::parse(&format!("{KEY}\nshort")), Err(SecretsError::Key(2)));
@@ -250,10 +250,10 @@ fn the_certificate_of_a_removed_machine_opens_nothing_although_another_one_has_i
             let guard = Guard { unlisted, ..guard.clone() };
             [READ, Needs::Node].map(|needs| guard.admit(needs, &request).is_ok())
         };
-        assert_eq!(admitted(UnlistedRights::Nothing, "client4"), [true, true]);
-        assert_eq!(admitted(UnlistedRights::Nothing, "client3"), [false, false]);
-        assert_eq!(admitted(UnlistedRights::BetweenNodes, "client3"), [false, true]);
-        assert_eq!(admitted(UnlistedRights::All, "client3"), [true, true]);
+        assert_eq!(admitted(UnlistedPermissions::Nothing, "client4"), [true, true]);
+        assert_eq!(admitted(UnlistedPermissions::Nothing, "client3"), [false, false]);
+        assert_eq!(admitted(UnlistedPermissions::BetweenNodes, "client3"), [false, true]);
+        assert_eq!(admitted(UnlistedPermissions::All, "client3"), [true, true]);
     }
 }
 
@@ -264,14 +264,14 @@ fn a_common_name_counts_only_from_the_ca_of_the_callers() {
     let certificates = nodes.certify_with_caller_ca(&callers);
     let issuers = certificates.issuers().cloned();
     let without_file = Guard { needs_certificate: true, issuers, ..Guard::default() };
-    let text = Tokens::line("orders", "secret-1", &[Right::Read, Right::Write])
+    let text = Tokens::line("orders", "secret-1", &[Permission::Read, Permission::Write])
         + "- {name: reader, common_name: app, may: [read]}";
     let with_file = Guard { tokens: Some(Tokens::parse(&text).unwrap()), ..without_file.clone() };
     let of = |ca: &Authority, name| {
         request_with_certificate(&certificates, &ca.issue_to(name, &[], &[ClientAuth]))
     };
     let statuses = |guard: &Guard, request: &Request<()>| {
-        [READ, WRITE, Needs::OneOf(&[Right::Administer]), Needs::Node].map(|needs| {
+        [READ, WRITE, Needs::OneOf(&[Permission::Administer]), Needs::Node].map(|needs| {
             guard.admit(needs, request).map_or_else(|it| it.status().as_u16(), |_| 200)
         })
     };

@@ -21,7 +21,7 @@ use serde::{Deserialize, Deserializer};
 use serde_yaml::Value;
 use subtle::ConstantTimeEq as _;
 
-use super::{Hash, Right, SecretsError, hash};
+use super::{Hash, Permission, SecretsError, hash};
 
 /// The longest name of a token.
 const NAME_CHARS_MAX: usize = 63;
@@ -37,7 +37,7 @@ pub struct Entry {
     /// The common name of the caller's certificate, if the caller has no token.
     pub common_name: Option<String>,
     /// The caller's permissions.
-    pub may: Vec<Right>,
+    pub may: Vec<Permission>,
     /// If present, the permissions apply only to keys with one of these prefixes.
     #[serde(default, deserialize_with = "present")]
     pub prefixes: Option<Vec<String>>,
@@ -50,7 +50,7 @@ pub struct Entry {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Account {
     pub(super) name: Arc<str>,
-    pub(super) may: Vec<Right>,
+    pub(super) may: Vec<Permission>,
     pub(super) scope: Scope,
     /// `None` for a caller from the token file.
     pub(super) user: Option<UserPermissions>,
@@ -61,7 +61,7 @@ pub(super) struct Account {
 pub(super) struct UserPermissions {
     pub(super) pass: Pass,
     /// The user's permissions that are not restricted to key ranges.
-    pub(super) on_all_keys: Vec<Right>,
+    pub(super) on_all_keys: Vec<Permission>,
 }
 
 /// The parsed token file.
@@ -117,7 +117,7 @@ impl Tokens {
 
     /// Returns the line of a token file that grants the permissions `may` to the token `secret`.
     #[must_use]
-    pub fn line(name: &str, secret: &str, may: &[Right]) -> String {
+    pub fn line(name: &str, secret: &str, may: &[Permission]) -> String {
         let name = name.to_owned();
         let sha256 = Some(Entry::hash_of(secret));
         Entry { name, sha256, may: may.to_vec(), ..Entry::default() }.line()
@@ -242,16 +242,18 @@ impl Entry {
         Tokens::default().add(self.clone())?;
         let may = |permission| self.may.contains(&permission);
         let mut role = Role::default();
-        role.powers.administer = may(Right::Administer);
-        role.powers.backup = may(Right::Backup);
-        role.powers.monitor = may(Right::Monitor);
+        role.powers.administer = may(Permission::Administer);
+        role.powers.backup = may(Permission::Backup);
+        role.powers.monitor = may(Permission::Monitor);
         let covers_all_keys =
-            self.read_prefixes.is_none() && (may(Right::Read) || may(Right::Write));
+            self.read_prefixes.is_none() && (may(Permission::Read) || may(Permission::Write));
         let prefixes = self.prefixes.or_else(|| covers_all_keys.then(|| vec![String::new()]));
-        for (prefixes, may_write) in [(prefixes, may(Right::Write)), (self.read_prefixes, false)] {
+        for (prefixes, may_write) in
+            [(prefixes, may(Permission::Write)), (self.read_prefixes, false)]
+        {
             for keys in prefixes.into_iter().flatten().map(|prefix| KeyRange::prefix(prefix.into()))
             {
-                role.widen(KeyPermission::new(keys, may(Right::Read), may_write));
+                role.widen(KeyPermission::new(keys, may(Permission::Read), may_write));
             }
         }
         let token = self.sha256.as_deref().and_then(from_hex).map(Credential::Token);
@@ -288,18 +290,18 @@ impl Entry {
         if lists.into_iter().flatten().any(is_blank) {
             return Err("has an empty prefix; name one, or leave out the prefixes for all keys");
         }
-        if self.may.contains(&Right::Administer) {
+        if self.may.contains(&Permission::Administer) {
             return Err("has prefixes, so it cannot administer; make another entry for that");
         }
-        if self.may.contains(&Right::Backup) || self.may.contains(&Right::Monitor) {
+        if self.may.contains(&Permission::Backup) || self.may.contains(&Permission::Monitor) {
             return Err(
                 "has prefixes, so it cannot back up or monitor; make another entry for that",
             );
         }
-        if self.read_prefixes.is_some() && !self.may.contains(&Right::Read) {
+        if self.read_prefixes.is_some() && !self.may.contains(&Permission::Read) {
             return Err("has `read_prefixes`, but may not read; add `read` to `may`");
         }
-        if self.prefixes.is_none() && self.may.contains(&Right::Write) {
+        if self.prefixes.is_none() && self.may.contains(&Permission::Write) {
             return Err("may write, but has only `read_prefixes`; add `prefixes` for its writes");
         }
         let [prefixes, read_prefixes]: [Vec<Bytes>; 2] =

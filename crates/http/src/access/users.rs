@@ -9,7 +9,7 @@ use paxosd_core::types::locks::Mutex;
 use tokio::sync::Notify;
 
 use super::tokens::{Account, UserPermissions};
-use super::{Hash, Right};
+use super::{Hash, Permission};
 
 /// The prefix of login tokens. An unknown token is looked up at a learner only if it has this
 /// prefix.
@@ -121,15 +121,15 @@ impl Users {
 
 /// Returns the permissions of `user`. `key_access` says whether the user counts as able to read and
 /// to write keys, in that order.
-pub fn permissions_of(table: &Table, user: &User, key_access: [bool; 2]) -> Vec<Right> {
+pub fn permissions_of(table: &Table, user: &User, key_access: [bool; 2]) -> Vec<Permission> {
     let [reads, writes] = key_access;
     let powers = table.powers_of(user);
     let permissions = [
-        (Right::Read, reads),
-        (Right::Write, writes),
-        (Right::Administer, powers.administer),
-        (Right::Backup, powers.backup),
-        (Right::Monitor, powers.monitor),
+        (Permission::Read, reads),
+        (Permission::Write, writes),
+        (Permission::Administer, powers.administer),
+        (Permission::Backup, powers.backup),
+        (Permission::Monitor, powers.monitor),
     ];
     permissions.into_iter().filter_map(|(permission, has)| has.then_some(permission)).collect()
 }

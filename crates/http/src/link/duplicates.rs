@@ -64,8 +64,7 @@ pub struct CalledFrom(pub IpAddr);
 
 /// A second process with the id of a node, as it is reported to surveys such as `paxosd why`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(alias = "duplicate process")]
-pub struct Twin {
+pub struct DuplicateProcess {
     /// The node id that the process uses.
     pub id: u8,
     /// The address of the process according to its own configuration, if it has sent one.
@@ -103,10 +102,10 @@ pub enum Unwelcome {
 
 /// Tracks which processes use each node id, to detect duplicates. Clones share their state.
 ///
-/// Inbound links and gossip call [`Twins::admit`] for their callers. The outbound links report
+/// Inbound links and gossip call [`DuplicateDetector::admit`] for their callers. The outbound links report
 /// which process responds at each node's address, which resolves the doubtful cases.
 #[derive(Debug, Clone)]
-pub struct Twins(Arc<Shared>);
+pub struct DuplicateDetector(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
@@ -147,7 +146,7 @@ struct OtherProcess {
     duplicate_since: Option<Instant>,
 }
 
-impl Twins {
+impl DuplicateDetector {
     pub(crate) fn new(me: &Identity, listed: Listed) -> Self {
         let table = watch::Sender::default();
         Self(Arc::new(Shared { me: me.node, incarnation: me.incarnation, listed, table }))
@@ -214,7 +213,7 @@ impl Twins {
 
     /// Returns the duplicate processes that are currently calling.
     #[must_use]
-    pub fn all(&self) -> Vec<Twin> {
+    pub fn all(&self) -> Vec<DuplicateProcess> {
         let table = self.0.table.borrow();
         let now = Instant::now();
         table.nodes.iter().flat_map(|(node, processes)| processes.duplicates(*node, now)).collect()
@@ -441,13 +440,13 @@ impl Processes {
     /// Returns the confirmed duplicates that are still running. A process is reported only if it
     /// has called again since it was confirmed, because the last request of a dead process can
     /// arrive late.
-    fn duplicates(&self, node: NodeId, now: Instant) -> impl Iterator<Item = Twin> {
+    fn duplicates(&self, node: NodeId, now: Instant) -> impl Iterator<Item = DuplicateProcess> {
         let is_running = move |other: &&OtherProcess| {
             other.has_called_recently(now)
                 && other.duplicate_since.is_some_and(|since| other.last_call > since)
         };
         self.others.values().filter(is_running).filter_map(move |other| {
-            Some(Twin {
+            Some(DuplicateProcess {
                 id: node.get(),
                 address: other.address.as_ref().map(ToString::to_string),
                 from: other.from,

@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{Instrument as _, Span, debug, info, warn};
 
-use super::duplicates::{Claimant, DUPLICATE_DETECTION_FORMAT, Twins};
+use super::duplicates::{Claimant, DUPLICATE_DETECTION_FORMAT, DuplicateDetector};
 use super::trunk::{self, Checks, ConnectionInfo, LinkReceiver, Listener};
 use super::{
     CALLED_NODE, Identity, LinkEvent, LinkId, Listed, NodeNames, PROTOCOL, VERSION, codec,
@@ -114,7 +114,7 @@ pub struct InboundConfig {
 /// one.
 pub struct InboundLinks<D> {
     config: InboundConfig,
-    duplicates: Twins,
+    duplicates: DuplicateDetector,
     sink: D,
     events: mpsc::Sender<LinkEvent>,
     shutdown: CancellationToken,
@@ -181,7 +181,7 @@ impl<D: Deliver> InboundLinks<D> {
         shutdown: CancellationToken,
         tracker: TaskTracker,
     ) -> Arc<Self> {
-        let duplicates = Twins::new(&config.me, config.listed.clone());
+        let duplicates = DuplicateDetector::new(&config.me, config.listed.clone());
         Self::with_twins(config, duplicates, sink, events, shutdown, tracker)
     }
 
@@ -189,7 +189,7 @@ impl<D: Deliver> InboundLinks<D> {
     /// duplicate processes which those detect are refused.
     pub fn with_twins(
         config: InboundConfig,
-        duplicates: Twins,
+        duplicates: DuplicateDetector,
         sink: D,
         events: mpsc::Sender<LinkEvent>,
         shutdown: CancellationToken,

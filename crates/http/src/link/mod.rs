@@ -17,7 +17,7 @@
 //! releases, all links from one process to one address share a connection, called a trunk: see
 //! `trunk`.
 //!
-//! If two processes use the same node id, [`Twins`] decides which of them gets the link.
+//! If two processes use the same node id, [`DuplicateDetector`] decides which of them gets the link.
 
 mod connection;
 mod duplicates;
@@ -32,14 +32,14 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use duplicates::{CalledFrom, Claimant, Twin, Twins, Unwelcome};
+pub use duplicates::{CalledFrom, Claimant, DuplicateDetector, DuplicateProcess, Unwelcome};
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use hyper::rt::{Read, Write};
 use hyper::upgrade::Upgraded;
 pub use inbound::{BadFrame, Deliver, InboundConfig, InboundLinks};
 pub use outbound::{Links, LinksConfig, SendError};
 use paxosd_core::gossip::Admitted;
-use paxosd_core::paxos::machines::Roster;
+use paxosd_core::paxos::machines::LocalMemberTable;
 use paxosd_core::types::{FormatVersion, Incarnation, NodeId, Role};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
@@ -55,6 +55,12 @@ use super::problem::Problem;
 use super::shared_ports::SharedPorts;
 use super::stream::Stream;
 use crate::Guard;
+
+// The released names of renamed items.
+#[doc(hidden)]
+pub use self::DuplicateDetector as Twins;
+#[doc(hidden)]
+pub use self::DuplicateProcess as Twin;
 
 /// The path of the upgrade request that opens a link.
 pub const PATH: &str = "/peer";
@@ -131,7 +137,7 @@ pub struct Listed {
     shared_ports: SharedPorts,
     admitted: watch::Receiver<Admitted>,
     /// The number of this node's machine as a header value, and the local member table.
-    machine: Option<(HeaderValue, watch::Receiver<Option<Roster>>)>,
+    machine: Option<(HeaderValue, watch::Receiver<Option<LocalMemberTable>>)>,
     /// The trunks of this process. If this is `None`, each link has its own connection.
     trunks: Option<Arc<Trunks>>,
     /// The current guard. It authorizes links that open inside a trunk, because those bypass the
@@ -175,7 +181,7 @@ impl Listed {
     pub fn on_machine(
         self,
         number: Option<u64>,
-        member_table: watch::Receiver<Option<Roster>>,
+        member_table: watch::Receiver<Option<LocalMemberTable>>,
     ) -> Self {
         Self { machine: number.map(|number| (number.into(), member_table)), ..self }
     }
@@ -189,7 +195,7 @@ impl Listed {
     /// Returns the error for a call from `node` if that node is not admitted, or if its machine was
     /// removed and another machine now has its node id.
     fn refusal(&self, node: NodeId, headers: &HeaderMap) -> Option<Problem> {
-        let refuses = |member_table: &Roster| {
+        let refuses = |member_table: &LocalMemberTable| {
             !member_table.accepts(node, parse_header(headers, MACHINE, str::parse).ok())
         };
         let is_removed = self

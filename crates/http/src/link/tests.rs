@@ -105,8 +105,8 @@ fn config(me: Identity) -> LinksConfig {
     }
 }
 
-fn duplicates(config: &LinksConfig) -> Twins {
-    Twins::new(&config.me, listed())
+fn duplicates(config: &LinksConfig) -> DuplicateDetector {
+    DuplicateDetector::new(&config.me, listed())
 }
 
 impl Node {

@@ -18,8 +18,8 @@ use anyhow::Context as _;
 use paxosd_core::paxos::acceptor::{IdleAcceptor, Reply, Request, Standing};
 use paxosd_core::paxos::durable::Durable;
 use paxosd_core::paxos::journal::JournalError;
-use paxosd_core::paxos::message::{Accepted, ToWitness};
-use paxosd_core::paxos::witness::Voter;
+use paxosd_core::paxos::message::{Accepted, ToPreVoteResponder};
+use paxosd_core::paxos::pre_vote::Voter;
 use paxosd_core::types::{AcceptorId, Ballot, EpochId, FormatVersion, LearnerId, Slot};
 use paxosd_storage::{Directory, Segments};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -138,7 +138,7 @@ impl AcceptorHandle {
 /// When the directory cannot be used: it is locked, belongs to another node, or cannot be read.
 pub fn start(
     shared: &Arc<Shared>,
-    pre_vote_inbox: mpsc::Receiver<Input<ToWitness, ()>>,
+    pre_vote_inbox: mpsc::Receiver<Input<ToPreVoteResponder, ()>>,
 ) -> anyhow::Result<AcceptorHandle> {
     let me = AcceptorId(shared.me.id);
     let directory = disk::open_directory(shared)?;

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use paxosd_core::paxos::message::{Outbound, ToProposer, ToWitness};
-use paxosd_core::paxos::witness::Witness;
+use paxosd_core::paxos::message::{Outbound, ToPreVoteResponder, ToProposer};
+use paxosd_core::paxos::pre_vote::PreVoteResponder;
 use paxosd_core::types::{AcceptorId, Membership};
 use tokio::sync::{mpsc, watch};
 
@@ -17,7 +17,7 @@ pub(super) struct PreVoteTask {
     shared: Arc<Shared>,
     me: AcceptorId,
     status: watch::Receiver<AcceptorStatus>,
-    responder: Witness,
+    responder: PreVoteResponder,
 }
 
 impl PreVoteTask {
@@ -27,11 +27,11 @@ impl PreVoteTask {
         status: watch::Receiver<AcceptorStatus>,
     ) -> Self {
         let timeout = Duration::from_millis(shared.config().election.timeout_ms);
-        let responder = Witness::new(shared.clock.now(), timeout);
+        let responder = PreVoteResponder::new(shared.clock.now(), timeout);
         Self { shared, me, status, responder }
     }
 
-    pub(super) async fn run(mut self, mut inbox: mpsc::Receiver<Input<ToWitness, ()>>) {
+    pub(super) async fn run(mut self, mut inbox: mpsc::Receiver<Input<ToPreVoteResponder, ()>>) {
         let _guard = self.shared.failed.on_panic("witness");
         let shutdown = self.shared.stop.clone();
         let mut config = self.shared.config_changes();
@@ -60,7 +60,7 @@ impl PreVoteTask {
         }
     }
 
-    fn respond(&mut self, received: &Received<ToWitness>) {
+    fn respond(&mut self, received: &Received<ToPreVoteResponder>) {
         let now = self.shared.clock.now();
         let status = self.status.borrow();
         let epoch = status.voter.membership.as_ref().map(Membership::id);

@@ -129,7 +129,7 @@ impl Worker {
     /// Returns whether this machine is in the table of machines, but has not been promoted to a
     /// voter yet.
     fn waits_for_promotion(&self) -> bool {
-        self.shared.roster().is_some_and(|member_table| {
+        self.shared.member_table().is_some_and(|member_table| {
             member_table.table().numbered(member_table.own().number).is_some()
                 && !member_table.epoch().acceptors.contains_key(&self.me)
         })

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use paxosd_config::{Config, Encoding, NodeConfig};
-use paxosd_http::access::{NodeKeys, SecretsError, Tokens, UnlistedRights, Users};
+use paxosd_http::access::{NodeKeys, SecretsError, Tokens, UnlistedPermissions, Users};
 use paxosd_http::tls::pem::{Content, chain_fault, is_key_of, issuer_fault};
 use paxosd_http::tls::{AllowedPeers, ListedNode, Pem, TlsError};
 use paxosd_http::{Certificates, Guard, TlsMode};
@@ -208,9 +208,9 @@ pub(super) fn read_again(
         peers: allowed_peers(config),
         users: config.api.users.then(Users::default),
         unlisted: if config.machines.is_empty() {
-            UnlistedRights::All
+            UnlistedPermissions::All
         } else {
-            UnlistedRights::Nothing
+            UnlistedPermissions::Nothing
         },
     };
     Ok(Credentials { guard, certificates, callers })

@@ -21,7 +21,7 @@ use std::time::Instant;
 
 use paxosd_core::gossip::Admitted;
 use paxosd_core::types::locks::{Mutex, RwLock};
-use paxosd_http::access::{Tokens, UnlistedRights};
+use paxosd_http::access::{Tokens, UnlistedPermissions};
 use paxosd_http::tls::{Expiry, Renewal, is_not_valid_yet};
 use paxosd_http::{Bearer, Certificates, Guard, Tls};
 use paxosd_survey::Opening;
@@ -206,7 +206,7 @@ impl Access {
 
     /// Sets the permissions of nodes that the configuration does not list. They depend on gossip,
     /// not on the credential files.
-    fn set_unlisted(&self, unlisted: UnlistedRights) {
+    fn set_unlisted(&self, unlisted: UnlistedPermissions) {
         if self.guard().unlisted != unlisted {
             self.guard.send_modify(|guard| Arc::make_mut(guard).unlisted = unlisted);
         }
@@ -271,11 +271,11 @@ async fn watch_files(shared: &Shared, mut admitted: watch::Receiver<Admitted>) {
         let me = shared.me.clone();
         let has_only_listed = admitted.borrow_and_update().has_only_listed();
         let unlisted = if config.machines.is_empty() {
-            UnlistedRights::All
+            UnlistedPermissions::All
         } else if has_only_listed {
-            UnlistedRights::Nothing
+            UnlistedPermissions::Nothing
         } else {
-            UnlistedRights::BetweenNodes
+            UnlistedPermissions::BetweenNodes
         };
         shared.access.set_unlisted(unlisted);
         shared.access.tls.set_alias(own_alias(&config, &me));
@@ -380,7 +380,7 @@ mod tests {
     use std::fs;
 
     use paxosd_config::{Config, Env};
-    use paxosd_http::Right;
+    use paxosd_http::Permission;
 
     use super::*;
 
@@ -396,7 +396,7 @@ mod tests {
         config.api.node_key_file = keys.display().to_string();
         let error = read(&config, None).unwrap_err();
         assert!(error.starts_with("api.tokens_file: cannot read "), "{error}");
-        fs::write(&tokens, Tokens::line("orders", "secret", &[Right::Read])).unwrap();
+        fs::write(&tokens, Tokens::line("orders", "secret", &[Permission::Read])).unwrap();
         fs::write(&keys, "short").unwrap();
         let error = read(&config, None).unwrap_err();
         assert!(error.starts_with("api.node_key_file: ") && error.contains("line 1"), "{error}");

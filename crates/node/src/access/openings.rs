@@ -37,7 +37,8 @@ pub(super) async fn update(shared: &Shared) {
         {
             found.extend(certificate_opening(&guard, &peers));
         }
-        let exposed = shared.roster().and_then(|member_table| member_table.table().exposed_key);
+        let exposed =
+            shared.member_table().and_then(|member_table| member_table.table().exposed_key);
         found.extend(
             spawn_blocking(move || key_opening(&config, &guard, exposed)).await.unwrap_or_default(),
         );

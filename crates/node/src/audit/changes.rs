@@ -1,7 +1,7 @@
 //! Decides which changes of keys and users appear in the audit log, and describes them.
 
 use paxosd_core::kv::users::{Edit, Permission, Role};
-use paxosd_core::kv::{Answer, Extras, KeyRange, Op, Request, Txn};
+use paxosd_core::kv::{Extras, KeyRange, Op, Request, RequestResult, Txn};
 use paxosd_core::types::Revision;
 
 use super::{Line, Origin};
@@ -29,13 +29,16 @@ impl Line {
     /// any, and `else_appends` says whether its else branch appends to the list.
     pub(crate) fn on_applied(
         &mut self,
-        answer: Option<&Answer>,
+        answer: Option<&RequestResult>,
         written: Option<Revision>,
         else_appends: bool,
     ) {
-        let receipt =
-            if let Some(Answer::WithReceipt(receipt, _)) = answer { Some(receipt) } else { None };
-        let is_else = matches!(answer, Some(Answer::Txn(txn)) if !txn.succeeded)
+        let receipt = if let Some(RequestResult::WithReceipt(receipt, _)) = answer {
+            Some(receipt)
+        } else {
+            None
+        };
+        let is_else = matches!(answer, Some(RequestResult::Txn(txn)) if !txn.succeeded)
             || receipt.is_some_and(|it| !it.succeeded);
         self.outcome = if receipt.is_some_and(|it| it.is_repeat) {
             "repeated"

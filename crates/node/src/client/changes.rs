@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use paxosd_core::kv::{Answer, Extras, Receipt, Refusal, Request as Change, TxnLimits};
+use paxosd_core::kv::{Extras, Receipt, Refusal, Request as Change, RequestResult, TxnLimits};
 use paxosd_core::paxos::state_machine::Outcome;
 use paxosd_core::reads::{Read, Route};
 use paxosd_core::types::{CommandId, Pass, Revision};
@@ -26,7 +26,7 @@ const WAIT_MAX: Duration = Duration::from_secs(24 * 3600);
 pub struct Changed {
     /// The store's result. `None` if the result was lost: the change was applied, but its details
     /// are unknown.
-    pub answer: Option<Answer>,
+    pub answer: Option<RequestResult>,
     /// The store's revision before the change.
     pub before: Revision,
     /// The store's revision after the change. It equals `before` if no key was changed.
@@ -134,7 +134,9 @@ impl KvClient {
     #[doc(hidden)]
     pub async fn first_outcome(&self, refused: CommandId) -> Option<Receipt> {
         let result = self.gateway.ask(|reply| Call::Request(refused, reply)).await?.ok()??;
-        let Answer::WithReceipt(first, _) = Answer::decode(result.keys).ok()? else { return None };
+        let RequestResult::WithReceipt(first, _) = RequestResult::decode(result.keys).ok()? else {
+            return None;
+        };
         Some(*first)
     }
 
@@ -180,12 +182,12 @@ impl KvClient {
             return Err(CallError::not_written(&self.shared, id, result.outcome, result.reason));
         };
         self.feed.record_returned(after);
-        let mut answer = Answer::decode(result.keys).ok();
+        let mut answer = RequestResult::decode(result.keys).ok();
         // The futures of `fetch_result` are boxed, so that they do not enlarge the future of every
         // write.
         match &mut answer {
             None => answer = Box::pin(self.fetch_result(request, before, timeout)).await,
-            Some(Answer::WithReceipt(receipt, results)) => {
+            Some(RequestResult::WithReceipt(receipt, results)) => {
                 if receipt.is_repeat {
                     self.shared.metrics.repeated_change();
                 }
@@ -204,9 +206,9 @@ impl KvClient {
                     *results = fetched.and_then(|answer| answer.of_branch(receipt.succeeded));
                 }
             }
-            Some(Answer::Done | Answer::Txn(_) | Answer::Lease(_)) => {}
+            Some(RequestResult::Done | RequestResult::Txn(_) | RequestResult::Lease(_)) => {}
         }
-        if let Some(Answer::Lease(_)) = answer {
+        if let Some(RequestResult::Lease(_)) = answer {
             // A renewal responder may have sent this result, and it knows only the revision before
             // the slot that its learner is still applying. Report the newest revision that this
             // node has returned instead.
@@ -230,7 +232,7 @@ impl KvClient {
         request: Bytes,
         before: Revision,
         timeout: Duration,
-    ) -> Option<Answer> {
+    ) -> Option<RequestResult> {
         let path = format!("/answers?before={before}&timeout_ms={}", timeout.as_millis());
         let path = &path;
         let request = &request;
@@ -238,7 +240,7 @@ impl KvClient {
             Ok((post_to(&self.shared, attempt, path, request).await?, None))
         };
         let read = Read::new(&[Route::Http], false, timeout);
-        Answer::decode(search(&self.shared, read, ask).await.ok()?).ok()
+        RequestResult::decode(search(&self.shared, read, ask).await.ok()?).ok()
     }
 }
 

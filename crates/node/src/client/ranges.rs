@@ -12,7 +12,7 @@ use std::vec;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::{Response, StatusCode};
-use paxosd_core::kv::{Extent, Lookup, LookupContent, LookupResult, Range, RangeAnswer, Refusal};
+use paxosd_core::kv::{Extent, Lookup, LookupContent, LookupResult, Range, RangeResult, Refusal};
 use paxosd_core::reads::{Aborted, Attempt, Cursor, Need, Read, Route};
 use paxosd_core::types::{LearnerId, Pass, Revision};
 use paxosd_http::Body;
@@ -41,7 +41,7 @@ const UNCOUNTED_BYTES_MAX: usize = 64 << 10;
 pub enum RangeRead {
     /// The complete result, with the newest revision. This form is used if the result is short, or
     /// comes from an older learner.
-    Whole(Revision, RangeAnswer),
+    Whole(Revision, RangeResult),
     /// The result arrives in parts.
     Parts(Box<Parts>),
 }
@@ -319,7 +319,7 @@ fn whole(found: Found<LookupResult>) -> Found<Opened> {
     found.map(|(found, revision)| (found.map(Opened::Whole), revision))
 }
 
-fn range_in(found: LookupResult) -> Result<(Revision, RangeAnswer), CallError> {
+fn range_in(found: LookupResult) -> Result<(Revision, RangeResult), CallError> {
     let LookupContent::Range(answer) = found.content else {
         return Err(CallError::UnreadableAnswer);
     };

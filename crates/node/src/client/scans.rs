@@ -7,7 +7,7 @@ use bytes::Bytes;
 use hyper::Response;
 use hyper::header::HeaderName;
 use paxosd_core::kv::{
-    Content, CopyAge, Extent, LookupContent, LookupResult, Range, RangeAnswer, Refusal, Scan, Store,
+    Content, CopyAge, Extent, LookupContent, LookupResult, Range, RangeResult, Refusal, Scan, Store,
 };
 use paxosd_core::types::Pass;
 use paxosd_etcd::ranges::{part, part_bytes};
@@ -71,7 +71,7 @@ impl LocalLearner {
             Ok((Extent { has_more, count, bytes, .. }, parts)) => {
                 response.headers_mut().insert(PARTS_BYTES, bytes.into());
                 (
-                    LookupContent::Range(RangeAnswer { entries: Vec::new(), has_more, count }),
+                    LookupContent::Range(RangeResult { entries: Vec::new(), has_more, count }),
                     Some(parts),
                 )
             }

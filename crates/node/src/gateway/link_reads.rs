@@ -1,12 +1,12 @@
 //! Sends a gateway's short reads to the learners over their links, and matches the replies to the
 //! reads.
 //!
-//! On the wire, such a read is a numbered `Question`. Reads for the same learner share a message.
+//! On the wire, such a read is a numbered `ForwardedRead`. Reads for the same learner share a message.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use paxosd_core::paxos::message::{Question, ReadPage, Subject};
+use paxosd_core::paxos::message::{ForwardedRead, ReadPage, Subject};
 use paxosd_core::types::LearnerId;
 use tokio::sync::oneshot;
 
@@ -26,7 +26,7 @@ pub(super) struct LinkReads {
     /// The number that was given to the most recent read.
     newest: u64,
     waiting: BTreeMap<u64, (LearnerId, oneshot::Sender<Option<Bytes>>)>,
-    unsent: BTreeMap<LearnerId, Vec<Question>>,
+    unsent: BTreeMap<LearnerId, Vec<ForwardedRead>>,
 }
 
 impl LinkReads {
@@ -56,11 +56,11 @@ impl LinkReads {
         self.newest = self.newest.wrapping_add(1);
         let number = self.newest;
         self.waiting.insert(number, (learner, reply));
-        self.unsent.entry(learner).or_default().push(Question { number, subject });
+        self.unsent.entry(learner).or_default().push(ForwardedRead { number, subject });
     }
 
     /// Removes the unsent reads, and returns them grouped into messages, each with its learner.
-    pub(super) fn take(&mut self) -> Vec<(LearnerId, Vec<Question>)> {
+    pub(super) fn take(&mut self) -> Vec<(LearnerId, Vec<ForwardedRead>)> {
         let mut messages = Vec::new();
         for (learner, mut questions) in std::mem::take(&mut self.unsent) {
             while !questions.is_empty() {
@@ -143,10 +143,10 @@ mod tests {
     fn a_reply_from_before_a_restart_matches_no_new_read() {
         let mut earlier = LinkReads::new(3);
         ask(&mut earlier, learner(7));
-        let asked: Vec<Question> = earlier.take().into_iter().flat_map(|it| it.1).collect();
+        let asked: Vec<ForwardedRead> = earlier.take().into_iter().flat_map(|it| it.1).collect();
         let mut link_reads = LinkReads::new(1 << 40);
         let mut result = ask(&mut link_reads, learner(7));
-        for Question { number, .. } in asked {
+        for ForwardedRead { number, .. } in asked {
             link_reads.on_page(ReadPage { number, body: Some(Bytes::from_static(b"{}")) });
         }
         assert!(result.try_recv().is_err());

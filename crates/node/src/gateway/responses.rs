@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use paxosd_core::kv::{Answer, Extras, Named};
+use paxosd_core::kv::{Extras, Named, RequestResult};
 use paxosd_core::paxos::gateway::WriteResult;
 use paxosd_core::paxos::state_machine::Outcome;
 use paxosd_core::types::Index;
@@ -22,7 +22,8 @@ pub(super) fn appended(result: &WriteResult, sent: Vec<Bytes>) -> Option<(Index,
     }
     let request = sent.first().filter(|_| matches!(result.outcome, Outcome::Keys { .. }))?;
     let extras = Extras::of_encoded(request, request).filter(Extras::appends)?;
-    let Answer::WithReceipt(receipt, _) = Answer::decode(result.keys.clone()).ok()? else {
+    let RequestResult::WithReceipt(receipt, _) = RequestResult::decode(result.keys.clone()).ok()?
+    else {
         return None;
     };
     let values = extras.values(receipt.succeeded);

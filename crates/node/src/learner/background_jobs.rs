@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use paxosd_core::paxos::journal::StorageError;
-use paxosd_core::paxos::log_file::Chore;
+use paxosd_core::paxos::log_file::BackgroundJob;
 use paxosd_storage::{Directory, Reader};
 
 /// After a job has failed, the next one waits for this multiple of the time that the failed job
@@ -31,7 +31,7 @@ pub(super) struct BackgroundJobs {
 #[derive(Debug)]
 struct Running {
     /// The thread returns the directory, and the job if all its steps are done.
-    thread: JoinHandle<(Directory, Result<Option<Chore>, StorageError>)>,
+    thread: JoinHandle<(Directory, Result<Option<BackgroundJob>, StorageError>)>,
     /// Set by the thread when it is done, or by the owner to cancel the job.
     is_over: Arc<AtomicBool>,
     begun: Instant,
@@ -55,7 +55,7 @@ impl BackgroundJobs {
     /// running.
     pub(super) fn begin(
         &mut self,
-        mut job: Chore,
+        mut job: BackgroundJob,
         wake: impl FnOnce() + Send + 'static,
     ) -> anyhow::Result<()> {
         let mut directory = self.directory.take().expect("only one job runs at a time");
@@ -81,7 +81,7 @@ impl BackgroundJobs {
     }
 
     /// Returns the job that has finished, if there is one, without waiting.
-    pub(super) fn take_done(&mut self) -> Result<Option<Chore>, StorageError> {
+    pub(super) fn take_done(&mut self) -> Result<Option<BackgroundJob>, StorageError> {
         let is_over = |running: &mut Running| {
             running.is_over.load(Ordering::Acquire) || running.thread.is_finished()
         };
@@ -90,7 +90,7 @@ impl BackgroundJobs {
 
     /// Cancels the running job, and waits for its thread. Returns the job if it had already
     /// finished, because its files are then valid and the log must take them over.
-    pub(super) fn cancel(&mut self) -> Result<Option<Chore>, StorageError> {
+    pub(super) fn cancel(&mut self) -> Result<Option<BackgroundJob>, StorageError> {
         let Some(running) = self.running.take() else { return Ok(None) };
         running.is_over.store(true, Ordering::Release);
         self.join(running)
@@ -101,7 +101,7 @@ impl BackgroundJobs {
         self.directory.as_mut().expect("no job is running")
     }
 
-    fn join(&mut self, running: Running) -> Result<Option<Chore>, StorageError> {
+    fn join(&mut self, running: Running) -> Result<Option<BackgroundJob>, StorageError> {
         let (directory, job) =
             running.thread.join().map_err(|_| StorageError::new("a background job panicked"))?;
         self.directory.insert(directory).drop_draft();

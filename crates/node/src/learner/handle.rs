@@ -7,7 +7,7 @@ use paxosd_core::backup::archive::Head;
 use paxosd_core::kv::{Lookup, PageCounts, Store};
 use paxosd_core::paxos::codec::snapshot::Snapshot;
 use paxosd_core::paxos::learner::{Known, LearnerStatus};
-use paxosd_core::paxos::log_file::{Cut, Mark, Marks, Search, Volume};
+use paxosd_core::paxos::log_file::{Cut, Mark, Marks, Search, ValueFile};
 use paxosd_core::paxos::message::{Accepted, Reading, SnapshotPart, ToLearner};
 use paxosd_core::paxos::state_machine::Gaps;
 use paxosd_core::types::locks::Mutex;
@@ -85,7 +85,7 @@ pub struct Start {
     pub snapshots: Snapshots,
     /// The value files, which hold the list's values from before the cut.
     #[doc(hidden)]
-    pub volumes: Arc<[Volume]>,
+    pub volumes: Arc<[ValueFile]>,
 }
 
 /// The caller of a read of list values.

@@ -9,7 +9,7 @@ use anyhow::Context as _;
 use paxosd_core::paxos::codec::snapshot::Snapshot;
 use paxosd_core::paxos::journal::{JournalError, StorageError};
 use paxosd_core::paxos::log_file::{
-    Chore, Condition, LogFile, ReadAt, Reception, Retention, Supply, Transfer, Unpacked,
+    BackgroundJob, Condition, LogFile, ReadAt, Reception, Retention, Supply, Transfer, Unpacked,
     WrongMemory,
 };
 use paxosd_core::types::Slot;
@@ -395,7 +395,7 @@ impl LogThread {
     fn end_job(
         &mut self,
         log: &mut Log,
-        done: Result<Option<Chore>, StorageError>,
+        done: Result<Option<BackgroundJob>, StorageError>,
     ) -> anyhow::Result<()> {
         if self.jobs.is_idle() && self.checkpoint.is_none() {
             self.checkpoints_handled = self.checkpoints_requested;

@@ -10,7 +10,7 @@ use std::future::pending;
 use std::mem;
 use std::time::Duration;
 
-use paxosd_core::paxos::learner::{Deputy, Effect, LearnerStatus};
+use paxosd_core::paxos::learner::{Effect, LearnerStatus, RenewalResponder};
 use paxosd_core::paxos::message::ToLearner;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
@@ -73,7 +73,7 @@ impl TurnInputs {
     /// be held, or the inbox is closed. Cancel-safe.
     async fn serve(
         &mut self,
-        mut responder: Option<&mut Deputy>,
+        mut responder: Option<&mut RenewalResponder>,
         status: Option<&LearnerStatus>,
         shared: &Shared,
     ) {
@@ -180,7 +180,7 @@ fn reply_if_status(
 }
 
 fn pass_to_responder<'a>(
-    responder: &mut Deputy,
+    responder: &mut RenewalResponder,
     inputs: impl IntoIterator<Item = &'a Input<ToLearner, Call>>,
 ) {
     messages(inputs).for_each(|received| responder.step(received.epoch, &received.message));

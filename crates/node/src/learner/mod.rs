@@ -390,7 +390,7 @@ impl Task {
         if self.marks.begin_at(start, self.durable) {
             let slot = start.cut.slot;
             let index = start.deleted_index();
-            self.reader.expect_volumes(start.volumes.clone());
+            self.reader.expect_value_files(start.volumes.clone());
             self.tail.delete_through(index);
             self.published.oldest.send_replace(self.tail.oldest());
             self.published.deleted_slot.send_replace(slot);

@@ -4,7 +4,7 @@
 //! learner would produce the same oversized message again.
 
 use bytes::Bytes;
-use paxosd_core::kv::Answer;
+use paxosd_core::kv::RequestResult;
 use paxosd_core::paxos::message::{Notice, Outbound, ToGateway};
 
 /// An upper bound on the bytes that a notice needs in a message, in addition to the store's result.
@@ -36,7 +36,7 @@ fn split(notices: Vec<Notice>, bytes_max: usize) -> Vec<Vec<Notice>> {
     let mut bytes = 0;
     for mut notice in notices {
         if bytes_of(&notice) > bytes_max {
-            let short = Answer::decode(notice.keys).ok().and_then(|it| it.shortened());
+            let short = RequestResult::decode(notice.keys).ok().and_then(|it| it.shortened());
             notice.keys = short.map_or_else(Bytes::new, |it| it.to_bytes());
         }
         if bytes + bytes_of(&notice) > bytes_max {

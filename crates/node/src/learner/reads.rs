@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use paxosd_core::kv::{Lookup, Store};
 use paxosd_core::paxos::learner::{Known, ReadKind, ReadQueue, ReadToken, Readiness};
-use paxosd_core::paxos::message::{Outbound, Question, ReadPage, Reading, Subject, ToGateway};
+use paxosd_core::paxos::message::{ForwardedRead, Outbound, ReadPage, Reading, Subject, ToGateway};
 use paxosd_core::types::{CommandId, Index, Instant, LearnerId, NodeId};
 use paxosd_core::watch::hub;
 use tokio::sync::oneshot;
@@ -40,8 +40,8 @@ enum Read {
 
 impl Task {
     /// Handles a read that a gateway has sent over its link.
-    pub(super) fn on_link_read(&mut self, now: Instant, gateway: NodeId, question: Question) {
-        let Question { number, subject } = question;
+    pub(super) fn on_link_read(&mut self, now: Instant, gateway: NodeId, question: ForwardedRead) {
+        let ForwardedRead { number, subject } = question;
         let asker = Asker::Gateway { gateway, number };
         let (linearizable, lookup) = match subject {
             Subject::Values(reading) => return self.on_read(now, reading, asker),

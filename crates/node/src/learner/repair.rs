@@ -1,7 +1,7 @@
 //! The part of the learner's task that carries out repairs: it sends lost values to other learners,
 //! and reloads the learner when its own state is wrong.
 
-use paxosd_core::paxos::learner::Duty;
+use paxosd_core::paxos::learner::RepairAction;
 use paxosd_core::paxos::message::{Outbound, Repair, ToLearner};
 use paxosd_core::types::{Index, LearnerId};
 
@@ -16,10 +16,10 @@ impl Task {
     pub(super) async fn perform_repair_actions(&mut self) {
         for action in self.learner.take_duties() {
             match action {
-                Duty::SendValues(to, from, last) => self.send_values(to, from, last),
-                Duty::Supply(supply) => self.log_writer.send_supply(supply).await,
-                Duty::Scrub => self.shared.disk.scrub_now(),
-                Duty::BeginAgain => self.reopening = Some(Reopening::Outvoted),
+                RepairAction::SendValues(to, from, last) => self.send_values(to, from, last),
+                RepairAction::Supply(supply) => self.log_writer.send_supply(supply).await,
+                RepairAction::Scrub => self.shared.disk.scrub_now(),
+                RepairAction::BeginAgain => self.reopening = Some(Reopening::Outvoted),
             }
         }
         if self.published.fault.borrow().is_some() && !self.learner.readiness().is_faulty {

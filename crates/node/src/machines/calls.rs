@@ -12,7 +12,7 @@ use paxosd_core::paxos::proposer::Calling;
 use paxosd_core::types::NodeId;
 use paxosd_core::types::machines::{Machine, Table};
 use paxosd_http::{Address, ClientError};
-use paxosd_storage::roster::TableEpoch;
+use paxosd_storage::member_table::TableEpoch;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
@@ -181,8 +181,10 @@ fn exposed_key(shared: &Shared, call: &MemberCall) -> Option<u32> {
 pub fn address_fault(shared: &Shared, call: &MemberCall) -> Option<String> {
     let config = shared.config();
     let from_file = || Some(Table::of_file(&config.lines()?, MachineConfig::id_groups()));
-    let table =
-        shared.roster().map(|member_table| member_table.table().clone()).or_else(from_file)?;
+    let table = shared
+        .member_table()
+        .map(|member_table| member_table.table().clone())
+        .or_else(from_file)?;
     let machine = match call {
         MemberCall::Add(new) => {
             let number = table.last_number + 1;

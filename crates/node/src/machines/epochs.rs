@@ -6,7 +6,7 @@
 
 use futures_util::future::join_all;
 use paxosd_core::types::machines::Machine;
-use paxosd_storage::roster::TableEpoch;
+use paxosd_storage::member_table::TableEpoch;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

@@ -20,7 +20,7 @@ use base64::engine::general_purpose::STANDARD;
 use paxosd_core::paxos::machines::{MemberCall, gets_key};
 use paxosd_core::types::machines::{Entry, PeerAddress, Table};
 use paxosd_http::access::hash;
-use paxosd_storage::roster::TableEpoch;
+use paxosd_storage::member_table::TableEpoch;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::task::spawn_blocking;
@@ -91,7 +91,7 @@ pub fn proof(secret: &str) -> String {
 
 /// Handles the join request of a machine that is not authenticated yet.
 pub async fn answer(shared: &Shared, request: &JoinRequest) -> JoinResponse {
-    let Some(member_table) = shared.roster() else {
+    let Some(member_table) = shared.member_table() else {
         return JoinResponse::NoTable(shared.config().cluster.name.clone());
     };
     let Some(entry) = request.entry_in(member_table.table()) else { return JoinResponse::NotAdded };
@@ -115,7 +115,7 @@ async fn admit(
     // Admit a returning machine that states its number without asking the leader. Numbers are never
     // reused, and the quorum may need this very machine.
     if let Some(member_table) =
-        shared.roster().filter(|_| request.number.is_some() && entry.has_started)
+        shared.member_table().filter(|_| request.number.is_some() && entry.has_started)
     {
         return Ok(JoinResponse::Welcome(TableEpoch::of(&member_table), entry.machine.number));
     }

@@ -1,6 +1,6 @@
 //! The proposer's tasks for the cluster's table of machines.
 //!
-//! The core's [`Roster`], the local member table, makes the decisions. These tasks store the table,
+//! The core's [`LocalMemberTable`], the local member table, makes the decisions. These tasks store the table,
 //! spread it to other machines, probe changed addresses, and apply edits of the configuration file.
 //!
 //! - `calls` forwards a call that changes the machines to the leader, and runs it there.
@@ -18,11 +18,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use paxosd_core::paxos::machines::{MACHINES_KEY, Roster, file_report};
+use paxosd_core::paxos::machines::{LocalMemberTable, MACHINES_KEY, file_report};
 use paxosd_core::types::Role;
 use paxosd_core::types::machines::{Machine, PeerAddress};
 use paxosd_http::{Address, ClusterId, HttpClient};
-use paxosd_storage::roster::{TableEpoch, store};
+use paxosd_storage::member_table::{TableEpoch, store};
 use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
@@ -81,7 +81,7 @@ async fn publish_machines(shared: &Shared, gossip: &GossipHandle) -> Option<()> 
         }
         let from_file = || Some(file_report(&shared.config().lines()?));
         if let Some(report) =
-            shared.roster().map(|member_table| member_table.report()).or_else(from_file)
+            shared.member_table().map(|member_table| member_table.report()).or_else(from_file)
         {
             gossip.0.send(Call::Publish(vec![(MACHINES_KEY, report)])).await.ok()?;
         }
@@ -98,7 +98,7 @@ async fn persist_and_announce(shared: &Shared) -> Option<()> {
         let member_table = member_tables.borrow_and_update().clone();
         let config = shared.config();
         let epoch = member_table.as_ref().map(|member_table| member_table.epoch().id());
-        let has_started = |member_table: &&Roster| {
+        let has_started = |member_table: &&LocalMemberTable| {
             member_table.own().nodes.iter().all(|node| shared.neighbours.is_up(*node))
         };
         if let Some(member_table) =
@@ -108,7 +108,7 @@ async fn persist_and_announce(shared: &Shared) -> Option<()> {
             shared.send_now(epoch, member_table.announcements().into());
             note(shared, report::describe_table(member_table));
         }
-        let file = config.roster_file(&config.machine_of(&shared.me.name)?.name);
+        let file = config.member_table_file(&config.machine_of(&shared.me.name)?.name);
         let stored = spawn_blocking(move || store(&file, member_table.as_ref())).await.ok()?;
         if let Some(error) = stored.as_ref().err().filter(|_| !has_failed) {
             warn!(%error, "cannot store the table of machines; this node keeps trying");
@@ -150,7 +150,11 @@ async fn contact_machines(shared: &Shared, gossip: &GossipHandle) -> Option<()> 
 }
 
 /// Sends the current epoch to `machine`. Returns the machine's number if it has responded.
-async fn send_epoch(shared: &Shared, member_table: &Roster, machine: &Machine) -> Option<u64> {
+async fn send_epoch(
+    shared: &Shared,
+    member_table: &LocalMemberTable,
+    machine: &Machine,
+) -> Option<u64> {
     // Do not name this node in the request, because that machine would refuse a node that it does
     // not list.
     let client = keyless_client(shared).showing(shared.access.bearer());
@@ -166,7 +170,7 @@ async fn send_epoch(shared: &Shared, member_table: &Roster, machine: &Machine) -
 /// Checks whether `machine` responds at its new address, and if so, records that it has arrived.
 async fn probe_new_address(
     shared: &Shared,
-    member_table: &Roster,
+    member_table: &LocalMemberTable,
     machine: &Machine,
 ) -> Option<()> {
     let cluster = ClusterId::new(&member_table.epoch().cluster);
@@ -215,7 +219,7 @@ async fn apply_edits(shared: &Shared, gossip: &GossipHandle) -> Option<()> {
 
 /// Waits about a second, and returns the local member table. If the cluster has no table yet, waits
 /// for one, so that the callers do not wake up needlessly.
-async fn next_member_table(shared: &Shared) -> Option<Roster> {
+async fn next_member_table(shared: &Shared) -> Option<LocalMemberTable> {
     next_second().await;
     shared.member_table.subscribe().wait_for(Option::is_some).await.ok()?.clone()
 }

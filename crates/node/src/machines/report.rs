@@ -1,6 +1,6 @@
 //! Describes the table of machines and its pending changes, for operators and surveys.
 
-use paxosd_core::paxos::machines::{MACHINES_KEY, Roster};
+use paxosd_core::paxos::machines::{LocalMemberTable, MACHINES_KEY};
 use paxosd_core::types::Role;
 use paxosd_core::types::machines::Entry;
 use paxosd_survey::{MachineStage, PendingEdit, TableMachine, TableReport};
@@ -10,7 +10,7 @@ use crate::gossip::{Call, GossipHandle};
 
 /// Returns the table of machines as this node knows it, or `None` if the cluster has none.
 pub fn table(shared: &Shared) -> Option<TableReport> {
-    let member_table = shared.roster()?;
+    let member_table = shared.member_table()?;
     let config = shared.config();
     let entries = &member_table.table().entries;
     let describe = |entry: &Entry| TableMachine {
@@ -30,7 +30,7 @@ pub fn table(shared: &Shared) -> Option<TableReport> {
 /// Returns the edit that this proposer's configuration file contains and the table does not include
 /// yet.
 pub async fn pending_edit(shared: &Shared, gossip: &GossipHandle) -> Option<PendingEdit> {
-    let member_table = shared.roster().filter(|member_table| {
+    let member_table = shared.member_table().filter(|member_table| {
         !member_table.edit().is_empty() && shared.me.role == Role::Proposer
     })?;
     let view = gossip.ask(Call::View).await?;
@@ -52,7 +52,7 @@ pub async fn pending_edit(shared: &Shared, gossip: &GossipHandle) -> Option<Pend
 
 /// Returns how many acceptors and learners are waiting to join, move or leave. Each machine has one
 /// of each.
-pub(super) fn pending_nodes(member_table: &Roster) -> usize {
+pub(super) fn pending_nodes(member_table: &LocalMemberTable) -> usize {
     let waiting = member_table
         .table()
         .entries
@@ -64,7 +64,7 @@ pub(super) fn pending_nodes(member_table: &Roster) -> usize {
 }
 
 /// Describes the table of machines in one line, for the log.
-pub(super) fn describe_table(member_table: &Roster) -> String {
+pub(super) fn describe_table(member_table: &LocalMemberTable) -> String {
     if member_table.table().numbered(member_table.own().number).is_none() {
         return "the cluster does not list this machine; if you have removed it, stop it"
             .to_owned();
@@ -75,7 +75,7 @@ pub(super) fn describe_table(member_table: &Roster) -> String {
     format!("epoch {} has the machines {}", member_table.epoch().number(), machines.join(", "))
 }
 
-fn stage(member_table: &Roster, entry: &Entry) -> MachineStage {
+fn stage(member_table: &LocalMemberTable, entry: &Entry) -> MachineStage {
     if !entry.has_started {
         MachineStage::Unstarted
     } else if entry.is_automatic {

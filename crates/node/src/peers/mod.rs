@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use paxosd_core::paxos::codec::frame::Parts;
-use paxosd_core::paxos::detours::{Detours, Hops};
 use paxosd_core::paxos::message::{Envelope, Outbound};
+use paxosd_core::paxos::relays::{Hops, RelayRouter};
 use paxosd_core::types::{
     AcceptorId, EpochId, FormatVersion, Instant, LearnerId, NodeId, ProposerId, Role,
 };
@@ -149,7 +149,7 @@ impl Peers {
     /// Runs `step` on the relay state, and sends the messages that it produces.
     pub(super) fn with_relay_state<T: Default>(
         &self,
-        step: impl FnOnce(&mut Detours, Instant, &mut Hops) -> T,
+        step: impl FnOnce(&mut RelayRouter, Instant, &mut Hops) -> T,
     ) -> T {
         let Some(relay) = &self.relay else { return T::default() };
         let (result, hops) = relay.step(step);

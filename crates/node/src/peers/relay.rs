@@ -1,4 +1,4 @@
-//! Runs this node's relay logic ([`Detours`]), which sits between its roles and its links. When the
+//! Runs this node's relay logic ([`RelayRouter`]), which sits between its roles and its links. When the
 //! link to the leader is cut, messages travel through another node instead.
 
 use std::collections::BTreeMap;
@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use paxosd_config::{Config, NodeConfig};
-use paxosd_core::paxos::detours::{Detours, Hops};
 use paxosd_core::paxos::message::Envelope;
+use paxosd_core::paxos::relays::{Hops, RelayRouter};
 use paxosd_core::types::locks::Mutex;
 use paxosd_core::types::{Instant, NodeId};
 use tracing::{info, warn};
@@ -22,14 +22,14 @@ use crate::wakeups::{Wakeup, Wakeups};
 #[derive(Debug)]
 pub(crate) struct Relay {
     clock: Clock,
-    detours: Mutex<Detours>,
+    detours: Mutex<RelayRouter>,
     /// Whether any node is reached through a relay. It lets most messages skip the lock.
     has_routes: AtomicBool,
 }
 
 impl Relay {
     pub(crate) fn new(me: &NodeConfig, config: &Config, clock: Clock) -> Self {
-        let detours = Detours::new(me.id, me.role, clock.now(), timeout_of(config));
+        let detours = RelayRouter::new(me.id, me.role, clock.now(), timeout_of(config));
         Self { clock, detours: Mutex::new(detours), has_routes: AtomicBool::new(false) }
     }
 
@@ -40,7 +40,7 @@ impl Relay {
         envelope: Envelope,
         mut hop: impl FnMut(NodeId, Envelope),
     ) {
-        if !self.has_routes.load(Ordering::Relaxed) && !Detours::concerns(&envelope.message) {
+        if !self.has_routes.load(Ordering::Relaxed) && !RelayRouter::concerns(&envelope.message) {
             return hop(to, envelope);
         }
         let ((), hops) = self.step(|detours, now, out| detours.send(now, to, envelope, out));
@@ -68,7 +68,7 @@ impl Relay {
     /// at once, which takes the lock again.
     pub(super) fn step<T>(
         &self,
-        step: impl FnOnce(&mut Detours, Instant, &mut Hops) -> T,
+        step: impl FnOnce(&mut RelayRouter, Instant, &mut Hops) -> T,
     ) -> (T, Hops) {
         let mut hops = Hops::new();
         let mut detours = self.detours.lock();

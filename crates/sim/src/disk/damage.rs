@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use paxosd_core::paxos::journal::{Generation, Position, Storage as _};
-use paxosd_core::paxos::log_file::{LogFile, LogReader as _, StoredEntry, Volume};
+use paxosd_core::paxos::log_file::{LogFile, LogReader as _, StoredEntry, ValueFile};
 use paxosd_core::paxos::scrub::{FileId, sound_records};
 use paxosd_core::types::{Epoch, LogLimits, StorageId};
 use rand::RngExt as _;
@@ -35,7 +35,7 @@ impl SimStorage {
         let disk = self.0.borrow();
         [
             disk.segments.keys().copied().map(FileId::Log).collect(),
-            disk.volumes.keys().copied().map(Volume::generation_of).map(FileId::Log).collect(),
+            disk.volumes.keys().copied().map(ValueFile::generation_of).map(FileId::Log).collect(),
             disk.snapshots.keys().copied().map(FileId::Snapshot).collect(),
             disk.checkpoint.iter().map(|_| FileId::Checkpoint).collect(),
             disk.start.iter().map(|_| FileId::Start).collect(),
@@ -85,7 +85,7 @@ impl SimStorage {
         }
         self.0.borrow_mut().replace(file, (harm != Harm::Missing).then_some(bytes));
         let volumes: Vec<_> =
-            self.0.borrow().volumes.keys().copied().map(Volume::generation_of).collect();
+            self.0.borrow().volumes.keys().copied().map(ValueFile::generation_of).collect();
         let sound =
             sound_records(self, &volumes).ok()?.into_iter().filter_map(StoredEntry::from_record);
         self.0.borrow_mut().sound_values = sound.map(|entry| entry.first_index).collect();
@@ -112,7 +112,7 @@ impl Disk {
         self.has_rotted = true;
         match file {
             FileId::Log(generation) | FileId::Aside(generation) => {
-                if let Some(number) = Volume::number_of(generation) {
+                if let Some(number) = ValueFile::number_of(generation) {
                     self.volumes.remove(&number);
                     self.volumes.extend(bytes.map(|bytes| (number, bytes.into())));
                 } else {

@@ -14,7 +14,7 @@ use paxosd_core::paxos::journal::{
     Extent, Frame, Generation, JournalError, Position, Storage, StorageError, find_batch,
 };
 use paxosd_core::paxos::log_file::{
-    Checkpoint, Cut, Decoder, Files, Inventory, LogDirectory, LogReader, SetAside, Volume,
+    Checkpoint, Cut, Decoder, Files, Inventory, LogDirectory, LogReader, QuarantineScope, ValueFile,
 };
 use paxosd_core::paxos::scrub::{Check, FileId};
 use paxosd_core::paxos::standby::Standby;
@@ -227,7 +227,7 @@ impl Disk {
         let aside = self.aside.iter().map(|(file, bytes)| (*file, bytes.len()));
         let segments = self.segments.iter().map(|(file, bytes)| (*file, bytes.len()));
         let volumes =
-            self.volumes.iter().map(|(it, bytes)| (Volume::generation_of(*it), bytes.len()));
+            self.volumes.iter().map(|(it, bytes)| (ValueFile::generation_of(*it), bytes.len()));
         aside.chain(segments).chain(volumes).collect::<BTreeMap<_, _>>().values().sum()
     }
 
@@ -242,7 +242,7 @@ impl Disk {
 
     fn file(&self, file: FileId) -> Option<Bytes> {
         match file {
-            FileId::Log(generation) => match Volume::number_of(generation) {
+            FileId::Log(generation) => match ValueFile::number_of(generation) {
                 Some(number) => self.volumes.get(&number).cloned(),
                 None => self.segments.get(&generation).cloned().map(Bytes::from),
             },
@@ -373,16 +373,16 @@ impl LogDirectory for SimStorage {
         Ok(self.read_file(file)?.as_deref().and_then(read_checkpoint))
     }
 
-    fn set_aside(&mut self, files: SetAside) -> Result<(), StorageError> {
+    fn set_aside(&mut self, files: QuarantineScope) -> Result<(), StorageError> {
         let disk = &mut *self.0.borrow_mut();
         disk.settle();
         let segments = std::mem::take(&mut disk.segments).into_iter();
         disk.aside.extend(segments.map(|(generation, bytes)| (generation, bytes.into())));
         (disk.lost, disk.newest, disk.spares) = (None, None, Vec::new());
-        if files == SetAside::Everything {
+        if files == QuarantineScope::Everything {
             let volumes = std::mem::take(&mut disk.volumes).into_iter();
             disk.aside
-                .extend(volumes.map(|(number, bytes)| (Volume::generation_of(number), bytes)));
+                .extend(volumes.map(|(number, bytes)| (ValueFile::generation_of(number), bytes)));
             let (checkpoint, start, snapshots) = &mut disk.state_aside;
             *checkpoint = disk.checkpoint.take().or(checkpoint.take());
             *start = disk.start.take().or(start.take());
@@ -393,7 +393,7 @@ impl LogDirectory for SimStorage {
 
     fn restore_quarantined_state(&mut self) -> Result<(), StorageError> {
         if self.0.borrow().has_state_aside() {
-            self.set_aside(SetAside::Segments)?;
+            self.set_aside(QuarantineScope::Segments)?;
             self.0.borrow_mut().take_state_back();
         }
         Ok(())
@@ -547,7 +547,7 @@ impl Storage for SimStorage {
     ) -> Result<Bytes, StorageError> {
         let disk = self.0.borrow();
         disk.check_readable(offset, length)?;
-        let bytes = match Volume::number_of(generation) {
+        let bytes = match ValueFile::number_of(generation) {
             Some(number) => disk.volumes.get(&number).map(Bytes::as_ref),
             None => disk.segments.get(&generation).map(Vec::as_slice),
         };

@@ -4,7 +4,7 @@ use std::io;
 
 use bytes::Bytes;
 use paxosd_core::paxos::journal::StorageError;
-use paxosd_core::paxos::log_file::{Checkpoint, Volume};
+use paxosd_core::paxos::log_file::{Checkpoint, ValueFile};
 
 use super::{Disk, read_checkpoint};
 
@@ -51,7 +51,8 @@ impl Disk {
 
     pub(super) fn take_state_back(&mut self) {
         (self.checkpoint, self.start, self.snapshots) = std::mem::take(&mut self.state_aside);
-        let volumes = self.aside.split_off(&Volume::generation_of(0)).into_iter();
-        self.volumes.extend(volumes.filter_map(|(file, it)| Some((Volume::number_of(file)?, it))));
+        let volumes = self.aside.split_off(&ValueFile::generation_of(0)).into_iter();
+        self.volumes
+            .extend(volumes.filter_map(|(file, it)| Some((ValueFile::number_of(file)?, it))));
     }
 }

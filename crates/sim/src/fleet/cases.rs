@@ -74,9 +74,9 @@ pub(crate) fn the_table_of_another_cluster_is_ignored() {
     let (mut ours, mut theirs) = (Fleet::new(1, 1), Fleet::new(2, 1));
     ours.announce(true, None);
     theirs.add(None);
-    let before = ours.computer(1).roster.clone();
+    let before = ours.computer(1).member_table.clone();
     ours.computer(1).on_epoch(&theirs.read());
-    assert!(ours.computer(1).roster == before, "a table comes from the own cluster");
+    assert!(ours.computer(1).member_table == before, "a table comes from the own cluster");
 }
 
 /// Machine 3 is down for so many replacements that another one gets its ids.

@@ -9,7 +9,7 @@ use paxosd_core::paxos::acceptor::AcceptorConfig;
 use paxosd_core::paxos::gateway::{GatewayConfig, GatewaySettings};
 use paxosd_core::paxos::learner::{LearnerConfig, LearnerSettings};
 use paxosd_core::paxos::log_file::Retention;
-use paxosd_core::paxos::machines::{Life, NamedAddress, Roster, file_report};
+use paxosd_core::paxos::machines::{Life, LocalMemberTable, NamedAddress, file_report};
 use paxosd_core::paxos::message::{Envelope, Message, Outbound};
 use paxosd_core::paxos::proposer::{Members, Proposer, ProposerConfig, ProposerSettings};
 use paxosd_core::types::machines::Machine;
@@ -34,7 +34,7 @@ pub(super) struct Computer {
     /// Who it is, and where it really listens.
     pub(super) own: Machine,
     pub(super) file: Vec<Machine>,
-    pub(super) roster: Option<Roster>,
+    pub(super) member_table: Option<LocalMemberTable>,
     pub(super) life: Life,
     /// The list of its last start.
     pub(super) last_list: Vec<NamedAddress>,
@@ -77,7 +77,7 @@ impl Computer {
         Self {
             own,
             file,
-            roster: None,
+            member_table: None,
             life: Life::default(),
             last_list: Vec::new(),
             is_joining: false,
@@ -126,8 +126,8 @@ impl Computer {
             is_syncing: false,
         });
         self.nodes = self.own.nodes.into_iter().zip(nodes).collect();
-        if let Some(roster) = &self.roster {
-            self.life.on_epoch(&self.own, roster.epoch());
+        if let Some(member_table) = &self.member_table {
+            self.life.on_epoch(&self.own, member_table.epoch());
         }
         self.tell_epoch();
     }
@@ -141,26 +141,29 @@ impl Computer {
     }
 
     pub(super) fn machines(&self) -> Vec<Machine> {
-        self.roster.as_ref().map_or_else(|| self.file.clone(), Roster::machines)
+        self.member_table.as_ref().map_or_else(|| self.file.clone(), LocalMemberTable::machines)
     }
 
     pub(super) fn report(&self) -> String {
-        self.roster.as_ref().map_or_else(|| file_report(&self.file), Roster::report)
+        self.member_table.as_ref().map_or_else(|| file_report(&self.file), LocalMemberTable::report)
     }
 
     pub(super) fn set_file(&mut self, file: &[Machine]) {
         self.file = file.to_vec();
-        if let Some(roster) = &mut self.roster {
-            roster.on_file(&file.into());
+        if let Some(member_table) = &mut self.member_table {
+            member_table.on_file(&file.into());
         }
     }
 
     pub(super) fn on_epoch(&mut self, epoch: &Epoch) {
         let before = self.epoch_number();
         self.life.on_epoch(&self.own, epoch);
-        match &mut self.roster {
-            Some(roster) => roster.on_epoch(epoch),
-            None => self.roster = Roster::new(epoch.clone(), self.own.clone(), &self.file),
+        match &mut self.member_table {
+            Some(member_table) => member_table.on_epoch(epoch),
+            None => {
+                self.member_table =
+                    LocalMemberTable::new(epoch.clone(), self.own.clone(), &self.file)
+            }
         }
         if self.epoch_number() > before {
             self.tell_epoch();
@@ -168,7 +171,7 @@ impl Computer {
     }
 
     pub(super) fn epoch_number(&self) -> u64 {
-        self.roster.as_ref().map_or(0, |it| it.epoch().number())
+        self.member_table.as_ref().map_or(0, |it| it.epoch().number())
     }
 
     pub(super) fn proposer(&mut self) -> Option<&mut Proposer> {
@@ -233,9 +236,9 @@ impl Computer {
     }
 
     fn tell_epoch(&mut self) {
-        let Some(roster) = &self.roster else { return };
-        let (from, epoch) = (self.own.proposer().node(), Some(roster.epoch().id()));
-        for (to, message) in roster.announcements().map(Outbound::into_parts) {
+        let Some(member_table) = &self.member_table else { return };
+        let (from, epoch) = (self.own.proposer().node(), Some(member_table.epoch().id()));
+        for (to, message) in member_table.announcements().map(Outbound::into_parts) {
             self.give(to, Arrival::Message(Envelope::new(from, epoch, message)));
         }
     }

@@ -52,7 +52,7 @@ impl Fleet {
                 }
                 Start::Form => {
                     assert!(order.list == List::Alone, "a machine that was joining forms nothing");
-                    (computer.file, computer.roster) = (vec![computer.own.clone()], None);
+                    (computer.file, computer.member_table) = (vec![computer.own.clone()], None);
                     (computer.is_apart, computer.starts_at) = (true, Some(now));
                     return Ok(());
                 }
@@ -71,7 +71,7 @@ impl Computer {
         let mut others = self.machines();
         others.retain(|it| it.number != self.own.number);
         let others: Vec<_> = others.iter().map(named).collect();
-        let directory = match (self.voted_in > 0, &self.roster) {
+        let directory = match (self.voted_in > 0, &self.member_table) {
             (true, Some(it)) if it.table().has_removed(self.own.number) => Directory::Removed,
             (true, _) => Directory::Member,
             (false, _) if self.is_joining => Directory::Joining,
@@ -91,8 +91,8 @@ impl Computer {
 
     fn follow(&mut self, flags: &Flags) {
         self.own.address = flags.address.clone();
-        let roster = self.roster.as_mut().expect("a call has made the table");
-        if roster.on_list(&flags.name, &self.last_list, &flags.list).is_some() {
+        let member_table = self.member_table.as_mut().expect("a call has made the table");
+        if member_table.on_list(&flags.name, &self.last_list, &flags.list).is_some() {
             self.last_list.clone_from(&flags.list);
         }
     }

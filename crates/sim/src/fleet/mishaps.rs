@@ -51,12 +51,12 @@ impl Fleet {
 
     /// A machine loses its data, and starts with the flags of a cluster of one.
     pub(super) fn wipe_and_start_alone(&mut self, number: u64, keeps_table: bool) {
-        let Computer { own, roster, .. } = self.computer(number);
-        let (own, roster) = (own.clone(), roster.take().filter(|_| keeps_table));
+        let Computer { own, member_table, .. } = self.computer(number);
+        let (own, member_table) = (own.clone(), member_table.take().filter(|_| keeps_table));
         self.give_empty_disks(&own);
         let (now, cut) = (self.now, self.rng.millis(0..=1500));
         let computer = self.computer(number);
-        (computer.roster, computer.cut_until) = (roster, now + cut);
+        (computer.member_table, computer.cut_until) = (member_table, now + cut);
         computer.knows_no_better = !keeps_table;
         if self.launch(number, &alone(&own)).is_ok() {
             self.keep_writing_at(number, cut + A_WHILE);
@@ -94,7 +94,8 @@ impl Fleet {
         assert!(self.read().machines == before.machines, "no voter leaves by a part of an edit");
         for machine in &others {
             let computer = self.computer(machine.number);
-            let has_reason = computer.roster.as_ref().is_some_and(|it| it.void_line().is_some());
+            let has_reason =
+                computer.member_table.as_ref().is_some_and(|it| it.void_line().is_some());
             assert!(has_reason, "a machine says why its file does not count");
             computer.set_file(&right);
         }

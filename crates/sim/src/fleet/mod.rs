@@ -264,7 +264,10 @@ impl Fleet {
         let listed = from.machines();
         let admits = |it: &&Computer| {
             it.listed.iter().any(|line| line.nodes == from.own.nodes)
-                && it.roster.as_ref().is_none_or(|it| it.accepts(from.own.client(), Some(number)))
+                && it
+                    .member_table
+                    .as_ref()
+                    .is_none_or(|it| it.accepts(from.own.client(), Some(number)))
         };
         let reached =
             listed.iter().filter_map(|to| self.reach(from, to)).filter(admits).chain([from]);
@@ -281,20 +284,21 @@ impl Fleet {
     /// Does what the daemon's task for the roster does.
     fn follow_roster(&mut self, number: u64) -> Option<()> {
         let from = self.computers.get(&number).filter(|it| !it.nodes.is_empty())?;
-        let (roster, reports) = (from.roster.as_ref()?, self.reports(number));
+        let (member_table, reports) = (from.member_table.as_ref()?, self.reports(number));
         let answers =
             |it: &&Machine| self.reach(from, it).is_some_and(|to| to.own.number == it.number);
-        let arrived: Vec<_> = roster.moving().filter(answers).cloned().collect();
-        let sleepers = roster.sleepers(&borrowed(&reports));
+        let arrived: Vec<_> = member_table.moving().filter(answers).cloned().collect();
+        let sleepers = member_table.sleepers(&borrowed(&reports));
         let sleepers: Vec<_> = sleepers.iter().filter(answers).map(|it| it.number).collect();
-        let (epoch, edit) = (roster.epoch().clone(), roster.confirmed_edit(&borrowed(&reports)));
-        let edit = edit.or_else(|| roster.arrival().filter(|_| from.leads(self.now)));
+        let (epoch, edit) =
+            (member_table.epoch().clone(), member_table.confirmed_edit(&borrowed(&reports)));
+        let edit = edit.or_else(|| member_table.arrival().filter(|_| from.leads(self.now)));
         self.editing = self.editing.take().or(edit.map(|it| Calling::new(it, self.now + WAIT_MAX)));
         for sleeper in sleepers {
             self.computer(sleeper).on_epoch(&epoch);
         }
         for machine in arrived {
-            self.computer(number).roster.as_mut()?.on_arrived(&machine);
+            self.computer(number).member_table.as_mut()?.on_arrived(&machine);
         }
         Some(())
     }
@@ -305,7 +309,7 @@ impl Fleet {
         let unlinked = from.listed.iter().filter(|it| !from.links.contains_key(&it.client()));
         let called: Vec<_> =
             unlinked.filter_map(|it| Some(self.dial(from, &it.address)?.own.number)).collect();
-        let epoch_of = |it: &Computer| Some(it.roster.as_ref()?.epoch().clone());
+        let epoch_of = |it: &Computer| Some(it.member_table.as_ref()?.epoch().clone());
         let (now, ours) = (self.now, epoch_of(from));
         for other in called {
             let other = self.computer(other);

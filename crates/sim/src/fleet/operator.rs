@@ -180,7 +180,7 @@ impl Fleet {
             let computer = self.computer(number);
             computer.set_file(&computer.file.clone());
             assert!(
-                computer.roster.iter().all(|it| it.edit().is_empty()),
+                computer.member_table.iter().all(|it| it.edit().is_empty()),
                 "a file that lags is no edit"
             );
         }
@@ -216,7 +216,7 @@ impl Fleet {
         let sleeps = computer.nodes.is_empty() && computer.starts_at.is_none();
         sleeps
             || computer.listed == self.expected
-                && computer.roster.as_ref().is_some_and(|it| votes(it.epoch()))
+                && computer.member_table.as_ref().is_some_and(|it| votes(it.epoch()))
     }
 
     pub(super) fn read(&mut self) -> Epoch {
@@ -228,8 +228,8 @@ impl Fleet {
     }
 
     pub(super) fn id_of(&mut self, number: u64) -> MemberId {
-        let Computer { roster, own, .. } = self.computer(number);
-        let entry = roster.as_ref().and_then(|it| it.table().numbered(number));
+        let Computer { member_table, own, .. } = self.computer(number);
+        let entry = member_table.as_ref().and_then(|it| it.table().numbered(number));
         entry.map_or(MemberId(own.client().get().into()), |it| it.id)
     }
 

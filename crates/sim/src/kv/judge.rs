@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use paxosd_core::kv::{
-    Answer, Changes, Events, KeyRange, LeaseId, LookupContent, LookupResult, NamedQuota, Quota,
-    Range, Refusal, Request, Store, TxnAnswer, Watch,
+    Changes, Events, KeyRange, LeaseId, LookupContent, LookupResult, NamedQuota, Quota, Range,
+    Refusal, Request, RequestResult, Store, TxnResult, Watch,
 };
 use paxosd_core::paxos::state_machine::{Delivered, Outcome, StateMachine};
 use paxosd_core::types::{
@@ -53,7 +53,7 @@ pub(super) struct Judge {
     /// What became of each request when it was applied first.
     pub(super) settled: BTreeMap<CommandId, Outcome>,
     /// What each transaction answered then.
-    pub(super) answers: BTreeMap<CommandId, TxnAnswer>,
+    pub(super) answers: BTreeMap<CommandId, TxnResult>,
     /// Requests of which a caller knows that they were not applied.
     denied: BTreeSet<CommandId>,
     lives: BTreeMap<LeaseId, Life>,
@@ -370,7 +370,7 @@ impl Judge {
         name: CommandId,
         floor: Revision,
         outcome: Outcome,
-        answer: Option<&Answer>,
+        answer: Option<&RequestResult>,
     ) -> Result<(), Broken> {
         if outcome == Outcome::NotApplied {
             self.denied.insert(name);
@@ -387,7 +387,7 @@ impl Judge {
             format!("{name} got {outcome:?}, the log has {:?}", self.settled.get(&name))
         })?;
         self.answered = self.answered.max(after);
-        let Some(Answer::Txn(answer)) = answer else { return self.on_receipt(name, answer) };
+        let Some(RequestResult::Txn(answer)) = answer else { return self.on_receipt(name, answer) };
         check(self.answers.get(&name) == Some(answer), "answers match the log", || {
             format!("{name} got {answer:?}, the log has {:?}", self.answers.get(&name))
         })

@@ -15,8 +15,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use paxosd_core::kv::{
-    Answer, Attach, Compare, Delete, Grant, KeyRange, LeaseId, LookupResult, Op, OpAnswer, Put,
-    Range, Relation, Request, Scope, Sort, SortBy, Store, Target, Txn, Watch, told_ttl,
+    Attach, Compare, Delete, Grant, KeyRange, LeaseId, LookupResult, Op, OpResult, Put, Range,
+    Relation, Request, RequestResult, Scope, Sort, SortBy, Store, Target, Txn, Watch, told_ttl,
 };
 use paxosd_core::paxos::gateway;
 use paxosd_core::paxos::state_machine::{Delivered, Outcome};
@@ -217,14 +217,14 @@ impl World {
         };
         let (gateway, sent, floor) = (*gateway, *sent, *floor);
         let Some(name) = *name else { return true };
-        let found = Answer::decode(answer.keys.clone()).ok();
+        let found = RequestResult::decode(answer.keys.clone()).ok();
         let mut judged = keys.judge.on_answer(name, floor, answer.outcome, found.as_ref());
         match (asked, found) {
-            (Asked::Lease(lease), Some(Answer::Lease(0))) => {
+            (Asked::Lease(lease), Some(RequestResult::Lease(0))) => {
                 keys.held.remove(&gateway);
                 keys.judge.on_given_up(*lease);
             }
-            (Asked::Lease(lease), Some(Answer::Lease(ttl))) => {
+            (Asked::Lease(lease), Some(RequestResult::Lease(ttl))) => {
                 // Some gateways stall before they answer. A cut link rarely delays only the answer,
                 // because the gateway takes a detour.
                 let mut rng = self.rngs.of(Of::Operation(id.0)).fork(1);
@@ -242,8 +242,8 @@ impl World {
                     }
                 }
             }
-            (Asked::Lock(lease), Some(Answer::Txn(txn))) => {
-                let Some(OpAnswer::Range(first)) = txn.answers.last() else { return true };
+            (Asked::Lock(lease), Some(RequestResult::Txn(txn))) => {
+                let Some(OpResult::Range(first)) = txn.answers.last() else { return true };
                 let owner = first.entries.first().and_then(|entry| entry.head().lease);
                 if owner == Some(*lease) && judged.is_ok() {
                     judged = keys.judge.on_locked(now, *lease);

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 
 use paxosd_core::kv::{
-    Attach, Compare, Delete, DeleteAnswer, Entry, Event, Head, Key, KeyRange, LeaseId, Op,
-    OpAnswer, Put, Quota, Range, RangeAnswer, Refusal, Relation, Request, Target, Txn, TxnAnswer,
+    Attach, Compare, Delete, DeleteResult, Entry, Event, Head, Key, KeyRange, LeaseId, Op,
+    OpResult, Put, Quota, Range, RangeResult, Refusal, Relation, Request, Target, Txn, TxnResult,
 };
 use paxosd_core::types::Revision;
 
@@ -58,7 +58,7 @@ impl Model {
         }
     }
 
-    pub(super) fn apply(&mut self, txn: &Txn) -> Result<TxnAnswer, Refusal> {
+    pub(super) fn apply(&mut self, txn: &Txn) -> Result<TxnResult, Refusal> {
         let before = self.newest();
         let next = self.revision().next();
         let mut after = before.clone();
@@ -66,20 +66,20 @@ impl Model {
         let mut answers = Vec::new();
         for op in if succeeded { &txn.then } else { &txn.or_else } {
             answers.push(match op {
-                Op::Put(put) => OpAnswer::Put(self.put(put, next, &mut after)?),
+                Op::Put(put) => OpResult::Put(self.put(put, next, &mut after)?),
                 Op::Delete(Delete { keys, .. }) => {
                     let found = select(keys, &after);
                     after.retain(|key, _| !keys.contains(key));
                     let count = count(&found);
-                    OpAnswer::Delete(DeleteAnswer { count, previous: Vec::new() })
+                    OpResult::Delete(DeleteResult { count, previous: Vec::new() })
                 }
-                Op::Range(range) => OpAnswer::Range(read(range, &after)),
+                Op::Range(range) => OpResult::Range(read(range, &after)),
                 Op::Txn(_) => unreachable!("no caller asks for this"),
             });
         }
         self.check_room(bytes_of(after.values()).saturating_sub(bytes_of(before.values())))?;
         self.commit(after);
-        Ok(TxnAnswer { succeeded, answers })
+        Ok(TxnResult { succeeded, answers })
     }
 
     pub(super) fn grant(&mut self, lease: LeaseId) -> Result<(), Refusal> {
@@ -224,7 +224,7 @@ fn select(keys: &KeyRange, state: &State) -> Vec<Entry> {
 }
 
 /// Reads all of a range, or the key that was created first.
-pub(super) fn read(range: &Range, state: &State) -> RangeAnswer {
+pub(super) fn read(range: &Range, state: &State) -> RangeResult {
     let mut entries = select(&range.keys, state);
     let count = count(&entries);
     let mut has_more = false;
@@ -233,7 +233,7 @@ pub(super) fn read(range: &Range, state: &State) -> RangeAnswer {
         has_more = entries.len() > 1;
         entries.truncate(1);
     }
-    RangeAnswer { entries, has_more, count }
+    RangeResult { entries, has_more, count }
 }
 
 fn holds(compare: &Compare, state: &State) -> bool {

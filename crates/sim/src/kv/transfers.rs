@@ -3,7 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use paxosd_core::kv::{Answer, Attach, Extras, LeaseId, Op, Receipt, Refusal, Request, TxnAnswer};
+use paxosd_core::kv::{
+    Attach, Extras, LeaseId, Op, Receipt, Refusal, Request, RequestResult, TxnResult,
+};
 use paxosd_core::paxos::log_file::{Entry, StoredEntry};
 use paxosd_core::paxos::state_machine::{Delivered, Delivery, Outcome};
 use paxosd_core::types::{CommandId, FormatVersion, Index};
@@ -26,7 +28,7 @@ pub(super) struct Ledger {
     /// By the number of the transfer.
     remembered: BTreeMap<u64, First>,
     /// What each command must answer.
-    answers: BTreeMap<CommandId, (Receipt, TxnAnswer)>,
+    answers: BTreeMap<CommandId, (Receipt, TxnResult)>,
     replayed: Balances,
     /// The last index of the list, before the command that is judged.
     pub(super) index: Index,
@@ -87,7 +89,7 @@ impl Judge {
             let first = first.filter(|it| it.request != *request);
             let first = first.and_then(|it| self.ledger.answers.get(&it.command));
             let told = first.map(|(it, _)| Receipt { is_repeat: true, ..*it });
-            let told = told.map(|it| Box::new(Answer::WithReceipt(it.into(), None)));
+            let told = told.map(|it| Box::new(RequestResult::WithReceipt(it.into(), None)));
             return check(delivery.answer == told, "a reused key tells its first outcome", || {
                 format!("{name} got {:?}, the model {told:?}", delivery.answer)
             });
@@ -99,9 +101,9 @@ impl Judge {
     pub(super) fn on_receipt(
         &self,
         name: CommandId,
-        answer: Option<&Answer>,
+        answer: Option<&RequestResult>,
     ) -> Result<(), Broken> {
-        let Some(Answer::WithReceipt(receipt, results)) = answer else { return Ok(()) };
+        let Some(RequestResult::WithReceipt(receipt, results)) = answer else { return Ok(()) };
         let expected = self.ledger.answers.get(&name);
         let is_true = expected.is_some_and(|(true_receipt, true_results)| {
             **receipt == *true_receipt && results.as_ref().is_none_or(|it| it == true_results)

@@ -11,7 +11,8 @@ use std::time::Duration;
 use paxosd_core::paxos::codec::snapshot::Snapshot;
 use paxosd_core::paxos::journal::{Storage as _, StorageError};
 use paxosd_core::paxos::learner::{
-    self, Duty, EntriesSource, Inquiry, Learner, LearnerConfig, ReadKind, ReadQueue, Verdict,
+    self, EntriesSource, Inquiry, Learner, LearnerConfig, ReadKind, ReadQueue, RepairAction,
+    Verdict,
 };
 use paxosd_core::paxos::log_file::{
     CheckpointSchedule, Condition, Entry, LogFile, LogReader as _, LogStart, Mark, Marks, Opened,
@@ -371,7 +372,7 @@ impl LearnerHost {
     fn do_duties(&mut self, now: Instant, out: &mut Vec<Output>) {
         for duty in self.learner.take_duties() {
             match duty {
-                Duty::SendValues(to, from, last) => {
+                RepairAction::SendValues(to, from, last) => {
                     let search = Search { marks: self.marks.from(from).to_vec(), ..self.search() };
                     let entries = search.values((from, last), self.entries_bytes, &self.files());
                     if entries.is_empty() && !self.learner.lacks_value(from) {
@@ -387,7 +388,7 @@ impl LearnerHost {
                         Outbound::Learner(to, ToLearner::Repair(values)),
                     ));
                 }
-                Duty::Supply(supply) => {
+                RepairAction::Supply(supply) => {
                     if let Supply::Forgotten(index) = supply {
                         self.forgotten = index;
                     }
@@ -402,13 +403,15 @@ impl LearnerHost {
                         store.supply(supply);
                     }
                 }
-                Duty::Scrub
+                RepairAction::Scrub
                     if self.disk.borrow().has_rotted || self.learner.readiness().is_faulty =>
                 {
                     self.disk.borrow_mut().is_scrub_due = true;
                 }
-                Duty::Scrub => out.push(Output::FalseDamage("its snapshot is refused".to_owned())),
-                Duty::BeginAgain => out.push(Output::Outvoted),
+                RepairAction::Scrub => {
+                    out.push(Output::FalseDamage("its snapshot is refused".to_owned()))
+                }
+                RepairAction::BeginAgain => out.push(Output::Outvoted),
             }
         }
         if let Some(store) = &mut self.store {
@@ -595,8 +598,8 @@ impl LearnerHost {
         let (source, before) = start.source_of(part.offset);
         let bytes = match source {
             TransferSource::Start(bytes) => part_of(&bytes, 0, most),
-            TransferSource::Volume(volume, offset) => {
-                self.files().read(volume, offset, most).ok()?
+            TransferSource::Volume(value_file, offset) => {
+                self.files().read(value_file, offset, most).ok()?
             }
             TransferSource::Snapshot(offset) => part_of(whole, offset, most),
         };

@@ -6,7 +6,7 @@ use paxosd_core::kv::users::{Credential, Edit};
 use paxosd_core::kv::{
     Attach, Delete, Extras, Grant, KeyRange, LeaseId, Op, Put, Request, Tick, Txn,
 };
-use paxosd_core::paxos::learner::{Deputy, Effect, Input, Learner};
+use paxosd_core::paxos::learner::{Effect, Input, Learner, RenewalResponder};
 use paxosd_core::paxos::message::{Accepted, Outbound, ToGateway, ToLearner};
 use paxosd_core::types::{
     Batch, Command, CommandId, FormatVersion, Operation, Pass, Sequence, SessionId, Slot,
@@ -79,7 +79,7 @@ fn play(rng: &mut SimRng) -> usize {
 /// Returns how many renewals in this slot the deputy has answered.
 fn give_both(
     learner: &mut Learner,
-    deputy: Option<&mut Deputy>,
+    deputy: Option<&mut RenewalResponder>,
     slot: u64,
     commands: &[Command],
 ) -> usize {

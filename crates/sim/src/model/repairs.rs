@@ -35,13 +35,13 @@ pub(super) fn three_damaged_copies_repair_each_other() {
     let mut three = Three::with_volumes(&learners());
     for (place, id) in learners().into_iter().enumerate() {
         let [_, volumes, ..] = three.files(id).files_by_kind();
-        let (volume, files) = (
+        let (value_file, files) = (
             volumes
                 .into_iter()
                 .max_by_key(|it| three.files(id).read_file(*it).ok().flatten().map(|it| it.len())),
             three.files(id),
         );
-        volume
+        value_file
             .and_then(|it| files.harm(it, Harm::FlippedBit, |length| (length - 20) * place / 2))
             .expect("it has volumes");
         files.0.borrow_mut().is_scrub_due = true;
@@ -62,8 +62,8 @@ pub(super) fn transfers_outlast_retention_a_repair_and_a_restart() {
         three.choose(|_| sent.last().expect("it was just added").clone());
     }
     let [_, volumes, ..] = three.files(first).files_by_kind();
-    let volume = volumes.first().expect("the events have moved into volumes");
-    three.files(first).harm(*volume, Harm::Missing, |_| 0).expect("it has the file");
+    let value_file = volumes.first().expect("the events have moved into volumes");
+    three.files(first).harm(*value_file, Harm::Missing, |_| 0).expect("it has the file");
     three.start(first);
     three.assert_repaired();
     let before = three.running.get(&first).map(LearnerHost::values);

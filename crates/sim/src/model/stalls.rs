@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use paxosd_core::paxos::event::Event;
 use paxosd_core::paxos::message::{Message, Outbound, Refusal, ToAcceptor, ToLearner, ToProposer};
+use paxosd_core::paxos::pre_vote::{PreVoteResponder, Voter};
 use paxosd_core::paxos::proposer::{Effect, Input, Peers, Proposer};
-use paxosd_core::paxos::witness::{Voter, Witness};
 use paxosd_core::types::{Ballot, Instant, Membership, NodeId, Slot};
 
 use super::ground::{self, ACCEPTORS, NOW};
@@ -171,7 +171,7 @@ struct Site {
 struct Machine {
     place: usize,
     proposer: Proposer,
-    witness: Witness,
+    witness: PreVoteResponder,
     voter: Voter,
     /// Until then, its acceptor waits for the disk.
     synced_at: Instant,
@@ -243,7 +243,7 @@ impl Machine {
         Self {
             place,
             proposer,
-            witness: Witness::new(now, TIMEOUT),
+            witness: PreVoteResponder::new(now, TIMEOUT),
             voter,
             synced_at: now,
             trimmed_slot: Slot::ZERO,

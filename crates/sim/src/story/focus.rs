@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use paxosd_core::paxos::event::Event;
 use paxosd_core::paxos::message::{
-    Message, ToAcceptor, ToGateway, ToLearner, ToProposer, ToWitness, Vote,
+    Message, ToAcceptor, ToGateway, ToLearner, ToPreVoteResponder, ToProposer, Vote,
 };
 use paxosd_core::types::{Ballot, CommandId, Instant, NodeId, Role, Slot};
 
@@ -570,7 +570,7 @@ fn is_noise(message: &Message) -> bool {
                 | ToAcceptor::Remembered { .. }
                 | ToAcceptor::Durable { .. }
         ),
-        Message::Witness(message) => !matches!(message, ToWitness::Resign { .. }),
+        Message::Witness(message) => !matches!(message, ToPreVoteResponder::Resign { .. }),
         Message::Proposer(message) => matches!(
             message,
             ToProposer::Identity(_)

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use paxosd_core::paxos::event::Event;
 use paxosd_core::paxos::message::{
-    Accepted, Message, Notice, Refusal, ToAcceptor, ToGateway, ToLearner, ToProposer, ToRelay,
-    ToWitness, Vote,
+    Accepted, Message, Notice, Refusal, ToAcceptor, ToGateway, ToLearner, ToPreVoteResponder,
+    ToProposer, ToRelay, Vote,
 };
 use paxosd_core::types::{Epoch, Instant, NodeId};
 
@@ -26,11 +26,13 @@ pub(crate) fn clock(at: Instant) -> String {
 pub(crate) fn label(cast: &Cast, focus: &Focus, message: &Message) -> String {
     match message {
         Message::Acceptor(message) => label_to_acceptor(cast, message),
-        Message::Witness(ToWitness::Heartbeat { ballot }) => {
+        Message::Witness(ToPreVoteResponder::Heartbeat { ballot }) => {
             format!("Heartbeat {}", cast.ballot(*ballot))
         }
-        Message::Witness(ToWitness::IsLeaderAlive { .. }) => "Is there a leader?".to_owned(),
-        Message::Witness(ToWitness::Resign { ballot })
+        Message::Witness(ToPreVoteResponder::IsLeaderAlive { .. }) => {
+            "Is there a leader?".to_owned()
+        }
+        Message::Witness(ToPreVoteResponder::Resign { ballot })
         | Message::Proposer(ToProposer::Resign { ballot }) => {
             format!("Resign {}", cast.ballot(*ballot))
         }

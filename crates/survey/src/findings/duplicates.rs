@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use paxosd_http::Address;
-use paxosd_http::link::Twin;
+use paxosd_http::link::DuplicateProcess;
 
 use super::words::{join_names, singular_or_plural};
 use super::{ClusterView, Findings, Kind, finding};
@@ -47,7 +47,7 @@ impl ClusterView<'_> {
 
 /// Returns where the duplicate process is, as a part of a sentence, and where the real node is.
 /// Names ports only if both are on the same host, so that the nodes of a machine share one finding.
-fn places_of(twin: &Twin) -> (String, String) {
+fn places_of(twin: &DuplicateProcess) -> (String, String) {
     let host = |address: &String| {
         address.parse::<Address>().map_or_else(|_| address.clone(), |address| address.host)
     };
@@ -80,7 +80,7 @@ mod tests {
             (Some("m3:2"), None, " at m3:2", "m3:1"),
             (None, None, "", "m3"),
         ] {
-            let twin = Twin {
+            let twin = DuplicateProcess {
                 id: 4,
                 address: address.map(str::to_owned),
                 from: from.map(|from| from.parse().unwrap()),

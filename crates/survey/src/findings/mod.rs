@@ -13,7 +13,7 @@
 //! - `setup`: configuration files, versions and restarts.
 //! - `space`: a full store or disk.
 //! - `credentials`: tokens, keys and certificates.
-//! - `twins`: two processes with the same node id.
+//! - `duplicates`: two processes with the same node id.
 //! - `edits`: a change of members in a configuration file that is not in force yet.
 //! - `table`: machines that are being added, moved or removed.
 //! - `joining`: new machines that do not find their cluster.
@@ -28,6 +28,7 @@ mod copies;
 mod credentials;
 mod damage;
 mod directories;
+mod duplicates;
 mod edits;
 mod joining;
 mod limits;
@@ -40,7 +41,6 @@ mod space;
 mod table;
 #[cfg(test)]
 mod tests;
-mod twins;
 mod words;
 mod writes;
 

@@ -21,7 +21,7 @@ const HOSTS_MAX: usize = 5;
 const LINK_TIMEOUT: Duration = Duration::from_secs(6);
 
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Chore {
+pub(super) enum BackgroundJob {
     Add,
     Replace,
     Remove,
@@ -44,7 +44,7 @@ pub(super) enum Chore {
     PowerCut,
 }
 
-impl Chore {
+impl BackgroundJob {
     pub(super) const ALL: [Self; 20] = [
         Self::Add,
         Self::Replace,
@@ -70,44 +70,44 @@ impl Chore {
 }
 
 impl Year {
-    pub(super) fn do_chore(&mut self, chore: Chore) {
+    pub(super) fn do_chore(&mut self, chore: BackgroundJob) {
         let kind = self.any_member_kind();
         let member = self.any_listed(kind);
         match chore {
-            Chore::Add => {
+            BackgroundJob::Add => {
                 self.grow(kind);
                 self.deliver_to_all();
             }
-            Chore::Replace => self.replace_running(kind, &member),
-            Chore::Remove => self.remove(kind),
-            Chore::Move => self.relocate(),
-            Chore::ReuseAddress => self.reuse_address(kind, &member),
-            Chore::Restart => {
+            BackgroundJob::Replace => self.replace_running(kind, &member),
+            BackgroundJob::Remove => self.remove(kind),
+            BackgroundJob::Move => self.relocate(),
+            BackgroundJob::ReuseAddress => self.reuse_address(kind, &member),
+            BackgroundJob::Restart => {
                 let (name, signal) = (self.any_listed(""), self.any_signal());
                 self.restart(&[name], signal);
             }
-            Chore::EditAndRestart => {
+            BackgroundJob::EditAndRestart => {
                 self.grow(kind);
                 let (all, signal) = (self.listed(""), self.any_signal());
                 self.restart_after(&all, signal, |year| _ = year.deliver_to_all());
             }
-            Chore::Renew => drop(self.layout.certify(&mut self.hosts, "").unwrap()),
-            Chore::NewCa => self.replace_ca(),
-            Chore::Restore => self.back_up_and_restore(),
-            Chore::Damage => self.damage(&member),
-            Chore::Wipe => {
+            BackgroundJob::Renew => drop(self.layout.certify(&mut self.hosts, "").unwrap()),
+            BackgroundJob::NewCa => self.replace_ca(),
+            BackgroundJob::Restore => self.back_up_and_restore(),
+            BackgroundJob::Damage => self.damage(&member),
+            BackgroundJob::Wipe => {
                 self.hosts.wipe(&member);
                 self.hosts.start(&member);
             }
-            Chore::BlockPort => self.block_port(),
-            Chore::DeliverLate => {
+            BackgroundJob::BlockPort => self.block_port(),
+            BackgroundJob::DeliverLate => {
                 self.grow(kind);
                 for name in self.listed("") {
                     sleep(Duration::from_millis(self.rng.random_range(0..1500)));
                     self.hosts.deliver(&name);
                 }
             }
-            Chore::DeliverToSome => {
+            BackgroundJob::DeliverToSome => {
                 let new = self.grow(kind);
                 let others = self.listed("").into_iter().filter(|name| *name != new);
                 let count = self.rng.random_range(0..self.listed("").len() - 1);
@@ -116,11 +116,11 @@ impl Year {
                     self.hosts.deliver(&name);
                 }
             }
-            Chore::WrongFile => self.give_wrong_file(),
-            Chore::HungDisk => self.hang_disk(member),
-            Chore::ReadOnlyDisk => self.make_disk_read_only(member),
-            Chore::PowerCut => self.cut_power(),
-            Chore::RemoveHalf => {
+            BackgroundJob::WrongFile => self.give_wrong_file(),
+            BackgroundJob::HungDisk => self.hang_disk(member),
+            BackgroundJob::ReadOnlyDisk => self.make_disk_read_only(member),
+            BackgroundJob::PowerCut => self.cut_power(),
+            BackgroundJob::RemoveHalf => {
                 let role = *["acceptor", "learner"].choose(&mut self.rng).unwrap();
                 self.command(&format!("members remove {}", member.replace("machine", role)));
             }

@@ -27,7 +27,7 @@ use rand_chacha::ChaCha8Rng;
 use serde::Deserialize;
 use testkit::turns::Turn;
 
-use self::chores::Chore;
+use self::chores::BackgroundJob;
 use self::hosts::Hosts;
 use self::layout::Layout;
 use self::slow::Slow;
@@ -53,7 +53,7 @@ const PASS_WITH_TIME: [&str; 2] = ["restarts", "leader_changes"];
 #[test]
 #[ignore = "needs root and nft"]
 fn a_short_year_of_machines() {
-    let chores = [Chore::DeliverToSome, Chore::BlockPort, Chore::Wipe];
+    let chores = [BackgroundJob::DeliverToSome, BackgroundJob::BlockPort, BackgroundJob::Wipe];
     Year::begin(Layout::Machines, "a_short_year_of_machines").live(&chores);
 }
 
@@ -116,14 +116,14 @@ impl Year {
         let steps = testkit::env_number("PAXOSD_YEAR_STEPS", 20).try_into().unwrap();
         let mut chores = Vec::new();
         while chores.len() < steps {
-            let mut all = Chore::ALL;
+            let mut all = BackgroundJob::ALL;
             all.shuffle(&mut self.rng);
             chores.extend(all);
         }
         self.live(&chores[..steps]);
     }
 
-    fn live(mut self, chores: &[Chore]) {
+    fn live(mut self, chores: &[BackgroundJob]) {
         self.mend();
         for (step, chore) in (1..).zip(chores) {
             self.tell(&format!("step {step}: {chore:?}"));

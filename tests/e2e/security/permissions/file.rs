@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use paxosd::http::Right;
+use paxosd::http::Permission;
 use paxosd::http::access::Tokens;
 use serde_json::{Value, json};
 use testkit::config::write_config;
@@ -16,7 +16,8 @@ fn a_file_that_is_being_written_does_not_count() {
     let cluster = cluster_of(&[TEAM_A]);
     let file = &cluster.config.api.tokens_file;
     let [pipe, whole] = ["pipe", "whole"].map(|name| cluster.data_dir().join(name));
-    let with_b = fs::read_to_string(file).unwrap() + "\n" + &Tokens::line("b", "b", &[Right::Read]);
+    let with_b =
+        fs::read_to_string(file).unwrap() + "\n" + &Tokens::line("b", "b", &[Permission::Read]);
     fs::write(&whole, with_b).unwrap();
     // Through a pipe, a node reads an empty file exactly once, however slow this test is.
     assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
@@ -35,7 +36,7 @@ fn a_file_that_is_being_written_does_not_count() {
 fn every_password_that_logs_in_gives_a_token_that_works() {
     let cluster = cluster_of(&[]);
     let passwords = ["plain", "two words", "señha", " edge ", "tab\t\n.", "paxosd-base64.YQ=="];
-    let line = |(number, it)| Tokens::line(&format!("u{number}"), it, &[Right::Read]);
+    let line = |(number, it)| Tokens::line(&format!("u{number}"), it, &[Permission::Read]);
     let lines: String = passwords.into_iter().enumerate().map(line).collect();
     fs::write(&cluster.config.api.tokens_file, lines).unwrap();
     let port = cluster.node("client1").api_port;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
-use paxosd_client::internal::{Answer, Call};
+use paxosd_client::internal::{Call, RawResponse};
 use paxosd_config::Env;
 use paxosd_core::types::Role;
 use paxosd_storage::{Backup, Contents, Replacement};
@@ -112,7 +112,7 @@ fn check(bytes: Box<dyn Read + '_>, file: &Path) -> Result<String, Failure> {
 /// A backup that is being downloaded from a learner.
 struct Stream {
     learner: String,
-    body: Answer,
+    body: RawResponse,
 }
 
 impl Stream {

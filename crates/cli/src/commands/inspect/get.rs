@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hyper::http::uri::PathAndQuery;
-use paxosd_client::internal::{Answer, Call};
+use paxosd_client::internal::{Call, RawResponse};
 use paxosd_config::Env;
 use paxosd_core::types::Role;
 use paxosd_http::sse;
@@ -39,7 +39,7 @@ pub(crate) async fn get(args: GetArgs, env: &Env) -> Result<(), Failure> {
 
 /// Prints the data of `stream`, or the selected part of each event, until the node closes the
 /// stream or standard output is closed.
-async fn follow(mut stream: Answer, args: &GetArgs) -> Result<(), Failure> {
+async fn follow(mut stream: RawResponse, args: &GetArgs) -> Result<(), Failure> {
     let broken = |why| {
         Failure::new(Exit::Unavailable, format!("the stream from {} broke off: {why}", args.name))
     };

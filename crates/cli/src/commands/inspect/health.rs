@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use paxosd_config::{Entrance, Env, NodeConfig, variable};
+use paxosd_config::{Env, NodeConfig, NodeEndpoint, variable};
 use paxosd_http::{Address, Tls};
 use paxosd_survey::health_problem;
 
@@ -110,7 +110,7 @@ fn monitors_from_config(args: &HealthArgs, env: &Env) -> Result<Vec<Endpoint>, F
             (None, None) => vec![config.identify(args.name.as_deref(), env)?],
         };
         let endpoint = |node: NodeConfig| {
-            let Entrance { port, prefix } = config.state_entrance(&node);
+            let NodeEndpoint { port, prefix } = config.state_entrance(&node);
             let address = Address::new(own_host(&node, config.listen_address.as_deref()), port);
             Endpoint { prefix: prefix.to_owned(), name: Some(node.name), ..address.into() }
         };

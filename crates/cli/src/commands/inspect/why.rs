@@ -1,7 +1,7 @@
 //! `paxosd why`: says what is wrong with the cluster, and what to do.
 
 use paxosd_config::{Config, Env};
-use paxosd_storage::roster;
+use paxosd_storage::member_table;
 use paxosd_survey::cluster::{Finding, Severity};
 use paxosd_survey::{Cluster, Kind};
 use serde::Serialize;
@@ -51,7 +51,7 @@ pub(crate) async fn why(args: WhyArgs, env: &Env) -> Result<(), Failure> {
 /// detect that, because the remaining members respond normally and have forgotten it.
 fn removal_finding(nodes: &Nodes) -> Option<Finding> {
     let FoundIn::File(config) = &nodes.source else { return None };
-    let local_table = roster::load(&config.data_dir.join(Config::ROSTER_OF_FLAGS))?;
+    let local_table = member_table::load(&config.data_dir.join(Config::MEMBER_TABLE_OF_FLAGS))?;
     let name = &local_table.own().name;
     local_table.table().has_removed(local_table.own().number).then(|| Finding {
         severity: Severity::Warning,

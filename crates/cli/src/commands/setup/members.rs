@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use paxosd_client::internal::{Answer, Call, Effect};
+use paxosd_client::internal::{Call, Effect, RawResponse};
 use paxosd_config::Env;
 use paxosd_core::paxos::machines::MemberCall;
 use paxosd_core::types::Role;
@@ -156,7 +156,7 @@ pub(crate) async fn members(options: MembersOptions, env: &Env) -> Result<(), Fa
 }
 
 /// Requests the current members from the first of `proposers` that responds.
-async fn get_members(nodes: &Nodes, proposers: &[Endpoint]) -> Result<Answer, Failure> {
+async fn get_members(nodes: &Nodes, proposers: &[Endpoint]) -> Result<RawResponse, Failure> {
     Ok(client_of(&nodes.client, proposers, RESPONSE_TIMEOUT)?
         .ask(&Call::get(PATH).untimed())
         .await?)
@@ -167,7 +167,7 @@ async fn get_members(nodes: &Nodes, proposers: &[Endpoint]) -> Result<Answer, Fa
 async fn get_from_leader(
     nodes: &Nodes,
     current: &MembersResponse,
-) -> Result<Option<Answer>, Failure> {
+) -> Result<Option<RawResponse>, Failure> {
     if current.unused_acceptors.is_some() {
         return Ok(None);
     }
@@ -179,7 +179,7 @@ async fn get_from_leader(
 
 /// Prints `response` unchanged for JSON output, and otherwise as `describe` formats it.
 fn print_response(
-    response: &Answer,
+    response: &RawResponse,
     format: Format,
     describe: impl FnOnce(&MembersResponse) -> String,
 ) -> Result<(), Failure> {
@@ -341,7 +341,7 @@ fn members_of(name: &str, machines: &[Machine]) -> Option<[String; 2]> {
     (!machines.is_empty() && !is_taken).then_some(default_names)
 }
 
-fn read(reply: &Answer) -> Result<MembersResponse, Failure> {
+fn read(reply: &RawResponse) -> Result<MembersResponse, Failure> {
     serde_json::from_slice(&reply.body).map_err(|error| {
         Failure::new(Exit::Error, format!("the answer is not understood: {error}"))
     })

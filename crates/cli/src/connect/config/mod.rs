@@ -11,7 +11,7 @@ mod running;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 
-use paxosd_config::{Config, Entrance, Env, MachineConfig, NodeConfig, variable};
+use paxosd_config::{Config, Env, MachineConfig, NodeConfig, NodeEndpoint, variable};
 use paxosd_http::{Address, ClusterId};
 
 pub(crate) use self::running::load_running;
@@ -147,12 +147,12 @@ pub(crate) fn no_such_node(config: &Config, name: &str) -> String {
     format!("there is no node `{name}`; the nodes are {}", names.join(", "))
 }
 
-/// Returns the endpoint at which this process reaches the port and path prefix `entrance` of
+/// Returns the endpoint at which this process reaches the port and path prefix `location` of
 /// `node`.
-pub(crate) fn endpoint_of(node: &NodeConfig, entrance: Entrance, env: &Env) -> Endpoint {
-    let address = Address::new(host_of(node, env), entrance.port);
+pub(crate) fn endpoint_of(node: &NodeConfig, location: NodeEndpoint, env: &Env) -> Endpoint {
+    let address = Address::new(host_of(node, env), location.port);
     let name = Some(node.name.clone());
-    Endpoint { prefix: entrance.prefix.to_owned(), name, ..address.into() }
+    Endpoint { prefix: location.prefix.to_owned(), name, ..address.into() }
 }
 
 /// Returns the host at which this process reaches `node`.

@@ -7,7 +7,7 @@ use std::sync::Once;
 use paxosd_config::{Config, ConfigErrors, Env, variable};
 use paxosd_node::last_good::{self, LastGood};
 use paxosd_node::member_table::applied;
-use paxosd_storage::roster;
+use paxosd_storage::member_table;
 
 use crate::output;
 
@@ -69,7 +69,9 @@ fn accepted(
 /// Returns the configuration `file` with the machines from a local member table, if a machine on
 /// this host has one for this cluster.
 pub(super) fn with_local_member_table(file: &Config) -> Config {
-    let mut copies =
-        file.machines.iter().filter_map(|machine| roster::load(&file.roster_file(&machine.name)));
+    let mut copies = file
+        .machines
+        .iter()
+        .filter_map(|machine| member_table::load(&file.member_table_file(&machine.name)));
     applied(file, copies.find(|table| table.epoch().cluster == file.cluster.name).as_ref())
 }

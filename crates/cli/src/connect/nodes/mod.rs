@@ -144,9 +144,9 @@ impl Nodes {
         let cluster = expected_cluster(&config, flag, env);
         let node = |node: &NodeConfig| {
             let is_https = config.scheme() == "https";
-            let endpoint_at = |entrance| Endpoint { is_https, ..endpoint_of(node, entrance, env) };
+            let endpoint_at = |location| Endpoint { is_https, ..endpoint_of(node, location, env) };
             let [api, monitor] = [config.api_entrance(node), config.state_entrance(node)]
-                .map(|entrance| endpoint_at(entrance).of(cluster.clone()));
+                .map(|location| endpoint_at(location).of(cluster.clone()));
             Node { name: node.name.clone(), id: node.id, role: node.role, api, monitor }
         };
         Ok(Self {

@@ -7,7 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::{Buf as _, Bytes};
 use paxosd_client::Error;
-use paxosd_client::internal::{Answer, Call};
+use paxosd_client::internal::{Call, RawResponse};
 use paxosd_config::Env;
 use paxosd_core::backup::archive::{Learners, Tip};
 use paxosd_core::types::Role;
@@ -191,7 +191,7 @@ impl Learners for Cluster<'_> {
 /// The streamed body of a learner's response, as a blocking `Read`.
 pub(super) struct Response {
     learner: String,
-    body: Answer,
+    body: RawResponse,
     unread: Bytes,
     silence: Duration,
     runtime: Handle,

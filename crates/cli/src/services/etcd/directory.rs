@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf, absolute};
 
 use paxosd_config::{Config, Env, MachineConfig, variable};
 use paxosd_node::access::guessable_key_file;
-use paxosd_storage::{replace_private, roster};
+use paxosd_storage::{member_table, replace_private};
 use serde_yaml::Value;
 
 use super::restored::Restored;
@@ -58,11 +58,15 @@ impl DataDir {
     /// start.
     pub(super) fn has_data(&self, number: u64) -> bool {
         self.restored.is_some() && self.is_new()
-            || self.dir_from_env.iter().chain([&self.path]).any(|dir| roster::has_data(dir, number))
+            || self
+                .dir_from_env
+                .iter()
+                .chain([&self.path])
+                .any(|dir| member_table::has_data(dir, number))
     }
 
-    pub(super) fn roster_file(&self) -> PathBuf {
-        self.path.join(Config::ROSTER_OF_FLAGS)
+    pub(super) fn member_table_file(&self) -> PathBuf {
+        self.path.join(Config::MEMBER_TABLE_OF_FLAGS)
     }
 
     /// Removes `PAXOSD__DATA_DIR` from `env` if `--data-dir` is given, so that the flag takes
@@ -235,7 +239,8 @@ impl DataDir {
         if flags.joins()? && !self.path.join(Config::join_marker_name(&own)).exists() {
             self.mark_joining(&own, flags).map_err(failed)?;
         }
-        roster::store(&self.roster_file(), members.roster.as_ref()).map_err(anyhow::Error::new)?;
+        member_table::store(&self.member_table_file(), members.member_table.as_ref())
+            .map_err(anyhow::Error::new)?;
         write(&self.config_file(), config).map_err(failed)?;
         if let Some(restored) = &self.restored {
             restored.import_once(self, &own, env, flags)?;

@@ -5,7 +5,7 @@ use paxosd_config::Url;
 use paxosd_core::paxos::machines::{
     Directory, Intent, List, Order, StartRefusal, is_address_of_another,
 };
-use paxosd_storage::roster;
+use paxosd_storage::member_table;
 
 use super::{DataDir, Flags, Members, usage_error};
 use crate::output::exit::{Exit, Failure};
@@ -55,14 +55,16 @@ fn directory(members: &Members, dir: &DataDir) -> Directory {
     if dir.restored.is_some() && dir.is_new() {
         if members.is_alone() { Directory::LoneRestore } else { Directory::Restored }
     } else if dir.has_data(number) {
-        match &members.roster {
-            Some(roster) if roster.table().has_removed(number) => Directory::Removed,
+        match &members.member_table {
+            Some(member_table) if member_table.table().has_removed(number) => Directory::Removed,
             None if members.is_alone() => Directory::LoneMember,
             Some(_) | None => Directory::Member,
         }
     } else if dir.has_begun_to_join() {
         Directory::Joining
-    } else if roster::load(&dir.roster_file()).is_some_and(|table| table.machines().len() > 1) {
+    } else if member_table::load(&dir.member_table_file())
+        .is_some_and(|table| table.machines().len() > 1)
+    {
         Directory::Wiped
     } else {
         Directory::Empty

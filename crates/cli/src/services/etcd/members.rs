@@ -7,12 +7,12 @@
 use std::collections::BTreeMap;
 
 use paxosd_config::{MachineConfig, Url, dns_label_error};
-use paxosd_core::paxos::machines::{NamedAddress, Roster};
+use paxosd_core::paxos::machines::{LocalMemberTable, NamedAddress};
 use paxosd_core::types::Role;
 use paxosd_core::types::machines::{self, PeerAddress};
 use paxosd_core::types::xxh3::xxh3_64;
 use paxosd_etcd::wal::RestoredMember;
-use paxosd_storage::roster;
+use paxosd_storage::member_table;
 use serde::{Deserialize, Serialize};
 
 use super::restored::Restored;
@@ -44,7 +44,7 @@ pub(super) struct Members {
     /// The local copy of the table of machines in the log. It replaces `peer_urls`, and is stored
     /// in a separate file.
     #[serde(skip)]
-    pub(super) roster: Option<Roster>,
+    pub(super) member_table: Option<LocalMemberTable>,
     /// The addresses that are new in `--initial-cluster` and belong to no known machine.
     #[serde(skip)]
     pub(super) unknown_peers: Vec<PeerAddress>,
@@ -79,9 +79,9 @@ impl Members {
             let Some(restored) = &dir.restored else { return given };
             return Ok(Self::restored(&restored.members, flags)?.merge_with_flags(given.ok(), dir));
         };
-        stored.roster = roster::load(&dir.roster_file());
+        stored.member_table = member_table::load(&dir.member_table_file());
         if !dir.has_data(stored.own_number()) {
-            stored.roster = None;
+            stored.member_table = None;
             // A member without data must join again, and only the flags list the members to
             // contact.
             let lists_more = stored.is_alone() && given.as_ref().is_ok_and(|it| !it.is_alone());
@@ -111,7 +111,7 @@ impl Members {
     /// Applies the changed addresses of `--initial-cluster`. `given` is `None` if that flag is
     /// invalid.
     fn follow_list(&mut self, given: Option<Self>, flags: &mut Flags) {
-        if self.roster.is_some() || self.joined.is_some() {
+        if self.member_table.is_some() || self.joined.is_some() {
             if let Some(given) = given {
                 self.update_table_urls(given, flags);
             }
@@ -146,15 +146,16 @@ impl Members {
     /// Applies the changed URLs in `given` to the local member table. The other machines adopt a
     /// change once a majority of them has it in their flags.
     fn update_table_urls(&mut self, given: Self, flags: &mut Flags) {
-        let Some(roster) = &mut self.roster else { return };
+        let Some(member_table) = &mut self.member_table else { return };
         let last = self.last_given.get_or_insert_with(|| given.peer_urls.clone());
-        let Some(moved) = roster.on_list(&given.name, &parse_addresses(last), &given.first_list())
+        let Some(moved) =
+            member_table.on_list(&given.name, &parse_addresses(last), &given.first_list())
         else {
             return flags.warn(
                 "--initial-cluster is ignored: it gives a member the name or the URL of another",
             );
         };
-        let known = roster.machines();
+        let known = member_table.machines();
         for (name, url) in given.peer_urls {
             if moved.iter().any(|machine| machine.etcd_name() == name) {
                 flags.warn(format!("by --initial-cluster, {name} has moved to {url}"));
@@ -168,8 +169,8 @@ impl Members {
     /// Records that this member is now at `address`. The table changes only if this member is the
     /// only one.
     fn update_own_address(&mut self, address: PeerAddress) {
-        if let Some(roster) = &mut self.roster {
-            roster.on_own_address(address);
+        if let Some(member_table) = &mut self.member_table {
+            member_table.on_own_address(address);
         }
     }
 
@@ -203,12 +204,12 @@ impl Members {
 
     /// Records the table that the cluster returned for a join request. If this member already has a
     /// local table, that table is updated instead of replaced, so that it keeps its local state.
-    pub(super) fn join(&mut self, received: Roster) {
+    pub(super) fn join(&mut self, received: LocalMemberTable) {
         self.joined =
             Some(Joined { cluster: received.epoch().cluster.clone(), own: received.own().clone() });
-        match &mut self.roster {
-            Some(roster) => roster.on_epoch(received.epoch()),
-            None => self.roster = Some(received),
+        match &mut self.member_table {
+            Some(member_table) => member_table.on_epoch(received.epoch()),
+            None => self.member_table = Some(received),
         }
     }
 
@@ -289,8 +290,8 @@ impl Members {
     }
 
     pub(super) fn is_alone(&self) -> bool {
-        match &self.roster {
-            Some(roster) => roster.machines().len() == 1,
+        match &self.member_table {
+            Some(member_table) => member_table.machines().len() == 1,
             None => self.peer_urls.len() == 1 && self.joined.is_none(),
         }
     }
@@ -301,7 +302,8 @@ impl Members {
         // If the local member table is lost, list only this machine. Its acceptor and learner still
         // store the other machines.
         let alone = || Some(vec![self.joined.as_ref()?.own.clone()]);
-        let Some(lines) = self.roster.as_ref().map(Roster::machines).or_else(alone) else {
+        let Some(lines) = self.member_table.as_ref().map(LocalMemberTable::machines).or_else(alone)
+        else {
             return self.first_machines().collect();
         };
         let machine = |line: &machines::Machine| Machine {
@@ -320,8 +322,11 @@ impl Members {
         let (mut all, number) = (self.machines(false), self.own_number());
         let own = all.extract_if(.., |machine| machine.number == number).next();
         let named = |machine: Machine| (machine.member, machine.url.peer_address());
-        let added =
-            self.roster.iter().flat_map(|it| &it.table().entries).filter(|it| !it.has_started);
+        let added = self
+            .member_table
+            .iter()
+            .flat_map(|it| &it.table().entries)
+            .filter(|it| !it.has_started);
         let added = added.map(|entry| (entry.machine.name.clone(), entry.machine.address.clone()));
         (own.map(named), all.into_iter().map(named).chain(added).collect())
     }
@@ -364,8 +369,11 @@ impl Members {
     pub(super) fn own_number(&self) -> u64 {
         let listed =
             || Some(self.first_machines().find(|machine| machine.member == self.name)?.number);
-        let assigned =
-            self.roster.as_ref().map(Roster::own).or(self.joined.as_ref().map(|it| &it.own));
+        let assigned = self
+            .member_table
+            .as_ref()
+            .map(LocalMemberTable::own)
+            .or(self.joined.as_ref().map(|it| &it.own));
         assigned.map(|it| it.number).or_else(listed).unwrap_or(1)
     }
 

@@ -10,7 +10,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use hyper::header::CONTENT_TYPE;
 use hyper::{Method, Request, StatusCode};
 use paxosd_config::{Config, MachineConfig};
-use paxosd_core::paxos::machines::{Peers, Roster};
+use paxosd_core::paxos::machines::{LocalMemberTable, Peers};
 use paxosd_core::types::Role;
 use paxosd_core::types::machines::PeerAddress;
 use paxosd_http::{Address, Tls};
@@ -18,7 +18,7 @@ use paxosd_node::access::{self, Access};
 use paxosd_node::client::reason;
 use paxosd_node::machines::dialled;
 use paxosd_node::machines::joins::{CALL_TIMEOUT, JoinRequest, JoinResponse, PATH};
-use paxosd_storage::roster::TableEpoch;
+use paxosd_storage::member_table::TableEpoch;
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -75,13 +75,16 @@ enum Verdict {
     /// The peer cannot admit this machine at the moment, for this reason.
     NotNow(String),
     /// The peer at this address has admitted this machine, and sent this table.
-    Welcome(Box<Roster>, Address),
+    Welcome(Box<LocalMemberTable>, Address),
 }
 
 impl Joining<'_> {
     /// Repeats the join request until a member gives a definite response, or SIGTERM or SIGINT
     /// arrives. If the member's table lists this machine, stores that table in `received_table`.
-    pub(crate) fn join(mut self, received_table: &mut Option<Roster>) -> Result<Peers, Failure> {
+    pub(crate) fn join(
+        mut self,
+        received_table: &mut Option<LocalMemberTable>,
+    ) -> Result<Peers, Failure> {
         let listed = self.config.lines().into_iter().flatten().map(|it| it.address);
         self.peers.extend(listed.filter(|peer| !self.peers.contains(peer)).collect::<Vec<_>>());
         wait_for(async {
@@ -102,7 +105,7 @@ impl Joining<'_> {
 
     /// Sends a single round of join requests. This is for a machine with data, which must start
     /// regardless of the result, because the quorum may need it.
-    pub(crate) fn try_once(self, received_table: &mut Option<Roster>) -> Peers {
+    pub(crate) fn try_once(self, received_table: &mut Option<LocalMemberTable>) -> Peers {
         let asked = wait_for(async {
             let request = self.listen(&watch::Sender::new(ASKING_REASON.to_owned())).await?;
             Ok(timeout(REFUSAL_GRACE_PERIOD, self.ask_all(&request)).await)
@@ -223,7 +226,7 @@ impl Joining<'_> {
         };
         match serde_json::from_slice(&reply.body) {
             Ok(JoinResponse::Welcome(epoch, number)) => self
-                .roster(&epoch, number)
+                .member_table(&epoch, number)
                 .map_or(Verdict::OtherCluster, |table| Verdict::Welcome(Box::new(table), peer)),
             Ok(JoinResponse::NoTable(name)) if name == self.config.cluster.name => Verdict::NoTable,
             Ok(JoinResponse::NoTable(_)) => Verdict::OtherCluster,
@@ -239,15 +242,15 @@ impl Joining<'_> {
 
     /// Builds the local member table from a peer's response, which assigns this machine `number`.
     /// Returns `None` if that entry does not match this machine.
-    fn roster(&self, epoch: &TableEpoch, number: u64) -> Option<Roster> {
+    fn member_table(&self, epoch: &TableEpoch, number: u64) -> Option<LocalMemberTable> {
         let own = epoch.table().numbered(number)?.machine.clone();
         if !self.has_number {
             // The numbers that etcd's flags have given to the machines mean nothing.
-            return Roster::new(epoch.epoch().clone(), own, &[]);
+            return LocalMemberTable::new(epoch.epoch().clone(), own, &[]);
         }
         let fits = own.nodes == self.own.line()?.nodes
             && epoch.epoch().cluster == self.config.cluster.name;
-        Roster::new(epoch.epoch().clone(), own, &self.config.lines()?).filter(|_| fits)
+        LocalMemberTable::new(epoch.epoch().clone(), own, &self.config.lines()?).filter(|_| fits)
     }
 
     /// Fails if `peer` refuses this machine's key of the nodes. The cluster sends the key only
@@ -285,13 +288,13 @@ impl Joining<'_> {
 impl Verdict {
     /// Converts this outcome into the input of the core's `Start::decide`. A table that came with
     /// the outcome is stored in `received_table`.
-    fn into_peers(self, received_table: &mut Option<Roster>) -> Peers {
+    fn into_peers(self, received_table: &mut Option<LocalMemberTable>) -> Peers {
         match self {
             Self::Silent(_) => Peers::Silent,
             Self::NoTable => Peers::NoTable,
             Self::OtherCluster | Self::NotAdded | Self::NotNow(_) => Peers::NotListed,
-            Self::Welcome(roster, _) => {
-                *received_table = Some(*roster);
+            Self::Welcome(member_table, _) => {
+                *received_table = Some(*member_table);
                 Peers::Listed
             }
         }

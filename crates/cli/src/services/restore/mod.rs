@@ -17,7 +17,7 @@ use paxosd_core::paxos::state_machine::Jump;
 use paxosd_core::types::{Epoch, Index, Revision, Role};
 use paxosd_storage::{
     Backup, BackupError, Continuation, Identity, RestoreError, begin_restore, check_target,
-    restore_directory, roster,
+    member_table, restore_directory,
 };
 
 pub(crate) use self::etcd::import;
@@ -185,14 +185,14 @@ impl Founder {
         // Delete the local member table, because the new cluster takes its machines from its
         // configuration file.
         if let Some(machine) = self.config.machine_of(&self.name) {
-            let file = self.config.roster_file(&machine.name);
-            if roster::load(&file).is_some() {
+            let file = self.config.member_table_file(&machine.name);
+            if member_table::load(&file).is_some() {
                 output::print_to_stderr(
                     "warning: calls have changed the machines, so their files may be old\n  hint: \
                      give all machines the same, current file before you start them",
                 );
             }
-            roster::store(&file, None).map_err(anyhow::Error::new)?;
+            member_table::store(&file, None).map_err(anyhow::Error::new)?;
         }
         Ok(keys)
     }

@@ -12,7 +12,7 @@ fn events(store: &Store, from: u64) -> Result<Vec<(u64, String)>, Refusal> {
     Ok(events.events.iter().map(text).collect())
 }
 
-fn compact(store: &mut Store, to: u64) -> Result<Answer, Refusal> {
+fn compact(store: &mut Store, to: u64) -> Result<RequestResult, Refusal> {
     store.apply(&Request::Compact(revision(to)))
 }
 

@@ -16,7 +16,7 @@ fn id(number: i64) -> LeaseId {
 
 fn grant(store: &mut Store, lease: i64, ttl: u64) {
     let grant = Grant { lease: id(lease), ttl };
-    assert_eq!(store.apply(&Request::Grant(grant)), Ok(Answer::Lease(ttl)));
+    assert_eq!(store.apply(&Request::Grant(grant)), Ok(RequestResult::Lease(ttl)));
 }
 
 /// Applies the next tick, from clock 1, with this reading in milliseconds.
@@ -69,11 +69,11 @@ fn a_lease_can_be_revoked_and_its_id_used_again() {
     put_with_lease(&mut store, "a", 7);
     let again = Request::Grant(Grant { lease: id(7), ttl: 5 });
     assert_eq!(store.apply(&again), Err(Refusal::LeaseExists));
-    assert_eq!(store.apply(&Request::Revoke(id(7))), Ok(Answer::Done));
+    assert_eq!(store.apply(&Request::Revoke(id(7))), Ok(RequestResult::Done));
     assert!(store.is_empty());
     assert_eq!(store.apply(&Request::Revoke(id(7))), Err(Refusal::LeaseNotFound));
-    assert_eq!(store.apply(&Request::Renew(id(7))), Ok(Answer::Lease(0)));
-    assert_eq!(store.apply(&again), Ok(Answer::Lease(5)));
+    assert_eq!(store.apply(&Request::Renew(id(7))), Ok(RequestResult::Lease(0)));
+    assert_eq!(store.apply(&again), Ok(RequestResult::Lease(5)));
     let long = Request::Grant(Grant { lease: id(8), ttl: TTL_SECONDS_MAX + 1 });
     assert_eq!(store.apply(&long), Err(Refusal::TtlTooLarge));
     grant(&mut store, 9, TTL_SECONDS_MAX);
@@ -116,7 +116,7 @@ fn a_renewal_removes_the_deadline_before_it() {
     for reading_ms in [1_000, 1_000, 2_000, 3_000, 3_300] {
         tick(&mut store, reading_ms);
     }
-    assert_eq!(store.apply(&Request::Renew(id(7))), Ok(Answer::Lease(1)));
+    assert_eq!(store.apply(&Request::Renew(id(7))), Ok(RequestResult::Lease(1)));
     for reading_ms in [3_500, 4_000, 5_000, 6_000, 6_300] {
         tick(&mut store, reading_ms);
         assert!(is_alive(&store, 7), "{reading_ms}");
@@ -247,7 +247,7 @@ fn simulate_lease_holders(seed: u64) -> usize {
                 let (Request::Grant(Grant { lease, .. }) | Request::Renew(lease)) = request else {
                     continue;
                 };
-                let Ok(Answer::Lease(ttl @ 1..)) = answer else { continue };
+                let Ok(RequestResult::Lease(ttl @ 1..)) = answer else { continue };
                 alive.insert(lease.get());
                 let elapsed = Duration::from_micros(now + delay - received);
                 let Some(told) = told_ttl(ttl, elapsed) else { continue };

@@ -38,10 +38,13 @@ fn write(store: &mut Store, ops: Vec<Op>) -> Revision {
     store.revision()
 }
 
-fn apply(store: &mut Store, txn: Txn) -> Result<TxnAnswer, Refusal> {
+fn apply(store: &mut Store, txn: Txn) -> Result<TxnResult, Refusal> {
     match store.apply(&Request::Txn(txn))? {
-        Answer::Txn(answer) => Ok(answer),
-        other @ (Answer::Done | Answer::Lease(_) | Answer::WithReceipt(..)) => panic!("{other:?}"),
+        RequestResult::Txn(answer) => Ok(answer),
+        other
+        @ (RequestResult::Done | RequestResult::Lease(_) | RequestResult::WithReceipt(..)) => {
+            panic!("{other:?}")
+        }
     }
 }
 

@@ -29,7 +29,7 @@ impl Model {
         revision(self.states.len().try_into().unwrap())
     }
 
-    fn apply(&mut self, request: &Request) -> Result<Answer, Refusal> {
+    fn apply(&mut self, request: &Request) -> Result<RequestResult, Refusal> {
         request.check()?;
         match request {
             Request::Txn(txn) | Request::LargeTxn(_, txn) => {
@@ -39,7 +39,7 @@ impl Model {
                 if state != before {
                     self.states.push(state);
                 }
-                Ok(Answer::Txn(answer))
+                Ok(RequestResult::Txn(answer))
             }
             Request::Compact(to) => {
                 let to = state_index(*to);
@@ -50,13 +50,13 @@ impl Model {
                     return Err(Refusal::FutureRevision);
                 }
                 self.compacted = to;
-                Ok(Answer::Done)
+                Ok(RequestResult::Done)
             }
             Request::Grant(Grant { lease, ttl }) => {
                 if self.leases.insert(*lease, *ttl).is_some() {
                     return Err(Refusal::LeaseExists);
                 }
-                Ok(Answer::Lease(*ttl))
+                Ok(RequestResult::Lease(*ttl))
             }
             Request::Revoke(lease) => {
                 self.leases.remove(lease).ok_or(Refusal::LeaseNotFound)?;
@@ -65,7 +65,7 @@ impl Model {
                 if state != *self.newest() {
                     self.states.push(state);
                 }
-                Ok(Answer::Done)
+                Ok(RequestResult::Done)
             }
             Request::Renew(_)
             | Request::Tick(_)
@@ -82,13 +82,13 @@ impl Model {
         }
     }
 
-    fn run(&self, txn: &Txn, before: &State, state: &mut State) -> Result<TxnAnswer, Refusal> {
+    fn run(&self, txn: &Txn, before: &State, state: &mut State) -> Result<TxnResult, Refusal> {
         let succeeded = txn.compares.iter().all(|compare| holds(compare, before));
         let mut answers = Vec::new();
         for op in if succeeded { &txn.then } else { &txn.or_else } {
             answers.push(match op {
-                Op::Range(range) => OpAnswer::Range(self.range(range, state)?),
-                Op::Put(put) => OpAnswer::Put(self.put(put, state)?),
+                Op::Range(range) => OpResult::Range(self.range(range, state)?),
+                Op::Put(put) => OpResult::Put(self.put(put, state)?),
                 Op::Delete(delete) => {
                     let found = select(&delete.keys, state);
                     for entry in &found {
@@ -96,12 +96,12 @@ impl Model {
                     }
                     let count = to_u64(found.len());
                     let previous = if delete.returns_previous { found } else { vec![] };
-                    OpAnswer::Delete(DeleteAnswer { count, previous })
+                    OpResult::Delete(DeleteResult { count, previous })
                 }
-                Op::Txn(txn) => OpAnswer::Txn(self.run(txn, before, state)?),
+                Op::Txn(txn) => OpResult::Txn(self.run(txn, before, state)?),
             });
         }
-        Ok(TxnAnswer { succeeded, answers })
+        Ok(TxnResult { succeeded, answers })
     }
 
     fn put(&self, put: &Put, state: &mut State) -> Result<Option<Entry>, Refusal> {
@@ -125,7 +125,7 @@ impl Model {
         Ok(before.filter(|_| put.returns_previous))
     }
 
-    fn range(&self, range: &Range, state: &State) -> Result<RangeAnswer, Refusal> {
+    fn range(&self, range: &Range, state: &State) -> Result<RangeResult, Refusal> {
         let state = match range.at.map(state_index) {
             None => state,
             Some(at) if at < self.compacted => return Err(Refusal::Compacted),
@@ -165,7 +165,7 @@ impl Model {
         if range.content == Content::Keys {
             entries = entries.iter().map(Entry::without_value).collect();
         }
-        Ok(RangeAnswer { entries, has_more, count })
+        Ok(RangeResult { entries, has_more, count })
     }
 
     /// What changed with each revision from `from` on, by key.

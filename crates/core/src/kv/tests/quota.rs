@@ -16,7 +16,7 @@ fn resize(store: &mut Store, max_bytes: u64, history_ms: u64) {
 }
 
 /// Writes a key that counts as 1,000 bytes towards the quota.
-fn try_put(store: &mut Store, number: u64) -> Result<TxnAnswer, Refusal> {
+fn try_put(store: &mut Store, number: u64) -> Result<TxnResult, Refusal> {
     apply(store, Txn::of(vec![put_op(&format!("k{number:03}"), &"v".repeat(868))]))
 }
 

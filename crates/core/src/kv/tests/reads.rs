@@ -24,7 +24,7 @@ proptest! {
         loop {
             let page = scan_to_end(&store, &range, 300, &mut counts);
             prop_assert_eq!(&page, &store.range(&range));
-            let Ok(RangeAnswer { entries, has_more: true, .. }) = page else { break };
+            let Ok(RangeResult { entries, has_more: true, .. }) = page else { break };
             // Only a page in the order of the keys has a next one.
             if range.sort.is_some() {
                 break;
@@ -142,7 +142,7 @@ fn scan_to_end(
     range: &Range,
     bytes_max: usize,
     counts: &mut PageCounts,
-) -> Result<RangeAnswer, Refusal> {
+) -> Result<RangeResult, Refusal> {
     let measure = |entry: &Entry| to_u64(entry.key().as_bytes().len());
     let known = counts.get(store, range);
     let (mut scan, extent, next) = Scan::begin(store.clone(), range.clone(), known, measure)?;
@@ -155,7 +155,7 @@ fn scan_to_end(
     if !scan.has_values() {
         entries = entries.iter().map(Entry::without_value).collect();
     }
-    Ok(RangeAnswer { entries, has_more: extent.has_more, count: extent.count })
+    Ok(RangeResult { entries, has_more: extent.has_more, count: extent.count })
 }
 
 fn all() -> Range {

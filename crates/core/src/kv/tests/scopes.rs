@@ -30,7 +30,7 @@ enum Step {
 #[derive(Debug, PartialEq)]
 enum Visible {
     Nothing,
-    Answer(Result<Answer, Refusal>),
+    Answer(Result<RequestResult, Refusal>),
     Found(LookupResult),
 }
 
@@ -72,7 +72,7 @@ proptest! {
         }
         let is_own = names.iter().all(|name| ranges.iter().any(|keys| keys.contains(name)));
         let request = Request::Within(ranges, Box::new(Request::Renew(id(1))));
-        let expected = if is_own { Ok(Answer::Lease(9)) } else { Err(Refusal::SharedLease) };
+        let expected = if is_own { Ok(RequestResult::Lease(9)) } else { Err(Refusal::SharedLease) };
         prop_assert_eq!(store.apply(&request), expected);
     }
 }
@@ -111,7 +111,7 @@ fn a_team_uses_its_own_lease_until_another_team_attaches_a_key() {
     let answer = ask(&mut store, attach.clone()).unwrap();
     let confined = team_a().confine(attach.clone()).unwrap();
     assert_eq!(store.recall(&confined, Revision::FIRST), Some(answer));
-    assert_eq!(ask(&mut store, Request::Renew(id(1))), Ok(Answer::Lease(9)));
+    assert_eq!(ask(&mut store, Request::Renew(id(1))), Ok(RequestResult::Lease(9)));
 
     write(&mut store, vec![leased_put("b/1", 1)]);
 
@@ -119,7 +119,7 @@ fn a_team_uses_its_own_lease_until_another_team_attaches_a_key() {
         assert_eq!(ask(&mut store, request), Err(Refusal::SharedLease));
     }
     delete(&mut store, one("b/1"));
-    assert_eq!(ask(&mut store, Request::Revoke(id(1))), Ok(Answer::Done));
+    assert_eq!(ask(&mut store, Request::Revoke(id(1))), Ok(RequestResult::Done));
     assert!(store.is_empty());
 }
 

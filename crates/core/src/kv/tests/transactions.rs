@@ -66,8 +66,8 @@ fn compares_see_the_state_before_the_transaction_and_ranges_what_it_wrote() {
         or_else: vec![put_op("b", "else")],
     };
     let answer = apply(&mut store, Txn::of(vec![put_op("a", "new"), Op::Txn(inner)])).unwrap();
-    let OpAnswer::Txn(inner) = &answer.answers[1] else { panic!("{answer:?}") };
-    let OpAnswer::Range(range) = &inner.answers[0] else { panic!("{inner:?}") };
+    let OpResult::Txn(inner) = &answer.answers[1] else { panic!("{answer:?}") };
+    let OpResult::Range(range) = &inner.answers[0] else { panic!("{inner:?}") };
     assert_eq!(texts(&range.entries), ["a=new"]);
     assert_eq!(read(&store, &Range::of(all())).unwrap(), ["a=new", "b=then"]);
 }
@@ -198,13 +198,13 @@ fn a_full_store_accepts_requests_that_do_not_grow_it() {
 #[test]
 fn decoding_a_result_limits_its_nesting_depth() {
     let nested = |depth| {
-        let empty = TxnAnswer { succeeded: true, answers: Vec::new() };
-        let answer = (1..depth).fold(empty, |inner, _| TxnAnswer {
+        let empty = TxnResult { succeeded: true, answers: Vec::new() };
+        let answer = (1..depth).fold(empty, |inner, _| TxnResult {
             succeeded: true,
-            answers: vec![OpAnswer::Txn(inner)],
+            answers: vec![OpResult::Txn(inner)],
         });
-        Answer::Txn(answer)
+        RequestResult::Txn(answer)
     };
-    assert_eq!(Answer::decode(nested(128).to_bytes()), Ok(nested(128)));
-    assert!(Answer::decode(nested(129).to_bytes()).is_err());
+    assert_eq!(RequestResult::decode(nested(128).to_bytes()), Ok(nested(128)));
+    assert!(RequestResult::decode(nested(129).to_bytes()).is_err());
 }

@@ -9,7 +9,7 @@
 //! `member` decides in which epoch the acceptor votes, and `answer` turns a reply into messages.
 //! `idle` serves reads while no other request waits. `repair` deals with a damaged journal.
 
-mod answer;
+mod epoch_reply;
 mod idle;
 mod member;
 mod repair;
@@ -25,10 +25,10 @@ use crate::types::{
 
 use super::journal::Pending;
 use super::message::{Accepted, Identity, JournalPressure, Refusal, ToAcceptor, Vote};
-use super::witness::Voter;
+use super::pre_vote::Voter;
 use crate::paxos::codec::record::{Record, Summary};
 
-pub use self::answer::EpochReply;
+pub use self::epoch_reply::EpochReply;
 pub use self::idle::IdleAcceptor;
 pub use self::member::Standing;
 

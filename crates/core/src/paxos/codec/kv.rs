@@ -17,11 +17,11 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::command::{DecodeError, WITH_EXTRAS};
 use crate::kv::{
-    Answer, Attach, Beginning, Compare, Content, Delete, DeleteAnswer, Entry, Event, Events,
-    Extras, Grant, Head, Key, KeyRange, LeaseId, LeaseState, LeaseStatus, Limits, Lookup,
-    LookupContent, LookupResult, Once, Op, OpAnswer, Piece, Put, Quota, Range, RangeAnswer,
-    Receipt, Refusal, Relation, Request, Restoring, Sort, SortBy, Store, Target, Tick, Txn,
-    TxnAnswer, TxnLimits, Watch, Window,
+    Attach, Beginning, Compare, Content, Delete, DeleteResult, Entry, Event, Events, Extras, Grant,
+    Head, Key, KeyRange, LeaseId, LeaseState, LeaseStatus, Limits, Lookup, LookupContent,
+    LookupResult, Once, Op, OpResult, Piece, Put, Quota, Range, RangeResult, Receipt, Refusal,
+    Relation, Request, RequestResult, Restoring, Sort, SortBy, Store, Target, Tick, Txn, TxnLimits,
+    TxnResult, Watch, Window,
 };
 use crate::types::{IdempotencyKey, Index, Revision};
 
@@ -121,7 +121,7 @@ macro_rules! messages {
     )*};
 }
 
-messages! { Request Answer Lookup LookupResult Watch }
+messages! { Request RequestResult Lookup LookupResult Watch }
 
 impl Txn {
     pub(crate) fn to_bytes(&self) -> Bytes {
@@ -262,8 +262,8 @@ encode_structs! {
     Limits { bytes, history_revisions, history_bytes }
     Quota { max_bytes, history_ms }
     TxnLimits { operations, answer_bytes }
-    RangeAnswer { entries, has_more, count }
-    DeleteAnswer { count, previous }
+    RangeResult { entries, has_more, count }
+    DeleteResult { count, previous }
     Head { created, modified, version, lease }
     LeaseStatus { ttl, left, keys }
     LookupResult { revision, compacted, content }
@@ -295,8 +295,8 @@ encode_enums! {
     Content { 1 = Whole, 2 = Keys, 3 = Count }
     SortBy { 1 = Key, 2 = Version, 3 = Created, 4 = Modified, 5 = Value }
     KeyRange { 1 = One(key), 2 = Between(first, end), 3 = From(first) }
-    Answer { 1 = Done, 2 = Txn(answer), 3 = Lease(ttl), 4 = WithReceipt(receipt, answer) }
-    OpAnswer { 1 = Range(answer), 2 = Put(previous), 3 = Delete(answer), 4 = Txn(answer) }
+    RequestResult { 1 = Done, 2 = Txn(answer), 3 = Lease(ttl), 4 = WithReceipt(receipt, answer) }
+    OpResult { 1 = Range(answer), 2 = Put(previous), 3 = Delete(answer), 4 = Txn(answer) }
     Lookup {
         1 = Range(range), 2 = Txn(txn), 3 = Lease(id), 4 = Leases, 5 = Size, 6 = Hash(at),
         7 = Users(known, tokens), 8 = WithPass(pass, lookup), 9 = LargeTxn(limits, txn)
@@ -364,7 +364,7 @@ impl Encodable for Extras {
     }
 }
 
-impl Encodable for TxnAnswer {
+impl Encodable for TxnResult {
     fn size(&self) -> usize {
         self.succeeded.size() + self.answers.size()
     }

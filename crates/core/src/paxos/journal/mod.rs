@@ -44,7 +44,7 @@ use self::frame::{ALIGNMENT, FrameReader, HEADER_BYTES, Scanned, Stamp};
 pub use self::recovery::{Recovery, Torn};
 pub(crate) use self::salvage::{Salvaged, SegmentEnd, is_intact_value_file};
 pub use self::storage::{Extent, Storage, StorageError};
-use super::log_file::Volume;
+use super::log_file::ValueFile;
 use super::scrub::FileId;
 use crate::paxos::codec::record::{Record, Summary};
 use crate::types::{Ballot, Bug, Index, Slot, planted};
@@ -749,7 +749,7 @@ pub fn find_batch(
         // A value file has at least one batch, and no zeros after its last batch. So a blank header
         // is damage, unless the file really ends here.
         Scanned::Blank
-            if Volume::number_of(position.generation).is_some()
+            if ValueFile::number_of(position.generation).is_some()
                 && (position.offset == 0
                     || !read(position.offset, 1).is_ok_and(|it| it.is_empty())) =>
         {

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use super::context::Context;
 use super::repair::Repairs;
 use super::replica::{Replica, hash_of};
-use super::{Duty, Effect};
+use super::{Effect, RepairAction};
 use crate::paxos::event::Event;
 use crate::paxos::message::Repair;
 use crate::paxos::state_machine::StateMachine;
@@ -167,12 +167,12 @@ impl Dispute {
     fn report(self, repair: &mut Repairs, out: &mut Vec<Effect>) {
         let Self { learner, index, is_new, is_outvoted } = self;
         if is_new {
-            repair.queue_action(Duty::Scrub);
+            repair.queue_action(RepairAction::Scrub);
             out.push(Effect::Event(Event::Diverged { learner, index }));
             out.push(Effect::Diverged { learner, index });
         }
         if is_outvoted {
-            repair.queue_action(Duty::BeginAgain);
+            repair.queue_action(RepairAction::BeginAgain);
         }
     }
 }

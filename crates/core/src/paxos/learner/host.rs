@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::catch_up::EntriesReply;
 use super::state::State;
-use super::{Arrived, Duty, Effect, Learner};
+use super::{Arrived, Effect, Learner, RepairAction};
 use crate::kv::Store;
 use crate::paxos::log_file::{Condition, LogStart, Search, StateStream, StoredEntry, Unpacked};
 use crate::paxos::message::{Accepted, Repair, SnapshotPart};
@@ -104,7 +104,7 @@ impl Learner {
     }
 
     /// Takes the repair actions that the host must carry out. Call this after [`Learner::flush`].
-    pub fn take_duties(&mut self) -> Vec<Duty> {
+    pub fn take_duties(&mut self) -> Vec<RepairAction> {
         self.common.repair.take_actions()
     }
 

@@ -67,11 +67,17 @@ use crate::types::{Epoch, Instant};
 pub use self::catch_up::Arrived;
 pub use self::interface::{Effect, Input, LearnerConfig, LearnerSettings, LearnerStatus};
 pub use self::reads::{ReadKind, ReadQueue, ReadRefusal, ReadToken, Readiness};
-pub use self::renewal_responder::Deputy;
-pub use self::repair::Duty;
+pub use self::renewal_responder::RenewalResponder;
+pub use self::repair::RepairAction;
 pub use self::ticks::DueTick;
 pub use self::upload::{DiskEntries, EntriesSource};
 pub use self::verdict::{Inquiry, Known, Undecided, Verdict};
+
+// The released names of renamed items.
+#[doc(hidden)]
+pub use self::RenewalResponder as Deputy;
+#[doc(hidden)]
+pub use self::RepairAction as Duty;
 
 /// The protocol logic of a learner.
 ///
@@ -99,7 +105,7 @@ pub use self::verdict::{Inquiry, Known, Undecided, Verdict};
 /// 5. Wait for the next input, or until the new [`deadline`](Self::deadline).
 ///
 /// A slot can take seconds to apply ([`long_slot_in`](Self::long_slot_in)). The host may then move
-/// the learner to another thread for one iteration, and let a [`Deputy`] renew leases meanwhile.
+/// the learner to another thread for one iteration, and let a [`RenewalResponder`] renew leases meanwhile.
 ///
 /// # The disk
 ///

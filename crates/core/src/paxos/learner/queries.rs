@@ -6,7 +6,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::state::{Member, State};
-use super::{Deputy, EntriesSource, Known, Learner, LearnerStatus, Readiness, long_slots, upload};
+use super::{
+    EntriesSource, Known, Learner, LearnerStatus, Readiness, RenewalResponder, long_slots, upload,
+};
 use crate::paxos::log_file::{Condition, Marks, StoredEntry, Transfer};
 use crate::paxos::message::{Accepted, SnapshotPart, ToLearner};
 use crate::paxos::state_machine::{Outcome, StateMachine};
@@ -137,7 +139,7 @@ impl Learner {
     /// Creates a renewal responder that starts from this learner's state. Returns `None` if it
     /// could confirm no renewal, for example because there are no leases.
     #[must_use]
-    pub fn deputy(&self) -> Option<Deputy> {
+    pub fn deputy(&self) -> Option<RenewalResponder> {
         self.state.member()?.renewal_responder(&self.common.context)
     }
 

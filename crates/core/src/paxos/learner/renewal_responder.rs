@@ -8,7 +8,7 @@ use super::Effect;
 use super::context::Context;
 use super::notices::Notices;
 use super::tally::{Chosen, Votes};
-use crate::kv::Answer;
+use crate::kv::RequestResult;
 use crate::paxos::message::{Notice, ToLearner};
 use crate::paxos::state_machine::StateMachine;
 use crate::types::{EpochId, LearnerId, Membership, Relation};
@@ -23,8 +23,7 @@ use crate::types::{EpochId, LearnerId, Membership, Relation};
 /// message for the learner, and [`flush`](Self::flush) when no more are waiting. The responder
 /// stores and fetches nothing, so the learner must get the same messages afterwards.
 #[derive(Debug)]
-#[doc(alias = "renewal responder")]
-pub struct Deputy {
+pub struct RenewalResponder {
     me: LearnerId,
     membership: Membership,
     window_slots: u64,
@@ -34,7 +33,7 @@ pub struct Deputy {
     log: Option<StateMachine>,
 }
 
-impl Deputy {
+impl RenewalResponder {
     /// Creates a responder that starts with a copy of a member's `votes` and `log`.
     pub(super) fn new(
         context: &Context,
@@ -97,7 +96,7 @@ impl Deputy {
                 break;
             };
             for delivery in delivered.deliveries {
-                if let Some(result @ Answer::Lease(1..)) = delivery.answer.as_deref() {
+                if let Some(result @ RequestResult::Lease(1..)) = delivery.answer.as_deref() {
                     let keys = result.to_bytes();
                     let notice =
                         Notice { id: delivery.id, outcome: delivery.outcome, slot, ballot, keys };

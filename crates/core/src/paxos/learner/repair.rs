@@ -30,8 +30,7 @@ const ACTIONS_MAX: usize = 256;
 
 /// A repair action: something that the host must do so that damage gets repaired.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[doc(alias = "repair action")]
-pub enum Duty {
+pub enum RepairAction {
     /// Read the values from the first index through the second, and send them to this learner in a
     /// [`Repair::Values`].
     SendValues(LearnerId, Index, Index),
@@ -48,7 +47,7 @@ pub enum Duty {
 /// The search for lost values, and the repair actions that the host has not taken yet.
 #[derive(Debug, Default)]
 pub(super) struct Repairs {
-    actions: Vec<Duty>,
+    actions: Vec<RepairAction>,
     /// Whether [`Supply::CaughtUp`] has been queued.
     has_reported_caught_up: bool,
     /// When to read the quarantined files again. `None` unless there are such files, and the log is
@@ -83,11 +82,11 @@ struct ValuesRequest {
 
 impl Repairs {
     /// Queues a repair action for the host.
-    pub(super) fn queue_action(&mut self, action: Duty) {
+    pub(super) fn queue_action(&mut self, action: RepairAction) {
         self.actions.push(action);
     }
 
-    pub(super) fn take_actions(&mut self) -> Vec<Duty> {
+    pub(super) fn take_actions(&mut self) -> Vec<RepairAction> {
         std::mem::take(&mut self.actions)
     }
 
@@ -99,7 +98,7 @@ impl Repairs {
     /// Tells the log, once, that it has every write that was confirmed before it was opened.
     pub(super) fn on_caught_up(&mut self) {
         if !std::mem::replace(&mut self.has_reported_caught_up, true) {
-            self.actions.push(Duty::Supply(Supply::CaughtUp));
+            self.actions.push(RepairAction::Supply(Supply::CaughtUp));
         }
     }
 
@@ -187,7 +186,7 @@ impl Repairs {
             |request: &mut ValuesRequest| request.learner == learner && request.first == first;
         let Some(request) = self.request.take_if(matches) else {
             // The reply is to an earlier request, but its values are just as good.
-            self.actions.push(Duty::Supply(Supply::Values(entries)));
+            self.actions.push(RepairAction::Supply(Supply::Values(entries)));
             return;
         };
         self.wait_factor = self.wait_factor.saturating_sub(1);
@@ -216,7 +215,7 @@ impl Repairs {
         let deleted_by = |learner| self.deleted_elsewhere.get(learner).copied();
         let deleted_by_all = context.peers.learners.iter().map(deleted_by).min().flatten();
         if let Some(index) = deleted_by_all.filter(|index| *index > Index::ZERO) {
-            self.actions.push(Duty::Supply(Supply::Forgotten(index)));
+            self.actions.push(RepairAction::Supply(Supply::Forgotten(index)));
         }
     }
 
@@ -226,7 +225,7 @@ impl Repairs {
         if !condition.has_aside || condition.holes.is_empty() && !is_stranded {
             self.rereads = None;
         } else if self.rereads.get_or_insert_with(|| Rereads::after(now)).begins(now) {
-            self.actions.push(Duty::Supply(Supply::Stuck));
+            self.actions.push(RepairAction::Supply(Supply::Stuck));
         }
     }
 
@@ -247,7 +246,8 @@ impl Repairs {
 
     fn pass_gathered_to_log(&mut self) {
         if !self.gathered.is_empty() {
-            self.actions.push(Duty::Supply(Supply::Values(std::mem::take(&mut self.gathered))));
+            self.actions
+                .push(RepairAction::Supply(Supply::Values(std::mem::take(&mut self.gathered))));
         }
     }
 }

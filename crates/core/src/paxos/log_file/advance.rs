@@ -8,7 +8,7 @@
 use std::collections::VecDeque;
 
 use super::{
-    Cut, Files, LogFile, LogReader, LogStart, Mark, Packer, Retention, Volume, first_entry,
+    Cut, Files, LogFile, LogReader, LogStart, Mark, Packer, Retention, ValueFile, first_entry,
 };
 use crate::paxos::journal::{JournalError, Position, Storage, StorageError};
 use crate::paxos::state_machine::ListCheck;
@@ -24,7 +24,7 @@ pub(super) struct Advance {
     /// The cut at which the log will begin.
     cut: Cut,
     /// The existing value files that stay. The last step adds the new files.
-    volumes: Vec<Volume>,
+    volumes: Vec<ValueFile>,
     /// The ranges of the log that are still to be copied: the mark at which each range begins, and
     /// the slot before which it ends.
     parts: VecDeque<(Mark, Slot)>,
@@ -105,7 +105,7 @@ impl<S: Storage> LogFile<S> {
             // A retention limit deletes only whole value files. A file that kept getting new values
             // would never be deleted, so do not merge files under a limit on values or age.
             let may_merge = retention.values.is_none() && retention.age_ms.is_none();
-            let is_small = |file: &mut Volume| {
+            let is_small = |file: &mut ValueFile| {
                 !file.is_hole() && file.bytes < segment_bytes / SMALL_FILE_DIVISOR
             };
             if let Some(small) = volumes.pop_if(|last| may_merge && is_small(last)) {

@@ -13,14 +13,13 @@ use crate::paxos::journal::{Generation, Storage, StorageError};
 
 /// A background job on the files of a log.
 ///
-/// Call [`Chore::step`] until it returns `false`, and then [`LogFile::finish_chore`]. If a step
+/// Call [`BackgroundJob::step`] until it returns `false`, and then [`LogFile::finish_chore`]. If a step
 /// fails because of damage or a full disk, call [`LogFile::abandon_chore`].
 ///
 /// A job can be dropped after any step, which leaves the files as a crash would. Only
 /// [`LogFile::restore`] may follow then.
 #[derive(Debug)]
-#[doc(alias = "background job")]
-pub struct Chore(pub(super) Work);
+pub struct BackgroundJob(pub(super) Work);
 
 #[derive(Debug)]
 pub(super) enum Work {
@@ -65,13 +64,18 @@ impl<S: Storage> LogFile<S> {
     /// the first snapshot is damaged, the job also makes the log begin at this checkpoint. `None`
     /// if some slots of `log` are not durable yet.
     #[must_use]
-    pub fn checkpoint_chore(&self, log: &Snapshot, keep: Retention, now_ms: u64) -> Option<Chore> {
+    pub fn checkpoint_chore(
+        &self,
+        log: &Snapshot,
+        keep: Retention,
+        now_ms: u64,
+    ) -> Option<BackgroundJob> {
         if let Some(repair) =
             self.plan_new_start(log, now_ms).filter(|_| self.copy_state == CopyState::Allowed)
         {
-            return Some(Chore(Work::ValueRepair(Box::new(repair))));
+            return Some(BackgroundJob(Work::ValueRepair(Box::new(repair))));
         }
-        Some(Chore(Work::Save(Box::new(self.plan_save(log, keep, now_ms)?))))
+        Some(BackgroundJob(Work::Save(Box::new(self.plan_save(log, keep, now_ms)?))))
     }
 
     /// Returns the next due job that needs no checkpoint: a deletion, a repair, or a move of the
@@ -79,7 +83,7 @@ impl<S: Storage> LogFile<S> {
     ///
     /// The job may delete files, so pass the current [`LogFile::start`] to all readers before you
     /// run it.
-    pub fn next_chore(&mut self, retention: Retention, now_ms: u64) -> Option<Chore> {
+    pub fn next_chore(&mut self, retention: Retention, now_ms: u64) -> Option<BackgroundJob> {
         // Value files have arrived that no start names yet. A cleanup would delete them.
         if self.pending_restore.is_some() {
             return None;
@@ -98,19 +102,19 @@ impl<S: Storage> LogFile<S> {
                 may_copy,
             )?)),
         };
-        Some(Chore(work))
+        Some(BackgroundJob(work))
     }
 
     /// Returns the next job that only deletes files, if one is due. Unlike other jobs, it may run
     /// immediately after a job has failed.
-    pub fn tidy_chore(&mut self) -> Option<Chore> {
+    pub fn tidy_chore(&mut self) -> Option<BackgroundJob> {
         let tidy =
             self.pending_restore.is_none().then(|| self.take_cleanup())?.map(Work::DeleteUnneeded);
-        tidy.or_else(|| self.plan_quarantine_cleanup()).map(Chore)
+        tidy.or_else(|| self.plan_quarantine_cleanup()).map(BackgroundJob)
     }
 
     /// Applies the result of a job whose last step has succeeded.
-    pub fn finish_chore(&mut self, Chore(work): Chore) {
+    pub fn finish_chore(&mut self, BackgroundJob(work): BackgroundJob) {
         match work {
             Work::Save(saving) => self.finish_save(*saving),
             Work::Advance(advance) => self.begin_at(advance.start()),
@@ -153,7 +157,7 @@ impl<S: Storage> LogFile<S> {
     }
 }
 
-impl Chore {
+impl BackgroundJob {
     /// Returns whether the job writes a checkpoint.
     #[must_use]
     pub const fn is_checkpoint(&self) -> bool {

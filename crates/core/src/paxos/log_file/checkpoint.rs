@@ -16,7 +16,7 @@ use bytes::{Bytes, BytesMut};
 use prost::Message as _;
 use prost::encoding::{WireType, decode_key, decode_varint};
 
-use super::{Cut, LogStart, Volume};
+use super::{Cut, LogStart, ValueFile};
 use crate::kv::{self, Piece, Restoring};
 use crate::paxos::codec::record::{Record, Summary};
 use crate::paxos::codec::snapshot::{CheckpointBytes, Snapshot};
@@ -287,7 +287,7 @@ impl Decoder {
         let generation = Generation::new(head.generation);
         let slot = Slot::new(head.deleted_slot);
         let index = Index::new(head.deleted_index);
-        let volumes = head.volumes.iter().map(Volume::decoded).collect();
+        let volumes = head.volumes.iter().map(ValueFile::decoded).collect();
         let start = LogStart { cut: Cut { slot, index, ..Cut::default() }, volumes };
         Some(Checkpoint { generation, storage, epoch, log, start })
     }

@@ -1,7 +1,7 @@
 //! A sparse in-memory index from slots and list indices to positions in the log's files, so that a
 //! read need not scan from the start.
 
-use super::{Cut, LogStart, Mark, Volume};
+use super::{Cut, LogStart, Mark, ValueFile};
 use crate::types::{Index, Slot};
 
 /// The minimum distance between two marks in a file, in bytes. After a restart, each old segment
@@ -54,11 +54,12 @@ impl Marks {
         }
         // Rebuild the marks in value files: one at the start of each file, and those inside the
         // files that still exist.
-        let is_in_value_file = |mark: &Mark| Volume::number_of(mark.position.generation).is_some();
+        let is_in_value_file =
+            |mark: &Mark| ValueFile::number_of(mark.position.generation).is_some();
         let mut moved: Vec<Mark> =
             self.marks.extract_if(.., |mark| is_in_value_file(mark)).collect();
         moved.retain(|mark| start.has(*mark) && mark.position.offset > 0);
-        moved.extend(start.volumes.iter().map(Volume::mark));
+        moved.extend(start.volumes.iter().map(ValueFile::mark));
         moved.sort_unstable_by_key(|mark| mark.slot);
         self.delete_before(start.cut, durable);
         self.marks.splice(..0, moved);

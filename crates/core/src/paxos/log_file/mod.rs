@@ -8,7 +8,7 @@
 //! - The *checkpoint* holds a recent state. A restart loads it, and replays only the newer slots.
 //! - A *snapshot* is a copy of a checkpoint that is kept at a [`Cut`]. Slots are deleted only
 //!   before a cut, so a learner that needs deleted slots can get the snapshot instead.
-//! - *Value files* ([`Volume`]) keep the list's values from deleted slots, unless a retention limit
+//! - *Value files* ([`ValueFile`]) keep the list's values from deleted slots, unless a retention limit
 //!   deletes the values too. A *hole* takes the place of a value file whose values were lost.
 //! - The file `start` ([`LogStart`]) names the cut at which the log begins, and the value files.
 //!
@@ -48,14 +48,14 @@ use super::codec::record::{Record, Summary};
 use super::journal::{Journal, JournalError, Position, Recovery, SegmentInfo, Storage};
 use super::state_machine::{Delivered, Gaps, StateMachine};
 
-pub use self::background_job::Chore;
+pub use self::background_job::BackgroundJob;
 use self::background_job::CopyState;
 #[doc(hidden)]
 pub use self::checkpoint::Field;
 pub use self::checkpoint::{Checkpoint, Decoder, Unreadable, snapshot_parts};
 pub use self::entry::{StoredEntry, ValueAt};
 pub use self::marks::Marks;
-pub use self::opening::{Inventory, LogDirectory, Opened, SetAside};
+pub use self::opening::{Inventory, LogDirectory, Opened, QuarantineScope};
 #[doc(hidden)]
 pub use self::reception::Reception;
 use self::repairs::Repairs;
@@ -71,7 +71,15 @@ pub use self::start::LogStart;
 #[doc(hidden)]
 pub use self::stream::StateStream;
 pub use self::transfer::{ReadAt, Transfer, TransferSource, Unpacked};
-pub use self::value_file::{Packer, Volume};
+pub use self::value_file::{Packer, ValueFile};
+
+// The released names of renamed items.
+#[doc(hidden)]
+pub use self::BackgroundJob as Chore;
+#[doc(hidden)]
+pub use self::QuarantineScope as SetAside;
+#[doc(hidden)]
+pub use self::ValueFile as Volume;
 
 /// The state that a learner recovers from disk when it starts.
 #[derive(Debug)]
@@ -149,7 +157,7 @@ pub struct LogFile<S> {
     /// to it.
     next_value_file: u64,
     /// The value files for the next [`LogFile::restore`]. Set only while that call is expected.
-    pending_restore: Option<Vec<Volume>>,
+    pending_restore: Option<Vec<ValueFile>>,
     /// Whether the directory may have snapshots or value files that are no longer needed.
     needs_cleanup: bool,
     /// The last slot that was found in the segments when the log was opened.
@@ -365,13 +373,13 @@ impl<S: Storage> LogFile<S> {
 
     /// Announces a [`LogFile::restore`] that will keep these value files. No background job is
     /// planned until then, because it would delete them as unreferenced.
-    pub fn expect_restore(&mut self, volumes: Vec<Volume>) {
+    pub fn expect_restore(&mut self, volumes: Vec<ValueFile>) {
         self.skip_used_file_numbers(&volumes);
         self.pending_restore = Some(volumes);
     }
 
     /// Raises the number for the next value file above the numbers of `volumes`.
-    fn skip_used_file_numbers(&mut self, volumes: &[Volume]) {
+    fn skip_used_file_numbers(&mut self, volumes: &[ValueFile]) {
         self.next_value_file =
             volumes.iter().map(|file| file.number + 1).fold(self.next_value_file, u64::max);
     }

@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Checkpoint, Cut, Files, Kept, LogFile, LogReader, LogStart, Volume, first_entry};
+use super::{Checkpoint, Cut, Files, Kept, LogFile, LogReader, LogStart, ValueFile, first_entry};
 use crate::paxos::journal::{Generation, JournalError, Storage, StorageError};
 use crate::paxos::scrub::{FileId, may_repair};
 use crate::types::{Bug, FormatVersion, Slot, StorageId, planted};
@@ -29,9 +29,9 @@ pub trait LogDirectory: Files {
     fn load(&self, file: FileId) -> Result<Option<Checkpoint>, StorageError>;
 
     /// Moves files into quarantine. The segments must move first, beginning with the oldest.
-    fn set_aside(&mut self, files: SetAside) -> Result<(), StorageError>;
+    fn set_aside(&mut self, files: QuarantineScope) -> Result<(), StorageError>;
 
-    /// Undoes [`SetAside::Everything`] except for the segments, if a quarantined checkpoint or
+    /// Undoes [`QuarantineScope::Everything`] except for the segments, if a quarantined checkpoint or
     /// snapshot can now be read and the directory has no newer one. A read error may have been
     /// temporary.
     #[doc(hidden)]
@@ -58,7 +58,7 @@ pub struct Inventory {
 
 /// Selects the files that [`LogDirectory::set_aside`] moves into quarantine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SetAside {
+pub enum QuarantineScope {
     /// Only the segments.
     Segments,
     /// The segments, the value files, the snapshots, the checkpoint and the file `start`.
@@ -214,15 +214,15 @@ impl<S: Storage> LogFile<S> {
                 && start.as_ref().is_none_or(|start| start.cut.slot <= saved.log.slot())
         });
         directory.set_aside(if state.is_some() {
-            SetAside::Segments
+            QuarantineScope::Segments
         } else {
-            SetAside::Everything
+            QuarantineScope::Everything
         })?;
         let files = directory.inventory()?;
         let (mut log, mut kept) =
             Self::open(storage, segments(directory)?, None).map_err(StorageError::new)?;
         let segments =
-            files.aside.iter().copied().filter(|file| Volume::number_of(*file).is_none());
+            files.aside.iter().copied().filter(|file| ValueFile::number_of(*file).is_none());
         // Number the new segments after all old ones, because a generation is never used twice.
         log.journal
             .begin_with(segments.chain(newest).max().map_or(Generation::FIRST, Generation::next));
@@ -238,7 +238,7 @@ impl<S: Storage> LogFile<S> {
         log = log.with_start(Some(saved_start)).with_start(start);
         log.quarantine_unreferenced(directory, &files)?;
         let old = log.start().clone();
-        let hole = Volume::hole(old.cut.slot, old.cut.index, log.index, now_ms, &log.gaps);
+        let hole = ValueFile::hole(old.cut.slot, old.cut.index, log.index, now_ms, &log.gaps);
         let hole = hole.map(|hole| log.packer().numbered_hole(hole));
         log.expect_restore(old.volumes.iter().copied().chain(hole).collect());
         log = log.keep_epoch(epoch.clone()).map_err(StorageError::new)?;
@@ -264,10 +264,10 @@ impl<S: Storage> LogFile<S> {
     ) -> Result<(), StorageError> {
         self.register_quarantined(files.aside.iter().copied());
         let named: BTreeSet<u64> =
-            self.start().volumes.iter().map(|volume| volume.number).collect();
+            self.start().volumes.iter().map(|value_file| value_file.number).collect();
         for &number in files.volumes.keys().filter(|number| !named.contains(number)) {
-            directory.keep_aside(Volume::generation_of(number))?;
-            self.register_quarantined([Volume::generation_of(number)]);
+            directory.keep_aside(ValueFile::generation_of(number))?;
+            self.register_quarantined([ValueFile::generation_of(number)]);
         }
         Ok(())
     }
@@ -276,10 +276,10 @@ impl<S: Storage> LogFile<S> {
     /// at the log's start if it is missing.
     fn report_missing_files(&mut self, files: &Inventory) {
         let LogStart { cut, volumes } = self.start().clone();
-        for volume in
+        for value_file in
             volumes.iter().filter(|file| files.volumes.get(&file.number) != Some(&file.bytes))
         {
-            self.on_damage(FileId::Log(volume.generation()));
+            self.on_damage(FileId::Log(value_file.generation()));
         }
         if !files.cuts.contains(&cut) {
             self.on_damage(FileId::Snapshot(cut));
@@ -291,7 +291,7 @@ impl Inventory {
     /// Returns whether any segment, quarantined or not, has a salt. That proves that format version
     /// 8 is in force, even if the checkpoint is older.
     fn has_salt(&self, reader: &impl LogReader) -> bool {
-        let aside = self.aside.range(..Volume::generation_of(0)).copied().map(FileId::Aside);
+        let aside = self.aside.range(..ValueFile::generation_of(0)).copied().map(FileId::Aside);
         let segments = aside.chain(self.segments.iter().copied().map(FileId::Log));
         let mut found = segments.rev().filter_map(|file| file.salvage(reader, None).ok());
         found.any(|salvaged| salvaged.salt.is_some() && !salvaged.records.is_empty())

@@ -19,7 +19,7 @@ use std::ops::RangeInclusive;
 
 use super::background_job::Work;
 use super::value_repair::{FinalWrite, RepairFindings, RepairSource, Span, ValueRepair, overlaps};
-use super::{Cut, Files, LogFile, LogStart, Retention, StoredEntry, Volume};
+use super::{Cut, Files, LogFile, LogStart, Retention, StoredEntry, ValueFile};
 use crate::paxos::codec::record::Record;
 use crate::paxos::codec::snapshot::Snapshot;
 use crate::paxos::journal::{Generation, JournalError, Salt, Storage, StorageError};
@@ -145,7 +145,7 @@ impl Repairs {
     /// Returns the newest damaged segment.
     fn newest_damaged_segment(&self) -> Option<Generation> {
         let newest_segment =
-            self.damaged.range(..FileId::Log(Volume::generation_of(0))).next_back();
+            self.damaged.range(..FileId::Log(ValueFile::generation_of(0))).next_back();
         if let Some(FileId::Log(segment)) = newest_segment { Some(*segment) } else { None }
     }
 }
@@ -161,7 +161,7 @@ impl<S: Storage> LogFile<S> {
         let snapshots =
             first.into_iter().chain(self.cuts.all().iter().copied()).map(FileId::Snapshot);
         let checkpoint = (self.checkpoint_slot > Slot::ZERO).then_some(FileId::Checkpoint);
-        let volumes = start.volumes.iter().filter(|volume| !volume.is_hole());
+        let volumes = start.volumes.iter().filter(|value_file| !value_file.is_hole());
         (snapshots.chain(checkpoint).map(Expected::State))
             .chain([Expected::Start(self.repairs.needs_start_file.then(|| start.clone()))])
             .chain(volumes.copied().map(Expected::Volume))
@@ -180,7 +180,9 @@ impl<S: Storage> LogFile<S> {
         }
         self.repairs.damage_count += 1;
         self.repairs.is_at_risk |= match file {
-            FileId::Log(file) => Volume::number_of(file).is_none() && self.journal.on_damage(file),
+            FileId::Log(file) => {
+                ValueFile::number_of(file).is_none() && self.journal.on_damage(file)
+            }
             FileId::Checkpoint => true,
             FileId::Aside(_) | FileId::Snapshot(_) | FileId::Start => false,
         };
@@ -232,7 +234,7 @@ impl<S: Storage> LogFile<S> {
     /// before it was opened. The learner must then catch up.
     #[must_use]
     pub fn may_lack_slots(&self) -> bool {
-        self.repairs.quarantined.keys().any(|file| Volume::number_of(*file).is_none())
+        self.repairs.quarantined.keys().any(|file| ValueFile::number_of(*file).is_none())
     }
 
     /// Returns the slots that a job has recovered from quarantined files. The learner must deliver
@@ -295,7 +297,7 @@ impl<S: Storage> LogFile<S> {
             }
         };
         let mut repair = self.new_repair(self.segment_files(cut).map(source).collect());
-        let hole = Volume::hole(old.slot, old.index, cut.index, now_ms, &self.gaps);
+        let hole = ValueFile::hole(old.slot, old.index, cut.index, now_ms, &self.gaps);
         repair.volumes.extend(hole.map(|hole| repair.packer.numbered_hole(hole)));
         let final_write = FinalWrite::Snapshot(Box::new((log.clone(), self.summary())));
         (log.format() >= FormatVersion::REPAIRS).then_some(ValueRepair {
@@ -316,7 +318,9 @@ impl<S: Storage> LogFile<S> {
                     self.needs_cleanup = true;
                     return self.take_cleanup().map(Work::DeleteUnneeded);
                 }
-                FileId::Log(file) if self.allows_holes() && Volume::number_of(file).is_some() => {
+                FileId::Log(file)
+                    if self.allows_holes() && ValueFile::number_of(file).is_some() =>
+                {
                     return Some(Work::ValueRepair(Box::new(self.plan_value_file_repair(file)?)));
                 }
                 FileId::Log(_) | FileId::Aside(_) | FileId::Snapshot(_) | FileId::Checkpoint => {}
@@ -388,9 +392,9 @@ impl<S: Storage> LogFile<S> {
         files: &mut impl Files,
         start: &LogStart,
     ) -> Result<(), StorageError> {
-        let volumes = self.start().volumes.iter().filter(|volume| !volume.is_hole());
+        let volumes = self.start().volumes.iter().filter(|value_file| !value_file.is_hole());
         let own = volumes
-            .map(|volume| (volume.generation(), volume.first..=volume.last))
+            .map(|value_file| (value_file.generation(), value_file.first..=value_file.last))
             .chain(self.segment_files(start.cut));
         let helps = |(file, indices): &(Generation, _)| {
             *file != start.cut.segment() && start.holes().any(|hole| overlaps(hole, indices))
@@ -408,7 +412,7 @@ impl<S: Storage> LogFile<S> {
     pub(super) fn register_quarantined(&mut self, files: impl IntoIterator<Item = Generation>) {
         for file in files {
             self.next_value_file =
-                self.next_value_file.max(Volume::number_of(file).map_or(0, |number| number + 1));
+                self.next_value_file.max(ValueFile::number_of(file).map_or(0, |number| number + 1));
             self.repairs.quarantined.insert(file, None);
             self.repairs.intact.remove(&file);
         }
@@ -418,11 +422,12 @@ impl<S: Storage> LogFile<S> {
     /// learners have deleted its values. A learner without a retention limit keeps the hole.
     pub(super) fn without_forgotten_hole<'a>(
         &self,
-        volumes: &'a [Volume],
+        volumes: &'a [ValueFile],
         retention: Retention,
-    ) -> &'a [Volume] {
-        let is_forgotten =
-            |volume: &Volume| volume.is_hole() && volume.last <= self.repairs.forgotten;
+    ) -> &'a [ValueFile] {
+        let is_forgotten = |value_file: &ValueFile| {
+            value_file.is_hole() && value_file.last <= self.repairs.forgotten
+        };
         match volumes {
             [first, rest @ ..] if is_forgotten(first) && retention != Retention::default() => rest,
             _ => volumes,
@@ -469,9 +474,10 @@ impl<S: Storage> LogFile<S> {
     /// the file's own intact batches.
     fn plan_value_file_repair(&self, file: Generation) -> Option<ValueRepair> {
         let mut repair = self.new_repair(VecDeque::new());
-        let volume = repair.volumes.iter_mut().find(|volume| volume.generation() == file)?;
-        repair.sources.push_back(RepairSource::Replaced(file, volume.first..=volume.last));
-        *volume = repair.packer.numbered_hole(*volume);
+        let value_file =
+            repair.volumes.iter_mut().find(|value_file| value_file.generation() == file)?;
+        repair.sources.push_back(RepairSource::Replaced(file, value_file.first..=value_file.last));
+        *value_file = repair.packer.numbered_hole(*value_file);
         Some(ValueRepair { has_changed: true, ..repair })
     }
 

@@ -4,7 +4,7 @@
 //! slots before a [`Cut`], at which it has a snapshot of its state. A learner that needs deleted
 //! slots gets that snapshot instead, and then the slots after it.
 
-use super::{LogStart, Volume};
+use super::{LogStart, ValueFile};
 use crate::paxos::codec::snapshot::Snapshot;
 use crate::paxos::journal::{Generation, StorageError};
 use crate::paxos::state_machine::Gaps;
@@ -261,14 +261,14 @@ impl Cuts {
         segment_bytes: u64,
         gaps: &Gaps,
         retention: Retention,
-    ) -> &[Volume] {
+    ) -> &[ValueFile] {
         let segments = here.segment.saturating_sub(self.deleted().segment);
         let mut later_bytes = segments.saturating_mul(segment_bytes);
-        let is_kept = |volume: &&Volume| {
-            let values = gaps.values_between(volume.last, here.index);
-            let age_ms = here.at_ms.saturating_sub(volume.at_ms);
+        let is_kept = |value_file: &&ValueFile| {
+            let values = gaps.values_between(value_file.last, here.index);
+            let age_ms = here.at_ms.saturating_sub(value_file.at_ms);
             let is_exceeded = retention.is_exceeded(values, later_bytes, age_ms);
-            later_bytes = later_bytes.saturating_add(volume.bytes);
+            later_bytes = later_bytes.saturating_add(value_file.bytes);
             !is_exceeded
         };
         let volumes = &self.start.volumes;

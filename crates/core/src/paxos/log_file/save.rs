@@ -6,7 +6,7 @@
 
 use super::checkpoint::Encoder;
 use super::retention::{Cuts, KEY_SEGMENTS_MAX};
-use super::{Cut, Files, LogFile, LogStart, Retention, Volume, first_entry};
+use super::{Cut, Files, LogFile, LogStart, Retention, ValueFile, first_entry};
 use crate::kv::Store;
 use crate::paxos::codec::record::{Record, Summary};
 use crate::paxos::codec::snapshot::{CheckpointBytes, Snapshot};
@@ -293,7 +293,7 @@ fn encoder(log_summary: Summary, generation: Generation, log: &Snapshot, cuts: &
         log: Some(log.log.clone()),
         deleted_slot: slot.get(),
         deleted_index: index.get(),
-        volumes: volumes.map(Volume::encoded).collect(),
+        volumes: volumes.map(ValueFile::encoded).collect(),
         keys_sum: None,
     };
     Encoder::new(head, log)

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use super::{Mark, StoredEntry, Volume};
+use super::{Mark, StoredEntry, ValueFile};
 use crate::paxos::journal::{Frame, Generation, JournalError, Position, StorageError};
 use crate::paxos::scrub::FileId;
 use crate::types::{Bug, Slot, planted};
@@ -61,7 +61,7 @@ pub trait LogReader {
     ) -> Result<Vec<Mark>, JournalError> {
         let mut position = mark.position;
         let mut marks = Vec::new();
-        let is_value_file = Volume::number_of(position.generation).is_some();
+        let is_value_file = ValueFile::number_of(position.generation).is_some();
         // The slot that must come next, and the last segment in which an entry was found. If the
         // slot is missing, that segment has lost its end.
         let mut expected_slot = None;
@@ -72,7 +72,7 @@ pub trait LogReader {
                 self.suspect(FileId::Log(position.generation));
             });
             let Some(frame) = found? else {
-                if let Some(number) = Volume::number_of(position.generation) {
+                if let Some(number) = ValueFile::number_of(position.generation) {
                     if self.volume_bytes(number).is_some_and(|bytes| position.offset < bytes) {
                         self.suspect(FileId::Log(position.generation));
                         return Err(JournalError::damaged(position, "it was cut short here"));

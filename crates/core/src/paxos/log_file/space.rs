@@ -58,7 +58,7 @@ impl<S: Storage> LogFile<S> {
     /// whether the learner can accept more writes. The learner reserves space for one checkpoint,
     /// and for one move of values into value files.
     pub fn space(&mut self, free_bytes: u64, keys_bytes: u64) -> Space {
-        let volumes: u64 = self.start().volumes.iter().map(|volume| volume.bytes).sum();
+        let volumes: u64 = self.start().volumes.iter().map(|value_file| value_file.bytes).sum();
         self.usage = Usage {
             transfer_bytes: Some(keys_bytes + volumes),
             keys_bytes,

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use prost::Message as _;
 
-use super::{Cut, Mark, Volume};
+use super::{Cut, Mark, ValueFile};
 use crate::paxos::codec::snapshot::StartBytes;
 use crate::types::{Index, Slot};
 
@@ -34,14 +34,14 @@ pub struct LogStart {
     pub cut: Cut,
     /// The value files and holes, in ascending order. Together they cover all values from the first
     /// retained value to the cut.
-    pub volumes: Arc<[Volume]>,
+    pub volumes: Arc<[ValueFile]>,
 }
 
 impl LogStart {
     /// Returns the highest index whose value is deleted, or 0 if no value is deleted.
     #[must_use]
     pub fn deleted_index(&self) -> Index {
-        self.volumes.first().map_or(self.cut.index, |volume| volume.first.previous())
+        self.volumes.first().map_or(self.cut.index, |value_file| value_file.first.previous())
     }
 
     /// Returns whether this start is older than `other`, where both are starts of the same log.
@@ -49,7 +49,7 @@ impl LogStart {
     pub fn is_before(&self, other: &Self) -> bool {
         let place = |start: &Self| (start.cut.slot, start.deleted_index());
         // A repair changes only the value files, and gives the new files higher numbers.
-        let newest = |start: &Self| start.volumes.iter().map(|volume| volume.number).max();
+        let newest = |start: &Self| start.volumes.iter().map(|value_file| value_file.number).max();
         place(self) < place(other)
             || place(self) == place(other)
                 && !Arc::ptr_eq(&self.volumes, &other.volumes)
@@ -57,19 +57,19 @@ impl LogStart {
     }
 
     /// Returns the holes among the value files.
-    pub fn holes(&self) -> impl Iterator<Item = &Volume> {
-        self.volumes.iter().filter(|volume| volume.is_hole())
+    pub fn holes(&self) -> impl Iterator<Item = &ValueFile> {
+        self.volumes.iter().filter(|value_file| value_file.is_hole())
     }
 
     /// Returns whether `mark` points to data that the log still has.
     #[must_use]
     pub fn has(&self, mark: Mark) -> bool {
-        match Volume::number_of(mark.position.generation) {
+        match ValueFile::number_of(mark.position.generation) {
             Some(number) => {
-                let (before, _) = self
-                    .volumes
-                    .split_at(self.volumes.partition_point(|volume| volume.slot <= mark.slot));
-                before.last().is_some_and(|volume| volume.number == number)
+                let (before, _) = self.volumes.split_at(
+                    self.volumes.partition_point(|value_file| value_file.slot <= mark.slot),
+                );
+                before.last().is_some_and(|value_file| value_file.number == number)
             }
             None => mark.slot > self.cut.slot,
         }
@@ -80,7 +80,7 @@ impl LogStart {
         let body = StartBytes {
             slot: self.cut.slot.get(),
             index: self.cut.index.get(),
-            volumes: self.volumes.iter().map(Volume::encoded).collect(),
+            volumes: self.volumes.iter().map(ValueFile::encoded).collect(),
         }
         .encode_to_vec();
         let length = u32::try_from(body.len()).expect("a list of files is far below 4 GiB");
@@ -105,7 +105,7 @@ impl LogStart {
         }
         let StartBytes { slot, index, volumes } = StartBytes::decode(body).ok()?;
         let cut = Cut { slot: Slot::new(slot), index: Index::new(index), ..Cut::default() };
-        Some(Self { cut, volumes: volumes.iter().map(Volume::decoded).collect() })
+        Some(Self { cut, volumes: volumes.iter().map(ValueFile::decoded).collect() })
     }
 }
 
@@ -116,9 +116,9 @@ mod tests {
     #[test]
     fn a_start_reads_back_and_any_changed_byte_is_noticed() {
         let (slot, first, last) = (Slot::new(4), Index::new(3), Index::new(8));
-        let volume = Volume { number: 2, slot, first, last, bytes: 96, at_ms: 7 };
+        let value_file = ValueFile { number: 2, slot, first, last, bytes: 96, at_ms: 7 };
         let cut = Cut { slot: Slot::new(20), index: last, ..Cut::default() };
-        let start = LogStart { cut, volumes: [volume].into() };
+        let start = LogStart { cut, volumes: [value_file].into() };
         let bytes = start.to_bytes();
         assert_eq!(LogStart::decode(&bytes).as_ref(), Some(&start));
         assert_eq!(start.deleted_index(), Index::new(2));

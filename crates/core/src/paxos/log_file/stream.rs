@@ -13,7 +13,7 @@ use bytes::{Buf as _, Bytes};
 
 use super::checkpoint::Encoder;
 use super::{
-    Cut, LogReader, LogStart, Mark, Packer, Search, StoredEntry, TransferSource, Volume,
+    Cut, LogReader, LogStart, Mark, Packer, Search, StoredEntry, TransferSource, ValueFile,
     WrongMemory,
 };
 use crate::paxos::codec::snapshot::Snapshot;
@@ -78,9 +78,9 @@ struct Pass {
     scanned: usize,
     check: ListCheck,
     /// The value files that are complete but not returned yet, with their bytes.
-    packed: VecDeque<(Volume, Vec<u8>)>,
+    packed: VecDeque<(ValueFile, Vec<u8>)>,
     /// The value files that were returned so far.
-    volumes: Vec<Volume>,
+    volumes: Vec<ValueFile>,
     snapshot: Encoder,
 }
 
@@ -113,10 +113,10 @@ impl StateStream {
         let length_max = self.input.bytes_max;
         let bytes = match start.source_of(offset).0 {
             TransferSource::Start(bytes) => bytes.slice(..bytes.len().min(length_max)),
-            TransferSource::Volume(volume, inside) if offset < generated_from => {
-                let read = read_value_file(volume, inside, length_max).unwrap_or_default();
+            TransferSource::Volume(value_file, inside) if offset < generated_from => {
+                let read = read_value_file(value_file, inside, length_max).unwrap_or_default();
                 if read.is_empty() {
-                    reader.suspect(FileId::Log(volume));
+                    reader.suspect(FileId::Log(value_file));
                 }
                 read
             }
@@ -240,10 +240,11 @@ impl Pass {
                 break;
             }
         }
-        let Some((volume, bytes)) = self.packed.pop_front().or_else(|| self.packer.take()) else {
+        let Some((value_file, bytes)) = self.packed.pop_front().or_else(|| self.packer.take())
+        else {
             return Ok(self.snapshot.next().map(Bytes::from));
         };
-        self.volumes.push(volume);
+        self.volumes.push(value_file);
         Ok(Some(bytes.into()))
     }
 

@@ -13,7 +13,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::start::HEADER_BYTES;
-use super::{Checkpoint, Cut, Decoder, Files, LogFile, LogStart, StoredEntry, Volume};
+use super::{Checkpoint, Cut, Decoder, Files, LogFile, LogStart, StoredEntry, ValueFile};
 use crate::paxos::journal::{Generation, Storage, StorageError, find_batch};
 use crate::paxos::scrub::FileId;
 use crate::paxos::state_machine::{ListCheck, StateMachine};
@@ -36,11 +36,11 @@ pub enum TransferSource {
 impl LogStart {
     /// Returns the files that the sender needs for the part of a transfer at `offset`.
     pub fn files_at(&self, offset: u64) -> impl Iterator<Item = FileId> + use<> {
-        let volume = match self.source_of(offset).0 {
-            TransferSource::Volume(volume, _) => Some(FileId::Log(volume)),
+        let value_file = match self.source_of(offset).0 {
+            TransferSource::Volume(value_file, _) => Some(FileId::Log(value_file)),
             TransferSource::Start(_) | TransferSource::Snapshot(_) => None,
         };
-        volume.into_iter().chain([FileId::Snapshot(self.cut)])
+        value_file.into_iter().chain([FileId::Snapshot(self.cut)])
     }
 
     /// Returns where the sender finds the byte at `offset` of the transfer, and the offset in the
@@ -51,12 +51,12 @@ impl LogStart {
         let inside = usize::try_from(offset).ok().filter(|offset| *offset < head.len());
         let mut source = inside.map(|offset| TransferSource::Start(head.slice(offset..)));
         let mut begin = u64::try_from(head.len()).unwrap_or(u64::MAX);
-        for volume in self.volumes.iter() {
-            if (begin..begin + volume.bytes).contains(&offset) {
-                let generation = volume.generation();
+        for value_file in self.volumes.iter() {
+            if (begin..begin + value_file.bytes).contains(&offset) {
+                let generation = value_file.generation();
                 source = Some(TransferSource::Volume(generation, offset - begin));
             }
-            begin += volume.bytes;
+            begin += value_file.bytes;
         }
         (source.unwrap_or_else(|| TransferSource::Snapshot(offset - begin)), begin)
     }
@@ -80,7 +80,7 @@ pub(super) fn reader_of(bytes: &Bytes) -> impl ReadAt {
 #[derive(Debug)]
 pub struct Transfer {
     /// The sender's value files, each with the offset in the transfer at which it begins.
-    volumes: Vec<(u64, Volume)>,
+    volumes: Vec<(u64, ValueFile)>,
     /// The offset at which the snapshot begins.
     pub(super) snapshot_at: u64,
     /// The state in the snapshot, if it was loaded while it arrived.
@@ -91,7 +91,7 @@ pub struct Transfer {
 #[derive(Clone, Copy)]
 enum ListItem<'a> {
     Entry(&'a StoredEntry),
-    Hole(Volume),
+    Hole(ValueFile),
 }
 
 /// The state with which a learner continues after a transfer.
@@ -113,7 +113,7 @@ impl Unpacked {
         Some(Self::of(checkpoint, &[]))
     }
 
-    fn of(Checkpoint { epoch, log, .. }: Checkpoint, volumes: &[Volume]) -> Self {
+    fn of(Checkpoint { epoch, log, .. }: Checkpoint, volumes: &[ValueFile]) -> Self {
         let cut = Cut { slot: log.slot(), index: log.index(), ..Cut::default() };
         Self { epoch, log, start: LogStart { cut, volumes: volumes.into() } }
     }
@@ -131,8 +131,8 @@ impl Transfer {
 
     /// Turns each value file that begins in the byte range `dropped` into a hole.
     pub(super) fn with_holes_in(mut self, dropped: &Range<u64>) -> Self {
-        for (_, volume) in self.volumes.iter_mut().filter(|(at, _)| dropped.contains(at)) {
-            volume.bytes = 0;
+        for (_, value_file) in self.volumes.iter_mut().filter(|(at, _)| dropped.contains(at)) {
+            value_file.bytes = 0;
         }
         self
     }
@@ -158,9 +158,9 @@ impl Transfer {
         let mut transfer = Self { volumes: Vec::new(), snapshot_at: 0, loaded: None };
         if let Some(length) = LogStart::length_of(&read(0, HEADER_BYTES).ok()?) {
             transfer.snapshot_at = u64::try_from(length).ok()?;
-            for volume in LogStart::decode(&read(0, length).ok()?)?.volumes.iter() {
-                transfer.volumes.push((transfer.snapshot_at, *volume));
-                transfer.snapshot_at = transfer.snapshot_at.checked_add(volume.bytes)?;
+            for value_file in LogStart::decode(&read(0, length).ok()?)?.volumes.iter() {
+                transfer.volumes.push((transfer.snapshot_at, *value_file));
+                transfer.snapshot_at = transfer.snapshot_at.checked_add(value_file.bytes)?;
             }
         }
         Some(transfer)
@@ -168,7 +168,7 @@ impl Transfer {
 
     /// Returns whether the transfer is missing values after `index`.
     pub(in crate::paxos) fn has_hole_after(&self, index: Index) -> bool {
-        self.volumes.iter().any(|(_, volume)| volume.is_hole() && volume.last > index)
+        self.volumes.iter().any(|(_, value_file)| value_file.is_hole() && value_file.last > index)
     }
 
     /// Decodes the snapshot with the decoder `state`, unless it was loaded while it arrived.
@@ -193,16 +193,16 @@ impl Transfer {
         read: &impl ReadAt,
         mut visit: impl FnMut(ListItem<'_>) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
-        for (begin, volume) in &self.volumes {
-            if volume.is_hole() {
-                visit(ListItem::Hole(*volume))?;
+        for (begin, value_file) in &self.volumes {
+            if value_file.is_hole() {
+                visit(ListItem::Hole(*value_file))?;
                 continue;
             }
             let inside = |offset: u64, length: usize| {
-                let left = usize::try_from(volume.bytes.saturating_sub(offset));
+                let left = usize::try_from(value_file.bytes.saturating_sub(offset));
                 read(begin + offset, left.map_or(length, |left| left.min(length)))
             };
-            let mut position = volume.mark().position;
+            let mut position = value_file.mark().position;
             while let Some(frame) = find_batch(position, inside).map_err(StorageError::new)? {
                 position = frame.next;
                 let mut entries = frame.records.into_iter().filter_map(StoredEntry::from_record);
@@ -225,9 +225,9 @@ impl<S: Storage> LogFile<S> {
         let own = self.start().deleted_index().next()
             ..=in_log.max(self.repairs.last_quarantined_index())?;
         let known = || {
-            volumes
-                .iter()
-                .filter(|(_, volume)| own.contains(&volume.first) && own.contains(&volume.last))
+            volumes.iter().filter(|(_, value_file)| {
+                own.contains(&value_file.first) && own.contains(&value_file.last)
+            })
         };
         let ((from, _), (at, last)) = known().next().zip(known().next_back())?;
         (!self.can_copy(snapshot_at)).then_some(*from..at + last.bytes)
@@ -254,7 +254,8 @@ impl<S: Storage> LogFile<S> {
         })?;
         let mut volumes = packer.finish(files)?;
         let state = transfer.snapshot(Decoder::default(), read)?;
-        let deleted = volumes.first().map_or(state.log.index(), |volume| volume.first.previous());
+        let deleted =
+            volumes.first().map_or(state.log.index(), |value_file| value_file.first.previous());
         // The sender may have deleted values that this learner keeps. They become a hole, which
         // this learner's old files fill. That works only if its own values reach up to the
         // sender's; otherwise no learner could fill the rest.
@@ -264,7 +265,7 @@ impl<S: Storage> LogFile<S> {
         {
             let own_deleted = self.start().deleted_index();
             let at_ms = volumes.first().map_or(0, |it| it.at_ms);
-            let hole = Volume::hole(Slot::ZERO, own_deleted, deleted, at_ms, &self.gaps);
+            let hole = ValueFile::hole(Slot::ZERO, own_deleted, deleted, at_ms, &self.gaps);
             volumes.splice(..0, hole.map(|hole| packer.numbered_hole(hole)));
         }
         let unpacked = Unpacked::of(state, &volumes);

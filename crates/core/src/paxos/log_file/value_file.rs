@@ -32,8 +32,7 @@ pub(super) const ENTRY_BYTES: usize = 64;
 /// Describes a value file, which holds old values of the list, or a hole in place of such a file. A
 /// value file has at least one value, and never changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(alias = "value file")]
-pub struct Volume {
+pub struct ValueFile {
     /// The number of the file. A file that was written later has a higher number.
     pub number: u64,
     /// The slot of the first value. For a hole, a lower bound for that slot.
@@ -48,7 +47,7 @@ pub struct Volume {
     pub at_ms: u64,
 }
 
-impl Volume {
+impl ValueFile {
     /// Returns the number of the value file that `generation` stands for. `None` if it stands for a
     /// segment.
     #[must_use]
@@ -134,9 +133,9 @@ pub struct Packer {
     volume_bytes: usize,
     next_number: u64,
     /// The value files that were written, and the holes between them.
-    written: Vec<Volume>,
+    written: Vec<ValueFile>,
     /// The value file that is being filled.
-    open: Option<Volume>,
+    open: Option<ValueFile>,
     /// The encoded, complete batches of the open file.
     bytes: Vec<u8>,
     /// The entries for the next batch of the open file.
@@ -172,8 +171,8 @@ impl Packer {
     pub(super) fn fill(&mut self, entry: &StoredEntry) -> bool {
         let Some((entry, last)) = entry.list_only() else { return false };
         let StoredEntry { slot, first_index: first, at_ms, .. } = entry;
-        let new = Volume { number: self.next_number, slot, first, last, bytes: 0, at_ms };
-        self.open = Some(Volume { last, at_ms, ..self.open.unwrap_or(new) });
+        let new = ValueFile { number: self.next_number, slot, first, last, bytes: 0, at_ms };
+        self.open = Some(ValueFile { last, at_ms, ..self.open.unwrap_or(new) });
         self.batch_bytes += entry.batch.len() + ENTRY_BYTES;
         self.batch.push(entry.into_record());
         let is_full = self.bytes.len() + self.batch_bytes >= self.volume_bytes;
@@ -185,18 +184,18 @@ impl Packer {
 
     /// Ends the value file that is being filled, and returns it with its bytes. `None` if it has no
     /// values.
-    pub(super) fn take(&mut self) -> Option<(Volume, Vec<u8>)> {
+    pub(super) fn take(&mut self) -> Option<(ValueFile, Vec<u8>)> {
         self.end_batch();
-        let volume = Volume { bytes: length_of(&self.bytes), ..self.open.take()? };
+        let value_file = ValueFile { bytes: length_of(&self.bytes), ..self.open.take()? };
         self.next_number += 1;
-        Some((volume, std::mem::take(&mut self.bytes)))
+        Some((value_file, std::mem::take(&mut self.bytes)))
     }
 
     /// Ends the current value file and adds `hole` after it. Does nothing for `None`.
     pub(super) fn skip(
         &mut self,
         files: &mut impl Files,
-        hole: Option<Volume>,
+        hole: Option<ValueFile>,
     ) -> Result<(), StorageError> {
         let Some(hole) = hole else { return Ok(()) };
         self.write_open_file(files)?;
@@ -205,33 +204,33 @@ impl Packer {
         Ok(())
     }
 
-    /// Returns a hole that covers the range of `volume`, with the next unused number.
-    pub(super) const fn numbered_hole(&mut self, volume: Volume) -> Volume {
+    /// Returns a hole that covers the range of `value_file`, with the next unused number.
+    pub(super) const fn numbered_hole(&mut self, value_file: ValueFile) -> ValueFile {
         self.next_number += 1;
-        Volume { number: self.next_number - 1, bytes: 0, ..volume }
+        ValueFile { number: self.next_number - 1, bytes: 0, ..value_file }
     }
 
     /// Writes the last value file, and returns all files and holes since the previous call.
     ///
     /// # Errors
     /// When the disk returns an error.
-    pub fn finish(&mut self, files: &mut impl Files) -> Result<Vec<Volume>, StorageError> {
+    pub fn finish(&mut self, files: &mut impl Files) -> Result<Vec<ValueFile>, StorageError> {
         self.write_open_file(files)?;
         Ok(std::mem::take(&mut self.written))
     }
 
     fn end_batch(&mut self) {
-        if let Some(volume) = self.open.filter(|_| !self.batch.is_empty()) {
-            self.bytes.extend_from_slice(&batch_of(volume.generation(), &self.batch));
+        if let Some(value_file) = self.open.filter(|_| !self.batch.is_empty()) {
+            self.bytes.extend_from_slice(&batch_of(value_file.generation(), &self.batch));
             self.batch.clear();
             self.batch_bytes = 0;
         }
     }
 
     fn write_open_file(&mut self, files: &mut impl Files) -> Result<(), StorageError> {
-        let Some((volume, bytes)) = self.take() else { return Ok(()) };
-        files.write_volume(volume.number, &bytes)?;
-        self.written.push(volume);
+        let Some((value_file, bytes)) = self.take() else { return Ok(()) };
+        files.write_volume(value_file.number, &bytes)?;
+        self.written.push(value_file);
         Ok(())
     }
 }

@@ -13,7 +13,7 @@
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 
-use super::{Cut, Files, LogReader, LogStart, Packer, Saving, StoredEntry, Volume};
+use super::{Cut, Files, LogReader, LogStart, Packer, Saving, StoredEntry, ValueFile};
 use crate::paxos::codec::record::{Record, Summary};
 use crate::paxos::codec::snapshot::Snapshot;
 use crate::paxos::journal::{Generation, Salt, StorageError};
@@ -52,7 +52,7 @@ pub(super) struct ValueRepair {
     /// The cut at which the log begins after the repair.
     pub(super) cut: Cut,
     /// The value files and holes that the log will have, updated as holes are filled.
-    pub(super) volumes: Vec<Volume>,
+    pub(super) volumes: Vec<ValueFile>,
     /// Whether `volumes` differ from those of the log.
     pub(super) has_changed: bool,
     pub(super) sources: VecDeque<RepairSource>,
@@ -154,7 +154,10 @@ impl ValueRepair {
             RepairSource::Replaced(file, indices) => {
                 let entries = self.entries_of(FileId::Log(file), reader)?;
                 self.fill_holes(files, &entries)?;
-                if self.volumes.iter().any(|volume| volume.is_hole() && overlaps(volume, &indices))
+                if self
+                    .volumes
+                    .iter()
+                    .any(|value_file| value_file.is_hole() && overlaps(value_file, &indices))
                 {
                     files.keep_aside(file)?;
                     self.found.kept.push(file);
@@ -170,7 +173,7 @@ impl ValueRepair {
                 // The entries of a value file omit the writes of keys, so they must never be
                 // delivered as slots.
                 entries.retain(|entry| {
-                    entry.slot >= self.next_slot && Volume::number_of(file).is_none()
+                    entry.slot >= self.next_slot && ValueFile::number_of(file).is_none()
                 });
                 self.record_slot_runs(file, &entries);
             }
@@ -226,11 +229,14 @@ impl ValueRepair {
         files: &mut impl Files,
         entries: &[StoredEntry],
     ) -> Result<(), StorageError> {
-        for volume in std::mem::take(&mut self.volumes) {
-            let filled =
-                if volume.is_hole() { self.fill_hole(files, volume, entries)? } else { None };
+        for value_file in std::mem::take(&mut self.volumes) {
+            let filled = if value_file.is_hole() {
+                self.fill_hole(files, value_file, entries)?
+            } else {
+                None
+            };
             self.has_changed |= filled.is_some();
-            self.volumes.extend(filled.unwrap_or_else(|| vec![volume]));
+            self.volumes.extend(filled.unwrap_or_else(|| vec![value_file]));
         }
         Ok(())
     }
@@ -240,9 +246,9 @@ impl ValueRepair {
     fn fill_hole(
         &mut self,
         files: &mut impl Files,
-        hole: Volume,
+        hole: ValueFile,
         entries: &[StoredEntry],
-    ) -> Result<Option<Vec<Volume>>, StorageError> {
+    ) -> Result<Option<Vec<ValueFile>>, StorageError> {
         // The slot and index through which the hole has been processed.
         let mut slot = hole.slot.previous();
         let mut index = hole.first.previous();
@@ -254,7 +260,7 @@ impl ValueRepair {
                 continue;
             };
             let before =
-                Volume::hole(slot, index, entry.first_index.previous(), entry.at_ms, &self.gaps);
+                ValueFile::hole(slot, index, entry.first_index.previous(), entry.at_ms, &self.gaps);
             self.packer.skip(files, before)?;
             self.packer.add(files, &entry)?;
             slot = entry.slot;
@@ -263,12 +269,12 @@ impl ValueRepair {
         if index < hole.first {
             return Ok(None);
         }
-        self.packer.skip(files, Volume::hole(slot, index, hole.last, hole.at_ms, &self.gaps))?;
+        self.packer.skip(files, ValueFile::hole(slot, index, hole.last, hole.at_ms, &self.gaps))?;
         self.packer.finish(files).map(Some)
     }
 }
 
-/// Returns whether `volume` covers any of these `indices`.
-pub(super) fn overlaps(volume: &Volume, indices: &RangeInclusive<Index>) -> bool {
-    volume.first <= *indices.end() && *indices.start() <= volume.last
+/// Returns whether `value_file` covers any of these `indices`.
+pub(super) fn overlaps(value_file: &ValueFile, indices: &RangeInclusive<Index>) -> bool {
+    value_file.first <= *indices.end() && *indices.start() <= value_file.last
 }

@@ -20,10 +20,10 @@ use crate::types::{Bug, Epoch, NodeId, planted};
 /// The local member table, which decides whom a machine dials and admits.
 ///
 /// The host reports new epochs, files, flags and completed moves through the `on_` methods, and
-/// then reads the result from [`Roster::machines`]. It keeps [`Roster::epoch`] and
-/// [`Roster::notes`] on disk, and restores them with [`Roster::stored`].
+/// then reads the result from [`LocalMemberTable::machines`]. It keeps [`LocalMemberTable::epoch`] and
+/// [`LocalMemberTable::notes`] on disk, and restores them with [`LocalMemberTable::stored`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Roster {
+pub struct LocalMemberTable {
     epoch: Epoch,
     table: SealedTable,
     notes: Notes,
@@ -48,19 +48,19 @@ pub struct Notes {
     former: BTreeMap<u64, PeerAddress>,
 }
 
-impl Roster {
+impl LocalMemberTable {
     /// Creates the first local member table of the machine `own`. Returns `None` if `epoch` has no
     /// table.
     #[must_use]
     pub fn new(epoch: Epoch, own: Machine, file: &[Machine]) -> Option<Self> {
         let notes = Notes { own, file: file.to_vec(), edit: [].into(), former: [].into() };
-        let mut roster = Self::stored(epoch, notes)?;
-        roster.update_former_addresses(file);
-        roster.copy_former_addresses(|_| true);
-        Some(roster)
+        let mut member_table = Self::stored(epoch, notes)?;
+        member_table.update_former_addresses(file);
+        member_table.copy_former_addresses(|_| true);
+        Some(member_table)
     }
 
-    /// Restores a local member table from its [`Roster::epoch`] and [`Roster::notes`]. Returns
+    /// Restores a local member table from its [`LocalMemberTable::epoch`] and [`LocalMemberTable::notes`]. Returns
     /// `None` if `epoch` has no table.
     #[must_use]
     pub fn stored(epoch: Epoch, notes: Notes) -> Option<Self> {
@@ -142,7 +142,7 @@ impl Roster {
     }
 
     /// Handles a new version of the configuration file. Its edit is accepted completely or not at
-    /// all; see [`Roster::void_line`].
+    /// all; see [`LocalMemberTable::void_line`].
     pub fn on_file(&mut self, file: &File) {
         let mut before = self.notes.file.clone();
         let mut next = self.edit().clone();
@@ -183,7 +183,7 @@ impl Roster {
     }
 
     /// Returns the machines that are moving, with their new addresses. The host must probe these,
-    /// and report success with [`Roster::on_arrived`].
+    /// and report success with [`LocalMemberTable::on_arrived`].
     pub fn moving(&self) -> impl Iterator<Item = &Machine> {
         self.notes.former.keys().filter_map(|number| self.desired_line(*number))
     }

@@ -7,7 +7,7 @@
 //! - [`MemberCall`] is an administrator's request, and `draft` computes the next table from it. The
 //!   leader proposes that table in a seal:
 //!   [`Proposer::poll_call`](super::proposer::Proposer::poll_call).
-//! - [`Roster`] is the local member table: one machine's copy, which decides whom that machine
+//! - [`LocalMemberTable`] is the local member table: one machine's copy, which decides whom that machine
 //!   dials and admits. `edit` finds and validates the changes of its file or flags.
 //! - [`Start`] decides whether a machine forms a cluster, joins one or resumes, and [`Life`]
 //!   whether it serves callers.
@@ -17,7 +17,7 @@
 mod draft;
 mod edit;
 mod life;
-mod roster;
+mod member_table;
 mod start;
 #[cfg(test)]
 mod tests;
@@ -30,7 +30,7 @@ use serde::{Deserialize, Serialize};
 pub(super) use self::draft::Draft;
 pub use self::edit::{File, VoidLine};
 pub use self::life::{Life, ServiceRefusal};
-pub use self::roster::{Notes, Roster};
+pub use self::member_table::{LocalMemberTable, Notes};
 pub use self::start::{
     Directory, Intent, List, NamedAddress, Order, Peers, Start, StartRefusal, is_address_of_another,
 };
@@ -38,7 +38,7 @@ use crate::types::machines::{Entry, Machine, MemberId, PeerAddress, Table};
 use crate::types::xxh3::xxh3_64;
 use crate::types::{Bug, Epoch, NodeId, planted};
 
-/// The key under which a proposer publishes [`file_report`] or [`Roster::report`] by gossip.
+/// The key under which a proposer publishes [`file_report`] or [`LocalMemberTable::report`] by gossip.
 pub const MACHINES_KEY: &str = "machines";
 
 /// What the proposers have published under [`MACHINES_KEY`].

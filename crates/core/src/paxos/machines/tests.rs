@@ -45,26 +45,27 @@ fn a_machine_at_the_same_address_leaves_only_when_its_successor_listens_there() 
 
 #[test]
 fn a_line_with_the_ids_of_another_machine_is_no_edit() {
-    let mut roster = Roster::new(epoch(), machine(1), &[machine(1)]).unwrap();
-    roster.on_file(&file(&[machine(1), Machine { nodes: machine(3).nodes, ..machine(4) }]));
-    assert_eq!(roster.machines(), [1, 2, 3].map(machine));
-    assert!(roster.edit().is_empty());
+    let mut member_table = LocalMemberTable::new(epoch(), machine(1), &[machine(1)]).unwrap();
+    member_table.on_file(&file(&[machine(1), Machine { nodes: machine(3).nodes, ..machine(4) }]));
+    assert_eq!(member_table.machines(), [1, 2, 3].map(machine));
+    assert!(member_table.edit().is_empty());
 }
 
 #[test]
 fn a_changed_flag_is_a_candidate_until_the_machine_answers_or_the_table_moves_it() {
-    let mut roster = Roster::new(epoch(), machine(1), &[]).unwrap();
-    let flagged = roster.on_list("m1", &[], &[("m2".to_owned(), machine(8).address)]).unwrap();
-    assert_eq!(roster.machines()[1], machine(2));
-    roster.on_arrived(&flagged[0]);
-    assert_eq!(roster.machines()[1].address, machine(8).address);
+    let mut member_table = LocalMemberTable::new(epoch(), machine(1), &[]).unwrap();
+    let flagged =
+        member_table.on_list("m1", &[], &[("m2".to_owned(), machine(8).address)]).unwrap();
+    assert_eq!(member_table.machines()[1], machine(2));
+    member_table.on_arrived(&flagged[0]);
+    assert_eq!(member_table.machines()[1].address, machine(8).address);
     let moved = Machine { address: machine(9).address, ..machine(2) };
     let table = Table::of_file(&[machine(1), moved.clone(), machine(3)], Vec::new());
-    roster
+    member_table
         .on_epoch(&Epoch { machines: Some(table.into()), ..successor(&epoch(), &[2, 6, 10], 12) });
-    assert!(roster.edit().is_empty());
-    roster.on_arrived(&moved);
-    assert_eq!(roster.machines()[1], moved);
+    assert!(member_table.edit().is_empty());
+    member_table.on_arrived(&moved);
+    assert_eq!(member_table.machines()[1], moved);
 }
 
 #[test]
@@ -84,39 +85,47 @@ fn a_machine_that_seems_not_to_have_started_is_admitted_if_the_file_lists_it() {
     let mut draft = Draft::of(&epoch(), &epoch().machines.unwrap());
     draft.apply(&replacing(3, 4), false).unwrap();
     let new = draft.table.numbered(4).unwrap().machine.clone();
-    let mut roster =
-        Roster::new(Epoch { machines: Some(draft.table.into()), ..epoch() }, machine(1), &[])
-            .unwrap();
-    assert!(!roster.machines().contains(&new));
-    roster.on_file(&file(&[machine(1), machine(2), new.clone()]));
-    assert!(roster.machines().contains(&new) && roster.edit().is_empty());
+    let mut member_table = LocalMemberTable::new(
+        Epoch { machines: Some(draft.table.into()), ..epoch() },
+        machine(1),
+        &[],
+    )
+    .unwrap();
+    assert!(!member_table.machines().contains(&new));
+    member_table.on_file(&file(&[machine(1), machine(2), new.clone()]));
+    assert!(member_table.machines().contains(&new) && member_table.edit().is_empty());
 }
 
 #[test]
 fn an_edit_of_another_field_keeps_the_address_of_the_table() {
     let lagging = Machine { address: machine(9).address, ..machine(2) };
-    let mut roster = Roster::new(epoch(), machine(1), std::slice::from_ref(&lagging)).unwrap();
-    roster.on_file(&file(&[Machine { monitor_port: Some(8000), ..lagging }]));
-    assert_eq!(roster.edit()[&2], Some(Machine { monitor_port: Some(8000), ..machine(2) }));
+    let mut member_table =
+        LocalMemberTable::new(epoch(), machine(1), std::slice::from_ref(&lagging)).unwrap();
+    member_table.on_file(&file(&[Machine { monitor_port: Some(8000), ..lagging }]));
+    assert_eq!(member_table.edit()[&2], Some(Machine { monitor_port: Some(8000), ..machine(2) }));
 }
 
 #[test]
 fn two_machines_swap_their_addresses() {
-    let mut roster = Roster::new(epoch(), machine(1), &[1, 2, 3].map(machine)).unwrap();
+    let mut member_table =
+        LocalMemberTable::new(epoch(), machine(1), &[1, 2, 3].map(machine)).unwrap();
     let at = |number, other| Machine { address: machine(other).address, ..machine(number) };
-    roster.on_file(&file(&[at(1, 2), at(2, 1), machine(3)]));
-    assert_eq!(roster.machines(), [at(1, 2), at(2, 1), machine(3)]);
+    member_table.on_file(&file(&[at(1, 2), at(2, 1), machine(3)]));
+    assert_eq!(member_table.machines(), [at(1, 2), at(2, 1), machine(3)]);
 }
 
 #[test]
 fn a_file_replaces_a_machine_that_the_last_one_lacked_also_at_its_address() {
     let new = Machine { address: machine(3).address, ..machine(4) };
-    let mut roster = Roster::new(epoch(), machine(1), &[machine(1)]).unwrap();
+    let mut member_table = LocalMemberTable::new(epoch(), machine(1), &[machine(1)]).unwrap();
     let next = file(&[machine(1), new.clone()]);
-    roster.on_file(&next);
-    assert_eq!(roster.void_line(), Some(&VoidLine::Clash("m4".to_owned(), "m3".to_owned())));
-    roster.on_file(&File { replaced: vec![3], ..next });
-    assert_eq!((roster.void_line(), roster.edit()), (None, &[(3, None), (4, Some(new))].into()));
+    member_table.on_file(&next);
+    assert_eq!(member_table.void_line(), Some(&VoidLine::Clash("m4".to_owned(), "m3".to_owned())));
+    member_table.on_file(&File { replaced: vec![3], ..next });
+    assert_eq!(
+        (member_table.void_line(), member_table.edit()),
+        (None, &[(3, None), (4, Some(new))].into())
+    );
 }
 
 #[test]
@@ -149,11 +158,11 @@ fn an_old_machine_stops_only_a_lone_cluster_that_began_empty_at_a_listed_address
 
 #[test]
 fn a_replacement_that_is_taken_back_deletes_nobody() {
-    let mut roster = Roster::new(epoch(), machine(1), &[machine(1)]).unwrap();
-    roster.on_file(&File { replaced: vec![3], ..file(&[machine(1), machine(4)]) });
-    assert_eq!(roster.edit().len(), 2);
-    roster.on_file(&file(&[machine(1)]));
-    assert!(roster.edit().is_empty());
+    let mut member_table = LocalMemberTable::new(epoch(), machine(1), &[machine(1)]).unwrap();
+    member_table.on_file(&File { replaced: vec![3], ..file(&[machine(1), machine(4)]) });
+    assert_eq!(member_table.edit().len(), 2);
+    member_table.on_file(&file(&[machine(1)]));
+    assert!(member_table.edit().is_empty());
 }
 
 #[test]
@@ -161,9 +170,13 @@ fn an_old_file_evicts_no_successor_at_another_address() {
     let mut table = Table::of_file(&[1, 2].map(machine), Vec::new());
     table.insert(Entry { id: MemberId::from_random(0), ..Entry::of_file(machine(4)) });
     let epoch = Epoch { machines: Some(table.into()), ..epoch() };
-    let mut roster = Roster::new(epoch, machine(1), &[1, 2, 4].map(machine)).unwrap();
-    roster.on_file(&file(&[1, 2, 3].map(machine)));
-    assert!(roster.edit().is_empty() && matches!(roster.void_line(), Some(VoidLine::Older(..))));
+    let mut member_table =
+        LocalMemberTable::new(epoch, machine(1), &[1, 2, 4].map(machine)).unwrap();
+    member_table.on_file(&file(&[1, 2, 3].map(machine)));
+    assert!(
+        member_table.edit().is_empty()
+            && matches!(member_table.void_line(), Some(VoidLine::Older(..)))
+    );
 }
 
 fn file(lines: &[Machine]) -> File {

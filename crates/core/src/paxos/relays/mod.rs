@@ -22,8 +22,14 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::message::{Envelope, Message, ToGateway, ToLearner, ToProposer, ToRelay, ToWitness};
+use super::message::{
+    Envelope, Message, ToGateway, ToLearner, ToPreVoteResponder, ToProposer, ToRelay,
+};
 use crate::types::{Ballot, Bug, Instant, NodeId, Role, planted};
+
+// The released names of renamed items.
+#[doc(hidden)]
+pub use self::RelayRouter as Detours;
 
 /// A leader's route through a relay expires this many election timeouts after the last `Route`.
 const ROUTE_LIFETIME_TIMEOUTS: u32 = 3;
@@ -36,15 +42,14 @@ pub type Hops = Vec<(NodeId, Envelope)>;
 
 /// The relay logic of one node, which sits between the node's roles and its links.
 ///
-/// The host passes outgoing messages to [`Detours::send`] and incoming ones to
-/// [`Detours::receive`]; [`Detours::concerns`] says which can be skipped. It reports changes of the
-/// links and the peers, calls [`Detours::tick`] at [`Detours::deadline`], and sends the resulting
+/// The host passes outgoing messages to [`RelayRouter::send`] and incoming ones to
+/// [`RelayRouter::receive`]; [`RelayRouter::concerns`] says which can be skipped. It reports changes of the
+/// links and the peers, calls [`RelayRouter::tick`] at [`RelayRouter::deadline`], and sends the resulting
 /// [`Hops`] directly over its links.
 ///
 /// The same type covers all three parts: the node that is cut off, the relay, and the leader.
 #[derive(Debug)]
-#[doc(alias = "relays")]
-pub struct Detours {
+pub struct RelayRouter {
     me: NodeId,
     role: Role,
     /// The election timeout.
@@ -88,7 +93,7 @@ struct RelayedPath {
     leader: NodeId,
 }
 
-impl Detours {
+impl RelayRouter {
     /// Creates the state of a node that has just started. `timeout` is the election timeout.
     #[must_use]
     pub fn new(me: NodeId, role: Role, now: Instant, timeout: Duration) -> Self {
@@ -107,9 +112,9 @@ impl Detours {
         }
     }
 
-    /// Returns whether `message` must be passed to [`Detours::receive`] or [`Detours::send`]. Other
+    /// Returns whether `message` must be passed to [`RelayRouter::receive`] or [`RelayRouter::send`]. Other
     /// incoming messages can bypass this type. Other outgoing messages can bypass it while there
-    /// are no [`Detours::routes`].
+    /// are no [`RelayRouter::routes`].
     #[must_use]
     pub fn concerns(message: &Message) -> bool {
         matches!(message, Message::Relay(_)) || heartbeat_ballot(message).is_some()
@@ -207,7 +212,7 @@ impl Detours {
 
     /// Postpones the search for a relay, because a long message is arriving at this process.
     /// Heartbeats may be queued behind it, and relaying would only add copies to a saturated link.
-    /// Call this before [`Detours::tick`].
+    /// Call this before [`RelayRouter::tick`].
     #[doc(hidden)]
     pub fn on_arriving(&mut self, now: Instant) {
         let may_postpone = self.path == Path::Direct && !planted(Bug::DetourOnFullLink);
@@ -236,7 +241,7 @@ impl Detours {
         self.seek(now, out);
     }
 
-    /// Returns when to call [`Detours::tick`] next. Only a change of the timeout can move this
+    /// Returns when to call [`RelayRouter::tick`] next. Only a change of the timeout can move this
     /// earlier. An acceptor only acts as a relay, so it has no deadline.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
@@ -346,7 +351,7 @@ impl Detours {
 
 /// Returns the leader's ballot, if `message` is a heartbeat for any role.
 fn heartbeat_ballot(message: &Message) -> Option<Ballot> {
-    if let Message::Witness(ToWitness::Heartbeat { ballot })
+    if let Message::Witness(ToPreVoteResponder::Heartbeat { ballot })
     | Message::Proposer(ToProposer::Heartbeat { ballot })
     | Message::Learner(ToLearner::Heartbeat { ballot, .. })
     | Message::Gateway(ToGateway::Leading { ballot }) = message

@@ -86,7 +86,7 @@ fn a_leader_that_has_stepped_down_accepts_no_route() {
     let heartbeat = Envelope::new(node(LEADER), None, message);
     network.act(RELAYS[0], |relays, now, out| drop(relays.receive(now, heartbeat, out)));
     network.now += TIMEOUT_MS - 1;
-    network.act(CLIENT, Detours::tick);
+    network.act(CLIENT, RelayRouter::tick);
     assert!(matches!(network.nodes[&node(CLIENT)].path, Path::Trying(_)));
     assert_eq!(network.nodes[&node(LEADER)].routes().count(), 0);
 }
@@ -109,7 +109,7 @@ fn plain_message(from: u64) -> Envelope {
 
 /// A leader, two acceptors and a client. Messages take no time.
 struct Network {
-    nodes: BTreeMap<NodeId, Detours>,
+    nodes: BTreeMap<NodeId, RelayRouter>,
     now: u64,
     /// The directed links, as sender and receiver, that lose all messages.
     cut: BTreeSet<(u64, u64)>,
@@ -128,7 +128,7 @@ impl Network {
             (node(CLIENT), Role::Client),
         ];
         let nodes = roles.map(|(me, role)| {
-            let mut relays = Detours::new(me, role, at(0), Duration::from_millis(TIMEOUT_MS));
+            let mut relays = RelayRouter::new(me, role, at(0), Duration::from_millis(TIMEOUT_MS));
             let others = roles.into_iter().filter(|&(other, _)| other != me);
             relays.set_peers(others.clone());
             others.for_each(|(other, _)| relays.on_link(at(0), other, true, &mut Vec::new()));
@@ -141,7 +141,7 @@ impl Network {
     }
 
     /// Runs `act` on the node `id`, and delivers all messages that result from it.
-    fn act(&mut self, id: u64, act: impl FnOnce(&mut Detours, Instant, &mut Hops)) {
+    fn act(&mut self, id: u64, act: impl FnOnce(&mut RelayRouter, Instant, &mut Hops)) {
         let mut hops = Vec::new();
         act(self.nodes.get_mut(&node(id)).unwrap(), at(self.now), &mut hops);
         while !hops.is_empty() {
@@ -160,7 +160,7 @@ impl Network {
         for _ in 0..ms / HEARTBEAT_MS {
             self.now += HEARTBEAT_MS;
             for id in [LEADER, CLIENT] {
-                self.act(id, Detours::tick);
+                self.act(id, RelayRouter::tick);
             }
             for to in [RELAYS[0], RELAYS[1], CLIENT] {
                 let message = Message::Gateway(ToGateway::Leading { ballot: ballot(1, LEADER) });

@@ -6,7 +6,7 @@
 
 use super::receipts::Reused;
 use super::{Outcome, StateMachine};
-use crate::kv::{Answer, Changes, Extras, Receipt, Refusal, Request, TxnAnswer};
+use crate::kv::{Changes, Extras, Receipt, Refusal, Request, RequestResult, TxnResult};
 use crate::types::{Bug, CommandId, Index, planted};
 
 /// A flag in the skipped positions of a slot: only the `then` branch of the transaction was
@@ -36,7 +36,7 @@ impl StateMachine {
         extras: &Extras,
         txn: &Request,
         changes: &mut Vec<Changes>,
-    ) -> Result<Answer, Outcome> {
+    ) -> Result<RequestResult, Outcome> {
         if let Some(known) = extras.once.and_then(|once| self.receipts.known_outcome(once)) {
             return Ok(self.rebuild_result(txn, known.map_err(|_| Outcome::KeyReused)?));
         }
@@ -58,7 +58,7 @@ impl StateMachine {
         if let Some(once) = extras.once.filter(|_| succeeded || !planted(Bug::ForgetElse)) {
             self.receipts.insert(once, receipt);
         }
-        Ok(Answer::WithReceipt(receipt.into(), Some(answer)))
+        Ok(RequestResult::WithReceipt(receipt.into(), Some(answer)))
     }
 
     /// Rebuilds the result of a transaction that was applied before.
@@ -66,11 +66,11 @@ impl StateMachine {
     /// The results of its operations are included only if the history still has them, and they are
     /// quick to find. Otherwise the gateway requests them from one learner, so that retries of a
     /// large deletion do not delay all other writes.
-    pub(super) fn rebuild_result(&self, txn: &Request, receipt: Receipt) -> Answer {
+    pub(super) fn rebuild_result(&self, txn: &Request, receipt: Receipt) -> RequestResult {
         let branch = Some(txn.branch(receipt.succeeded));
         let branch = branch.filter(|branch| self.store.recalls_quickly(branch));
         let answer = branch.and_then(|branch| self.store.recall(&branch, receipt.before));
-        Answer::WithReceipt(
+        RequestResult::WithReceipt(
             receipt.into(),
             answer.and_then(|result| result.of_branch(receipt.succeeded)),
         )
@@ -78,10 +78,10 @@ impl StateMachine {
 
     /// If the idempotency key of `request` was first used for a different transaction, returns the
     /// receipt of that transaction.
-    pub(super) fn first_receipt(&self, request: Option<&Request>) -> Option<Answer> {
+    pub(super) fn first_receipt(&self, request: Option<&Request>) -> Option<RequestResult> {
         let Request::WithExtras(extras, _) = request? else { return None };
         let Reused(first) = self.receipts.known_outcome(extras.once?)?.err()?;
-        (!planted(Bug::HideFirstOutcome)).then(|| Answer::WithReceipt(first.into(), None))
+        (!planted(Bug::HideFirstOutcome)).then(|| RequestResult::WithReceipt(first.into(), None))
     }
 
     /// Returns the number of values that were appended by plain writes, and not by transactions.
@@ -98,7 +98,7 @@ impl StateMachine {
         extras: &Extras,
         txn: &Request,
         changes: &mut Vec<Changes>,
-    ) -> Result<TxnAnswer, Refusal> {
+    ) -> Result<TxnResult, Refusal> {
         let index_matches = extras.last_index.is_none_or(|last| last == self.index());
         // The renewal responder does not know the last index, and must see the leases of both
         // branches.

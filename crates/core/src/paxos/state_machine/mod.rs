@@ -47,7 +47,7 @@ pub use self::term::Term;
 
 use super::codec::command::DecodeError;
 use super::codec::snapshot::{self, LogBytes, Snapshot, StoreBytes};
-use crate::kv::{Answer, Changes, Limits, REVISIONS_SKIPPED, Refusal, Request, Store};
+use crate::kv::{Changes, Limits, REVISIONS_SKIPPED, Refusal, Request, RequestResult, Store};
 
 /// The outcome of one delivered command.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -59,14 +59,14 @@ pub struct Delivery {
     /// The outcome.
     pub outcome: Outcome,
     /// The result from the key-value store, if the command was a request to it that was applied.
-    pub answer: Option<Box<Answer>>,
+    pub answer: Option<Box<RequestResult>>,
 }
 
 impl Delivery {
     /// Returns whether the command was a transaction with extras that ran its `else` branch.
     fn ran_else_branch(&self) -> bool {
         let answer = self.answer.as_deref();
-        matches!(answer, Some(Answer::WithReceipt(receipt, _)) if !receipt.succeeded)
+        matches!(answer, Some(RequestResult::WithReceipt(receipt, _)) if !receipt.succeeded)
             && !planted(Bug::StoreWrongBranch)
     }
 }
@@ -552,7 +552,7 @@ impl StateMachine {
         request: &Bytes,
         changes: &mut Vec<Changes>,
     ) -> Option<Delivery> {
-        let deliver = |outcome, answer: Option<Answer>| {
+        let deliver = |outcome, answer: Option<RequestResult>| {
             let answer = answer.map(Box::new);
             Some(Delivery { id: command.id, origin: command.origin, outcome, answer })
         };
@@ -594,7 +594,7 @@ impl StateMachine {
             None => Err(Outcome::KeysRefused(Refusal::Malformed)),
         };
         let outcome = match &applied {
-            Ok(Answer::WithReceipt(receipt, _)) => {
+            Ok(RequestResult::WithReceipt(receipt, _)) => {
                 self.sessions.keep_receipt(command.id, **receipt);
                 Outcome::Keys { before: receipt.before, after: receipt.after }
             }
@@ -667,11 +667,11 @@ impl StateMachine {
         &mut self,
         request: &Request,
         changes: &mut Vec<Changes>,
-    ) -> Result<Answer, Refusal> {
+    ) -> Result<RequestResult, Refusal> {
         let before = self.store.revision();
         let answer = self.store.apply_recording(request, changes)?;
         self.keys_hash = self.store.chain(self.keys_hash, before);
-        if let Answer::Txn(_) = answer {
+        if let RequestResult::Txn(_) = answer {
             self.receipts.advance_clock();
         } else if let Request::Users(_) = request {
             // Changes of the users create no revision, so the hash above does not cover them.

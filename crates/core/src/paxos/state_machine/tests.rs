@@ -5,7 +5,7 @@ use proptest::prelude::*;
 
 use super::{Delivery, Outcome, StateMachine, UnreadableSlot};
 use crate::kv::{
-    Answer, Delete, Extras, KeyRange, LeaseId, Op, Put, Receipt, Refusal, Request, Tick, Txn,
+    Delete, Extras, KeyRange, LeaseId, Op, Put, Receipt, Refusal, Request, RequestResult, Tick, Txn,
 };
 use crate::paxos::codec::command::BatchBuilder;
 use crate::paxos::fixture::*;
@@ -366,7 +366,7 @@ fn a_receipt_outlives_the_history_and_is_aged_by_transactions_alone() {
         Ok(Receipt { is_repeat: true, ..first })
     );
     let reused = harness.deliver_one(&appending_txn(2, 2, 7, "b"));
-    let expected = Answer::WithReceipt(Receipt { is_repeat: true, ..first }.into(), None);
+    let expected = RequestResult::WithReceipt(Receipt { is_repeat: true, ..first }.into(), None);
     assert_eq!((reused.outcome, reused.answer.as_deref()), (Outcome::KeyReused, Some(&expected)));
     assert_eq!((harness.log.index(), harness.log.store().revision()), (index(8), revision(4)));
     harness.deliver(&[put(1, 12, "a", "4")]);
@@ -383,7 +383,7 @@ fn learners_do_not_walk_a_range_of_a_large_store_again_for_a_retry() {
     let once = Extras::default().once(IdempotencyKey(7), &txn).around(Request::Txn(txn));
     let has_results = |harness: &mut Harness, sequence| {
         let answer = harness.deliver_one(&request(1, sequence, &once)).answer;
-        matches!(answer.as_deref(), Some(Answer::WithReceipt(_, Some(_))))
+        matches!(answer.as_deref(), Some(RequestResult::WithReceipt(_, Some(_))))
     };
     assert!(has_results(&mut harness, 1) && has_results(&mut harness, 2));
     harness.deliver(
@@ -608,7 +608,7 @@ impl Harness {
     /// Delivers one transaction with extras, and returns its receipt, or else its outcome.
     fn receipt(&mut self, command: &Command) -> Result<Receipt, Outcome> {
         let delivery = self.deliver_one(command);
-        let Some(Answer::WithReceipt(receipt, _)) = delivery.answer.as_deref() else {
+        let Some(RequestResult::WithReceipt(receipt, _)) = delivery.answer.as_deref() else {
             return Err(delivery.outcome);
         };
         Ok(**receipt)

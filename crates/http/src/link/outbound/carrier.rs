@@ -16,7 +16,7 @@ use super::{LinksConfig, SendError};
 use crate::address::Address;
 use crate::budget::MemoryBudget;
 use crate::link::connection::{Connection, DownReason};
-use crate::link::duplicates::Twins;
+use crate::link::duplicates::DuplicateDetector;
 use crate::link::socket::LinkSocket;
 use crate::link::trunk::{LinkSender, Status, Trunk};
 use crate::tls::Secured;
@@ -39,7 +39,7 @@ impl Carrier {
         node: NodeId,
         address: &Address,
         config: &LinksConfig,
-        duplicates: &Twins,
+        duplicates: &DuplicateDetector,
         budget: &Arc<MemoryBudget>,
     ) -> Result<Self, DialError> {
         let dial_new = async || {

@@ -20,7 +20,7 @@ use crate::address::Address;
 use crate::budget::MemoryBudget;
 use crate::link::LinkEvent;
 use crate::link::connection::DownReason;
-use crate::link::duplicates::{DUPLICATE_REDIAL_PAUSE, Twins};
+use crate::link::duplicates::{DUPLICATE_REDIAL_PAUSE, DuplicateDetector};
 use crate::poll_on_wake::PollOnWake;
 
 pub(super) struct Dialler {
@@ -33,7 +33,7 @@ pub(super) struct Dialler {
     pub(super) inbound_link_opened: Arc<Notify>,
     pub(super) budget: Arc<MemoryBudget>,
     pub(super) old_peers: Arc<AtomicUsize>,
-    pub(super) duplicates: Twins,
+    pub(super) duplicates: DuplicateDetector,
     pub(super) stop: CancellationToken,
     pub(super) rng: ChaCha8Rng,
     /// The last error that was logged, so that an unreachable peer is logged only once.

@@ -28,7 +28,7 @@ use self::carrier::Carrier;
 use self::dialler::Dialler;
 #[cfg(test)]
 pub(super) use self::upgrade::dial;
-use super::duplicates::Twins;
+use super::duplicates::DuplicateDetector;
 use super::{Identity, LinkEvent, Listed, NodeNames};
 use crate::access::Bearer;
 use crate::address::Address;
@@ -101,7 +101,7 @@ pub struct Links {
     budget: Arc<MemoryBudget>,
     /// The number of open links to binaries that cannot read the newest format version.
     old_peers: Arc<AtomicUsize>,
-    duplicates: Twins,
+    duplicates: DuplicateDetector,
 }
 
 /// The handle to the dialler task of one peer.
@@ -145,7 +145,7 @@ impl Links {
     ) -> Self {
         let stop = shutdown.child_token();
         Self {
-            duplicates: Twins::new(&config.me, config.listed.clone()),
+            duplicates: DuplicateDetector::new(&config.me, config.listed.clone()),
             config: Arc::new(config),
             events,
             tracker,
@@ -284,7 +284,7 @@ impl Links {
 
     /// Returns the tracker of duplicate processes, which these links keep up to date.
     #[must_use]
-    pub const fn twins(&self) -> &Twins {
+    pub const fn twins(&self) -> &DuplicateDetector {
         &self.duplicates
     }
 

@@ -18,7 +18,7 @@ use super::LinksConfig;
 use crate::address::{self, Address};
 use crate::body::collect;
 use crate::link::connection::DownReason;
-use crate::link::duplicates::{DUPLICATE_DETECTION_FORMAT, DUPLICATE_FIELD, Twins};
+use crate::link::duplicates::{DUPLICATE_DETECTION_FORMAT, DUPLICATE_FIELD, DuplicateDetector};
 use crate::link::trunk::Checks;
 use crate::link::{
     CALLED_NODE, Identity, IdentityError, PROTOCOL, enable_keepalive, into_raw_stream,
@@ -89,7 +89,7 @@ pub(in crate::link) async fn dial(
     node: NodeId,
     address: &Address,
     config: &LinksConfig,
-    duplicates: &Twins,
+    duplicates: &DuplicateDetector,
 ) -> Result<(Stream, Identity, Option<Checks>), DialError> {
     if duplicates.is_twin_itself()
         && query_identity(node, address, config).await?.format < DUPLICATE_DETECTION_FORMAT
@@ -122,7 +122,7 @@ pub(in crate::link) async fn dial(
 pub(super) fn link_headers(
     node: NodeId,
     config: &LinksConfig,
-    duplicates: &Twins,
+    duplicates: &DuplicateDetector,
 ) -> Result<HeaderMap, DialError> {
     let called = HeaderValue::from(u16::from(node.get()));
     let mut headers = HeaderMap::from_iter([(UPGRADE, PROTOCOL), (CALLED_NODE, called)]);

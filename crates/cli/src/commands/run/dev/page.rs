@@ -16,7 +16,7 @@ use paxosd_core::types::Role;
 use paxosd_core::types::locks::Mutex;
 use paxosd_http::body::{JSON, check_json, json as json_response, read_json};
 use paxosd_http::{
-    Address, Body, BodyLimit, HttpClient, Needs, Problem, Query, Right, Router, ServerLimits,
+    Address, Body, BodyLimit, HttpClient, Needs, Permission, Problem, Query, Router, ServerLimits,
     Service, bind, serve, sse,
 };
 use paxosd_node::access;
@@ -81,7 +81,7 @@ enum Endpoint {
     Send,
 }
 
-const READ: Needs = Needs::OneOf(&[Right::Read]);
+const READ: Needs = Needs::OneOf(&[Permission::Read]);
 
 /// The routes, each with the permission that it requires if the nodes require tokens.
 const ROUTES: [(Method, &str, (Needs, Endpoint)); 6] = [
@@ -89,8 +89,12 @@ const ROUTES: [(Method, &str, (Needs, Endpoint)); 6] = [
     (Method::GET, "/page/{file}", (READ, Endpoint::File)),
     (Method::GET, "/cluster", (READ, Endpoint::Cluster)),
     (Method::GET, "/cluster/events", (READ, Endpoint::Events)),
-    (Method::POST, "/nodes/{name}/{order}", (Needs::OneOf(&[Right::Administer]), Endpoint::Order)),
-    (Method::POST, "/send", (Needs::OneOf(&[Right::Write]), Endpoint::Send)),
+    (
+        Method::POST,
+        "/nodes/{name}/{order}",
+        (Needs::OneOf(&[Permission::Administer]), Endpoint::Order),
+    ),
+    (Method::POST, "/send", (Needs::OneOf(&[Permission::Write]), Endpoint::Send)),
 ];
 
 /// The server of the page.

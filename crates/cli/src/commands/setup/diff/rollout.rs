@@ -93,7 +93,7 @@ impl Records {
         if wanted.pods().any(|new| running.pod(new.name).is_some()) {
             records.external_access(running, wanted);
         } else {
-            records.kept_volumes(running, wanted);
+            records.kept_value_files(running, wanted);
         }
         records
     }
@@ -155,7 +155,7 @@ impl Records {
 
     /// Adds an `unlisted` record if the new pods leave out too many of the kept volumes. The data
     /// can be used only with a majority of its acceptors and one of its learners.
-    fn kept_volumes(&mut self, running: &Objects, wanted: &Objects) {
+    fn kept_value_files(&mut self, running: &Objects, wanted: &Objects) {
         let old_config = wanted.pods().find_map(|pod| running.config_of(pod));
         for role in [Role::Acceptor, Role::Learner] {
             let mut kept = running.nodes_with_claims(role.as_str());

@@ -19,7 +19,7 @@ use std::fs;
 use std::path::{self, Path};
 
 use paxosd_config::{Config, Env, MachineConfig};
-use paxosd_http::Right;
+use paxosd_http::Permission;
 use paxosd_http::access::Tokens;
 
 use crate::args::{InitArgs, InitOptions};
@@ -155,7 +155,7 @@ fn create_admin(dir: &Path, admin: &Path) -> Result<(), Failure> {
     }
     create_dir(admin)?;
     let secret = token::secret();
-    let rights = [Right::Read, Right::Write, Right::Administer];
+    let rights = [Permission::Read, Permission::Write, Permission::Administer];
     token::add(&admin.join(TOKENS), &Tokens::line("admin", &secret, &rights))?;
     files::write(admin, "token", &format!("{secret}\n"))?;
     write_env(admin)

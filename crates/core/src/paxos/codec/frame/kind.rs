@@ -18,10 +18,10 @@ pub(super) const DURABLE: u8 = 0x17;
 pub(super) const BEGUN: u8 = 0x18;
 pub(super) const REMEMBERED: u8 = 0x19;
 
-pub(super) const WITNESS: u8 = 0x20;
-pub(super) const WITNESS_HEARTBEAT: u8 = 0x21;
+pub(super) const PRE_VOTE: u8 = 0x20;
+pub(super) const PRE_VOTE_HEARTBEAT: u8 = 0x21;
 pub(super) const IS_LEADER_ALIVE: u8 = 0x22;
-pub(super) const WITNESS_RESIGN: u8 = 0x23;
+pub(super) const PRE_VOTE_RESIGN: u8 = 0x23;
 
 pub(super) const PROPOSER: u8 = 0x30;
 pub(super) const JOINS: u8 = 0x30;
@@ -47,7 +47,7 @@ pub(super) const LEARNER_VOTE: u8 = 0x41;
 pub(super) const PROPOSED: u8 = 0x42;
 pub(super) const LEARNER_HEARTBEAT: u8 = 0x43;
 pub(super) const VOTES: u8 = 0x44;
-pub(super) const HIGHEST_VOTE_ANSWER: u8 = 0x45;
+pub(super) const HIGHEST_VOTE_REPLY: u8 = 0x45;
 pub(super) const LEARNER_IDENTITY: u8 = 0x46;
 pub(super) const FETCH_ENTRIES: u8 = 0x47;
 pub(super) const ENTRIES: u8 = 0x48;

@@ -150,7 +150,7 @@ fn decode_parts(mut frame: Bytes, shared: Bytes) -> Result<Envelope, WireError> 
     let mut reader = Reader { kind, body, payload };
     let message = match kind & kind::RECEIVER {
         kind::ACCEPTOR => Message::Acceptor(reader.for_acceptor()?),
-        kind::WITNESS => Message::Witness(reader.for_witness()?),
+        kind::PRE_VOTE => Message::Witness(reader.for_pre_vote_responder()?),
         kind::PROPOSER => Message::Proposer(reader.for_proposer()?),
         kind::LEARNER => Message::Learner(reader.for_learner()?),
         kind::GATEWAY => Message::Gateway(reader.for_gateway()?),
@@ -169,8 +169,8 @@ fn decode_parts(mut frame: Bytes, shared: Bytes) -> Result<Envelope, WireError> 
 #[doc(hidden)]
 #[must_use]
 pub fn is_heartbeat(frame: &[u8]) -> bool {
-    use kind::{HEARTBEAT_ACK, LEADING, PROPOSER_HEARTBEAT, WITNESS_HEARTBEAT};
-    matches!(frame, [_, WITNESS_HEARTBEAT | HEARTBEAT_ACK | PROPOSER_HEARTBEAT | LEADING, ..])
+    use kind::{HEARTBEAT_ACK, LEADING, PRE_VOTE_HEARTBEAT, PROPOSER_HEARTBEAT};
+    matches!(frame, [_, PRE_VOTE_HEARTBEAT | HEARTBEAT_ACK | PROPOSER_HEARTBEAT | LEADING, ..])
 }
 
 /// Splits off the next `count` bytes, or fails if there are fewer.

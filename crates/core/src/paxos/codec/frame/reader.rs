@@ -7,8 +7,8 @@ use bytes::Bytes;
 use crate::kv::Quota;
 use crate::paxos::codec::record::take_file_record;
 use crate::paxos::message::{
-    Accepted, Notice, ReadPage, Submission, ToAcceptor, ToGateway, ToLearner, ToProposer, ToRelay,
-    ToWitness,
+    Accepted, Notice, ReadPage, Submission, ToAcceptor, ToGateway, ToLearner, ToPreVoteResponder,
+    ToProposer, ToRelay,
 };
 use crate::types::{
     AcceptorId, Batch, Epoch, FormatVersion, Index, LearnerId, ProposerId, SessionId, Slot,
@@ -168,17 +168,17 @@ impl Reader {
         })
     }
 
-    pub(super) fn for_witness(&mut self) -> Result<ToWitness, WireError> {
+    pub(super) fn for_pre_vote_responder(&mut self) -> Result<ToPreVoteResponder, WireError> {
         Ok(match self.kind {
-            kind::WITNESS_HEARTBEAT => {
-                ToWitness::Heartbeat { ballot: self.body::<body::Leader>()?.ballot()? }
+            kind::PRE_VOTE_HEARTBEAT => {
+                ToPreVoteResponder::Heartbeat { ballot: self.body::<body::Leader>()?.ballot()? }
             }
             kind::IS_LEADER_ALIVE => {
                 let body::NonceRequest { nonce } = self.body()?;
-                ToWitness::IsLeaderAlive { nonce }
+                ToPreVoteResponder::IsLeaderAlive { nonce }
             }
-            kind::WITNESS_RESIGN => {
-                ToWitness::Resign { ballot: self.body::<body::Leader>()?.ballot()? }
+            kind::PRE_VOTE_RESIGN => {
+                ToPreVoteResponder::Resign { ballot: self.body::<body::Leader>()?.ballot()? }
             }
             other => return Err(WireError::Kind(other)),
         })
@@ -314,7 +314,7 @@ impl Reader {
                     trimmed_slot: Slot::new(body.trimmed_slot),
                 }
             }
-            kind::HIGHEST_VOTE_ANSWER => {
+            kind::HIGHEST_VOTE_REPLY => {
                 let body::HighestVoteReply { acceptor, nonce, slot } = self.body()?;
                 let acceptor = AcceptorId(node(acceptor)?);
                 ToLearner::HighestVote { acceptor, nonce, slot: Slot::new(slot) }

@@ -4,7 +4,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::paxos::codec::record::file_record_bytes;
 use crate::paxos::message::{
-    Accepted, Envelope, Message, ToAcceptor, ToGateway, ToLearner, ToProposer, ToRelay, ToWitness,
+    Accepted, Envelope, Message, ToAcceptor, ToGateway, ToLearner, ToPreVoteResponder, ToProposer,
+    ToRelay,
 };
 use crate::types::{FormatVersion, Slot};
 
@@ -25,7 +26,7 @@ impl Writer<'_> {
     pub(super) fn write(self) -> Bytes {
         match &self.envelope.message {
             Message::Acceptor(message) => self.for_acceptor(message),
-            Message::Witness(message) => self.for_witness(message),
+            Message::Witness(message) => self.for_pre_vote_responder(message),
             Message::Proposer(message) => self.for_proposer(message),
             Message::Learner(message) => self.for_learner(message),
             Message::Gateway(message) => self.for_gateway(message),
@@ -129,16 +130,16 @@ impl Writer<'_> {
         }
     }
 
-    fn for_witness(self, message: &ToWitness) -> Bytes {
+    fn for_pre_vote_responder(self, message: &ToPreVoteResponder) -> Bytes {
         match message {
-            ToWitness::Heartbeat { ballot } => {
-                self.frame(kind::WITNESS_HEARTBEAT, &body::Leader::from(ballot))
+            ToPreVoteResponder::Heartbeat { ballot } => {
+                self.frame(kind::PRE_VOTE_HEARTBEAT, &body::Leader::from(ballot))
             }
-            ToWitness::IsLeaderAlive { nonce } => {
+            ToPreVoteResponder::IsLeaderAlive { nonce } => {
                 self.frame(kind::IS_LEADER_ALIVE, &body::NonceRequest { nonce: *nonce })
             }
-            ToWitness::Resign { ballot } => {
-                self.frame(kind::WITNESS_RESIGN, &body::Leader::from(ballot))
+            ToPreVoteResponder::Resign { ballot } => {
+                self.frame(kind::PRE_VOTE_RESIGN, &body::Leader::from(ballot))
             }
         }
     }
@@ -274,7 +275,7 @@ impl Writer<'_> {
                     nonce: *nonce,
                     slot: slot.get(),
                 };
-                self.frame(kind::HIGHEST_VOTE_ANSWER, &body)
+                self.frame(kind::HIGHEST_VOTE_REPLY, &body)
             }
             ToLearner::Identity(identity) => {
                 self.frame(kind::LEARNER_IDENTITY, &body::Identity::from(identity))

@@ -21,7 +21,7 @@ use crate::paxos::learner::replica::{self, Applied, Replica};
 use crate::paxos::learner::reports::{self, Reports};
 use crate::paxos::learner::tally::{Chosen, Votes};
 use crate::paxos::learner::upload::{FetchRequest, Uploads};
-use crate::paxos::learner::{Deputy, Duty, Effect};
+use crate::paxos::learner::{Effect, RenewalResponder, RepairAction};
 use crate::paxos::log_file::Unpacked;
 use crate::paxos::message::{
     Accepted, Identity, Outbound, Repair, ToAcceptor, ToLearner, ToProposer, Vote,
@@ -128,11 +128,11 @@ impl Member {
     }
 
     /// Creates a renewal responder, or returns `None` if it could confirm no renewal.
-    pub(crate) fn renewal_responder(&self, context: &Context) -> Option<Deputy> {
+    pub(crate) fn renewal_responder(&self, context: &Context) -> Option<RenewalResponder> {
         // The responder only counts votes, and the slots through the seal do not come from votes.
         let is_past_seal = self.delivered() >= self.membership.epoch().seal();
         (is_past_seal && self.log().store().has_leases() && !self.is_faulty())
-            .then(|| Deputy::new(context, &self.membership, &self.votes, self.log()))
+            .then(|| RenewalResponder::new(context, &self.membership, &self.votes, self.log()))
     }
 
     pub(crate) fn check_invariants(&self) {
@@ -685,7 +685,7 @@ impl Member {
             // Values from a state that may be wrong must not spread to other learners.
             Repair::FetchValues(..) if self.is_faulty() => {}
             Repair::FetchValues(first, last) => {
-                repair.queue_action(Duty::SendValues(from, first, last));
+                repair.queue_action(RepairAction::SendValues(from, first, last));
             }
             Repair::Values { from: first, deleted, entries } => {
                 repair.on_deleted_elsewhere(context, from, deleted);
@@ -693,7 +693,7 @@ impl Member {
             }
             Repair::BadSnapshot => {
                 self.uploads.offers_mut().withdraw(now, from);
-                repair.queue_action(Duty::Scrub);
+                repair.queue_action(RepairAction::Scrub);
             }
         }
     }

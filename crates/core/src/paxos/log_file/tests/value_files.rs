@@ -7,7 +7,7 @@ use super::{Fixture, keep, part_at};
 use crate::paxos::fixture::*;
 use crate::paxos::journal::{Frame, JournalError, Position, Storage, StorageError, find_batch};
 use crate::paxos::log_file::{
-    Entry, LogReader, LogStart, Marks, Retention, Transfer, TransferSource, Volume,
+    Entry, LogReader, LogStart, Marks, Retention, Transfer, TransferSource, ValueFile,
 };
 use crate::paxos::state_machine::ListCheck;
 use crate::types::{Batch, Index, Slot};
@@ -206,7 +206,7 @@ struct TestReader(Disk, BTreeMap<u64, Vec<u8>>);
 
 impl LogReader for TestReader {
     fn batch_at(&self, position: Position) -> Result<Option<Frame>, JournalError> {
-        find_batch(position, |offset, length| match Volume::number_of(position.generation) {
+        find_batch(position, |offset, length| match ValueFile::number_of(position.generation) {
             Some(number) => Ok(part_at(&self.1[&number], offset, length)),
             None => self.0.read(position.generation, offset, length),
         })
@@ -256,9 +256,11 @@ impl Fixture {
         loop {
             let part = match start.source_of(u64::try_from(bytes.len()).unwrap()).0 {
                 TransferSource::Start(head) => part_at(&head, 0, 20),
-                TransferSource::Volume(volume, at) => {
-                    part_at(&self.files.volumes[&Volume::number_of(volume).unwrap()], at, 100)
-                }
+                TransferSource::Volume(value_file, at) => part_at(
+                    &self.files.volumes[&ValueFile::number_of(value_file).unwrap()],
+                    at,
+                    100,
+                ),
                 TransferSource::Snapshot(at) => part_at(&self.files.snapshots[&start.cut], at, 100),
             };
             if part.is_empty() {

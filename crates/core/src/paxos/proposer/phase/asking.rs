@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::Transition;
 use crate::paxos::event::Event;
-use crate::paxos::message::{Outbound, ToWitness};
+use crate::paxos::message::{Outbound, ToPreVoteResponder};
 use crate::paxos::proposer::shared::Shared;
 use crate::paxos::proposer::{Effect, ProposerSettings};
 use crate::types::{AcceptorId, Bug, Instant, Tally, planted};
@@ -38,7 +38,10 @@ impl Asking {
     pub(super) fn start(shared: &mut Shared, now: Instant, out: &mut Vec<Effect>) -> Self {
         let nonce = shared.random.next_nonce();
         for &acceptor in shared.cluster.acceptors() {
-            out.push(Effect::Send(Outbound::Witness(acceptor, ToWitness::IsLeaderAlive { nonce })));
+            out.push(Effect::Send(Outbound::Witness(
+                acceptor,
+                ToPreVoteResponder::IsLeaderAlive { nonce },
+            )));
         }
         out.push(Effect::Event(Event::Asks));
         let half = shared.config.settings.timeout / 2;

@@ -11,9 +11,9 @@ use super::{Phase, Transition};
 use crate::paxos::epochs::tell;
 use crate::paxos::event::Event;
 use crate::paxos::message::{Identity, Outbound, Refusal, Submission, ToLearner, ToProposer};
+use crate::paxos::pre_vote::UNASKED;
 use crate::paxos::proposer::Effect;
 use crate::paxos::proposer::shared::{MessageId, Shared};
-use crate::paxos::witness::UNASKED;
 use crate::types::{
     AcceptorId, Epoch, EpochId, Instant, LearnerId, NodeId, ProposerId, Role, SessionId, Slot,
 };

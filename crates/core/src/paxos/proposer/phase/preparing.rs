@@ -17,7 +17,7 @@ use super::Transition;
 use super::leading::Election;
 use super::promises::{PromisePage, Promises, Recovered};
 use crate::paxos::event::Event;
-use crate::paxos::message::{Accepted, Outbound, ToAcceptor, ToWitness};
+use crate::paxos::message::{Accepted, Outbound, ToAcceptor, ToPreVoteResponder};
 use crate::paxos::proposer::shared::{Admission, Shared};
 use crate::paxos::proposer::{Effect, ProposerSettings};
 use crate::paxos::state_machine::Jump;
@@ -268,7 +268,7 @@ impl Preparing {
         }
         self.heartbeat_at = now + interval;
         for &acceptor in &self.acceptors {
-            let heartbeat = ToWitness::Heartbeat { ballot: self.ballot };
+            let heartbeat = ToPreVoteResponder::Heartbeat { ballot: self.ballot };
             out.push(Effect::Send(Outbound::Witness(acceptor, heartbeat)));
         }
     }

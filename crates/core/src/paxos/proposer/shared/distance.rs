@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use super::{Cluster, Random};
 use crate::paxos::least::{FAR_ROUND_TRIP, RecentMinimum};
-use crate::paxos::message::{Outbound, ToWitness};
+use crate::paxos::message::{Outbound, ToPreVoteResponder};
 use crate::paxos::proposer::{Effect, ProposerSettings};
 use crate::types::{AcceptorId, Bug, Instant, planted};
 
@@ -174,7 +174,10 @@ impl Distance {
                 let has_replied = path.round_trip.provisional().is_some();
                 path.probe_at = now + if has_replied { PROBE_PERIOD } else { PROBE_PERIOD / 4 };
                 path.pending = Some((nonce, now));
-                out.push(Effect::Send(Outbound::Witness(id, ToWitness::IsLeaderAlive { nonce })));
+                out.push(Effect::Send(Outbound::Witness(
+                    id,
+                    ToPreVoteResponder::IsLeaderAlive { nonce },
+                )));
             }
         }
     }

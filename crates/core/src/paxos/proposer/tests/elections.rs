@@ -135,7 +135,7 @@ fn a_successor_prepares_at_once_without_a_pre_vote() {
 struct Duel {
     now: u64,
     proposers: BTreeMap<NodeId, Proposer>,
-    acceptors: BTreeMap<AcceptorId, (Option<Durable<Disk>>, Witness)>,
+    acceptors: BTreeMap<AcceptorId, (Option<Durable<Disk>>, PreVoteResponder)>,
     in_transit: Vec<(NodeId, Option<EpochId>, Outbound)>,
 }
 
@@ -165,7 +165,10 @@ impl Duel {
                 asks_to_vote: false,
             };
             let (durable, _) = Durable::open(config, Disk::new(1 << 16)).unwrap();
-            (acceptor(id), (Some(durable), Witness::new(at(0), Duration::from_millis(TIMEOUT))))
+            (
+                acceptor(id),
+                (Some(durable), PreVoteResponder::new(at(0), Duration::from_millis(TIMEOUT))),
+            )
         });
         Self {
             now: 0,
@@ -228,9 +231,9 @@ impl Duel {
                 }
             }
             Outbound::Witness(to, message) => {
-                let (durable, witness) = self.acceptors.get_mut(&to).unwrap();
+                let (durable, responder) = self.acceptors.get_mut(&to).unwrap();
                 let voter = durable.as_ref().unwrap().voter(u64::MAX);
-                let outbound = witness.answer(now, (to, &voter), (from, epoch), &message);
+                let outbound = responder.answer(now, (to, &voter), (from, epoch), &message);
                 self.in_transit.extend(outbound.map(|outbound| (to.node(), epoch, outbound)));
             }
             Outbound::Learner(..) | Outbound::Gateway(..) => {}

@@ -9,7 +9,9 @@ fn an_idle_leader_that_leaves_notifies_the_pre_vote_responders_and_one_successor
     let ballot = lab.ballot();
     let effects = lab.step(Input::Leave);
     let mut expected: Vec<_> = ACCEPTORS
-        .map(|id| Effect::Send(Outbound::Witness(acceptor(id), ToWitness::Resign { ballot })))
+        .map(|id| {
+            Effect::Send(Outbound::Witness(acceptor(id), ToPreVoteResponder::Resign { ballot }))
+        })
         .into();
     // Proposer 2 cannot be reached, so proposer 3 is the successor.
     let resign = ToProposer::Resign { ballot };

@@ -138,8 +138,10 @@ impl Lab {
         for _ in 0..20 * TIMEOUT {
             let out = self.advance(1);
             let nonce = out.iter().find_map(|effect| {
-                if let Effect::Send(Outbound::Witness(_, ToWitness::IsLeaderAlive { nonce })) =
-                    effect
+                if let Effect::Send(Outbound::Witness(
+                    _,
+                    ToPreVoteResponder::IsLeaderAlive { nonce },
+                )) = effect
                 {
                     Some(*nonce)
                 } else {

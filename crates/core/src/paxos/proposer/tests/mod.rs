@@ -36,10 +36,10 @@ use crate::paxos::event::{Event, StepDown};
 use crate::paxos::fixture::*;
 use crate::paxos::message::{
     Accepted, Envelope, Identity, JournalPressure, Message, Outbound, Refusal, RejectReason, Space,
-    Submission, ToAcceptor, ToGateway, ToLearner, ToProposer, ToWitness, Vote,
+    Submission, ToAcceptor, ToGateway, ToLearner, ToPreVoteResponder, ToProposer, Vote,
 };
+use crate::paxos::pre_vote::PreVoteResponder;
 use crate::paxos::window::{self, Window};
-use crate::paxos::witness::Witness;
 use crate::types::{
     AcceptorId, Ballot, Batch, Command, CommandId, Epoch, EpochDigest, EpochId, FormatVersion,
     Incarnation, LearnerId, LogLimits, NodeId, Operation, Role, Sequence, SessionId, Slot,

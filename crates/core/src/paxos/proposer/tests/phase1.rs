@@ -139,7 +139,7 @@ fn phase_1_continues_while_pages_arrive_and_sends_heartbeats() {
             &[(number, earlier_ballot(), "x")],
             Some(number + 1),
         ));
-        let heartbeat = Outbound::Witness(acceptor(4), ToWitness::Heartbeat { ballot });
+        let heartbeat = Outbound::Witness(acceptor(4), ToPreVoteResponder::Heartbeat { ballot });
         assert!(lab.seen[before..].contains(&Effect::Send(heartbeat)));
     }
     assert!(lab.status().in_election);

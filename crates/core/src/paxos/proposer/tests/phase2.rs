@@ -161,7 +161,7 @@ fn a_leader_sends_heartbeats_to_everyone() {
         let (to, _) = outbound.clone().into_parts();
         expected.insert(u64::from(to.get()));
         let is_heartbeat = match outbound {
-            Outbound::Witness(_, message) => *message == ToWitness::Heartbeat { ballot },
+            Outbound::Witness(_, message) => *message == ToPreVoteResponder::Heartbeat { ballot },
             Outbound::Proposer(_, message) => *message == ToProposer::Heartbeat { ballot },
             Outbound::Gateway(_, message) => *message == ToGateway::Leading { ballot },
             Outbound::Learner(_, message) => {

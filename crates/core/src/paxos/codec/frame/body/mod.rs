@@ -441,12 +441,12 @@ pub(super) struct Questions {
     #[prost(uint32, tag = "1")]
     pub(super) gateway: u32,
     #[prost(message, repeated, tag = "2")]
-    pub(super) questions: Vec<Question>,
+    pub(super) questions: Vec<ForwardedRead>,
 }
 
 /// A read request from a gateway, for values of the list or for keys.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Question {
+pub(super) struct ForwardedRead {
     #[prost(uint64, tag = "1")]
     number: u64,
     #[prost(bool, tag = "2")]
@@ -462,8 +462,8 @@ pub(super) struct Question {
     lookup: Option<Bytes>,
 }
 
-impl From<&message::Question> for Question {
-    fn from(message::Question { number, subject }: &message::Question) -> Self {
+impl From<&message::ForwardedRead> for ForwardedRead {
+    fn from(message::ForwardedRead { number, subject }: &message::ForwardedRead) -> Self {
         let number = *number;
         match subject {
             message::Subject::Values(reading) => {
@@ -482,9 +482,9 @@ impl From<&message::Question> for Question {
     }
 }
 
-impl From<Question> for message::Question {
-    fn from(question: Question) -> Self {
-        let Question { number, linearizable, after, from, limit, lookup } = question;
+impl From<ForwardedRead> for message::ForwardedRead {
+    fn from(read: ForwardedRead) -> Self {
+        let ForwardedRead { number, linearizable, after, from, limit, lookup } = read;
         let after = Index::new(after);
         let from = from.map(Index::new);
         let subject = match lookup {

@@ -13,9 +13,9 @@ use uuid::Uuid;
 use crate::kv;
 use crate::paxos::log_file::StoredEntry;
 use crate::paxos::message::{
-    Accepted, Identity, JournalPressure, Notice, Question, ReadPage, Reading, Refusal,
+    Accepted, ForwardedRead, Identity, JournalPressure, Notice, ReadPage, Reading, Refusal,
     RejectReason, Repair, SnapshotPart, Space, Subject, Submission, ToAcceptor, ToGateway,
-    ToLearner, ToProposer, ToRelay, ToWitness, Vote,
+    ToLearner, ToPreVoteResponder, ToProposer, ToRelay, Vote,
 };
 use crate::paxos::state_machine::Outcome;
 use crate::types::{
@@ -387,7 +387,7 @@ fn batch() -> impl Strategy<Value = Batch> {
     value().prop_map(Batch::from_bytes)
 }
 
-fn question() -> impl Strategy<Value = Question> {
+fn question() -> impl Strategy<Value = ForwardedRead> {
     let values = (any::<bool>(), index(), option::of(index()), any::<u32>()).prop_map(
         |(linearizable, after, from, limit)| {
             Subject::Values(Reading { linearizable, after, from, limit })
@@ -396,7 +396,7 @@ fn question() -> impl Strategy<Value = Question> {
     let keys = (any::<bool>(), value())
         .prop_map(|(linearizable, lookup)| Subject::Keys { linearizable, lookup });
     (any::<u64>(), prop_oneof![values, keys])
-        .prop_map(|(number, subject)| Question { number, subject })
+        .prop_map(|(number, subject)| ForwardedRead { number, subject })
 }
 
 fn page() -> impl Strategy<Value = ReadPage> {
@@ -538,11 +538,11 @@ fn format() -> impl Strategy<Value = FormatVersion> {
     (1_u32..9).prop_map(FormatVersion::new)
 }
 
-fn to_witness() -> impl Strategy<Value = ToWitness> {
+fn to_pre_vote_responder() -> impl Strategy<Value = ToPreVoteResponder> {
     prop_oneof![
-        ballot().prop_map(|ballot| ToWitness::Heartbeat { ballot }),
-        any::<u64>().prop_map(|nonce| ToWitness::IsLeaderAlive { nonce }),
-        ballot().prop_map(|ballot| ToWitness::Resign { ballot }),
+        ballot().prop_map(|ballot| ToPreVoteResponder::Heartbeat { ballot }),
+        any::<u64>().prop_map(|nonce| ToPreVoteResponder::IsLeaderAlive { nonce }),
+        ballot().prop_map(|ballot| ToPreVoteResponder::Resign { ballot }),
     ]
 }
 
@@ -733,7 +733,7 @@ fn envelope() -> impl Strategy<Value = Envelope> {
 fn to_role() -> BoxedStrategy<Message> {
     prop_oneof![
         to_acceptor().prop_map(Message::Acceptor),
-        to_witness().prop_map(Message::Witness),
+        to_pre_vote_responder().prop_map(Message::Witness),
         to_proposer().prop_map(Message::Proposer),
         to_learner().prop_map(Message::Learner),
         to_gateway().prop_map(Message::Gateway),

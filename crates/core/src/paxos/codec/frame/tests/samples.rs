@@ -11,9 +11,9 @@ use uuid::Uuid;
 use crate::kv;
 use crate::paxos::log_file::StoredEntry;
 use crate::paxos::message::{
-    Accepted, Envelope, Identity, JournalPressure, Message, Notice, Question, ReadPage, Reading,
-    Refusal, RejectReason, Repair, SnapshotPart, Space, Subject, Submission, ToAcceptor, ToGateway,
-    ToLearner, ToProposer, ToRelay, ToWitness, Vote,
+    Accepted, Envelope, ForwardedRead, Identity, JournalPressure, Message, Notice, ReadPage,
+    Reading, Refusal, RejectReason, Repair, SnapshotPart, Space, Subject, Submission, ToAcceptor,
+    ToGateway, ToLearner, ToPreVoteResponder, ToProposer, ToRelay, Vote,
 };
 use crate::paxos::state_machine::Outcome;
 use crate::types::machines::SealedTable;
@@ -98,11 +98,11 @@ fn to_acceptor() -> Named<ToAcceptor> {
     ]
 }
 
-fn to_pre_vote_responder() -> Named<ToWitness> {
+fn to_pre_vote_responder() -> Named<ToPreVoteResponder> {
     vec![
-        ("heartbeat", ToWitness::Heartbeat { ballot: ballot() }),
-        ("is-leader-alive", ToWitness::IsLeaderAlive { nonce: NONCE }),
-        ("resign", ToWitness::Resign { ballot: ballot() }),
+        ("heartbeat", ToPreVoteResponder::Heartbeat { ballot: ballot() }),
+        ("is-leader-alive", ToPreVoteResponder::IsLeaderAlive { nonce: NONCE }),
+        ("resign", ToPreVoteResponder::Resign { ballot: ballot() }),
     ]
 }
 
@@ -185,8 +185,8 @@ fn to_learner() -> Named<ToLearner> {
     let reading = Reading { linearizable: true, after: INDEX, from: Some(SECOND_INDEX), limit: 50 };
     let lookup = Subject::Keys { linearizable: true, lookup: Bytes::from("lookup") };
     let questions = vec![
-        Question { number: 1, subject: Subject::Values(reading) },
-        Question { number: 2, subject: lookup },
+        ForwardedRead { number: 1, subject: Subject::Values(reading) },
+        ForwardedRead { number: 2, subject: lookup },
     ];
     vec![
         ("vote", ToLearner::Vote(vote())),

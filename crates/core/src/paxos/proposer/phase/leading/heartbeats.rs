@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::paxos::message::{
-    JournalPressure, Outbound, ToAcceptor, ToGateway, ToLearner, ToWitness,
+    JournalPressure, Outbound, ToAcceptor, ToGateway, ToLearner, ToPreVoteResponder,
 };
 use crate::paxos::proposer::Effect;
 use crate::paxos::proposer::shared::{Shared, Voters, stall};
@@ -108,7 +108,10 @@ impl Heartbeats {
                 let identify = ToAcceptor::Identify { nonce: 0 };
                 out.push(Effect::Send(Outbound::Acceptor(acceptor, identify)));
             }
-            out.push(Effect::Send(Outbound::Witness(acceptor, ToWitness::Heartbeat { ballot })));
+            out.push(Effect::Send(Outbound::Witness(
+                acceptor,
+                ToPreVoteResponder::Heartbeat { ballot },
+            )));
         }
         let peers = shared.cluster.peers();
         out.extend(peers.heartbeats(ballot));

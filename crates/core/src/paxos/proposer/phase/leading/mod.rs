@@ -38,7 +38,7 @@ pub(crate) use self::pipeline::Pipeline;
 use self::spares::Spares;
 use super::Transition;
 use crate::paxos::event::{Event, StepDown};
-use crate::paxos::message::{JournalPressure, Outbound, Refusal, ToGateway, ToWitness};
+use crate::paxos::message::{JournalPressure, Outbound, Refusal, ToGateway, ToPreVoteResponder};
 use crate::paxos::proposer::shared::{SLOW_TIMEOUTS, Shared};
 use crate::paxos::proposer::{Effect, ProposerSettings};
 use crate::types::{
@@ -260,7 +260,10 @@ impl Leading {
         let acceptor = AcceptorId(node);
         if shared.cluster.acceptors().contains(&acceptor) {
             self.pipeline.resend_to(acceptor, ballot, out);
-            out.push(Effect::Send(Outbound::Witness(acceptor, ToWitness::Heartbeat { ballot })));
+            out.push(Effect::Send(Outbound::Witness(
+                acceptor,
+                ToPreVoteResponder::Heartbeat { ballot },
+            )));
         }
         if shared.cluster.peers().gateways.contains(&node) {
             out.push(Effect::Send(Outbound::Gateway(node, ToGateway::Leading { ballot })));
@@ -418,7 +421,10 @@ impl Leading {
         self.send_to_spares(shared, now, out);
         let ballot = self.ballot;
         for &acceptor in shared.cluster.acceptors() {
-            out.push(Effect::Send(Outbound::Witness(acceptor, ToWitness::Resign { ballot })));
+            out.push(Effect::Send(Outbound::Witness(
+                acceptor,
+                ToPreVoteResponder::Resign { ballot },
+            )));
         }
         shared.appoint_successor(self.successor, ballot, out);
         Some(Transition::Resigned)
