@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc;
 use std::thread;
 
-use paxosd_core::types::{Bug, plant};
+use paxosd_core::types::planted::{Bug, plant};
 
 use crate::model::directed::{CASES, Case};
 use crate::oracle::Violation;

@@ -11,7 +11,8 @@ use super::Continuation;
 use crate::paxos::codec::record::Record;
 use crate::paxos::log_file::Entry;
 use crate::paxos::state_machine::{StateMachine, UnreadableSlot};
-use crate::types::{AcceptorId, Ballot, Batch, Bug, Epoch, Index, Quorum, Slot, Tally, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{AcceptorId, Ballot, Batch, Epoch, Index, Quorum, Slot, Tally};
 
 /// The votes of one epoch in the remaining journals, including trimmed votes that are still on
 /// disk.

@@ -10,7 +10,8 @@ use std::collections::BTreeSet;
 
 use super::table::{Entry, NodeTable};
 use super::{Effect, Gossip, Member, State};
-use crate::types::{Bug, Epoch, NodeId, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{Epoch, NodeId};
 
 /// The metadata key under which a node publishes the number and the members of its epoch.
 const MEMBERS_KEY: &str = "members";

@@ -19,7 +19,8 @@ use rand::seq::IteratorRandom as _;
 
 use super::table::Entry;
 use super::{Address, Gossip, State};
-use crate::types::{Bug, Instant, NodeId, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{Instant, NodeId};
 
 /// On average once in this many rounds, a node gossips for itself even if all is calm. Only its own
 /// request reveals that an address leads to another cluster.

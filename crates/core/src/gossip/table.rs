@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::types::{Bug, Instant, NodeId, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{Instant, NodeId};
 
 use super::Event;
 use super::config::{GossipConfig, METADATA_KEYS_MAX, NUMBER_MAX};

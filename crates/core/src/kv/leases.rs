@@ -15,7 +15,7 @@ use std::time::Duration;
 use imbl::{OrdMap, OrdSet};
 
 use super::{Key, KeyRange, LeaseId};
-use crate::types::{Bug, planted};
+use crate::types::planted::{Bug, planted};
 
 /// The most that one tick advances the log time, in microseconds. The cap keeps an outage of the
 /// cluster from expiring every lease at once.

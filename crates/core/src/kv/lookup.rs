@@ -5,7 +5,8 @@ use super::{
     Entry, Events, KeyRange, LeaseId, LeaseStatus, Range, RangeResult, Refusal, Store, Txn,
     TxnLimits, TxnResult, Watch,
 };
-use crate::types::{Bug, Pass, Revision, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{Pass, Revision};
 
 /// The maximum bytes of entries in the result of a read, or in the events of one revision.
 const RESULT_BYTES_MAX: usize = 64 << 20;

@@ -68,8 +68,9 @@ pub(super) use self::snapshot::{Beginning, LeaseState, Piece, Pieces, Restoring}
 use self::users::Users;
 use self::versions::{Versions, to_u64};
 pub use self::watch::{Changes, Event, Events, Watch};
+use crate::types::planted::{Bug, planted};
 use crate::types::xxh3::{Hash128, xxh3_64};
-use crate::types::{Bug, Epoch, Revision, planted};
+use crate::types::{Epoch, Revision};
 
 // The released names of renamed items.
 #[doc(hidden)]

@@ -6,7 +6,8 @@
 
 use super::versions::to_u64;
 use super::{Limits, Store};
-use crate::types::{Bug, Revision, planted};
+use crate::types::Revision;
+use crate::types::planted::{Bug, planted};
 
 /// The maximum size of the history's reserve, in bytes.
 const RESERVE_BYTES_MAX: u64 = 64 << 20;

@@ -9,7 +9,7 @@
 //! store might attach. So whenever the copy renews a lease, the real store will renew it too.
 
 use super::{Attach, Key, Op, Refusal, Request, RequestResult, Store, Txn};
-use crate::types::{Bug, planted};
+use crate::types::planted::{Bug, planted};
 
 impl Store {
     /// Returns a copy without the keys. The copy stays at this revision, and refuses every request

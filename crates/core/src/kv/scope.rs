@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{Attach, KeyRange, LeaseId, Lookup, LookupContent, Op, Request, Txn};
-use crate::types::{Bug, planted};
+use crate::types::planted::{Bug, planted};
 
 /// The keys that a caller may access. The default is all keys. Whether the caller may read or write
 /// at all is decided elsewhere.

@@ -8,7 +8,8 @@ use super::leases::{Due, Lease, Leases};
 use super::users::{Login, Table, Users};
 use super::versions;
 use super::{Entry, LeaseId, Limits, Quota, Store, TTL_SECONDS_MAX, Tick};
-use crate::types::{Bug, Revision, planted};
+use crate::types::Revision;
+use crate::types::planted::{Bug, planted};
 
 /// A piece of entries is closed once its entries take this many bytes.
 const PIECE_BYTES: usize = 256 << 10;

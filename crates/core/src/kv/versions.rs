@@ -9,7 +9,8 @@ use imbl::OrdMap;
 
 use super::history::History;
 use super::{Entry, Key, KeyRange};
-use crate::types::{Bug, Revision, planted};
+use crate::types::Revision;
+use crate::types::planted::{Bug, planted};
 
 /// The current keys, their older versions, and the changes of each revision.
 ///

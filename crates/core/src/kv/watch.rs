@@ -2,7 +2,8 @@
 
 use super::versions::Versions;
 use super::{Entry, KeyRange, Refusal};
-use crate::types::{Bug, Revision, planted};
+use crate::types::Revision;
+use crate::types::planted::{Bug, planted};
 
 /// The maximum number of revisions that one read of events visits. This bounds the work for a watch
 /// whose keys rarely change, and the next call continues from there.

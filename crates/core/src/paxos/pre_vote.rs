@@ -8,8 +8,9 @@
 use std::time::Duration;
 
 use super::message::{JournalPressure, Outbound, ToPreVoteResponder, ToProposer};
+use crate::types::planted::{Bug, planted};
 use crate::types::{
-    AcceptorId, Ballot, Bug, EpochId, Instant, Membership, NodeId, ProposerId, Relation, planted,
+    AcceptorId, Ballot, EpochId, Instant, Membership, NodeId, ProposerId, Relation,
 };
 
 // The released names of renamed items.

@@ -11,7 +11,8 @@ use super::acceptor::{Acceptor, Reply};
 use super::codec::record::Record;
 use super::journal::{Journal, Position, Storage};
 use super::message::Accepted;
-use crate::types::{Batch, Bug, NodeId, Slot, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{Batch, NodeId, Slot};
 
 /// A learner must fetch the same slot this many times before the journal is read for it. Reading
 /// delays the acceptor's votes, and another learner may send the slot in the meantime.

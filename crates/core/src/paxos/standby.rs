@@ -15,7 +15,8 @@ use std::time::Duration;
 
 use super::acceptor::{Acceptor, Request};
 use super::message::ToAcceptor;
-use crate::types::{AcceptorId, Backoff, Bug, Instant, StorageId, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{AcceptorId, Backoff, Instant, StorageId};
 
 /// The first wait before unreadable files are read again.
 const FIRST_REREAD_DELAY: Duration = Duration::from_millis(500);

@@ -11,7 +11,8 @@ use bytes::{Buf as _, Bytes};
 
 use super::message::ReadPage;
 use super::state_machine::Term;
-use crate::types::{Backoff, Bug, Instant, Revision, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{Backoff, Instant, Revision};
 
 /// The request number of an announcement. No read has this number, so older binaries drop the page
 /// as an unexpected reply.

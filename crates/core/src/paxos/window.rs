@@ -7,7 +7,8 @@
 
 use std::time::Duration;
 
-use crate::types::{Bug, Instant, planted};
+use crate::types::Instant;
+use crate::types::planted::{Bug, planted};
 
 /// The window is sized so that its backlog takes this much longer than a single small write.
 const BACKLOG_TARGET: Duration = Duration::from_secs(1);

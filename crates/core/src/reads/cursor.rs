@@ -7,7 +7,7 @@
 use bytes::{Buf as _, Bytes};
 
 use crate::kv::{Extent, Range};
-use crate::types::{Bug, planted};
+use crate::types::planted::{Bug, planted};
 
 /// How many times in a row learners may fail without delivering a new byte.
 const FAILURES_MAX: u32 = 3;

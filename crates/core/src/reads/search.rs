@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use crate::types::{Bug, Instant, LearnerId, NodeId, Revision, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{Instant, LearnerId, NodeId, Revision};
 
 /// How long a learner may take before the next learner is asked.
 pub const HEDGE: Duration = Duration::from_millis(250);

@@ -12,8 +12,10 @@ pub mod locks;
 #[doc(hidden)]
 pub mod machines;
 mod node;
-mod planted;
+#[doc(hidden)]
+pub mod planted;
 mod quorum;
+mod released_bugs;
 mod slot;
 mod time;
 #[doc(hidden)]
@@ -34,7 +36,8 @@ pub use listing::{FileRecord, Listing};
 pub use node::{
     AcceptorId, LearnerId, NodeId, NodeIdError, ProposerId, Role, RoleError, StorageId,
 };
-pub use planted::{Bug, plant, planted};
+pub use planted::released::{plant, planted};
 pub use quorum::{Quorum, QuorumError, Tally};
+pub use released_bugs::Bug;
 pub use slot::{Index, Revision, Slot};
 pub use time::Instant;

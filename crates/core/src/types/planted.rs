@@ -1,8 +1,12 @@
-//! Planted bugs: errors built in on purpose, to test whether the simulator finds them. No released
+//! Planted bugs: deliberate errors that show whether the simulator's checks can fail. No released
 //! build contains them.
 //!
-//! Each place in the code asks `planted(Bug::…)`. In a normal build this is the constant `false`,
-//! so the compiler removes the branch. The daemon refuses to compile with `cfg(planted)`
+//! To add a bug, add a variant to the list below, and make the faulty branch in the core depend on
+//! `planted(Bug::…)`. Import both names from this module. `types::Bug` is a frozen copy of the list
+//! for released callers, and never grows.
+//!
+//! `planted` decides whether a faulty branch runs. In a normal build it returns the constant
+//! `false`, so the compiler removes the branch. The daemon refuses to compile with `cfg(planted)`
 //! (`src/main.rs`). `cargo museum` builds the core with it, plants one bug after the other, and
 //! counts how many seeds the simulator needs until one of its checks fails.
 
@@ -10,6 +14,7 @@ macro_rules! bugs {
     ($($(#[doc = $what:literal])+ $bug:ident,)+) => {
         /// A bug that `cargo museum` can plant.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+        #[non_exhaustive]
         pub enum Bug {
             $($(#[doc = $what])+ $bug,)+
         }
@@ -663,8 +668,7 @@ pub const fn planted(_: Bug) -> bool {
     false
 }
 
-/// Plants `bug` on this thread, or removes the planted one. Returns whether this build supports
-/// that: no.
+/// Does nothing and returns `false`, because this build cannot plant bugs.
 #[cfg(not(planted))]
 #[must_use]
 pub const fn plant(_: Option<Bug>) -> bool {
@@ -672,7 +676,7 @@ pub const fn plant(_: Option<Bug>) -> bool {
 }
 
 #[cfg(planted)]
-mod picked {
+mod enabled {
     use std::cell::Cell;
 
     use super::Bug;
@@ -688,8 +692,8 @@ mod picked {
         BUG.get() == Some(bug)
     }
 
-    /// Plants `bug` on this thread, or removes the planted one. Returns whether this build supports
-    /// that: yes.
+    /// Plants `bug` on this thread, or removes the planted one. Returns `true`, because this build
+    /// can plant bugs.
     #[must_use]
     pub fn plant(bug: Option<Bug>) -> bool {
         BUG.set(bug);
@@ -698,7 +702,43 @@ mod picked {
 }
 
 #[cfg(planted)]
-pub use self::picked::{plant, planted};
+pub use self::enabled::{plant, planted};
+
+/// The functions that version 0.4.0 exported, which take its frozen list of bugs. A normal build
+/// needs its own pair, because only there can they be `const`.
+#[cfg(not(planted))]
+pub(super) mod released {
+    use crate::types::released_bugs::Bug;
+
+    /// Whether `bug` is planted. In this build, no bug ever is.
+    #[must_use]
+    pub const fn planted(bug: Bug) -> bool {
+        super::planted(bug.to_current())
+    }
+
+    /// Does nothing and returns `false`, because this build cannot plant bugs.
+    #[must_use]
+    pub const fn plant(_: Option<Bug>) -> bool {
+        false
+    }
+}
+
+#[cfg(planted)]
+pub(super) mod released {
+    use crate::types::released_bugs::Bug;
+
+    /// Whether `bug` is planted on this thread.
+    #[must_use]
+    pub fn planted(bug: Bug) -> bool {
+        super::planted(bug.to_current())
+    }
+
+    /// Plants `bug` on this thread, or removes the planted one. Returns `true`.
+    #[must_use]
+    pub fn plant(bug: Option<Bug>) -> bool {
+        super::plant(bug.map(Bug::to_current))
+    }
+}
 
 #[cfg(all(test, not(planted)))]
 mod tests {

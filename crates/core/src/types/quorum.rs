@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::{AcceptorId, Bug, planted};
+use super::AcceptorId;
+use super::planted::{Bug, planted};
 
 /// The acceptors, and how many of them must reply in each phase. A `Quorum` can only be created if
 /// every phase-1 quorum and every phase-2 quorum have a member in common (Flexible Paxos §3, which

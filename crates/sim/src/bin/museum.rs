@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use paxosd_core::types::Bug;
+use paxosd_core::types::planted::Bug;
 use sim::museum::{self, Exhibit, Kill, NotPlanted, Seeds};
 use sim::runner;
 

@@ -1,6 +1,6 @@
 //! Which directed case shows which planted bug.
 
-use paxosd_core::types::Bug;
+use paxosd_core::types::planted::Bug;
 
 use super::{
     addresses, archive, backlogs, compactions, directed, files, journals, lags, renewals, repairs,

@@ -12,7 +12,8 @@ use super::chains::{marker_of, name_for};
 use super::inventory::Inventory;
 use super::objects::{BASE, Download, ObjectId, Upload, Uploaded, check_parts};
 use super::{Bucket, Head, Learners, Tip};
-use crate::types::{Bug, Instant, planted};
+use crate::types::Instant;
+use crate::types::planted::{Bug, planted};
 
 /// The age of a chain at which a new chain begins.
 const CHAIN_AGE_MAX: Duration = Duration::from_secs(24 * 60 * 60);

@@ -15,7 +15,8 @@ use super::histories::histories;
 use super::objects::{BASE, Download, ObjectId};
 use super::replay::replay;
 use super::{Bucket, Chain, Extract, Head, is_unreachable};
-use crate::types::{Bug, Index, Revision, Slot, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{Index, Revision, Slot};
 
 /// How many responses are tried, from the last one backwards, to find the readable end of a chain.
 const HEADS_TRIED: usize = 4;

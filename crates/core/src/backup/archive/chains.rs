@@ -9,7 +9,7 @@ use std::io;
 
 use super::objects::{BASE, ObjectId};
 use super::{Bucket, Head, Tip};
-use crate::types::{Bug, planted};
+use crate::types::planted::{Bug, planted};
 
 /// The name of a chain's *marker*: the object that is written once the base was read back, and so
 /// makes the chain complete. It contains the head of the base.

@@ -10,7 +10,8 @@ use std::ops::RangeInclusive;
 use super::head::{Anchor, Head, Tip};
 use crate::paxos::log_file::StoredEntry;
 use crate::paxos::state_machine::Term;
-use crate::types::{Bug, Slot, planted};
+use crate::types::Slot;
+use crate::types::planted::{Bug, planted};
 
 /// Read access to a learner's log on disk.
 #[expect(clippy::missing_errors_doc, reason = "files can be damaged, or deleted meanwhile")]

@@ -12,7 +12,8 @@ use super::catalog::Ends;
 use super::objects::{Download, ObjectId};
 use super::replay::next_slots;
 use super::{Bucket, Chain, Head, is_unreachable};
-use crate::types::{BatchDigest, Bug, Slot, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{BatchDigest, Slot};
 
 /// The clocks of two learners are assumed to differ by less than this.
 const CLOCK_SKEW_MS_MAX: u64 = 60_000;

@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use super::objects::ObjectId;
 use super::{Bucket, is_unreachable};
-use crate::types::{Bug, Instant, planted};
+use crate::types::Instant;
+use crate::types::planted::{Bug, planted};
 
 /// The minimum time between two checks.
 const CHECK_PERIOD: Duration = Duration::from_secs(30);

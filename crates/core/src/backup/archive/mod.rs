@@ -32,7 +32,7 @@ use std::io::{self, ErrorKind, Read};
 
 use bytes::Bytes;
 
-use crate::types::{Bug, planted};
+use crate::types::planted::{Bug, planted};
 
 #[doc(hidden)]
 pub use self::archiver::Shortfall;

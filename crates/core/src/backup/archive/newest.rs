@@ -9,7 +9,8 @@ use super::replay::next_slots;
 use super::{Bucket, Catalog, Head, Span};
 use crate::backup::{Contents, MAGIC};
 use crate::kv::Request;
-use crate::types::{Bug, Epoch, Operation, Slot, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{Epoch, Operation, Slot};
 
 /// The suffix of the name of a *drill*: a cluster that exists only to test a restore.
 pub const DRILL: &str = "-drill";

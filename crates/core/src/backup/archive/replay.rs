@@ -14,7 +14,8 @@ use crate::backup::{
 };
 use crate::paxos::log_file::{Entry, StoredEntry, snapshot_parts};
 use crate::paxos::state_machine::{ListCheck, StateMachine};
-use crate::types::{Batch, Bug, Command, Epoch, Revision, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{Batch, Command, Epoch, Revision};
 
 /// The state of a cluster at one moment, extracted from an archive.
 #[derive(Debug)]

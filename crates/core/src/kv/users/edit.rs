@@ -6,7 +6,8 @@ use super::draft::Draft;
 use super::index::Index;
 use super::{Credential, Login, Permission, ROOT, Role, TABLE_BYTES_MAX, Table, TokenHash, User};
 use crate::kv::{KeyRange, Refusal};
-use crate::types::{Bug, FormatVersion, planted};
+use crate::types::FormatVersion;
+use crate::types::planted::{Bug, planted};
 
 /// A change of the user table or of the logins. In a variant with two names, the user comes first
 /// and the role second.

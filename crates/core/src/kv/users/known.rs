@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::iter;
 
 use super::{Edit, Login, TokenHash};
-use crate::types::{Bug, planted};
+use crate::types::planted::{Bug, planted};
 
 /// When the cache has more logins than this, the node clears it, and looks logins up again.
 const LOGINS_MAX: usize = 100_000;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use imbl::{OrdMap, Vector};
 
 use super::TokenHash;
-use crate::types::{Bug, planted};
+use crate::types::planted::{Bug, planted};
 
 /// The maximum number of logins of one user. An etcd client logs in once for each connection.
 pub(super) const PER_USER_MAX: usize = 4096;

@@ -29,8 +29,9 @@ pub use self::replica::{Attempts, Fetched, Replica, Setback};
 pub use self::table::{Credential, Permission, Powers, ROOT, Role, Table, TokenHash, User};
 use super::snapshot::Piece;
 use super::{Refusal, Store};
+use crate::types::Pass;
+use crate::types::planted::{Bug, planted};
 use crate::types::xxh3::xxh3_64;
-use crate::types::{Bug, Pass, planted};
 
 /// The maximum size of the encoded table, in bytes. Every node fetches the whole table after each
 /// change.

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use super::{Login, Table, TokenHash};
 use crate::kv::Lookup;
-use crate::types::{Bug, Pass, planted};
+use crate::types::Pass;
+use crate::types::planted::{Bug, planted};
 
 /// How many times a request is retried if its caller's permissions keep changing.
 const RETRIES_MAX: u32 = 4;

@@ -5,7 +5,8 @@
 
 use super::{Acceptor, Reply, Request, Standing};
 use crate::paxos::message::ToAcceptor;
-use crate::types::{Bug, EpochId, Slot, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{EpochId, Slot};
 
 /// The part of an acceptor's state that linearizable reads need. The default value replies to no
 /// request.

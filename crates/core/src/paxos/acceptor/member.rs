@@ -11,9 +11,8 @@ use super::{Acceptor, Reply};
 use crate::paxos::codec::record::Record;
 use crate::paxos::journal::Pending;
 use crate::paxos::message::Identity;
-use crate::types::{
-    Ballot, Bug, Epoch, EpochId, FormatVersion, Membership, NodeId, Relation, Slot, planted,
-};
+use crate::types::planted::{Bug, planted};
+use crate::types::{Ballot, Epoch, EpochId, FormatVersion, Membership, NodeId, Relation, Slot};
 
 /// Whether an acceptor is a voting member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -18,9 +18,10 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::types::planted::{Bug, planted};
 use crate::types::{
-    AcceptorId, Ballot, Batch, Bug, Epoch, EpochId, FormatVersion, LearnerId, Membership, NodeId,
-    Relation, Slot, StorageId, planted,
+    AcceptorId, Ballot, Batch, Epoch, EpochId, FormatVersion, LearnerId, Membership, NodeId,
+    Relation, Slot, StorageId,
 };
 
 use super::journal::Pending;

@@ -6,7 +6,7 @@
 //! has the rules.
 
 use super::{Accepted, Acceptor, AcceptorConfig, Record};
-use crate::types::{Bug, planted};
+use crate::types::planted::{Bug, planted};
 
 impl Acceptor {
     /// Builds an acceptor from the intact `records` of a damaged journal. The result is only for

@@ -8,7 +8,8 @@ use bytes::Bytes;
 
 use super::command::{HEAD_BYTES, KEYS, OPEN, PASS_BYTES, TICK, WITH_PASS};
 use crate::kv::Request;
-use crate::types::{Bug, Operation, planted};
+use crate::types::Operation;
+use crate::types::planted::{Bug, planted};
 
 /// The code of `Request::Renew`, which follows the operation code [`KEYS`].
 const RENEW: u8 = 4;

@@ -18,8 +18,9 @@ use std::str::FromStr;
 
 pub use self::recorded::{FilePlan, KnownFile, RECORD_KEY};
 use super::proposer::{ChangeMembers, Members};
+use crate::types::planted::{Bug, planted};
 use crate::types::xxh3::Hash64;
-use crate::types::{AcceptorId, Bug, Epoch, LearnerId, NodeId, planted};
+use crate::types::{AcceptorId, Epoch, LearnerId, NodeId};
 
 /// The key under which a proposer publishes [`Edits::report`] by gossip.
 pub const REPORT_KEY: &str = "file_members";

@@ -9,8 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Edit, OtherNodes, nodes};
 use crate::paxos::proposer::Members;
+use crate::types::planted::{Bug, planted};
 use crate::types::xxh3::xxh3_64;
-use crate::types::{AcceptorId, Bug, Epoch, FileRecord, LearnerId, Listing, NodeId, Role, planted};
+use crate::types::{AcceptorId, Epoch, FileRecord, LearnerId, Listing, NodeId, Role};
 
 /// The key under which a proposer publishes [`KnownFile::report`] by gossip.
 pub const RECORD_KEY: &str = "file_listing";

@@ -6,7 +6,8 @@
 use std::time::Duration;
 
 use super::{Effect, Gateway, Outcome, Purpose, RejectReason, SessionState, WriteResult};
-use crate::types::{Bug, Instant, Sequence, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{Instant, Sequence};
 
 /// With a backlog of this duration, calls with the default timeout begin to fail.
 const LONG_BACKLOG: Duration = Duration::from_secs(2);

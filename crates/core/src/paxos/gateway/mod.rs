@@ -26,9 +26,10 @@ use bytes::Bytes;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
+use crate::types::planted::{Bug, planted};
 use crate::types::{
-    Backoff, Ballot, Bug, Command, CommandId, EpochId, FormatVersion, IdempotencyKey, Instant,
-    NodeId, Operation, ProposerId, Sequence, SessionId, planted,
+    Backoff, Ballot, Command, CommandId, EpochId, FormatVersion, IdempotencyKey, Instant, NodeId,
+    Operation, ProposerId, Sequence, SessionId,
 };
 
 pub use self::interface::{

@@ -10,7 +10,8 @@ use twox_hash::XxHash3_128;
 use super::{
     Effect, Event, Gateway, OPENING_SEQUENCE, Outcome, Purpose, SessionState, WriteResult,
 };
-use crate::types::{Backoff, Bug, Instant, Operation, Sequence, SessionId, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{Backoff, Instant, Operation, Sequence, SessionId};
 
 impl Gateway {
     /// Makes the gateway take its sequence numbers from the clock, instead of counting 1, 2, 3, …

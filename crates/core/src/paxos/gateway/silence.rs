@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use super::{Effect, Gateway, Outcome, WriteResult};
 use crate::paxos::message::{Outbound, RejectReason, ToProposer};
-use crate::types::{Bug, CommandId, Instant, NodeId, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{CommandId, Instant, NodeId};
 
 /// A gateway is cut off after this many election timeouts without a leader. A failover takes less.
 const CUT_OFF_TIMEOUTS: u32 = 3;

@@ -30,7 +30,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::{Generation, StorageError};
 use crate::paxos::codec::record::{Record, RecordError};
-use crate::types::{Bug, planted};
+use crate::types::planted::{Bug, planted};
 
 /// Size of a header, in bytes.
 pub(super) const HEADER_BYTES: usize = 40;

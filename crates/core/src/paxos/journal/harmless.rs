@@ -18,7 +18,8 @@ use super::{
     ACT_READ, Extent, FIRST_READ_BYTES, Generation, JournalError, Position, Storage, StorageError,
 };
 use crate::paxos::codec::record::{Record, Summary};
-use crate::types::{Bug, Slot, planted};
+use crate::types::Slot;
+use crate::types::planted::{Bug, planted};
 
 /// The number of bytes that one bad sector makes unreadable.
 const BLOCK_BYTES: u64 = 4096;

@@ -47,7 +47,8 @@ pub use self::storage::{Extent, Storage, StorageError};
 use super::log_file::ValueFile;
 use super::scrub::FileId;
 use crate::paxos::codec::record::{Record, Summary};
-use crate::types::{Ballot, Bug, Index, Slot, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{Ballot, Index, Slot};
 
 /// The number of a segment: 1, 2, 3, … A number is never used twice, even if the file is reused.
 /// Each batch stores this number, which distinguishes it from stale batches in a reused file.

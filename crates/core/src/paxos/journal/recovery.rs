@@ -27,7 +27,8 @@ use super::{
     SegmentInfo, StagedRecord, Storage, StorageError,
 };
 use crate::paxos::codec::record::{Record, Summary};
-use crate::types::{Ballot, Bug, planted};
+use crate::types::Ballot;
+use crate::types::planted::{Bug, planted};
 
 /// Statistics on what [`Journal::open`] has read and repaired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -8,7 +8,8 @@ use super::{
 };
 use crate::paxos::codec::record::{Record, Summary};
 use crate::paxos::message::Space;
-use crate::types::{Bug, FormatVersion, planted};
+use crate::types::FormatVersion;
+use crate::types::planted::{Bug, planted};
 
 /// Commands must leave one sixteenth of a segment free, so that a full disk can still take the
 /// records of promises, epochs and releases.

@@ -18,7 +18,8 @@ use super::{Effect, RepairAction};
 use crate::paxos::event::Event;
 use crate::paxos::message::Repair;
 use crate::paxos::state_machine::StateMachine;
-use crate::types::{Bug, Epoch, Index, Instant, LearnerId, Slot, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{Epoch, Index, Instant, LearnerId, Slot};
 
 /// A round lasts this many report intervals.
 const REPORTS_PER_ROUND: u32 = 10;

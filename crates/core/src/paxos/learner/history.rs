@@ -9,7 +9,8 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::kv::{Request, Store};
-use crate::types::{Bug, Instant, ProposerId, Revision, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{Instant, ProposerId, Revision};
 
 use super::Effect;
 use super::context::Context;

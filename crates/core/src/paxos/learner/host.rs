@@ -9,7 +9,8 @@ use super::{Arrived, Effect, Learner, RepairAction};
 use crate::kv::Store;
 use crate::paxos::log_file::{Condition, LogStart, Search, StateStream, StoredEntry, Unpacked};
 use crate::paxos::message::{Accepted, Repair, SnapshotPart};
-use crate::types::{Bug, Instant, LearnerId, Slot, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{Instant, LearnerId, Slot};
 
 impl Learner {
     // Options.

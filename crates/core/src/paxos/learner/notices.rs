@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 
 use super::Effect;
 use crate::paxos::message::{Notice, Outbound, ToGateway};
-use crate::types::{Bug, LearnerId, NodeId, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{LearnerId, NodeId};
 
 /// The maximum number of notices in one message. Each takes about 100 bytes.
 pub(super) const NOTICES_PER_MESSAGE: usize = 4096;

@@ -15,7 +15,8 @@ use crate::paxos::log_file::{Condition, StoredEntry, Supply};
 use crate::paxos::message::{Outbound, Repair, ToLearner};
 use crate::paxos::scrub::FileId;
 use crate::paxos::standby::Rereads;
-use crate::types::{Bug, Index, Instant, LearnerId, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{Index, Instant, LearnerId};
 
 /// Fetched values are passed to the log, which writes them as one value file, once they have
 /// reached this many bytes.

@@ -14,7 +14,8 @@ use super::context::Context;
 use super::repair::Repairs;
 use crate::paxos::message::{Outbound, ToAcceptor, ToProposer};
 use crate::paxos::state_machine::StateMachine;
-use crate::types::{Ballot, Bug, Epoch, Instant, LearnerId, ProposerId, Slot, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{Ballot, Epoch, Instant, LearnerId, ProposerId, Slot};
 
 /// Without progress, the reports are repeated after this many report intervals.
 const INTERVALS_PER_REPEAT: u32 = 10;

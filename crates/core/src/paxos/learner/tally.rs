@@ -7,7 +7,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::types::{Ballot, Batch, BatchDigest, Bug, Quorum, Slot, Tally, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{Ballot, Batch, BatchDigest, Quorum, Slot, Tally};
 
 use crate::paxos::message::{Accepted, Vote};
 

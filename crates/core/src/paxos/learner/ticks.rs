@@ -15,9 +15,9 @@ use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use crate::kv::{Request, Store, Tick};
 use crate::paxos::message::{Outbound, Submission, ToProposer};
+use crate::types::planted::{Bug, planted};
 use crate::types::{
-    Bug, Command, CommandId, Instant, LearnerId, NodeId, Operation, ProposerId, Sequence,
-    SessionId, planted,
+    Command, CommandId, Instant, LearnerId, NodeId, Operation, ProposerId, Sequence, SessionId,
 };
 
 use super::Effect;

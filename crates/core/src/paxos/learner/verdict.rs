@@ -7,7 +7,8 @@
 
 use crate::paxos::log_file::FoundCommand;
 use crate::paxos::state_machine::Outcome;
-use crate::types::{Ballot, Bug, CommandId, Slot, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{Ballot, CommandId, Slot};
 
 /// What the sessions remember of a command. If the command is pending and its gateway has
 /// restarted, the second element is the id with which the command can be cancelled.

@@ -11,9 +11,8 @@ use crate::kv::{Extras, KeyRange, Named};
 use crate::paxos::codec::command::{BatchBuilder, Encoded};
 use crate::paxos::codec::record::Record;
 use crate::paxos::state_machine::{Delivered, THEN_SKIPPED};
-use crate::types::{
-    Ballot, Batch, Bug, Command, CommandId, Index, NodeId, Operation, Slot, planted,
-};
+use crate::types::planted::{Bug, planted};
+use crate::types::{Ballot, Batch, Command, CommandId, Index, NodeId, Operation, Slot};
 
 /// A value of the list, with its index and the command and slot that added it.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -13,7 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Checkpoint, Cut, Files, Kept, LogFile, LogReader, LogStart, ValueFile, first_entry};
 use crate::paxos::journal::{Generation, JournalError, Storage, StorageError};
 use crate::paxos::scrub::{FileId, may_repair};
-use crate::types::{Bug, FormatVersion, Slot, StorageId, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{FormatVersion, Slot, StorageId};
 
 /// Each directory numbers its value files from its own base. This is both the number of possible
 /// bases and the distance between two of them.

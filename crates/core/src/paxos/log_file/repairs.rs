@@ -24,7 +24,8 @@ use crate::paxos::codec::record::Record;
 use crate::paxos::codec::snapshot::Snapshot;
 use crate::paxos::journal::{Generation, JournalError, Salt, Storage, StorageError};
 use crate::paxos::scrub::{Check, Expected, FileId};
-use crate::types::{Bug, Epoch, FormatVersion, Index, Slot, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{Epoch, FormatVersion, Index, Slot};
 
 /// Tracks the damaged files of a log, and the sources from which they can be repaired.
 #[derive(Debug, Default)]

@@ -11,7 +11,8 @@ use crate::kv::Store;
 use crate::paxos::codec::record::{Record, Summary};
 use crate::paxos::codec::snapshot::{CheckpointBytes, Snapshot};
 use crate::paxos::journal::{Generation, JournalError, Position, Storage, StorageError};
-use crate::types::{Bug, FormatVersion, Slot, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{FormatVersion, Slot};
 
 /// A checkpoint that is being written, in steps. With many keys this takes a while, and the log may
 /// grow meanwhile.

@@ -8,7 +8,8 @@ use bytes::Bytes;
 use super::{Mark, StoredEntry, ValueFile};
 use crate::paxos::journal::{Frame, Generation, JournalError, Position, StorageError};
 use crate::paxos::scrub::FileId;
-use crate::types::{Bug, Slot, planted};
+use crate::types::Slot;
+use crate::types::planted::{Bug, planted};
 
 /// Read access to the files of a log, which works while the learner continues to write.
 pub trait LogReader {

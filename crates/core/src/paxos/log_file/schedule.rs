@@ -6,7 +6,8 @@
 //! it loads.
 
 use crate::paxos::state_machine::Delivered;
-use crate::types::{Bug, Slot, planted};
+use crate::types::Slot;
+use crate::types::planted::{Bug, planted};
 
 /// After this many bytes of slots with requests to the keys, a checkpoint can be due however few
 /// slots there are, because a restart replays such requests slowly.

@@ -10,7 +10,8 @@ use super::{Cut, Entry, LogFile, Mark};
 use crate::paxos::codec::record::Record;
 use crate::paxos::journal::{JournalError, Storage};
 use crate::paxos::message::Space;
-use crate::types::{Bug, Epoch, planted};
+use crate::types::Epoch;
+use crate::types::planted::{Bug, planted};
 
 /// An upper bound for the size of an entry without its batch and its list of skipped commands.
 const ENTRY_BYTES: usize = 128;

@@ -19,7 +19,8 @@ use crate::paxos::codec::snapshot::Snapshot;
 use crate::paxos::journal::{Generation, Salt, StorageError};
 use crate::paxos::scrub::FileId;
 use crate::paxos::state_machine::Gaps;
-use crate::types::{Bug, EpochId, Index, Slot, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{EpochId, Index, Slot};
 
 /// A place in which a repair looks for intact entries.
 #[derive(Debug)]

@@ -6,7 +6,8 @@
 use super::{CallRefusal, FileEdit, MemberCall, NewMachine, edit};
 use crate::paxos::proposer::Members;
 use crate::types::machines::{Entry, Machine, MemberId, Table};
-use crate::types::{Bug, Epoch, FormatVersion, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{Epoch, FormatVersion};
 
 /// The highest machine number that a configuration file accepts.
 const NUMBER_MAX: u64 = 999_999;

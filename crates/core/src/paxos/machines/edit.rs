@@ -7,7 +7,7 @@
 
 use super::{FileEdit, NamedAddress, find_machine};
 use crate::types::machines::{Entry, Machine, Table};
-use crate::types::{Bug, planted};
+use crate::types::planted::{Bug, planted};
 
 /// What a configuration file says about the machines.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -5,7 +5,8 @@
 //! wrong data. Only epochs decide this, never a configuration file.
 
 use crate::types::machines::Machine;
-use crate::types::{Bug, Epoch, EpochId, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{Epoch, EpochId};
 
 /// What a process has learned about its machine's membership in the cluster.
 ///

@@ -15,7 +15,8 @@ use super::{
 };
 use crate::paxos::message::{Outbound, ToAcceptor, ToLearner};
 use crate::types::machines::{Entry, Machine, PeerAddress, SealedTable, Table};
-use crate::types::{Bug, Epoch, NodeId, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{Epoch, NodeId};
 
 /// The local member table, which decides whom a machine dials and admits.
 ///

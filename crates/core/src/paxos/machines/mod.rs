@@ -35,8 +35,9 @@ pub use self::start::{
     Directory, Intent, List, NamedAddress, Order, Peers, Start, StartRefusal, is_address_of_another,
 };
 use crate::types::machines::{Entry, Machine, MemberId, PeerAddress, Table};
+use crate::types::planted::{Bug, planted};
 use crate::types::xxh3::xxh3_64;
-use crate::types::{Bug, Epoch, NodeId, planted};
+use crate::types::{Epoch, NodeId};
 
 /// The key under which a proposer publishes [`file_report`] or [`LocalMemberTable::report`] by gossip.
 pub const MACHINES_KEY: &str = "machines";

@@ -5,7 +5,7 @@
 //! directory, the operator and the peers, and [`Start::decide`] makes the decision.
 
 use crate::types::machines::PeerAddress;
-use crate::types::{Bug, planted};
+use crate::types::planted::{Bug, planted};
 
 /// A member's name in etcd's API, and its address.
 pub type NamedAddress = (String, PeerAddress);

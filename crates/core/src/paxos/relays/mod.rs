@@ -25,7 +25,8 @@ use std::time::Duration;
 use super::message::{
     Envelope, Message, ToGateway, ToLearner, ToPreVoteResponder, ToProposer, ToRelay,
 };
-use crate::types::{Ballot, Bug, Instant, NodeId, Role, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{Ballot, Instant, NodeId, Role};
 
 // The released names of renamed items.
 #[doc(hidden)]

@@ -7,7 +7,8 @@
 use super::receipts::Reused;
 use super::{Outcome, StateMachine};
 use crate::kv::{Changes, Extras, Receipt, Refusal, Request, RequestResult, TxnResult};
-use crate::types::{Bug, CommandId, Index, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{CommandId, Index};
 
 /// A flag in the skipped positions of a slot: only the `then` branch of the transaction was
 /// skipped, and the values of its `else` branch are in the list.

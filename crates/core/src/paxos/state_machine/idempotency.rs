@@ -5,7 +5,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::types::{Bug, IdempotencyKey, Index, LogLimits, ValueDigest, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{IdempotencyKey, Index, LogLimits, ValueDigest};
 
 use super::Outcome;
 

@@ -8,9 +8,10 @@
 //! higher. Paxos chooses one jump, and no clock is read when it is applied.
 
 use crate::kv::Request;
+use crate::types::planted::{Bug, planted};
 use crate::types::{
-    Ballot, Batch, Bug, Command, CommandId, Epoch, Incarnation, NodeId, Operation, Revision,
-    Sequence, SessionId, Slot, planted,
+    Ballot, Batch, Command, CommandId, Epoch, Incarnation, NodeId, Operation, Revision, Sequence,
+    SessionId, Slot,
 };
 
 /// How many revisions a jump skips for each elapsed millisecond. Few clusters sustain that many

@@ -4,8 +4,9 @@ use bytes::Bytes;
 
 use super::{Gap, Gaps, StateMachine};
 use crate::paxos::log_file::StoredEntry;
+use crate::types::planted::{Bug, planted};
 use crate::types::xxh3::Hash128;
-use crate::types::{Bug, CommandId, Index, planted};
+use crate::types::{CommandId, Index};
 
 /// The length of the list of values, and a hash over all its values.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

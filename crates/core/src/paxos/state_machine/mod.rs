@@ -25,10 +25,11 @@ mod tests;
 use bytes::Bytes;
 
 use super::codec::record::{file_record_bytes, take_file_record};
+use crate::types::planted::{Bug, planted};
 use crate::types::xxh3::{Hash128, xxh3_128};
 use crate::types::{
-    Ballot, Batch, Bug, Command, CommandId, Epoch, FileRecord, FormatVersion, IdempotencyKey,
-    Index, LogLimits, NodeId, Operation, Pass, Revision, Slot, planted,
+    Ballot, Batch, Command, CommandId, Epoch, FileRecord, FormatVersion, IdempotencyKey, Index,
+    LogLimits, NodeId, Operation, Pass, Revision, Slot,
 };
 
 pub(super) use self::extras::THEN_SKIPPED;

@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 
 use crate::kv::{Once, Receipt};
-use crate::types::{Bug, IdempotencyKey, Index, LogLimits, Revision, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{IdempotencyKey, Index, LogLimits, Revision};
 
 /// The size of one [`StoredReceipt`] in a snapshot, in bytes.
 const STORED_RECEIPT_BYTES: usize = 16 + 4 * 8 + 1;

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::kv::Receipt;
-use crate::types::{Bug, planted};
+use crate::types::planted::{Bug, planted};
 use crate::types::{Command, CommandId, Index, LogLimits, NodeId, Sequence, SessionId, Slot};
 
 use super::Outcome;

@@ -5,9 +5,10 @@
 //! itself does not use the term.
 
 use super::{Jump, StateMachine};
+use crate::types::planted::{Bug, planted};
 use crate::types::{
-    Batch, Bug, Command, CommandId, Epoch, FormatVersion, NodeId, Operation, Revision, Sequence,
-    SessionId, Slot, planted,
+    Batch, Command, CommandId, Epoch, FormatVersion, NodeId, Operation, Revision, Sequence,
+    SessionId, Slot,
 };
 
 /// The source of the session id that marks a command as the start of a term ("term" in ASCII). It

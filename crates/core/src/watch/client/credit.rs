@@ -8,7 +8,7 @@
 
 use std::mem;
 
-use crate::types::{Bug, planted};
+use crate::types::planted::{Bug, planted};
 use crate::watch::Settings;
 
 /// The credit of one stream, in bytes.

@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 use super::stream::{Progress, Watcher};
 use super::{Client, Effect, Notice};
 use crate::kv::Event;
-use crate::types::{Bug, Instant, Revision, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{Instant, Revision};
 use crate::watch::{ChannelId, Charge, FromHub, Match, Piece, StreamId, WatchId};
 
 impl Client {

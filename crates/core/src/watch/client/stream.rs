@@ -7,7 +7,8 @@ use std::time::Duration;
 use super::credit::Credit;
 use super::{Effect, Notice};
 use crate::kv::Watch;
-use crate::types::{Bug, Instant, Revision, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{Instant, Revision};
 use crate::watch::{Piece, StreamId, WatchId};
 
 /// The client's state for one watch.

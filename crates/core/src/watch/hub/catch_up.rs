@@ -9,7 +9,8 @@ use std::sync::Arc;
 use super::index::Index;
 use super::stream::WatchKey;
 use super::{Effect, Hub};
-use crate::types::{Bug, Revision, planted};
+use crate::types::Revision;
+use crate::types::planted::{Bug, planted};
 use crate::watch::{FromHub, History};
 
 impl Hub {

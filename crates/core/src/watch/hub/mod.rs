@@ -24,7 +24,8 @@ use self::rounds::{Round, Rounds};
 use self::stream::{RequestedWatch, Stream, StreamKey, WatchKey, Watcher};
 use super::{ChannelId, FromHub, History, Settings, ToHub};
 use crate::kv::Changes;
-use crate::types::{Bug, Instant, Revision, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{Instant, Revision};
 
 /// Inputs of a hub.
 #[derive(Debug)]

@@ -19,7 +19,8 @@ use crate::paxos::learner::Effect;
 use crate::paxos::learner::context::Context;
 use crate::paxos::log_file::Unpacked;
 use crate::paxos::message::SnapshotPart;
-use crate::types::{Bug, Instant, LearnerId, Slot, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{Instant, LearnerId, Slot};
 
 /// How many times a part is requested before the learner turns to another sender.
 const REQUESTS_MAX: u32 = 5;

@@ -7,7 +7,8 @@ use crate::paxos::learner::Effect;
 use crate::paxos::learner::context::Context;
 use crate::paxos::log_file::Unpacked;
 use crate::paxos::message::{Outbound, ToAcceptor, ToLearner, ToProposer};
-use crate::types::{Bug, Epoch, Instant, LearnerId, Slot, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{Epoch, Instant, LearnerId, Slot};
 
 /// Borrows everything that is needed to request the slots after `delivered`. A fetcher lives for
 /// one call, and has no state of its own.

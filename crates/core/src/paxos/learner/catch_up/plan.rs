@@ -13,7 +13,8 @@ use super::PageProgress;
 use super::pace::{Pace, PageMeasurement};
 use crate::paxos::learner::LearnerSettings;
 use crate::paxos::learner::context::Context;
-use crate::types::{Backoff, Ballot, Bug, Index, Instant, LearnerId, Slot, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{Backoff, Ballot, Index, Instant, LearnerId, Slot};
 
 /// The timeout for a page grows to at most this many resend intervals.
 const WAIT_FACTOR_MAX: u32 = 8;

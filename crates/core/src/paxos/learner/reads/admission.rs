@@ -4,7 +4,7 @@
 //! because callers would see confirmed writes disappear. A learner that is only far behind may
 //! serve, but sends a gateway elsewhere if it can.
 
-use crate::types::{Bug, planted};
+use crate::types::planted::{Bug, planted};
 
 /// The facts about a learner that decide which reads it may serve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -25,7 +25,8 @@ use super::context::Context;
 use crate::paxos::least::{FAR_ROUND_TRIP, RecentMinimum};
 use crate::paxos::message::{Outbound, ToAcceptor};
 use crate::paxos::state_machine::{Jump, StateMachine};
-use crate::types::{AcceptorId, Bug, Instant, Membership, Slot, Tally, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{AcceptorId, Instant, Membership, Slot, Tally};
 
 /// A round that begins within this time after the previous one ended asks only the quorum that
 /// replied then. If that quorum has not replied after the same time, the round asks the other

@@ -6,7 +6,8 @@
 use std::collections::BTreeMap;
 
 use crate::paxos::learner::{Input, ReadToken};
-use crate::types::{Bug, Index, planted};
+use crate::types::Index;
+use crate::types::planted::{Bug, planted};
 
 /// The host's queue of waiting reads. `T` is whatever the host needs to respond to one read.
 ///

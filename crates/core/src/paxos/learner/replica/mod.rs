@@ -23,7 +23,8 @@ use crate::kv::Store;
 use crate::paxos::event::Event;
 use crate::paxos::message::Notice;
 use crate::paxos::state_machine::{Delivered, StateMachine};
-use crate::types::{Bug, Epoch, FormatVersion, Index, Instant, LearnerId, Slot, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{Epoch, FormatVersion, Index, Instant, LearnerId, Slot};
 
 /// The state machine of a learner, and what the learner remembers of the slots applied to it.
 #[derive(Debug)]

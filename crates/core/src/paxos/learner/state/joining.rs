@@ -19,8 +19,9 @@ use crate::paxos::learner::replica::{self, Applied, Replica};
 use crate::paxos::learner::tally::Chosen;
 use crate::paxos::message::{Accepted, Identity, Outbound, ToLearner, ToProposer};
 use crate::paxos::state_machine::StateMachine;
+use crate::types::planted::{Bug, planted};
 use crate::types::{
-    AcceptorId, Bug, Epoch, EpochId, Instant, LearnerId, NodeId, ProposerId, Role, Slot, planted,
+    AcceptorId, Epoch, EpochId, Instant, LearnerId, NodeId, ProposerId, Role, Slot,
 };
 
 /// The state of a learner that is looking for its epoch.

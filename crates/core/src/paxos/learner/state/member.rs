@@ -28,9 +28,10 @@ use crate::paxos::message::{
 };
 use crate::paxos::reminders::HighWaterMarks;
 use crate::paxos::state_machine::StateMachine;
+use crate::types::planted::{Bug, planted};
 use crate::types::{
-    AcceptorId, Ballot, Batch, Bug, Epoch, EpochId, Instant, LearnerId, Membership, NodeId,
-    ProposerId, Relation, Role, Slot, planted,
+    AcceptorId, Ballot, Batch, Epoch, EpochId, Instant, LearnerId, Membership, NodeId, ProposerId,
+    Relation, Role, Slot,
 };
 
 /// The state of a learner that knows its epoch. The epoch need not list this learner: it may be

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use crate::paxos::journal::JournalError;
 use crate::paxos::log_file::{LogReader, Mark, Marks, StoredEntry};
 use crate::paxos::message::Accepted;
-use crate::types::{Bug, Slot, planted};
+use crate::types::Slot;
+use crate::types::planted::{Bug, planted};
 
 /// The bytes that an entry takes in a message, in addition to its batch.
 const ENTRY_BYTES: usize = 64;

@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::paxos::message::SnapshotPart;
-use crate::types::{Bug, Instant, LearnerId, Slot, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{Instant, LearnerId, Slot};
 
 /// A hold expires after this many resend intervals without progress.
 const HOLD_RESENDS: u32 = 60;

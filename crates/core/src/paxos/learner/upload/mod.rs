@@ -18,7 +18,8 @@ use super::context::Context;
 use super::replica::Replica;
 use super::{Effect, LearnerSettings};
 use crate::paxos::message::{Accepted, Outbound, SnapshotPart, ToLearner};
-use crate::types::{Bug, Epoch, Index, Instant, LearnerId, Slot, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{Epoch, Index, Instant, LearnerId, Slot};
 
 /// Another learner's request for the slots that it is missing.
 #[derive(Debug, Clone, Copy)]

@@ -14,7 +14,8 @@ use crate::paxos::learner::context::Context;
 use crate::paxos::learner::replica::Replica;
 use crate::paxos::log_file::StateStream;
 use crate::paxos::message::SnapshotPart;
-use crate::types::{Bug, Epoch, FormatVersion, Index, Instant, LearnerId, Slot, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{Epoch, FormatVersion, Index, Instant, LearnerId, Slot};
 
 /// An offer expires after this many resend intervals if the other learner does not request a second
 /// part. It must expire, because it keeps overwritten values in memory.

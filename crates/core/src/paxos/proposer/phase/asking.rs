@@ -12,7 +12,8 @@ use crate::paxos::event::Event;
 use crate::paxos::message::{Outbound, ToPreVoteResponder};
 use crate::paxos::proposer::shared::Shared;
 use crate::paxos::proposer::{Effect, ProposerSettings};
-use crate::types::{AcceptorId, Bug, Instant, Tally, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{AcceptorId, Instant, Tally};
 
 /// The shortest wait before a pre-vote is repeated.
 const REPEAT_WAIT_MIN: Duration = Duration::from_millis(1);

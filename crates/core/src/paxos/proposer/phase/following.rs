@@ -9,7 +9,8 @@ use std::time::Duration;
 use super::Transition;
 use crate::paxos::proposer::ProposerSettings;
 use crate::paxos::proposer::shared::Shared;
-use crate::types::{Bug, Instant, planted};
+use crate::types::Instant;
+use crate::types::planted::{Bug, planted};
 
 /// A proposer that waits, either for the next heartbeat of the leader or for its turn to start an
 /// election.

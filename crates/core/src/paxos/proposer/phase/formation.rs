@@ -25,9 +25,8 @@ use crate::paxos::event::Event;
 use crate::paxos::message::{Identity, Outbound, RejectReason, ToAcceptor};
 use crate::paxos::proposer::shared::Shared;
 use crate::paxos::proposer::{Effect, ProposerConfig, ProposerSettings};
-use crate::types::{
-    AcceptorId, Bug, Epoch, FormatVersion, Instant, LearnerId, Membership, Role, planted,
-};
+use crate::types::planted::{Bug, planted};
+use crate::types::{AcceptorId, Epoch, FormatVersion, Instant, LearnerId, Membership, Role};
 
 /// An acceptor that has replied more often than this in one round, and still has no epoch, gets no
 /// further `Form` request until the next round.

@@ -35,7 +35,8 @@ use super::shared::{Admission, Shared};
 use super::{Effect, ProposerSettings};
 use crate::paxos::machines::CallRefusal;
 use crate::paxos::message::{Outbound, RejectReason, ToAcceptor};
-use crate::types::{AcceptorId, Bug, Epoch, Instant, LearnerId, NodeId, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{AcceptorId, Epoch, Instant, LearnerId, NodeId};
 
 /// The phase that a proposer is in. The epoch is known in every phase but `Forming` and `Left`.
 #[derive(Debug)]

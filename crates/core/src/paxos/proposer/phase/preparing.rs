@@ -21,9 +21,8 @@ use crate::paxos::message::{Accepted, Outbound, ToAcceptor, ToPreVoteResponder};
 use crate::paxos::proposer::shared::{Admission, Shared};
 use crate::paxos::proposer::{Effect, ProposerSettings};
 use crate::paxos::state_machine::Jump;
-use crate::types::{
-    AcceptorId, Backoff, Ballot, Bug, Epoch, FormatVersion, Instant, Slot, Tally, planted,
-};
+use crate::types::planted::{Bug, planted};
+use crate::types::{AcceptorId, Backoff, Ballot, Epoch, FormatVersion, Instant, Slot, Tally};
 
 /// Phase 1 waits this many election timeouts for a promise, before any extension.
 const PHASE1_TIMEOUTS: u32 = 4;

@@ -8,7 +8,8 @@
 use std::collections::BTreeMap;
 
 use crate::paxos::message::Accepted;
-use crate::types::{AcceptorId, Ballot, Batch, Bug, Epoch, Quorum, Slot, Tally, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{AcceptorId, Ballot, Batch, Epoch, Quorum, Slot, Tally};
 
 /// One page of a promise. The fields are those of `ToProposer::Promise`.
 #[derive(Debug)]

@@ -11,7 +11,8 @@ use crate::paxos::epochs::tell;
 use crate::paxos::event::{Event, StepDown};
 use crate::paxos::proposer::Effect;
 use crate::paxos::proposer::shared::Shared;
-use crate::types::{Ballot, Bug, Instant, Membership, Role, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{Ballot, Instant, Membership, Role};
 
 /// A handler's request to end its phase.
 #[derive(Debug)]

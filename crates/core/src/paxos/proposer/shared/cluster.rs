@@ -9,9 +9,10 @@ use std::time::Duration;
 use crate::paxos::epochs::EpochAnnouncer;
 use crate::paxos::message::Outbound;
 use crate::paxos::proposer::{Peers, ProposerConfig};
+use crate::types::planted::{Bug, planted};
 use crate::types::{
-    AcceptorId, Bug, Epoch, EpochId, FormatVersion, Instant, LearnerId, Membership, NodeId,
-    ProposerId, Quorum, Relation, Role, Slot, Tally, planted,
+    AcceptorId, Epoch, EpochId, FormatVersion, Instant, LearnerId, Membership, NodeId, ProposerId,
+    Quorum, Relation, Role, Slot, Tally,
 };
 
 /// The other nodes, the links to them, and the current epoch.

@@ -14,7 +14,8 @@ use super::{Cluster, Random};
 use crate::paxos::least::{FAR_ROUND_TRIP, RecentMinimum};
 use crate::paxos::message::{Outbound, ToPreVoteResponder};
 use crate::paxos::proposer::{Effect, ProposerSettings};
-use crate::types::{AcceptorId, Bug, Instant, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{AcceptorId, Instant};
 
 /// The time between two probes of one acceptor, unless the last probe was unexpectedly slow.
 const PROBE_PERIOD: Duration = Duration::from_secs(5);

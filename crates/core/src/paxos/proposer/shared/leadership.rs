@@ -7,7 +7,8 @@
 use std::time::Duration;
 
 use crate::paxos::proposer::ProposerConfig;
-use crate::types::{Ballot, Bug, Instant, NodeId, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{Ballot, Instant, NodeId};
 
 /// The recent history of leadership, as this proposer has seen it.
 #[derive(Debug, Default)]

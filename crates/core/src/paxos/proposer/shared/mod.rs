@@ -45,8 +45,9 @@ use crate::paxos::epochs::tell;
 use crate::paxos::event::Event;
 use crate::paxos::message::{Identity, Outbound, RejectReason, ToAcceptor, ToProposer};
 use crate::paxos::reminders::HighWaterMarks;
+use crate::types::planted::{Bug, planted};
 use crate::types::{
-    AcceptorId, Ballot, Bug, FormatVersion, Instant, Membership, NodeId, ProposerId, Role, planted,
+    AcceptorId, Ballot, FormatVersion, Instant, Membership, NodeId, ProposerId, Role,
 };
 
 /// An acceptor counts as missing when it has not replied for this many election timeouts.

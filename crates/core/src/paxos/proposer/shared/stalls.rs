@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::paxos::proposer::ProposerSettings;
-use crate::types::{Ballot, Bug, Instant, NodeId, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{Ballot, Instant, NodeId};
 
 /// A timer that fires at least this late shows that the process was stalled.
 const STALL_MIN: Duration = Duration::from_millis(20);

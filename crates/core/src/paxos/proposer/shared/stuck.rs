@@ -7,7 +7,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::types::{Bug, Instant, LearnerId, Slot, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{Instant, LearnerId, Slot};
 
 use crate::paxos::message::{Accepted, Outbound, ToLearner};
 use crate::paxos::proposer::Effect;

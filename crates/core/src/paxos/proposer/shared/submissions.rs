@@ -17,7 +17,8 @@ use super::space::adds_data;
 use crate::paxos::codec::command::is_for_keys;
 use crate::paxos::message::{Outbound, RejectReason, Submission, ToGateway};
 use crate::paxos::proposer::{Effect, ProposerSettings};
-use crate::types::{Bug, CommandId, NodeId, ProposerId, SessionId, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{CommandId, NodeId, ProposerId, SessionId};
 
 /// A gateway is notified when its message number is at least this far behind the newest number that
 /// was seen from it. A smaller gap closes by itself, because each retry has a higher number.

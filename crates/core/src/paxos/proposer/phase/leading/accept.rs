@@ -12,7 +12,8 @@ use crate::paxos::event::{Event, StepDown};
 use crate::paxos::message::{Outbound, ToLearner, Vote};
 use crate::paxos::proposer::Effect;
 use crate::paxos::proposer::shared::{PackedBatch, Shared};
-use crate::types::{AcceptorId, Batch, Bug, FormatVersion, Instant, LearnerId, Slot, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{AcceptorId, Batch, FormatVersion, Instant, LearnerId, Slot};
 
 impl Leading {
     /// Proposes batches until the window is full: first the reserved slots, and then commands from

@@ -12,7 +12,8 @@ use crate::paxos::codec::command::BatchBuilder;
 use crate::paxos::codec::urgent::tick_after;
 use crate::paxos::message::{RejectReason, Space, Submission};
 use crate::paxos::proposer::shared::{Admission, FormatSupport, MessageId, Shared};
-use crate::types::{Bug, FormatVersion, Instant, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{FormatVersion, Instant};
 
 /// For this long after its election, a leader expects that nodes without a link will still connect.
 /// Links are dialled at shorter intervals than this.

@@ -15,7 +15,8 @@ use crate::paxos::machines::{CallRefusal, Draft, MemberCall};
 use crate::paxos::proposer::shared::{FormatSupport, Shared};
 use crate::paxos::proposer::{ChangeMembers, Members};
 use crate::types::machines::{Machine, SealedTable, Table};
-use crate::types::{Ballot, Batch, Bug, Epoch, FormatVersion, Instant, Slot, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{Ballot, Batch, Epoch, FormatVersion, Instant, Slot};
 
 /// A call that is in progress. The host keeps it, and passes it to `Proposer::poll_call`.
 #[doc(hidden)]

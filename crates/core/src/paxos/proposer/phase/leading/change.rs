@@ -12,9 +12,10 @@ use crate::paxos::machines::Draft;
 use crate::paxos::message::Identity;
 use crate::paxos::proposer::{ChangeStatus, Members};
 use crate::types::machines::SealedTable;
+use crate::types::planted::{Bug, planted};
 use crate::types::{
-    AcceptorId, Backoff, Ballot, Bug, Epoch, FormatVersion, Instant, LearnerId, Listing,
-    Membership, Quorum, Slot, StorageId, Succession, planted,
+    AcceptorId, Backoff, Ballot, Epoch, FormatVersion, Instant, LearnerId, Listing, Membership,
+    Quorum, Slot, StorageId, Succession,
 };
 
 /// The duration of the first drain, during which no slot opens. After that time, the leader resumes

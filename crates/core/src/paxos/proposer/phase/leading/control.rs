@@ -11,9 +11,10 @@ use crate::kv::{Quota, Request};
 use crate::paxos::edits::KnownFile;
 use crate::paxos::proposer::shared::Shared;
 use crate::paxos::state_machine::Term;
+use crate::types::planted::{Bug, planted};
 use crate::types::{
-    Batch, Bug, Command, CommandId, FileRecord, FormatVersion, Instant, Listing, Operation, Role,
-    Sequence, SessionId, Slot, planted,
+    Batch, Command, CommandId, FileRecord, FormatVersion, Instant, Listing, Operation, Role,
+    Sequence, SessionId, Slot,
 };
 
 // The sessions of these commands are derived from a number. `RaiseFormat` uses its version, and

@@ -41,9 +41,9 @@ use crate::paxos::event::{Event, StepDown};
 use crate::paxos::message::{JournalPressure, Outbound, Refusal, ToGateway, ToPreVoteResponder};
 use crate::paxos::proposer::shared::{SLOW_TIMEOUTS, Shared};
 use crate::paxos::proposer::{Effect, ProposerSettings};
+use crate::types::planted::{Bug, planted};
 use crate::types::{
-    AcceptorId, Ballot, Batch, Bug, CommandId, FormatVersion, Instant, NodeId, ProposerId, Slot,
-    Tally, planted,
+    AcceptorId, Ballot, Batch, CommandId, FormatVersion, Instant, NodeId, ProposerId, Slot, Tally,
 };
 
 /// The reason why a proposer does not hand over leadership.

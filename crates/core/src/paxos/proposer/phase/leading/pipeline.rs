@@ -17,9 +17,10 @@ use crate::paxos::message::{Accepted, Outbound, ToAcceptor, ToLearner, Vote};
 use crate::paxos::proposer::shared::{MessageId, PackedBatch, SubmissionId, group_by_message};
 use crate::paxos::proposer::{Current, Effect};
 use crate::paxos::window::{self, Share, Window};
+use crate::types::planted::{Bug, planted};
 use crate::types::{
-    AcceptorId, Backoff, Ballot, Batch, BatchDigest, Bug, CommandId, Epoch, Instant, LearnerId,
-    Quorum, Slot, Tally, planted,
+    AcceptorId, Backoff, Ballot, Batch, BatchDigest, CommandId, Epoch, Instant, LearnerId, Quorum,
+    Slot, Tally,
 };
 
 /// A leader is busy if at least this many commands are queued or in flight.

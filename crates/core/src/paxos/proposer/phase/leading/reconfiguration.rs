@@ -21,7 +21,8 @@ use crate::paxos::event::Event;
 use crate::paxos::message::{Identity, Outbound, ToAcceptor, ToLearner};
 use crate::paxos::proposer::shared::Shared;
 use crate::paxos::proposer::{ChangeMembers, ChangeRefusal, ChangeStatus, Effect, Members};
-use crate::types::{Bug, FormatVersion, Instant, LearnerId, Listing, Slot, planted};
+use crate::types::planted::{Bug, planted};
+use crate::types::{FormatVersion, Instant, LearnerId, Listing, Slot};
 
 impl Leading {
     /// Returns the progress of the change of the members, if one is under way.
