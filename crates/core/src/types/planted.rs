@@ -47,7 +47,7 @@ bugs! {
     RaiseFormatTooEarly,
     /// A new leader refuses requests to the keys before it knows the format version in force.
     RefuseUnknownFormat,
-    /// An acceptor answers before its journal is synced.
+    /// An acceptor replies before its journal is synced.
     AnswerBeforeSync,
     /// An acceptor that restarts has forgotten what it promised since its newest segment began.
     ForgetPromise,
@@ -57,13 +57,13 @@ bugs! {
     AcceptBelowPromise,
     /// An acceptor that accepts a ballot does not promise it.
     AcceptWithoutPromise,
-    /// A proposer takes the first page of a promise for the whole promise.
+    /// A proposer treats the first page of a promise as the whole promise.
     EndAfterOnePage,
     /// An acceptor trims slots that only one learner has on disk.
     TrimWhatOneHolds,
     /// An acceptor trims one slot too many.
     TrimOneTooMany,
-    /// An acceptor with a new directory joins the epoch that names the old one.
+    /// An acceptor with a new, empty directory votes in an epoch that names its old directory.
     WipedVotes,
     /// An acceptor reports its highest vote, but leaves out the newest ones.
     MarkBelowNewestVote,
@@ -71,26 +71,26 @@ bugs! {
     IdleInAnyEpoch,
     /// An acceptor that joins the next epoch keeps its votes of the last one.
     KeepVoidVotes,
-    /// An acceptor that is told again of its epoch forgets the votes that it has cast in it.
+    /// An acceptor forgets its votes when its current epoch is announced to it again.
     ForgetWhenToldAgain,
-    /// An acceptor that restarts takes votes of an earlier epoch for votes of its own.
+    /// After a restart, an acceptor treats votes of an earlier epoch as votes of the current epoch.
     RestoreOldVotes,
     /// An acceptor on an old copy of its directory votes, although others remember later votes.
     VoteOnOldCopy,
 
-    /// A damaged batch is removed like a torn tail, with the good ones after it.
+    /// A damaged batch is removed like a torn write, together with the intact batches after it.
     CutTheMiddle,
     /// A batch with a wrong checksum is read as if it were good.
     IgnoreChecksum,
-    /// A segment is retired before the disk says that nobody needs it any more.
+    /// A segment is retired before the record that makes it obsolete is on disk.
     RetireEarly,
-    /// A commit in several parts retires segments after its first part, which does not yet contain
-    /// the reason.
+    /// A commit in several parts retires segments before the part that makes them obsolete is
+    /// written.
     ReleaseWithFirstPart,
 
     /// Half of the acceptors are a quorum.
     HalfIsQuorum,
-    /// A repeated answer counts as the answer of another acceptor.
+    /// A duplicated reply is counted as the reply of another acceptor.
     CountTwice,
     /// Phase 1 needs a majority of the acceptors that can be reached, not of the epoch's.
     TrustReachable,
@@ -114,7 +114,7 @@ bugs! {
     TakeMessageTwice,
     /// A leader tells learners at the first vote that a proposal is chosen.
     TellBeforeChosen,
-    /// A leader that steps down says that its slots in flight were never proposed.
+    /// A leader that steps down reports the commands in flight as never proposed.
     RefuseInFlight,
 
     /// A cluster is formed although a learner may know an older one.
@@ -127,18 +127,20 @@ bugs! {
     CountOldReports,
     /// A leader that has ended the epoch fills later slots when a learner asks for them.
     FillAboveSeal,
-    /// A new leader ends the epoch with a seal that an earlier leader knew not to be chosen.
+    /// A new leader proposes a seal again although an earlier leader had found that it was not
+    /// chosen.
     ProposeVoidSeal,
-    /// A new leader takes a seal in a trimmed slot for one that may be chosen.
+    /// A new leader treats a seal in a trimmed slot as possibly chosen.
     ProposeTrimmedSeal,
-    /// Phase 1 of an epoch covers slots of the one before.
+    /// Phase 1 of an epoch covers slots of the previous epoch.
     PrepareBelowSeal,
     /// A new leader proposes nothing until a command comes, so a seal that it has not seen can
     /// still be chosen.
     LeadInSilence,
     /// A leader that has handed over without stopping never tries to lead again.
     RestAfterHandOver,
-    /// A proposer takes every difference between its file and the members for an edit.
+    /// A proposer treats every difference between its configuration file and the members as an
+    /// edit.
     FollowUneditedFile,
     /// A leader follows an edit of its file before the other proposers have the same file.
     FollowOneFile,
@@ -152,11 +154,11 @@ bugs! {
     FollowWithoutMajority,
     /// A leader counts what a proposer said about its file before the last record.
     CountOldFile,
-    /// Nodes go on calling a dead node at an address that another one has now.
+    /// Nodes keep dialling a dead node at an address that now belongs to another node.
     CallFormerNode,
     /// A machine that is neither listed nor a member still takes part.
     AdmitRemoved,
-    /// A machine is out as soon as the file lacks it, although its acceptor still votes.
+    /// A machine is refused as soon as the file omits it, although its acceptor still votes.
     ShutOutMember,
 
     /// A learner adds up votes of different ballots.
@@ -171,7 +173,7 @@ bugs! {
     ReportUndurable,
     /// A linearizable read is answered without asking the acceptors.
     ReadWithoutRound,
-    /// One answer of an acceptor is enough for a linearizable read.
+    /// The reply of a single acceptor is enough for a linearizable read.
     ReadFromOne,
     /// A linearizable read joins a round that began before it arrived.
     ReadJoinsRound,
@@ -184,22 +186,23 @@ bugs! {
     ServeWhileEmpty,
     /// A learner counts votes of the last epoch by the quorums of the next one.
     KeepUncountedVotes,
-    /// A learner lets a stale read in without asking whether it has caught up.
+    /// A learner admits a stale read without checking that it has caught up.
     AdmitEveryStaleRead,
     /// A stale read does not wait for the index that its caller has asked for.
     IgnoreAfter,
-    /// A learner that does not find a write says "not applied", although it has deleted old slots.
+    /// A learner reports a write as not applied although it may be in a deleted slot.
     DenyDeleted,
     /// A learner sends no entry to another learner if the first one is larger than a page.
     StallAtLargeEntry,
 
     /// A learner deletes slots that it needs to start again.
     DeleteNeeded,
-    /// A learner sends the entries of its volumes, which lack the writes of keys, as slots.
+    /// A learner sends the entries of its value files, which omit writes to keys, as complete
+    /// slots.
     SendVolumeAsSlots,
-    /// A volume also gets the values of writes that were not applied.
+    /// A value file also gets the values of writes that were not applied.
     MoveRefusedValues,
-    /// A checkpoint does not name the volumes.
+    /// A checkpoint does not list the value files.
     ForgetVolumes,
     /// A learner deletes a snapshot that another one is fetching.
     DeleteFetched,
@@ -213,11 +216,12 @@ bugs! {
     ReportReceived,
     /// A cluster is formed with an empty log although a learner was restored from a backup.
     FormBesideRestored,
-    /// An acceptor of a restored cluster does not know that the slots of the backup are taken.
+    /// An acceptor of a restored cluster does not know that the slots of the backup are already
+    /// used.
     ForgetBackup,
     /// A restored cluster uses indices again that callers may have seen.
     ReuseIndices,
-    /// The first leader of a restored cluster does not let the revisions jump.
+    /// The first leader of a restored cluster does not propose the jump of the revisions.
     LeadWithoutJump,
     /// A linearizable read in a restored cluster is answered before the revisions have jumped.
     ReadBeforeJump,
@@ -243,19 +247,22 @@ bugs! {
 
     /// A request to the keys that arrives twice is applied twice.
     RepeatRequest,
-    /// The time of a lease begins with its grant.
+    /// The time to live of a lease is counted from its grant instead of from a later tick.
     LeaseFromGrant,
-    /// The time of a lease begins with the next tick, which may be older than the grant.
+    /// The time to live of a lease is counted from the next tick, which may be older than the
+    /// grant.
     LeaseFromNextTick,
     /// A renewal does not change when a lease ends.
     KeepOldDeadline,
-    /// The first tick after an outage lets all of its time pass.
+    /// The first tick after an outage advances the lease clock by the whole outage.
     JumpOverOutage,
-    /// A learner that starts from its checkpoint has forgotten leases whose time has not begun.
+    /// A learner that starts from its checkpoint has forgotten the leases that have no deadline
+    /// yet.
     ForgetNewLeases,
-    /// The holder of a lease is told its full time, however late the answer is.
+    /// The holder of a lease is told the full time to live, however late the response is.
     TellFullTime,
-    /// The answer to a watch ends within a revision, and the next one begins after it.
+    /// The response to a watch ends within a revision, and the next response begins after that
+    /// revision.
     SplitRevision,
     /// A caller with prefixes can use a lease that has keys outside of them.
     UseSharedLease,
@@ -291,9 +298,10 @@ bugs! {
     ProgressFalls,
     /// The progress of a stream can be lower than the revision before the start of a watch.
     ProgressBelowStart,
-    /// The progress of a stream can be lower than a write that its node has answered before.
+    /// The progress of a stream can be lower than a write that its node has already confirmed.
     ProgressBelowAnswer,
-    /// A watch with a start begins at a lower revision than its node has answered before.
+    /// A watch with a start revision is created at a lower revision than its node has already
+    /// returned.
     CreatedBelowAnswer,
     /// A client node passes on other notices between the pieces of a revision.
     NoticeBetweenPieces,
@@ -312,13 +320,14 @@ bugs! {
     StayCutOff,
     /// A gateway that is cut off lets new writes wait.
     WaitWhileCutOff,
-    /// A client node that cannot reach the leader looks for no detour.
+    /// A client node that cannot reach the leader does not look for a relay.
     WriteWithoutDetour,
-    /// A learner that cannot reach the leader looks for no detour.
+    /// A learner that cannot reach the leader does not look for a relay.
     TickWithoutDetour,
-    /// A node that looks for a detour asks no acceptor.
+    /// A node that looks for a relay does not ask the acceptors.
     AskOnlyProposers,
-    /// A node that hears the leader needs no detour, even if it has no link to the leader.
+    /// A node that receives heartbeats does not look for a relay, although it cannot send to the
+    /// leader.
     TrustOneWay,
     /// A leader does not tell a learner what is chosen, although the learner sees too few votes.
     LeaveLearnerStuck,
@@ -326,15 +335,15 @@ bugs! {
     ProposeTooLarge,
     /// A leader fills a batch beyond what a message or a segment can take.
     OverfillBatch,
-    /// A journal takes the bytes of a value for one of its batches.
+    /// Journal recovery mistakes bytes inside a value for the header of a batch.
     FrameInValue,
-    /// A reader takes zeros for the end of a segment, and goes on with the next one.
+    /// A reader mistakes zeros for the end of a segment, and continues with the next segment.
     ZerosEndSegment,
-    /// A learner that has lost the start of its log deletes its volumes.
+    /// A learner that has lost the start of its log deletes its value files.
     TidyWithoutStart,
-    /// A learner that got a damaged snapshot tells nobody, and asks for the same one again.
+    /// A learner that has received a damaged snapshot does not report it, and requests it again.
     RetrySameSender,
-    /// A learner drops a damaged file with its sound parts, before it has another copy.
+    /// A learner deletes a damaged file, with its intact parts, before it has another copy.
     DeleteBeforeRepair,
     /// A learner reports slots as durable although it could not restart with them.
     DurableWhileDamaged,
@@ -346,11 +355,11 @@ bugs! {
     NoReserve,
     /// An acceptor that writes its journal again leaves out its votes.
     RewriteWithoutVotes,
-    /// An acceptor takes the loss of its last batches for a torn write, although they were synced.
+    /// An acceptor mistakes the loss of its last synced batches for a torn write.
     LostTailIsTorn,
-    /// A leader that stood still blames the acceptors for their silence, and steps down.
+    /// A leader that was paused blames the acceptors for their silence, and steps down.
     BlameAcceptors,
-    /// A follower that stood still blames the leader for its silence, and begins an election.
+    /// A follower that was paused blames the leader for its silence, and begins an election.
     BlameLeader,
     /// The election timeout stays as it is after a needless election.
     KeepShortTimeout,
@@ -360,9 +369,9 @@ bugs! {
     AskLearnerLate,
     /// After the leader is killed, all proposers begin an election at once.
     SucceedTogether,
-    /// A witness that notices a broken link late is not asked again.
+    /// A pre-vote responder that notices a broken link late is not asked again.
     AskOnce,
-    /// Witnesses that lost the leader at different times count as a quorum without one.
+    /// Pre-vote replies from different times are added up to a quorum that has no leader.
     AddOldAnswers,
     /// On slow disks, each successor of a killed leader interrupts the one before it.
     SucceedInSilence,
@@ -374,17 +383,19 @@ bugs! {
     FetchDespiteOffer,
     /// A learner takes one useless snapshot after the other, and never asks the acceptors.
     TakeOffersForEver,
-    /// While the news of any node is late, all nodes of a process gossip at their full rate.
+    /// While the gossip of any node is overdue, all nodes of a process gossip at their full rate.
     GossipStorm,
     /// A leader repeats a slow phase 1 for its learners without a pause.
     RepeatPhase1AtOnce,
     /// An idle leader that is cut from its successor never finds out that it was replaced.
     LeadBesideSuccessor,
-    /// A witness that has restarted lets a proposer replace a leader that it has not heard yet.
+    /// After a restart, a pre-vote responder denies that there is a leader before it can have heard
+    /// one.
     ForgetLeaderAtStart,
-    /// A leader that was just elected fights a rival of the same election.
+    /// A leader that was just elected competes with a rival of the same election.
     FightRival,
-    /// The same, but only if slow links or disks delay the refusal.
+    /// A new leader competes with a rival of the same election if slow links or disks delay the
+    /// refusal.
     FightFarRival,
     /// During a long slot, a lease is renewed although it was revoked meanwhile.
     RenewRevoked,
@@ -396,7 +407,7 @@ bugs! {
     ResumeAtOtherRevision,
     /// A range continues after the part in which its learner failed.
     SkipPart,
-    /// A serializable read takes a second learner's answer, although that learner lags.
+    /// A serializable read uses the reply of a second learner, although that learner lags.
     StaleHedge,
     /// A linearizable read on a node that is cut off waits for its whole timeout.
     ReadWhileCutOff,
@@ -414,17 +425,17 @@ bugs! {
     LoginSurvivesPassword,
     /// A user that may only write a key gets its previous value.
     PreviousWithoutRead,
-    /// A user keeps its pass when one of its roles loses a right.
+    /// A user's pass stays valid when one of its roles loses a permission.
     KeepOldPass,
     /// A node takes an older table of users from a learner that lags.
     TakeOlderTable,
-    /// An archiver continues after an increment that the bucket has not taken.
+    /// An archiver continues after an increment that the bucket has not stored.
     AdvanceBeforeStored,
     /// A chain gets its marker before its base is stored.
     CompleteBeforeBase,
     /// After a broken response, an archiver writes other bytes under the same names.
     ReuseObjectName,
-    /// An extract takes a missing increment for the end of its chain.
+    /// An extract mistakes a missing increment for the end of its chain.
     SkipHole,
     /// A chain continues although the cluster has chosen other slots before its end.
     JoinOtherHistory,
@@ -448,17 +459,18 @@ bugs! {
     ChangeClusterId,
     /// An edit that a running proposer has seen needs no majority of the recorded proposers.
     TrustSeenEdit,
-    /// A gateway that goes back in time gives new commands the ids of old ones.
+    /// A gateway whose memory is rolled back gives new commands the ids of old commands.
     CountWithoutTags,
-    /// A gateway that goes back in time keeps sending messages that the leader drops as old.
+    /// A gateway whose memory is rolled back keeps sending messages that the leader drops as old.
     StayMuteAfterRollback,
-    /// A gateway that goes back in time takes a forgotten command for one that was never applied.
+    /// A gateway whose memory is rolled back treats a forgotten command as never applied.
     ResendAfterRollback,
     /// Learners that differ without a majority still confirm writes.
     ConfirmInDispute,
     /// A learner with holes lets a change remove the only learner that can fill them.
     StoredWithHoles,
-    /// An acceptor takes an unreadable block after its last good batch for the end of its journal.
+    /// An acceptor mistakes an unreadable block after its last intact batch for the end of its
+    /// journal.
     UnreadableIsEnd,
     /// An acceptor passes over a closed segment whose votes are not trimmed.
     SkipUntrimmedSegment,
@@ -498,7 +510,7 @@ bugs! {
     ResolveLongLag,
     /// An archiver does not notice that the bucket has lost objects.
     ListChainOnce,
-    /// An extract takes a bucket that does not answer for a damaged one.
+    /// An extract reports a bucket that does not respond as damaged.
     CallOutageDamage,
     /// An extract chooses between two histories by itself.
     MixHistories,
@@ -512,7 +524,7 @@ bugs! {
     ProlongBeforeFormat,
     /// A restored learner passes its backup on before it has stored the first epoch.
     ShareBackupEarly,
-    /// A restored learner that has lost its segments takes its cluster for another one.
+    /// A restored learner that has lost its segments treats its own cluster as a foreign cluster.
     DisownRestored,
     /// A proposer answers each refusal to form a cluster with new requests.
     FormAtEachAnswer,
@@ -520,9 +532,9 @@ bugs! {
     AddAsVoter,
     /// A machine gets its vote before its own learner has caught up.
     PromoteBehind,
-    /// A call ends before a quorum has joined the new epoch.
+    /// A change of the machines is confirmed before a quorum has joined the new epoch.
     AnswerRemoveAtSeal,
-    /// A leader answers a call without asking a quorum.
+    /// A leader responds to a call about the machines without confirming its table with a quorum.
     JoinFromOldTable,
     /// A new machine gets the number of a removed one.
     ReuseNumber,
@@ -542,9 +554,9 @@ bugs! {
     MoveAtOnce,
     /// A removed machine is let in when a new one has its node ids.
     AdmitByNodeId,
-    /// Nobody tells the epoch to a machine that knows none of the living.
+    /// No node sends the epoch to a machine that knows none of the current members.
     LeaveSleeperAlone,
-    /// A machine takes the table of another cluster.
+    /// A machine adopts the table of machines of another cluster.
     EpochFromStranger,
     /// A transaction is applied again although its idempotency key is remembered.
     IgnoreTxnKey,
@@ -560,25 +572,26 @@ bugs! {
     IgnoreLastIndex,
     /// A stored entry does not say which branch of a transaction has appended.
     StoreWrongBranch,
-    /// The values of transactions do not move into volumes and backups.
+    /// The values of transactions are not copied into value files and backups.
     DropTxnValues,
-    /// The values of transactions age the sessions, although a deputy cannot count them.
+    /// The values of transactions age the sessions, although the renewal responder cannot count
+    /// them.
     AgeByTxnValues,
     /// A transaction with extras is applied before its format version is in force.
     ExtrasBeforeFormat,
-    /// A member with data does not start with a list that is too short.
+    /// A member that has data refuses to start because its list of initial members is too short.
     ListOverData,
     /// A machine whose join was interrupted forms a cluster.
     ForgetJoining,
     /// The directory of one member starts at the address of another.
     StartAtAnyAddress,
-    /// A removed machine keeps its callers.
+    /// A removed machine keeps serving its callers.
     ServeWhenRemoved,
-    /// A second cluster serves on after a member of the first has reached it.
+    /// An accidental second cluster keeps serving after a member of the first has reached it.
     ServeSecondCluster,
     /// The line of a former machine evicts the machine that has its address now.
     OldLineEvicts,
-    /// The deletions of an edit count although one of its lines is void.
+    /// The deletions of an edit are applied although another line of the edit is invalid.
     ApplyHalfAnEdit,
     /// A list whose names have shifted moves the members.
     MoveByShiftedName,
@@ -604,13 +617,13 @@ bugs! {
     FlapWithDistance,
     /// Far from its quorum, a learner still runs one round of reads at a time.
     ReadInTurn,
-    /// A round also answers the reads that arrived after it began.
+    /// A quorum round also serves the reads that arrived after it began.
     CountOlderRound,
     /// A drill may write into the archive of the real cluster.
     ArchiveTheDrill,
     /// A learner fetches a value that it has, while the votes are on their way.
     FetchOwnValue,
-    /// A proposer gives up on answers that need a long round trip.
+    /// A proposer stops waiting for replies that need a long round trip.
     ElectOnlyNearby,
     /// A gateway that is full of writes refuses renewals too.
     CrowdOutRenewals,
@@ -618,7 +631,7 @@ bugs! {
     KeepTerm,
     /// A snapshot lacks the term.
     ForgetTerm,
-    /// The answer of a stale learner gets the term that another learner has announced.
+    /// The response of a stale learner gets the term that another learner has announced.
     BorrowTerm,
     /// A restored cluster goes on with the term of its backup.
     RepeatTerms,
@@ -626,7 +639,7 @@ bugs! {
     FailInShortBreak,
     /// No number of revisions ends the history.
     KeepAllRevisions,
-    /// Values lose the leader's time when they move into a volume or a backup.
+    /// Values lose the leader's timestamp when they move into a value file or a backup.
     DropStamp,
     /// A value with a name is appended before its format version is in force.
     NameBeforeFormat,
@@ -644,7 +657,7 @@ bugs! {
     StayNearBesideWrites,
     /// A proposer that has waited in vain for a disk asks again before the others can.
     HoldElectionAgain,
-    /// A node looks for a detour while heartbeats only wait behind long messages.
+    /// A node looks for a relay while heartbeats are only queued behind long messages.
     DetourOnFullLink,
     /// An archiver believes that a chain goes on after it has ended.
     ForgetChainEnd,
@@ -652,7 +665,7 @@ bugs! {
     WriteBacklogAtOnce,
     /// An archiver that stops relies on its last listing of the chain.
     StopWithoutListing,
-    /// An archiver calls its chain whole if the first doubtful object is.
+    /// An archiver reports its chain as complete after checking only the first doubtful object.
     JudgeOneObject,
     /// An archiver that stops does not notice that its last increment is not stored.
     StopWhileBehind,
