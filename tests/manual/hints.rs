@@ -1,8 +1,8 @@
 //! Every command, option, route and setting that a message names exists, and can be typed as shown.
 //!
 //! The messages are all texts in the source: errors over HTTP, log lines, findings, the command
-//! line, the page, the scripts and the alerts. `tests/e2e/monitoring/diagnosis.rs` checks those that are put
-//! together while the program runs.
+//! line, the page, the scripts and the alerts. `tests/e2e/monitoring/diagnosis.rs` checks those
+//! that are put together while the program runs.
 
 #![expect(clippy::unwrap_used, reason = "in a test a panic is the answer, in its helpers too")]
 

@@ -58,8 +58,8 @@ fn port_connections(limit: usize, port: Port, role: Role, peers: usize) -> usize
         Role::Learner | Role::Client | Role::Proposer => 2,
     };
     let callers = limit.saturating_sub(reserved) / files_per_connection;
-    // Each port also admits `RESERVED_CONNECTIONS` connections beyond its limit. Subtract them, but leave at
-    // least half of the connections if the limit on files is low.
+    // Each port also admits `RESERVED_CONNECTIONS` connections beyond its limit. Subtract them, but
+    // leave at least half of the connections if the limit on files is low.
     let callers = callers - (2 * RESERVED_CONNECTIONS).min(callers / 2);
     let monitor = callers / 4;
     let port_connections = match port {

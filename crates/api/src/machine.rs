@@ -1,6 +1,6 @@
 //! Serves the ports that the nodes of a machine share. The prefix of a path selects the node, as
-//! [`NodeEndpoint`] describes. The client node owns the listeners, because it has no log to replay and
-//! so starts at once.
+//! [`NodeEndpoint`] describes. The client node owns the listeners, because it has no log to replay
+//! and so starts at once.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

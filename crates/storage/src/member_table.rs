@@ -1,4 +1,5 @@
-//! Stores a machine's local member table ([`LocalMemberTable`]), its copy of the cluster's table of machines.
+//! Stores a machine's local member table ([`LocalMemberTable`]), its copy of the cluster's table of
+//! machines.
 //!
 //! The file has two lines: a checksum, and then the JSON that the checksum covers.
 
@@ -80,8 +81,8 @@ pub fn load(file: &Path) -> Option<LocalMemberTable> {
     LocalMemberTable::stored(epoch.0, notes)
 }
 
-/// Durably writes `member_table` to `file`, unless the file already contains it. If `member_table` is `None`,
-/// deletes the file.
+/// Durably writes `member_table` to `file`, unless the file already contains it. If `member_table`
+/// is `None`, deletes the file.
 pub fn store(file: &Path, member_table: Option<&LocalMemberTable>) -> Result<(), DiskError> {
     let parts =
         |member_table: &LocalMemberTable| (member_table.epoch().id(), member_table.notes().clone());

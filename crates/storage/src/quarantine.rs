@@ -106,8 +106,8 @@ impl LogDirectory for Directory {
             value_files::lengths(&quarantine_dir)?.into_keys().map(ValueFile::generation_of);
         let snapshots =
             Snapshots::of(&quarantine_dir).all()?.into_iter().rev().map(FileId::Snapshot);
-        // Move the checkpoint and the snapshots last. Until one of them is back, `has_quarantined_state`
-        // stays true, so the next start resumes the move after a crash.
+        // Move the checkpoint and the snapshots last. Until one of them is back,
+        // `has_quarantined_state` stays true, so the next start resumes the move after a crash.
         let files = volumes.map(FileId::Log).chain([FileId::Start, FileId::Checkpoint]);
         for file in files.chain(snapshots) {
             rename_durably(&path_of(&quarantine_dir, file), &path_of(&dir, file))?;

@@ -41,11 +41,12 @@ pub struct Voter {
 ///
 /// The responder reports a leader only if all of this is true: the last heartbeat is not older than
 /// the timeout, its ballot is not below the acceptor's promise, the link is up, and the leader has
-/// not resigned. The one exception is the grace period after a start; see [`PreVoteResponder::new`].
+/// not resigned. The one exception is the grace period after a start; see
+/// [`PreVoteResponder::new`].
 ///
 /// The host passes each message to [`PreVoteResponder::answer`], and each broken link to
-/// [`PreVoteResponder::on_link_down`]. The responder has no timer, and stores nothing on disk. Safety never
-/// depends on its replies, only on promises.
+/// [`PreVoteResponder::on_link_down`]. The responder has no timer, and stores nothing on disk.
+/// Safety never depends on its replies, only on promises.
 #[derive(Debug, Clone)]
 pub struct PreVoteResponder {
     /// The election timeout.

@@ -55,9 +55,9 @@ const LATENCY_STEP: Duration = Duration::from_millis(10);
 
 /// Tracks the bytes of the writes in flight, and adapts their limit to the measured throughput.
 ///
-/// For each write, the owner checks [`Window::has_capacity_for`], and calls [`Window::enter`] at the
-/// first attempt. It calls [`Window::measure`] if the reply arrives, and [`Window::leave`] in any
-/// case when the write is over.
+/// For each write, the owner checks [`Window::has_capacity_for`], and calls [`Window::enter`] at
+/// the first attempt. It calls [`Window::measure`] if the reply arrives, and [`Window::leave`] in
+/// any case when the write is over.
 #[derive(Debug, Clone)]
 pub(super) struct Window {
     /// The bytes in flight.

@@ -102,8 +102,8 @@ pub enum Unwelcome {
 
 /// Tracks which processes use each node id, to detect duplicates. Clones share their state.
 ///
-/// Inbound links and gossip call [`DuplicateDetector::admit`] for their callers. The outbound links report
-/// which process responds at each node's address, which resolves the doubtful cases.
+/// Inbound links and gossip call [`DuplicateDetector::admit`] for their callers. The outbound links
+/// report which process responds at each node's address, which resolves the doubtful cases.
 #[derive(Debug, Clone)]
 pub struct DuplicateDetector(Arc<Shared>);
 

@@ -17,7 +17,8 @@
 //! releases, all links from one process to one address share a connection, called a trunk: see
 //! `trunk`.
 //!
-//! If two processes use the same node id, [`DuplicateDetector`] decides which of them gets the link.
+//! If two processes use the same node id, [`DuplicateDetector`] decides which of them gets the
+//! link.
 
 mod connection;
 mod duplicates;

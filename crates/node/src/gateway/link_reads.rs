@@ -1,7 +1,8 @@
 //! Sends a gateway's short reads to the learners over their links, and matches the replies to the
 //! reads.
 //!
-//! On the wire, such a read is a numbered `ForwardedRead`. Reads for the same learner share a message.
+//! On the wire, such a read is a numbered `ForwardedRead`. Reads for the same learner share a
+//! message.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,8 @@
 //! The proposer's tasks for the cluster's table of machines.
 //!
-//! The core's [`LocalMemberTable`], the local member table, makes the decisions. These tasks store the table,
-//! spread it to other machines, probe changed addresses, and apply edits of the configuration file.
+//! The core's [`LocalMemberTable`], the local member table, makes the decisions. These tasks store
+//! the table, spread it to other machines, probe changed addresses, and apply edits of the
+//! configuration file.
 //!
 //! - `calls` forwards a call that changes the machines to the leader, and runs it there.
 //! - `joins` admits a new machine.

@@ -1,5 +1,5 @@
-//! Runs this node's relay logic ([`RelayRouter`]), which sits between its roles and its links. When the
-//! link to the leader is cut, messages travel through another node instead.
+//! Runs this node's relay logic ([`RelayRouter`]), which sits between its roles and its links. When
+//! the link to the leader is cut, messages travel through another node instead.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

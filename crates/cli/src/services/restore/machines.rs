@@ -13,8 +13,8 @@ pub(crate) const FLAGS: &str = "note: all members need the same --initial-cluste
   --initial-cluster-token. The old token brings back the nodes' first key.
   Flags from `paxosd init --restore` have both.";
 
-/// Returns a warning if the machines or the secrets in `config` may be out of date. `is_from_etcd_flags` is
-/// true if `config` was generated from etcd's flags.
+/// Returns a warning if the machines or the secrets in `config` may be out of date.
+/// `is_from_etcd_flags` is true if `config` was generated from etcd's flags.
 pub(super) fn warning(config: &Config, is_from_etcd_flags: bool, epoch: &Epoch) -> Option<String> {
     other_machines(config, is_from_etcd_flags, epoch)
         .or_else(|| is_from_etcd_flags.then(|| FLAGS.to_owned()))

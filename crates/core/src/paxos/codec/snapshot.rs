@@ -55,7 +55,8 @@ pub(in crate::paxos) struct StartBytes {
     pub(in crate::paxos) volumes: Vec<ValueFileBytes>,
 }
 
-/// The stored form of a [`ValueFile`](crate::paxos::log_file::Volume), which describes a value file.
+/// The stored form of a [`ValueFile`](crate::paxos::log_file::Volume), which describes a value
+/// file.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub(in crate::paxos) struct ValueFileBytes {
     #[prost(uint64, tag = "1")]

@@ -105,7 +105,8 @@ pub use self::RepairAction as Duty;
 /// 5. Wait for the next input, or until the new [`deadline`](Self::deadline).
 ///
 /// A slot can take seconds to apply ([`long_slot_in`](Self::long_slot_in)). The host may then move
-/// the learner to another thread for one iteration, and let a [`RenewalResponder`] renew leases meanwhile.
+/// the learner to another thread for one iteration, and let a [`RenewalResponder`] renew leases
+/// meanwhile.
 ///
 /// # The disk
 ///

@@ -13,8 +13,8 @@ use crate::paxos::journal::{Generation, Storage, StorageError};
 
 /// A background job on the files of a log.
 ///
-/// Call [`BackgroundJob::step`] until it returns `false`, and then [`LogFile::finish_chore`]. If a step
-/// fails because of damage or a full disk, call [`LogFile::abandon_chore`].
+/// Call [`BackgroundJob::step`] until it returns `false`, and then [`LogFile::finish_chore`]. If a
+/// step fails because of damage or a full disk, call [`LogFile::abandon_chore`].
 ///
 /// A job can be dropped after any step, which leaves the files as a crash would. Only
 /// [`LogFile::restore`] may follow then.

@@ -8,8 +8,8 @@
 //! - The *checkpoint* holds a recent state. A restart loads it, and replays only the newer slots.
 //! - A *snapshot* is a copy of a checkpoint that is kept at a [`Cut`]. Slots are deleted only
 //!   before a cut, so a learner that needs deleted slots can get the snapshot instead.
-//! - *Value files* ([`ValueFile`]) keep the list's values from deleted slots, unless a retention limit
-//!   deletes the values too. A *hole* takes the place of a value file whose values were lost.
+//! - *Value files* ([`ValueFile`]) keep the list's values from deleted slots, unless a retention
+//!   limit deletes the values too. A *hole* takes the place of a value file whose values were lost.
 //! - The file `start` ([`LogStart`]) names the cut at which the log begins, and the value files.
 //!
 //! Every change writes its new files first, then takes effect by replacing the checkpoint or

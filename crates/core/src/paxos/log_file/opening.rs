@@ -32,8 +32,8 @@ pub trait LogDirectory: Files {
     /// Moves files into quarantine. The segments must move first, beginning with the oldest.
     fn set_aside(&mut self, files: QuarantineScope) -> Result<(), StorageError>;
 
-    /// Undoes [`QuarantineScope::Everything`] except for the segments, if a quarantined checkpoint or
-    /// snapshot can now be read and the directory has no newer one. A read error may have been
+    /// Undoes [`QuarantineScope::Everything`] except for the segments, if a quarantined checkpoint
+    /// or snapshot can now be read and the directory has no newer one. A read error may have been
     /// temporary.
     #[doc(hidden)]
     fn restore_quarantined_state(&mut self) -> Result<(), StorageError> {

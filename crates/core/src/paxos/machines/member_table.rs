@@ -21,8 +21,8 @@ use crate::types::{Epoch, NodeId};
 /// The local member table, which decides whom a machine dials and admits.
 ///
 /// The host reports new epochs, files, flags and completed moves through the `on_` methods, and
-/// then reads the result from [`LocalMemberTable::machines`]. It keeps [`LocalMemberTable::epoch`] and
-/// [`LocalMemberTable::notes`] on disk, and restores them with [`LocalMemberTable::stored`].
+/// then reads the result from [`LocalMemberTable::machines`]. It keeps [`LocalMemberTable::epoch`]
+/// and [`LocalMemberTable::notes`] on disk, and restores them with [`LocalMemberTable::stored`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LocalMemberTable {
     epoch: Epoch,
@@ -61,8 +61,8 @@ impl LocalMemberTable {
         Some(member_table)
     }
 
-    /// Restores a local member table from its [`LocalMemberTable::epoch`] and [`LocalMemberTable::notes`]. Returns
-    /// `None` if `epoch` has no table.
+    /// Restores a local member table from its [`LocalMemberTable::epoch`] and
+    /// [`LocalMemberTable::notes`]. Returns `None` if `epoch` has no table.
     #[must_use]
     pub fn stored(epoch: Epoch, notes: Notes) -> Option<Self> {
         Some(Self { table: epoch.machines.clone()?, epoch, notes, refused_file: None })

@@ -7,8 +7,8 @@
 //! - [`MemberCall`] is an administrator's request, and `draft` computes the next table from it. The
 //!   leader proposes that table in a seal:
 //!   [`Proposer::poll_call`](super::proposer::Proposer::poll_call).
-//! - [`LocalMemberTable`] is the local member table: one machine's copy, which decides whom that machine
-//!   dials and admits. `edit` finds and validates the changes of its file or flags.
+//! - [`LocalMemberTable`] is the local member table: one machine's copy, which decides whom that
+//!   machine dials and admits. `edit` finds and validates the changes of its file or flags.
 //! - [`Start`] decides whether a machine forms a cluster, joins one or resumes, and [`Life`]
 //!   whether it serves callers.
 //!
@@ -39,7 +39,8 @@ use crate::types::planted::{Bug, planted};
 use crate::types::xxh3::xxh3_64;
 use crate::types::{Epoch, NodeId};
 
-/// The key under which a proposer publishes [`file_report`] or [`LocalMemberTable::report`] by gossip.
+/// The key under which a proposer publishes [`file_report`] or [`LocalMemberTable::report`] by
+/// gossip.
 pub const MACHINES_KEY: &str = "machines";
 
 /// What the proposers have published under [`MACHINES_KEY`].

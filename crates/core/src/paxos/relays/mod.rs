@@ -44,9 +44,9 @@ pub type Hops = Vec<(NodeId, Envelope)>;
 /// The relay logic of one node, which sits between the node's roles and its links.
 ///
 /// The host passes outgoing messages to [`RelayRouter::send`] and incoming ones to
-/// [`RelayRouter::receive`]; [`RelayRouter::concerns`] says which can be skipped. It reports changes of the
-/// links and the peers, calls [`RelayRouter::tick`] at [`RelayRouter::deadline`], and sends the resulting
-/// [`Hops`] directly over its links.
+/// [`RelayRouter::receive`]; [`RelayRouter::concerns`] says which can be skipped. It reports
+/// changes of the links and the peers, calls [`RelayRouter::tick`] at [`RelayRouter::deadline`],
+/// and sends the resulting [`Hops`] directly over its links.
 ///
 /// The same type covers all three parts: the node that is cut off, the relay, and the leader.
 #[derive(Debug)]
@@ -113,9 +113,9 @@ impl RelayRouter {
         }
     }
 
-    /// Returns whether `message` must be passed to [`RelayRouter::receive`] or [`RelayRouter::send`]. Other
-    /// incoming messages can bypass this type. Other outgoing messages can bypass it while there
-    /// are no [`RelayRouter::routes`].
+    /// Returns whether `message` must be passed to [`RelayRouter::receive`] or
+    /// [`RelayRouter::send`]. Other incoming messages can bypass this type. Other outgoing messages
+    /// can bypass it while there are no [`RelayRouter::routes`].
     #[must_use]
     pub fn concerns(message: &Message) -> bool {
         matches!(message, Message::Relay(_)) || heartbeat_ballot(message).is_some()

@@ -1,6 +1,7 @@
 //! Finds out what new manifests would do to the objects in Kubernetes.
 //!
-//! The output is one tab-separated record per line, which `scripts/lib/plan.sh` turns into messages:
+//! The output is one tab-separated record per line, which `scripts/lib/plan.sh` turns into
+//! messages:
 //!
 //! | record | meaning |
 //! |---|---|

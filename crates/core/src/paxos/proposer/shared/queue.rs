@@ -158,7 +158,8 @@ impl Queue {
         let mut builder = BatchBuilder::with_capacity(commands, bytes);
         let mut submission_ids = Vec::with_capacity(commands);
         let mut appends = false;
-        // Moves at most `free_bytes` bytes from a lane into the batch, and returns how many it has moved.
+        // Moves at most `free_bytes` bytes from a lane into the batch, and returns how many it has
+        // moved.
         let mut take = |lane: &mut Lane, free_bytes: usize| {
             let mut taken = 0;
             while let Some(next) =
