@@ -30,8 +30,8 @@ pub(super) const READ_BYTES: usize = 1 << 20;
 /// would occupy the disk for a long time, and delay the syncs of the log.
 pub(super) const SYNC_BYTES: u64 = 8 << 20;
 
-/// The largest sole snapshot that `unshare_snapshot` copies, in bytes. A larger one remains a hard
-/// link to the checkpoint.
+/// If a learner has only one snapshot, `unshare_snapshot` gives it a separate copy up to this size
+/// in bytes. A larger snapshot remains a hard link to the checkpoint.
 const SNAPSHOT_COPY_BYTES_MAX: u64 = 256 << 20;
 
 /// A new checkpoint that is being written under a temporary name.

@@ -42,7 +42,7 @@ pub struct Directory {
     reader: Reader,
     /// The checkpoint that is being written, if any.
     pub(super) draft: Option<Draft>,
-    /// If true, a sole snapshot stays a hard link to the checkpoint, and is not copied.
+    /// If true, a learner's only snapshot stays a hard link to the checkpoint, and is not copied.
     pub(super) keeps_one_copy: bool,
     lock: Arc<File>,
 }
@@ -85,7 +85,8 @@ impl Directory {
         // Values and keys may be secrets, so deny access to users outside the group.
         DirBuilder::new().recursive(true).mode(0o750).create(path).map_err(failed())?;
         let lock = Arc::new(lock(path)?);
-        // An interrupted adoption leaves no identity file, so finish it before reading that file.
+        // A crash while an acceptor switches to its standby identity can leave no identity file. So
+        // finish that switch before reading the file.
         super::standby::finish_adoption(path)?;
         let (storage, is_new) = match read_identity(path, identity) {
             Ok(Some(storage)) => (storage, false),

@@ -71,7 +71,8 @@ pub enum SurvivorsError {
         /// The number of acceptors in the cluster.
         all: usize,
     },
-    /// The requested next index is not above the highest index that a learner has.
+    /// The index that the operator requested for the next value is already used in a learner's
+    /// list.
     #[error("a learner has a value at index {newest}, so the next one cannot have index {to}")]
     Behind {
         /// The highest index of a learner.

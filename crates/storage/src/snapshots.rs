@@ -179,8 +179,8 @@ impl Snapshot {
 }
 
 impl Directory {
-    /// Runs `save` without copying a sole snapshot, which stays a hard link to the checkpoint. The
-    /// next checkpoint or start makes the second copy.
+    /// Runs `save` without making a separate copy of the learner's only snapshot, which stays a
+    /// hard link to the checkpoint. The next checkpoint or restart makes that copy.
     #[doc(hidden)]
     pub fn with_one_copy<T>(&mut self, save: impl FnOnce(&mut Self) -> T) -> T {
         self.keeps_one_copy = true;

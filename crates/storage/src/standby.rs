@@ -46,8 +46,8 @@ impl Directory {
         remove_folder(&standby_folder(self.path(), standby.own_epoch).join(segments::DIRECTORY))
     }
 
-    /// Durably records that `epoch` names the acceptor's original storage id, by renaming the
-    /// standby's folder. The standby's journal must not be open.
+    /// Durably records that the membership of `epoch` still lists the acceptor's original storage
+    /// id. Does so by renaming the standby's folder, so the standby's journal must not be open.
     #[doc(hidden)]
     pub fn record_own_epoch(&self, standby: Standby, epoch: u64) -> Result<(), DiskError> {
         rename_durably(
@@ -84,7 +84,8 @@ impl Directory {
     }
 }
 
-/// Finishes an adoption in `dir` that a crash has interrupted.
+/// Finishes an acceptor's switch to its standby identity in `dir`, if a crash has interrupted that
+/// switch.
 pub(super) fn finish_adoption(dir: &Path) -> Result<(), DiskError> {
     let Some(standby) = find_own_epoch(dir)?.map(|epoch| standby_folder(dir, epoch)) else {
         return Ok(());

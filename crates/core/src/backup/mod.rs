@@ -72,7 +72,7 @@ pub struct Contents {
     pub epoch: Epoch,
     /// The last slot.
     pub slot: Slot,
-    /// The highest index.
+    /// The highest index of the list of values.
     pub index: Index,
     /// The format version in force.
     pub format: FormatVersion,

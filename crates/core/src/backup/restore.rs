@@ -99,8 +99,8 @@ impl<R> Backup<R> {
         Self { seen: self.seen.max(seen).min(Revision::new(RAISE_MAX)), ..self }
     }
 
-    /// Returns the revision above which a restored cluster continues, if an archive or the operator
-    /// has named one.
+    /// Returns the highest revision that clients are known to have seen, according to an archive or
+    /// the operator. A restored cluster continues above this revision. `None` if it is unknown.
     #[must_use]
     pub fn seen(&self) -> Option<Revision> {
         Some(self.seen).filter(|seen| *seen > Revision::ZERO)
@@ -182,8 +182,8 @@ fn restored_epoch(cluster: &str, contents: &Contents, continuation: Continuation
     Epoch::restored(cluster.to_owned(), epoch.limits, digest, (*slot, placeholder_ballot()))
 }
 
-/// Makes the restored `epoch` begin after the slot `last`. The ballot of that slot carries `jump`,
-/// from which the first leader computes its jump of the revisions.
+/// Makes the restored `epoch` begin after the slot `last`. Stores `jump` in the otherwise unused
+/// ballot of that slot, so that the first leader can compute how far to raise the revision.
 fn set_epoch_start(epoch: &mut Epoch, last: Slot, jump: Option<Jump>) {
     let succession = epoch.succession.as_mut().expect("a restored epoch follows something");
     succession.seal = last;

@@ -32,8 +32,8 @@ pub struct Recovered {
     pub last: Slot,
     /// How many of the new slots have fewer votes than a quorum.
     pub without_quorum: u64,
-    /// How many slots were not recovered, because they follow a slot that has no vote or has a
-    /// seal.
+    /// How many slots were not recovered, because they follow a slot that has no vote or that ends
+    /// the epoch (a seal).
     pub left_out: u64,
 }
 

@@ -32,8 +32,9 @@ const STALL_MIN: Duration = Duration::from_secs(30);
 /// each failure.
 const PAUSE_INTERVALS_MAX: u32 = 16;
 
-/// The target size of an increment, which sets how often rounds run. It is less than a segment, the
-/// least that a learner keeps, so the next slots are not deleted before the next round.
+/// The target size of an increment, which sets how often rounds run. A learner always keeps at
+/// least one segment of its log, and this size is smaller. So the learner still has the next slots
+/// when the next round requests them.
 const ROUND_BYTES: u64 = 4 << 20;
 
 /// The time from the start of a chain to its second round. Each later period is at most twice the
@@ -69,17 +70,18 @@ struct Writer {
     tip: Option<Tip>,
     /// The chain has every write that was confirmed before this moment.
     as_of: Instant,
-    /// The number of the chain's last response, or [`BASE`] if it has no increment yet.
+    /// The sequence number of the last learner response that was stored in the chain, or [`BASE`]
+    /// if the chain has no increment yet.
     last_response: u64,
-    /// An increment whose last object the bucket has not confirmed yet, with the values that `tip`
-    /// and `as_of` get once it has.
+    /// An increment whose last object the bucket has not confirmed yet. The other two items become
+    /// the new `tip` and `as_of` after that confirmation.
     unconfirmed: Option<(Uploaded, Tip, Instant)>,
     /// The uncompressed size of the base, in bytes.
     base_size: u64,
     /// The uncompressed size of all increments, in bytes.
     increments_size: u64,
     inventory: Inventory,
-    /// The name of the object whose loss has ended the chain.
+    /// If the chain has ended because the bucket lost one of its objects, the name of that object.
     lost: Option<String>,
     /// The last object of the base. [`Base::store`] sets it, possibly on another thread.
     base_end: Arc<OnceLock<ObjectId>>,
@@ -117,7 +119,7 @@ pub enum Shortfall {
     NoChain,
     /// The bucket has lost this object of the chain.
     Lost(String),
-    /// The last increment is not stored.
+    /// The archiver has not stored an increment with the latest writes.
     Behind,
     /// The bucket cannot be listed, so it is unknown whether the chain has all its objects.
     Unchecked(io::Error),

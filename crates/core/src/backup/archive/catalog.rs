@@ -50,11 +50,12 @@ pub enum ArchiveError {
     /// The archive has several clusters, and the caller must name one.
     #[error("it has the chains of several clusters")]
     SeveralClusters,
-    /// No chain covers the target. The head is the nearest point that the archive has.
+    /// No chain covers the requested moment. The `Head` describes the nearest moment that the
+    /// archive can restore.
     #[error("no chain has that moment")]
     Outside(Box<Head>),
-    /// An object is missing or damaged. The head, if there is one, is the furthest point that can
-    /// be restored instead.
+    /// An object is missing or damaged. The `Head`, if there is one, describes the latest moment
+    /// that can still be restored.
     #[error("{0}")]
     Broken(io::Error, Option<Box<Head>>),
     /// The values of the list cannot be written to the temporary file.
@@ -63,8 +64,8 @@ pub enum ArchiveError {
     /// The bucket does not respond, or refuses access. The archive may be intact.
     #[error("{0}")]
     Unreachable(io::Error),
-    /// The cluster has several histories, and the caller must name one. Each item has the id of a
-    /// history and its last point.
+    /// The cluster was rolled back or cloned, so its chains form several diverging histories, and
+    /// the caller must choose one. Each item has the id of a history and its last state.
     #[error("its cluster has several histories, as after a rollback or a clone")]
     SeveralHistories(Vec<(String, Head)>),
     /// No chain has the id of the history that the caller has named.
@@ -200,8 +201,8 @@ impl Catalog {
             let reached =
                 match replay(bucket, chain, target, scratch().map_err(ArchiveError::Write)?) {
                     Ok(extract) if has_target => {
-                        // A second archiver's chain with a damaged end may have had a few seconds
-                        // more. Report that along with the result.
+                        // Another archiver's chain, whose end is damaged, may have contained a few
+                        // more seconds of writes. Report that damage along with the result.
                         let is_near = |span: &&Span| {
                             span.last.iter().any(|end| end.at_ms + STOPPED_MS > last.at_ms)
                         };
@@ -286,7 +287,7 @@ impl Catalog {
         let may_go_further = |span: &&Span| match (history.first(), &span.last) {
             (None, _) => true,
             _ if target != Target::Newest => false,
-            // The chain belongs to another history.
+            // This chain is readable but not part of `history`, so its end is irrelevant.
             _ if span.first.is_some()
                 && history.iter().all(|ends| ends.0.name != span.chain.name) =>
             {

@@ -57,10 +57,12 @@ impl Head {
             // The chain has commands in a slot in which this log has none.
             (None, Some((slot, _))) if slot > log.deleted() => false,
             _ if is_idle => own.hash == tip.hash,
-            // No slot between the cut and the tip has commands, so the hash at the cut applies.
+            // No slot between the last deleted slot and the tip has commands, so the hash at the
+            // tip equals the hash after the last deleted slot.
             (None, _) => log.hash_at_cut()? == tip.hash,
-            // The chain has no anchor to compare. Only a learner that has deleted as many slots as
-            // the chain's source can verify the tip.
+            // The chain has no anchor to compare with ours, because the learner that served it had
+            // deleted its last slot with commands. Only a learner that has deleted that slot too
+            // can verify the tip.
             (Some(_), None) => false,
         })
     }

@@ -38,11 +38,11 @@ pub struct Tip {
 /// response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Head {
-    /// The end of the chain once it has this response.
+    /// The position at which the archive's chain ends after this response is stored.
     pub tip: Tip,
     /// The name of the cluster.
     pub name: String,
-    /// The highest index.
+    /// The highest index of the list of values.
     pub index: Index,
     /// The revision of the keys.
     pub revision: Revision,

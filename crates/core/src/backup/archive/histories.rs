@@ -60,7 +60,8 @@ fn contradicts(bucket: &impl Bucket, shorter: Ends<'_>, longer: Ends<'_>) -> io:
         return Ok(false);
     }
     let exceeds = |later: &Head| end.revision > later.revision || end.index > later.index;
-    // The chains do not overlap, so only something that goes backwards can reveal a fork.
+    // The chains share no slots. So the only evidence of a fork is a revision, an index or a time
+    // that is lower in the later chain.
     if end.tip.slot < first.tip.slot {
         return Ok(exceeds(first)
             || begin.at_ms > last.at_ms
@@ -71,8 +72,8 @@ fn contradicts(bucket: &impl Bucket, shorter: Ends<'_>, longer: Ends<'_>) -> io:
         return Ok(true);
     }
     match end.tip.anchor {
-        // The shorter chain has no commands after the base of the longer one. In one history, it
-        // would have the hash of that base.
+        // The shorter chain has no commands after the base of the longer chain. If both had the
+        // same history, its final hash would equal the hash of that base, but the hashes differ.
         Some((slot, _)) if slot <= first.tip.slot => Ok(true),
         Some((slot, digest)) => match digest_at(bucket, longer_chain, slot) {
             Err(error) if is_unreachable(&error) => Err(error),

@@ -122,7 +122,8 @@ impl Inventory {
     /// Lists the page of objects from the index `first` on, and returns whether all of them exist.
     fn has_page(&mut self, chain: &str, first: usize, bucket: &impl Bucket) -> io::Result<bool> {
         let after = self.objects.keys().take(first).next_back().map_or("", String::as_str);
-        // Request some more, because interrupted responses leave extra objects in between.
+        // Request more than one page of names, because interrupted uploads leave unneeded objects
+        // between the needed ones.
         let listed = bucket.list_part(chain, after, PAGE_OBJECTS + PAGE_OBJECTS / 9);
         self.needs_full_listing = listed.is_err();
         Ok(self.first_missing(&sizes_in(listed?), first, PAGE_OBJECTS).is_none())

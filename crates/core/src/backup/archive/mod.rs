@@ -109,8 +109,8 @@ pub trait Learners {
     type Response: Read;
 
     /// Requests the increment after `tip`. Returns `None` if no learner can continue the chain
-    /// there. For a complete chain, `age_ms` tells the cluster how long ago the chain last had
-    /// every write.
+    /// there. For a complete chain, `age_ms` reports to the cluster how many milliseconds ago the
+    /// chain was last up to date.
     ///
     /// # Errors
     /// When no learner responds.

@@ -55,9 +55,10 @@ impl Catalog {
         changes
     }
 
-    /// If the cluster of `own` is only a copy of a cluster in this archive, returns the last head
-    /// of that original. The copy must not write into the archive: with two clusters in it, each
-    /// restore would have to ask which one is meant.
+    /// Checks whether the cluster that `own` describes is only a restored copy of a cluster in this
+    /// archive. If so, returns the last archived state of the original. The copy must not write
+    /// into the archive: with two clusters in it, each restore would have to ask which one is
+    /// meant.
     #[doc(hidden)]
     #[must_use]
     pub fn original_of(&self, own: &Head) -> Option<&Head> {

@@ -89,8 +89,8 @@ const RECORD_FILE: u8 = 10;
 pub(super) const WITH_PASS: u8 = 11;
 const SEAL_WITH_MACHINES: u8 = 12;
 
-/// The size of the pass that can precede an operation: the code [`WITH_PASS`], and the user's
-/// number or 0.
+/// The size of an encoded [`Pass`], which identifies the authenticated caller before an operation:
+/// the code [`WITH_PASS`], and the user's number or 0.
 pub(super) const PASS_BYTES: usize = 1 + 8;
 
 /// The code of `Request::Tick`, which follows the operation code [`KEYS`].
@@ -111,14 +111,15 @@ pub(in crate::paxos) fn may_append(command: &[u8]) -> bool {
     matches!(operation_of(command), Some([WRITE | WRITE_WITH_KEY, ..] | [KEYS, WITH_EXTRAS, ..]))
 }
 
-/// Returns the operation of an encoded command, without its pass.
+/// Returns the operation of an encoded command, without the caller's credentials ([`Pass`]) that
+/// may precede it.
 fn operation_of(command: &[u8]) -> Option<&[u8]> {
     let operation = command.get(HEAD_BYTES..)?;
     operation.get(if let [WITH_PASS, ..] = operation { PASS_BYTES } else { 0 }..)
 }
 
-/// Returns whether an encoded command is a request to the keys without a pass. Binaries before
-/// format version 5 cannot read such a request.
+/// Returns whether an encoded command is a request to the key-value store that carries no
+/// credentials ([`Pass`]). Binaries before format version 5 cannot read such a request.
 pub(in crate::paxos) fn is_for_keys(command: &[u8]) -> bool {
     command.get(HEAD_BYTES) == Some(&KEYS)
 }
@@ -359,7 +360,8 @@ impl Encoded<'_> {
         Extras::of_encoded(self.batch, request)
     }
 
-    /// Returns the encoded operation, without its pass.
+    /// Returns the encoded operation, without the caller's credentials ([`Pass`]) that may precede
+    /// it.
     fn operation(&self) -> Option<&[u8]> {
         operation_of(self.batch.get(self.range.clone())?)
     }
@@ -498,7 +500,8 @@ fn next_command(batch: &[u8], offset: &mut usize) -> Option<Result<Range<usize>,
     Some(part)
 }
 
-/// Returns the time in the stamp, if the `rest` of a batch is exactly a stamp.
+/// Decodes the leader's timestamp from the `rest` of a batch, in milliseconds since 1970. `None`
+/// unless `rest` has exactly the size of a timestamp.
 fn stamp_in(mut rest: &[u8]) -> Option<u64> {
     (rest.len() == STAMP_BYTES).then(|| rest.get_uint_le(STAMP_BYTES))
 }

@@ -29,9 +29,9 @@ use crate::types::{IdempotencyKey, Index, Revision};
 /// of a transaction allows no more either.
 const DEPTH_MAX: u32 = 128;
 
-/// The marker that follows the values of [`Extras`] if any of them has a name. A binary of format
-/// version 9 expects 0 or 1 at that position, and so refuses the request, just as this binary does
-/// while version 9 is in force.
+/// The byte that follows the list values in an encoded [`Extras`] if any value has a name. A binary
+/// of format version 9 expects 0 or 1 at that position, and so refuses the request. This binary
+/// refuses it too while version 9 is in force, so all learners agree.
 const NAMES_MARKER: u8 = 2;
 
 /// The state of the decoder: the remaining bytes, and the current nesting depth.

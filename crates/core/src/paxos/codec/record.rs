@@ -73,7 +73,7 @@ pub enum Record {
         /// The accepted value.
         batch: Batch,
     },
-    /// The acceptor has deleted its votes through this slot.
+    /// The acceptor has deleted its votes up to and including this slot.
     Trim {
         /// The last trimmed slot.
         slot: Slot,
@@ -192,7 +192,8 @@ const WITH_FORMAT: u8 = 2;
 /// The layout of a record that belongs to a later epoch than the first one.
 pub(super) const LATER_EPOCH: u8 = 3;
 
-/// The layout of a record with an epoch whose seal has applied a configuration file.
+/// The layout of a record whose epoch began by applying a configuration file. The record includes
+/// the listing of that file.
 pub(super) const WITH_FILE: u8 = 4;
 
 /// The layout of a record with an epoch that has a table of machines. The table replaces the

@@ -135,8 +135,9 @@ pub(in crate::paxos) struct LogBytes {
 /// The key-value store, as binaries of format version 5 wrote it.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(in crate::paxos) struct StoreBytes {
-    /// The store in one piece, or empty if it follows in separate pieces. A binary of version 5
-    /// then refuses the checkpoint, instead of starting without keys.
+    /// The encoded store, or empty if the store follows in separate pieces. A binary of format
+    /// version 5 cannot decode the empty field, so it refuses the checkpoint instead of starting
+    /// without keys.
     #[prost(bytes = "bytes", tag = "1")]
     pub(in crate::paxos) whole: Bytes,
 }
@@ -303,7 +304,8 @@ fn encode_outcome(sequence: Sequence, outcome: Outcome) -> SettledBytes {
             (TARGET_KEYS, revision_as_index(before), revision_as_index(after))
         }
         Outcome::NotApplied => (NOT_APPLIED, Index::ZERO, Index::ZERO),
-        // A session stores only the outcomes of delivered commands, so the last three never occur.
+        // A session stores only the outcomes of delivered commands, so `Pending`, `Unknown` and
+        // `Forgotten` never occur here.
         Outcome::Refused | Outcome::Pending | Outcome::Unknown | Outcome::Forgotten => {
             (REFUSED, Index::ZERO, Index::ZERO)
         }

@@ -39,7 +39,7 @@ pub(in crate::paxos) fn is_urgent(command: &Bytes) -> bool {
     }
 }
 
-/// If a learner's encoded command is a tick, returns the number of the tick that it follows.
+/// If the encoded command is a tick of the lease clock, returns the number of the preceding tick.
 pub(in crate::paxos) fn tick_after(command: &Bytes) -> Option<u64> {
     let [KEYS, TICK, ..] = command.get(HEAD_BYTES..)? else { return None };
     let request = Request::decode(command.slice(HEAD_BYTES + 1..));

@@ -45,7 +45,8 @@ pub(super) const SCAN_READ_BYTES: usize = 1 << 20;
 /// The version of the frame layout in a header without a salt. This is not the cluster's format
 /// version.
 const VERSION: u32 = 1;
-/// The bit that is set in every salt. It distinguishes a salted header from one with a version.
+/// The bit that is set in every salt. The salt shares a header field with the layout version, and
+/// this bit shows which of the two the field holds.
 const SALT_MARKER_BIT: u64 = 1 << 63;
 /// The mask for the lower 32 bits of a number.
 const LOWER_HALF: u64 = 0xffff_ffff;

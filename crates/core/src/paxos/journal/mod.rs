@@ -297,8 +297,8 @@ pub struct Journal<S> {
     tail_bytes: u64,
     /// The sequence number of the last durable batch. The first batch of a journal has number 1.
     sequence: u64,
-    /// The oldest segment that the owner still needs. The last batch of the next commit makes this
-    /// value durable, as its `retention_floor`.
+    /// The oldest segment that the acceptor or learner still needs. The next commit makes this
+    /// value durable, in the `retention_floor` field of its last batch.
     oldest_needed: Generation,
     /// The oldest needed segment according to the last durable batch. Older segments may be
     /// deleted.

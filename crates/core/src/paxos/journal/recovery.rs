@@ -404,8 +404,8 @@ impl<V: FnMut(Position, Record) -> Result<(), String>> Replay<V> {
     ) -> Result<Position, JournalError> {
         let EndOfBatches { position, bad, length: file_end } =
             self.read_segment(storage, generation)?;
-        // Everything before the noted end was synced. If the batches end earlier, they were lost,
-        // and this only looks like a torn tail.
+        // The storage has recorded a position up to which the journal was synced. If the batches
+        // end before that position, synced data was lost, and this is not a torn write.
         if let Some(end) =
             storage.noted_end().filter(|end| *end > position && !planted(Bug::LostTailIsTorn))
         {

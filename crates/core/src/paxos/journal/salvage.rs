@@ -12,7 +12,8 @@ use super::frame::{
 use super::{Generation, StorageError};
 use crate::paxos::codec::record::Record;
 
-/// How far a segment was written at one moment. The scrubber verifies the file against this.
+/// Records how far a segment was written at one moment. The background check for damage (the
+/// scrubber) verifies that the file still reaches this point.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SegmentEnd {
     pub(crate) generation: Generation,

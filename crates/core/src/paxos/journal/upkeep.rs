@@ -11,8 +11,8 @@ use crate::paxos::message::Space;
 use crate::types::FormatVersion;
 use crate::types::planted::{Bug, planted};
 
-/// Commands must leave one sixteenth of a segment free, so that a full disk can still take the
-/// records of promises, epochs and releases.
+/// Client commands must leave one sixteenth of a segment free. On a full disk, the journal can then
+/// still record promises and epochs, and that old segments may be deleted.
 const CONTROL_RESERVE_DIVISOR: u64 = 16;
 
 impl<S: Storage> Journal<S> {
@@ -79,9 +79,9 @@ impl<S: Storage> Journal<S> {
             && self.storage.can_overwrite(self.segment_bytes() / CONTROL_RESERVE_DIVISOR)
     }
 
-    /// Returns the space to report while the disk has less free space than it should: `Short` as
-    /// long as half a segment can still be written, and then `Exhausted`. The spare segment is
-    /// preallocated, so no other process can use it up.
+    /// Returns the state to report when the disk is low on free space: `Short` as long as half a
+    /// segment can still be written, and `Exhausted` after that. The spare segment is preallocated,
+    /// so no other process can use it up.
     pub(crate) fn space_in_reserve(&mut self) -> Space {
         if self.has_space(self.segment_bytes() / 2) { Space::Short } else { Space::Exhausted }
     }

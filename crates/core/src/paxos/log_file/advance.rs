@@ -89,8 +89,9 @@ impl<S: Storage> LogFile<S> {
                 && (may_copy && !self.repairs.has_damaged_log()
                     || self.cuts.is_empty_before(**cut, &self.gaps))
         };
-        // Prefer the newest due cut whose values fit on the disk, and otherwise take the oldest. So
-        // a long list moves in several jobs, each of which frees its segments.
+        // Prefer the newest eligible cut for which a copy of the values fits on the disk. If no
+        // copy fits, take the oldest cut. A long list is thus copied in several jobs, and each job
+        // frees the segments that it has copied.
         let fits =
             |cut: &&Cut| self.can_copy_segments(self.segments_with_values(old_start, **cut).len());
         let due = || self.cuts.all().iter().filter(is_due);

@@ -39,8 +39,9 @@ pub(super) enum Work {
     DeleteQuarantined(Vec<Generation>),
 }
 
-/// Makes the job after a failed job copy no values. Otherwise a copy that does not fit on the disk
-/// would be retried forever, and would block the deletions that make space for it.
+/// Tracks whether the next background job may copy values. After a job fails, the next one must
+/// not. Otherwise a copy that does not fit on the disk would be retried forever, and would block
+/// the deletions that make space for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum CopyState {
     /// Jobs may copy values.
@@ -84,7 +85,8 @@ impl<S: Storage> LogFile<S> {
     /// The job may delete files, so pass the current [`LogFile::start`] to all readers before you
     /// run it.
     pub fn next_chore(&mut self, retention: Retention, now_ms: u64) -> Option<BackgroundJob> {
-        // Value files have arrived that no start names yet. A cleanup would delete them.
+        // A pending restore has written value files that the log does not list yet. A cleanup job
+        // would delete them as unreferenced.
         if self.pending_restore.is_some() {
             return None;
         }

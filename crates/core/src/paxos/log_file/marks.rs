@@ -38,8 +38,8 @@ impl Marks {
         after.checked_sub(1).and_then(|at| self.marks.get(at)).copied()
     }
 
-    /// Returns the marks that a scan of the values from `index` on needs. For [`Index::ZERO`],
-    /// these are all marks.
+    /// Returns the marks that are needed to read all values from `index` on. For [`Index::ZERO`],
+    /// returns all marks.
     #[must_use]
     pub fn from(&self, index: Index) -> &[Mark] {
         let after = self.marks.partition_point(|mark| mark.index <= index);
@@ -73,7 +73,7 @@ impl Marks {
         &self.start
     }
 
-    /// Removes the marks in segments that lead only to slots before `cut`.
+    /// Removes the marks that are not needed to read the slots after `cut`.
     fn delete_before(&mut self, cut: Cut, durable: Slot) {
         if durable <= cut.slot {
             return self.marks.clear();

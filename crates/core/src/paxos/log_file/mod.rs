@@ -148,7 +148,8 @@ pub struct LogFile<S> {
     replayed: CheckpointSchedule,
     /// An upper bound for the last slot that has a request to the key-value store.
     last_keys_request: Slot,
-    /// The maximum age of writes of keys before they are deleted, counted in segments.
+    /// How long the log keeps old key-value writes at most, measured in the number of newer
+    /// segments.
     key_segments: u64,
     /// If set, the slots after this slot must not be deleted, because another learner is fetching
     /// them.
@@ -239,8 +240,9 @@ impl<S: Storage> LogFile<S> {
         Ok((store.with_start(Some(start)), Kept { state, marks, recovery }))
     }
 
-    /// Applies the start that [`Files::write_start`] has stored, unless the checkpoint names the
-    /// same start or a later one.
+    /// Makes the log begin at the position `stored`, which was read from the file `start` (see
+    /// [`Files::write_start`]). Does nothing if the checkpoint names the same position or a later
+    /// one.
     #[must_use]
     pub fn with_start(mut self, stored: Option<LogStart>) -> Self {
         if let Some(start) = stored.filter(|start| self.cuts.start().is_before(start)) {
@@ -266,8 +268,8 @@ impl<S: Storage> LogFile<S> {
         self
     }
 
-    /// Sets the maximum age of writes of keys before they are deleted, counted in segments. The
-    /// simulator uses a small number.
+    /// Sets how long the log keeps old key-value writes at most, measured in the number of newer
+    /// segments. The simulator uses a small number.
     #[must_use]
     pub fn with_key_segments(self, key_segments: u64) -> Self {
         Self { key_segments, ..self }
@@ -280,8 +282,8 @@ impl<S: Storage> LogFile<S> {
         self.held_after = slot;
     }
 
-    /// Makes the epoch durable. Call this before the first delivery, and before the seal of an
-    /// epoch is appended.
+    /// Makes the epoch durable. Call this before the first delivery, and before appending a seal
+    /// (the slot that switches to a new epoch).
     ///
     /// # Errors
     /// When the disk fails. The log is consumed.
@@ -411,8 +413,9 @@ impl<S: Storage> LogFile<S> {
     }
 
     fn write(mut self, records: &[Record]) -> Result<(Self, Vec<Position>), JournalError> {
-        // Do not begin to salt batches with a `Format` record. An older binary must be able to read
-        // the record that tells it to stop.
+        // Never enable the salt (the random marker in batch headers) for a `Format` record. An
+        // older binary cannot read salted batches, but must be able to read the record that tells
+        // it to stop.
         if !matches!(records, [Record::Format { .. }]) {
             self.journal.use_format(self.format);
         }

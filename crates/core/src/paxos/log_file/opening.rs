@@ -16,8 +16,8 @@ use crate::paxos::scrub::{FileId, may_repair};
 use crate::types::planted::{Bug, planted};
 use crate::types::{FormatVersion, Slot, StorageId};
 
-/// Each directory numbers its value files from its own base. This is both the number of possible
-/// bases and the distance between two of them.
+/// Each directory numbers its value files from its own starting number, a multiple of this
+/// constant. The constant is also the count of possible starting numbers.
 const FILE_NUMBER_SPACING: u64 = 100_000;
 
 /// The operations on a learner's directory that are needed to open it, in addition to [`Files`].
@@ -207,8 +207,9 @@ impl<S: Storage> LogFile<S> {
         let SavedState { checkpoint, start, damaged } =
             SavedState::read(storage, directory, reader, &directory.inventory()?)?;
         let newest = checkpoint.as_ref().map(|checkpoint| checkpoint.generation);
-        // The new log needs a hole, which needs format version 8, and a state that is not older
-        // than the stored start. Otherwise the learner begins empty, as if it had no state.
+        // Keep the saved state only if the new log can mark the lost values as a hole, which needs
+        // format version 8, and if the state is not older than the file `start`. Otherwise the
+        // learner begins empty.
         let files = directory.inventory()?;
         let state = checkpoint.filter(|saved| {
             (saved.log.format() >= FormatVersion::REPAIRS || files.has_salt(reader))
@@ -255,9 +256,9 @@ impl<S: Storage> LogFile<S> {
         Ok(Opened { log, kept, damage: Some(damage) })
     }
 
-    /// Quarantines the value files that the log's start does not name, so that no cleanup deletes
-    /// them. A start that was lost may have named them. Also registers the files that are already
-    /// quarantined.
+    /// Quarantines the value files that the log does not list, so that no cleanup deletes them.
+    /// They may have been listed in a `start` file that was lost. Also registers the files that are
+    /// already quarantined.
     fn quarantine_unreferenced(
         &mut self,
         directory: &mut impl Files,

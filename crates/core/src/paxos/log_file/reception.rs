@@ -14,8 +14,8 @@ use super::transfer::reader_of;
 use super::{Decoder, LogStart, ReadAt, Transfer};
 use crate::types::Slot;
 
-/// The maximum size of the receiver's own keys at which it loads the new keys while it still has
-/// the old ones in memory.
+/// If the receiver's current key-value store is no larger than this, the receiver loads the
+/// incoming store while it arrives, and holds both in memory.
 const OWN_KEYS_BYTES_MAX: u64 = 16 << 20;
 
 /// The receiving end of a transfer. Call [`Reception::add`] with each part in order, and then
@@ -42,7 +42,8 @@ impl Reception {
         Self { head: Vec::new(), layout: None, received: 0, snapshot, loads_keys }
     }
 
-    /// Processes the next part. Returns whether the host must store the part on disk.
+    /// Processes the next part of the transfer. Returns whether the caller must store the part on
+    /// disk.
     pub fn add(&mut self, part: &[u8]) -> bool {
         let offset = self.received;
         self.received += length_of(part);

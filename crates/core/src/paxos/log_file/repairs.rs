@@ -37,8 +37,8 @@ pub(super) struct Repairs {
     /// Whether a restart needs the file `start`, because it is newer than the start in the
     /// checkpoint.
     pub(super) needs_start_file: bool,
-    /// The quarantined files. Each has the ranges of its slots that the log has not reached yet, or
-    /// `None` if the file has not been read.
+    /// The quarantined files, each with the ranges of its slots that lie beyond the end of the log.
+    /// `None` if the file has not been read yet.
     quarantined: BTreeMap<Generation, Option<Vec<RangeInclusive<Slot>>>>,
     /// The quarantined files that were read and showed no damage, each with the range that it
     /// covers.
@@ -211,8 +211,8 @@ impl<S: Storage> LogFile<S> {
     #[must_use]
     pub fn condition(&self) -> Condition {
         let Repairs { damaged, is_at_risk, quarantined, damage_count, .. } = &self.repairs;
-        // Readers switch to the value files of a transfer before its snapshot is written, so report
-        // the holes among those files.
+        // During a transfer from another learner, readers switch to the received value files before
+        // the snapshot is written. So report the holes among the received files.
         let volumes = self.pending_restore.as_deref().unwrap_or(&self.start().volumes);
         Condition {
             damaged: damaged.iter().copied().collect(),
@@ -271,8 +271,9 @@ impl<S: Storage> LogFile<S> {
         self.write(&[record]).map(|(log, _)| log)
     }
 
-    /// Returns whether a repair is waiting for a checkpoint. A new start must lie after the damaged
-    /// segment, so it also waits until [`LogFile::settle`] has left a damaged last segment.
+    /// Returns whether a repair is waiting for a checkpoint. If the last segment is damaged, this
+    /// stays `false` for that repair until [`LogFile::settle`] has begun a new segment, because the
+    /// repaired log must begin after the damage.
     pub(super) fn needs_checkpoint_for_repair(&self) -> bool {
         self.repairs.is_at_risk || self.needs_new_start() && !self.is_tail_damaged()
     }
@@ -330,7 +331,8 @@ impl<S: Storage> LogFile<S> {
         if let Some(source) = self.next_source() {
             return Some(Work::ValueRepair(Box::new(self.new_repair([source].into()))));
         }
-        // Delete the quarantined files only when nothing in them can be the last copy.
+        // Delete the quarantined files only when the log is complete again. Until then, they may
+        // hold the only copy of a slot or value.
         let Repairs { damaged, quarantined, has_caught_up, .. } = &self.repairs;
         let is_repaired =
             || *has_caught_up && damaged.is_empty() && self.start().holes().next().is_none();

@@ -18,8 +18,8 @@ const CUTS_MAX: usize = 12;
 /// number. So the log exceeds the limit by at most that fraction.
 const CUTS_PER_LIMIT: u64 = 8;
 
-/// The maximum age, counted in segments, of commands that add no value to the list. That is 1 GiB
-/// with the default segment size.
+/// How long the log keeps commands that add no value to the list, measured in the number of newer
+/// segments. That is 1 GiB with the default segment size.
 ///
 /// A snapshot has the whole effect of such commands, for example of writes of keys. They are kept
 /// for a while only so that a learner that was briefly away can catch up without a snapshot.
@@ -151,7 +151,8 @@ impl Cuts {
         let mut all: Vec<Cut> = found.to_vec();
         all.retain(|cut| (start.cut.slot..=last).contains(&cut.slot) && cut.slot > Slot::ZERO);
         all.sort_unstable();
-        // A stored start has only the slot and the index. The snapshot supplies the other fields.
+        // The stored form of `start` has only the slot and the index of its cut. Take the segment
+        // and the time from the matching snapshot.
         if let Some(first) = all.first().filter(|first| first.slot == start.cut.slot) {
             start.cut = *first;
         }
@@ -172,7 +173,7 @@ impl Cuts {
         self.all.last().copied().unwrap_or(self.deleted())
     }
 
-    /// Returns how many segments were begun between the newest cut and `here`.
+    /// Returns how many segments were begun between the newest cut and `here`, the end of the log.
     pub(super) fn segments_since_last(&self, here: Cut) -> u64 {
         here.segment.saturating_sub(self.last().segment)
     }
@@ -224,8 +225,8 @@ impl Cuts {
         }
     }
 
-    /// Returns the newest cut before which everything exceeds a retention limit. `None` if there is
-    /// no such cut after the log's start.
+    /// Returns the newest cut such that a retention limit allows deleting all slots before it.
+    /// `None` if there is no such cut after the log's start.
     pub(super) fn exceeded(
         &self,
         here: Cut,

@@ -144,8 +144,9 @@ impl<S: Storage> LogFile<S> {
         let generation = self.replay_from(log)?;
         let here = Cut::of(log, generation, now_ms);
         let mut cuts = self.cuts.clone();
-        // Old writes of keys turn a checkpoint into a cut, but never cause a checkpoint themselves,
-        // because it could be far larger than they are.
+        // If enough key-value writes have accumulated, also keep this checkpoint as a snapshot, so
+        // that they can be deleted later. They never trigger a checkpoint by themselves, because
+        // the checkpoint could be far larger than the space that it frees.
         let is_for_keys = self.uses_value_files()
             && cuts.segments_since_last(here) >= self.kept_segments().max(1)
             && here.slot > cuts.last().slot
@@ -195,8 +196,9 @@ impl<S: Storage> LogFile<S> {
                 || self.cuts.is_due(here, self.journal.segment_bytes(), &self.gaps, retention))
     }
 
-    /// Returns the cut before which a checkpoint at `here` deletes everything, if there is one.
-    /// Slots that are held for another learner are not deleted.
+    /// Returns the cut before which a checkpoint at `here`, the end of the log, may delete all
+    /// slots and values. `None` if there is no such cut, or another learner is still fetching those
+    /// slots.
     fn exceeded(&self, cuts: &Cuts, here: Cut, retention: Retention) -> Option<Cut> {
         let exceeded = cuts.exceeded(here, self.journal.segment_bytes(), &self.gaps, retention);
         let empty =

@@ -9,8 +9,8 @@ use crate::paxos::state_machine::Delivered;
 use crate::types::Slot;
 use crate::types::planted::{Bug, planted};
 
-/// After this many bytes of slots with requests to the keys, a checkpoint can be due however few
-/// slots there are, because a restart replays such requests slowly.
+/// Once the slots with key-value requests since the last checkpoint reach this size, the next
+/// checkpoint need not wait for the usual number of slots. A restart replays such requests slowly.
 const REPLAY_BYTES_MAX: u64 = 48 << 20;
 
 /// The fixed cost of replaying one request to the keys, as the number of checkpoint bytes that load
@@ -76,8 +76,8 @@ impl CheckpointSchedule {
         self.is_wanted = is_wanted;
     }
 
-    /// Returns whether a checkpoint begins now, at `slot`. If so, the host must write one, after
-    /// the slots that were delivered so far.
+    /// Decides whether a checkpoint is due at `slot`, and if so records that it has begun. The
+    /// caller must then write the checkpoint, after the slots that were delivered so far.
     ///
     /// `every` is the usual number of slots between checkpoints, and `keys_bytes` is the size of
     /// the keys with their history.

@@ -14,7 +14,7 @@ use crate::types::{Ballot, CommandId, Index, Slot};
 pub struct Search {
     /// The positions on disk, in ascending order.
     pub marks: Vec<Mark>,
-    /// Everything through this slot is on disk.
+    /// All slots up to and including this slot are on disk.
     pub durable: Slot,
     /// The entries in memory, oldest first.
     pub tail: Vec<Arc<StoredEntry>>,

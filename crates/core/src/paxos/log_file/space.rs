@@ -24,33 +24,37 @@ const PART_BYTES: u64 = 2 << 20;
 /// segments would reserve twice its size, and use up the space for a checkpoint.
 const PARTS_PER_SEGMENT: u64 = 4;
 
-/// The number of segments that the reserve includes for writes that are already in flight.
+/// A learner keeps free disk space for this many more segments, so that writes that are already in
+/// flight can still be stored.
 const RESERVED_SEGMENTS: u64 = 2;
 
-/// The maximum number of segments whose data a repair holds twice at the same time.
+/// A repair copies segments before it deletes the originals. It needs free disk space for at most
+/// this many copies at a time.
 const REPAIR_SEGMENTS: u64 = 4;
 
 /// When space is tight, a new cut is due once the log has grown by the size of a checkpoint divided
 /// by this number.
 const TIGHT_CUT_DIVISOR: u64 = 4;
 
-/// Aim for this many cuts when the list fills the disk. Cuts are also at least this many checkpoint
-/// sizes apart, so that snapshots take only a small share of the disk.
+/// Aim for this many snapshots on a disk that the list fills. Between two snapshots, the log must
+/// also grow by this many times the size of a checkpoint, so that snapshots take only a small share
+/// of the disk.
 const LIST_CUTS: u64 = 10;
 
 /// The disk usage at the last call of [`LogFile::space`]. The options are `None` before the first
 /// call.
 #[derive(Debug, Default)]
 pub(super) struct Usage {
-    /// The size of a transfer to another learner in place of deleted slots: the keys and the value
-    /// files.
+    /// The size of the state that a lagging learner receives if the slots that it needs are
+    /// deleted: the key-value store plus the value files.
     transfer_bytes: Option<u64>,
     /// The size of the keys with their history, which is about the size of a checkpoint.
     keys_bytes: u64,
     free_bytes: Option<u64>,
     /// The space that the segments can use in total: their current size plus the free bytes.
     capacity_bytes: Option<u64>,
-    /// Whether the free space is less than twice the reserve.
+    /// Whether the free space is less than twice the space that a checkpoint and a copy of old
+    /// values need.
     pub(super) is_tight: bool,
 }
 
@@ -150,8 +154,9 @@ impl<S: Storage> LogFile<S> {
         self.journal.has_next_segment()
     }
 
-    /// Returns for how many segments the writes of keys are kept. They let a learner that is behind
-    /// catch up without a transfer, so there is no point in keeping more bytes than a transfer has.
+    /// Returns for how many segments old key-value writes are kept. They let a lagging learner
+    /// catch up without a transfer of the whole state, so keeping more bytes than that transfer has
+    /// would be pointless.
     pub(super) fn kept_segments(&self) -> u64 {
         match self.usage.transfer_bytes {
             _ if self.usage.is_tight => 0,
@@ -160,9 +165,9 @@ impl<S: Storage> LogFile<S> {
         }
     }
 
-    /// Returns whether disk space requires a cut before the next regular checkpoint. Such a cut
-    /// lets old writes of keys be deleted, or lets a new retention limit free space at once when
-    /// the list has filled the disk.
+    /// Returns whether disk space requires a snapshot (a cut) before the next regular checkpoint.
+    /// Slots can be deleted only before a cut. So the cut allows deleting old key-value writes, or
+    /// lets a newly configured retention limit free space at once.
     pub(super) fn needs_cut_for_space(&self, here: Cut) -> bool {
         let Usage { keys_bytes, is_tight, capacity_bytes, .. } = self.usage;
         // The number of bytes by which the log must have grown since the last cut.

@@ -26,8 +26,8 @@ const MAGIC: [u8; 8] = *b"PXSTART1";
 /// The size of the header: the magic number, the length of the body, and the checksum of the body.
 pub(super) const HEADER_BYTES: usize = 16;
 
-/// The beginning of a log. The slots through the cut are deleted, but their values may be kept in
-/// value files.
+/// The beginning of a log. The slots up to and including `cut.slot` are deleted, but their values
+/// may be kept in value files.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LogStart {
     /// The cut after which the log has all slots. Its slot is 0 if no slot is deleted.

@@ -47,7 +47,7 @@ pub struct StateStream {
 struct StreamInput {
     epoch: Epoch,
     state: Snapshot,
-    /// The sender's own start, whose value files are sent as they are.
+    /// Where the sender's log begins. The value files that it lists are sent unchanged.
     start: LogStart,
     /// The locations of the slots after `start`.
     values: Search,

@@ -214,13 +214,15 @@ impl Transfer {
 }
 
 impl<S: Storage> LogFile<S> {
-    /// Returns the byte range that the host should not store from a transfer that has begun to
-    /// arrive. If the disk is too full for a second copy, these are the value files whose values
-    /// this learner already has. They become holes, which its old files fill.
+    /// Returns the byte range of an incoming transfer that the caller should not store. If the disk
+    /// is too full for a second copy of the list, the range covers the value files whose values
+    /// this learner already has. Those files are recorded as holes, which a repair fills from the
+    /// learner's old files.
     #[doc(hidden)]
     pub fn needless_bytes(&self, read: &impl ReadAt) -> Option<Range<u64>> {
         let Transfer { volumes, snapshot_at, .. } = Transfer::read_layout(read)?;
-        // Holes need format version 8. A salt in the quarantined files proves that version too.
+        // Holes need format version 8. That version is also in force if the quarantined files have
+        // salted batches, which only version 8 and later write.
         let in_log = (self.format >= FormatVersion::REPAIRS).then_some(self.index);
         let own = self.start().deleted_index().next()
             ..=in_log.max(self.repairs.last_quarantined_index())?;

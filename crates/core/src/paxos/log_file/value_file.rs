@@ -80,8 +80,8 @@ impl ValueFile {
         Self::generation_of(self.number)
     }
 
-    /// Returns a hole for the values after the index `after`, through `last`. `None` if that range
-    /// has no values.
+    /// Returns a hole for the values after the index `after`, up to and including `last`. `None` if
+    /// that range has no values.
     ///
     /// The values must be in slots after `slot`, and not newer than `at_ms`. The hole gets its
     /// number later, from [`Packer::numbered_hole`].

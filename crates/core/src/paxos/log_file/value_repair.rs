@@ -116,7 +116,8 @@ impl ValueRepair {
         LogStart { cut: self.cut, volumes: self.volumes.as_slice().into() }
     }
 
-    /// Reads one source, or writes a part of the ending. Returns whether more steps are left.
+    /// Reads the next source or, once all are read, does one step of the final write. Returns
+    /// whether more steps are left.
     pub(super) fn step(
         &mut self,
         files: &mut impl Files,
@@ -250,7 +251,7 @@ impl ValueRepair {
         hole: ValueFile,
         entries: &[StoredEntry],
     ) -> Result<Option<Vec<ValueFile>>, StorageError> {
-        // The slot and index through which the hole has been processed.
+        // The last slot and the last index of the hole that have been processed so far.
         let mut slot = hole.slot.previous();
         let mut index = hole.first.previous();
         for entry in entries {

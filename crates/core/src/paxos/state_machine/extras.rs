@@ -10,8 +10,8 @@ use crate::kv::{Changes, Extras, Receipt, Refusal, Request, RequestResult, TxnRe
 use crate::types::planted::{Bug, planted};
 use crate::types::{CommandId, Index};
 
-/// A flag in the skipped positions of a slot: only the `then` branch of the transaction was
-/// skipped, and the values of its `else` branch are in the list.
+/// A flag bit on a command's position in `Delivered::skipped`. It means that the command is a
+/// transaction that ran its `else` branch, and added the values of that branch to the list.
 pub(in crate::paxos) const THEN_SKIPPED: u32 = 1 << 31;
 
 impl StateMachine {
@@ -86,8 +86,9 @@ impl StateMachine {
     }
 
     /// Returns the number of values that were appended by plain writes, and not by transactions.
-    /// Only these age sessions, because the renewal responder cannot evaluate transactions, and
-    /// must evict the same sessions as its learner.
+    /// Only these values count towards the expiry of sessions. The reason is the copy of the state
+    /// machine that answers lease renewals: it cannot evaluate transactions, but must evict the
+    /// same sessions.
     pub(super) fn plain_value_count(&self) -> Index {
         Index::new(self.count() - self.txn_values)
     }
@@ -101,8 +102,8 @@ impl StateMachine {
         changes: &mut Vec<Changes>,
     ) -> Result<TxnResult, Refusal> {
         let index_matches = extras.last_index.is_none_or(|last| last == self.index());
-        // The renewal responder does not know the last index, and must see the leases of both
-        // branches.
+        // The copy of the state machine that only answers lease renewals does not know the last
+        // index. It always gets the whole transaction, so that it sees the leases of both branches.
         let answer = if index_matches || self.store.only_renews() || planted(Bug::IgnoreLastIndex) {
             self.apply_to_store(txn, changes)?.of_branch(true)
         } else {

@@ -47,13 +47,13 @@ impl Gaps {
         self.0.iter()
     }
 
-    /// How many indices through `index` have a value.
+    /// Returns how many indices up to and including `index` have a value.
     pub(super) fn values_through(&self, index: Index) -> u64 {
         let missing = |gap: &Gap| gap.until.min(index.next()).beyond(gap.from);
         index.get().saturating_sub(self.0.iter().map(missing).sum())
     }
 
-    /// How many values there are after the index `after`, through `last`.
+    /// Returns how many values there are after the index `after`, up to and including `last`.
     pub(in crate::paxos) fn values_between(&self, after: Index, last: Index) -> u64 {
         self.values_through(last).saturating_sub(self.values_through(after))
     }

@@ -18,8 +18,9 @@ use crate::types::{
 /// writes, and revisions stay below [`Jump::SHORT_END`] until the year 2083.
 const REVISIONS_PER_MS: u64 = 50;
 
-/// The rate for revisions that are already at [`Jump::SHORT_END`] or above. The third release of
-/// paxosd always jumps at this rate, and may have restored the same backup before.
+/// The rate for a cluster whose revision is already at [`Jump::SHORT_END`] or above. The third
+/// release of paxosd always uses this rate, and a new jump must exceed any jump that it has made
+/// from the same backup.
 const LONG_REVISIONS_PER_MS: u64 = 1_000;
 
 /// The start of the year 2020, in milliseconds since 1970. The first jump covers the time since
@@ -30,8 +31,9 @@ const CLOCK_MS_MIN: u64 = 1_577_836_800_000;
 /// together stay below 2^52.
 const CLOCK_MS_MAX: u64 = 5_995_814_400_000;
 
-/// With a wrong clock, a jump covers an arbitrary time below this many milliseconds. The result
-/// differs from earlier jumps, but need not be higher.
+/// If the leader's clock is implausible, the jump uses an arbitrary elapsed time below this many
+/// milliseconds. The resulting revision differs from those of earlier restores, but need not be
+/// higher.
 const WRONG_CLOCK_MS: u64 = 3_600_000;
 
 /// The source of the session id that marks a command as a jump ("jump" in ASCII). It differs from
@@ -43,7 +45,8 @@ const JUMP_SESSION_SEED: u128 = 0x6a75_6d70 << 96;
 pub struct Jump {
     /// The revision after the restore.
     pub(super) from: Revision,
-    /// The time that earlier jumps have already covered, in milliseconds since 1970.
+    /// The time up to which earlier jumps have already skipped revisions, in milliseconds
+    /// since 1970. This jump skips revisions only for the time since then.
     pub(super) counted_ms: u64,
 }
 
@@ -130,14 +133,14 @@ impl Jump {
         }])
     }
 
-    /// If the command `id` is a jump, returns the time up to which it covers, in milliseconds since
-    /// 1970.
+    /// If `id` belongs to a jump command, returns the time up to which that jump has skipped
+    /// revisions, in milliseconds since 1970.
     pub(super) fn counted_by(id: CommandId) -> Option<u64> {
         (id.session == SessionId::by_hand(JUMP_SESSION_SEED)).then_some(id.sequence.0)
     }
 
-    /// Returns the time up to which jumps have covered once this one is made at `clock_ms`. A wrong
-    /// clock does not advance it.
+    /// Returns the new value of `counted_ms` after this jump is made at `clock_ms`. An implausible
+    /// clock leaves the value unchanged.
     fn counted_at(self, clock_ms: u64) -> u64 {
         if clock_ms < CLOCK_MS_MAX { clock_ms.max(self.counted_ms) } else { self.counted_ms }
     }

@@ -100,8 +100,9 @@ impl ListCheck {
         Some((first, self.gaps.values_between(first.previous(), next.previous())))
     }
 
-    /// Returns whether the values were in order, and end exactly with the last value through the
-    /// index `last`. Also `true` if the check has seen nothing and has no starting index.
+    /// Returns whether the checked values were in order, and the last of them is the list's last
+    /// value at or before the index `last`. Also `true` if the check has seen nothing and has no
+    /// starting index.
     #[must_use]
     pub fn ends_at(&self, last: Index) -> bool {
         let ends = |(_, next): (Index, Index)| {

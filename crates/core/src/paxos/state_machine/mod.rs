@@ -92,7 +92,8 @@ pub struct Delivered {
     pub deliveries: Vec<Delivery>,
     /// The format version in force after this slot.
     pub format: FormatVersion,
-    /// The epoch that begins after this slot, if the slot contains a seal.
+    /// The epoch that begins after this slot, if the slot contains the command that ends the
+    /// current epoch (a seal).
     pub begins: Option<Box<Epoch>>,
     /// The revisions that this slot has written to the key-value store, for the watches.
     pub changes: Vec<Changes>,
@@ -354,9 +355,9 @@ impl StateMachine {
                 if version > FormatVersion::NEWEST {
                     return Err(UnreadableSlot::Format { slot, version });
                 }
-                // A new leader may have heard of an older format from a lagging learner. It then
-                // raises the format instead of beginning a term, so a redundant raise begins one
-                // too.
+                // A new leader that has learned an outdated format version from a lagging learner
+                // proposes a `RaiseFormat` instead of its usual command to begin a term. So a
+                // `RaiseFormat` that is redundant must begin a term too.
                 let is_redundant = self.format.min(version) >= FormatVersion::TERMS;
                 self.raise_format(version);
                 if Term::is_begun_by(&command) || is_redundant && command.id.session.is_by_hand() {
@@ -517,7 +518,8 @@ impl StateMachine {
             // cluster may have had keys, so callers may know revisions that must not be reused.
             self.apply_to_store(&self.skip_revisions(), &mut Vec::new()).ok();
         }
-        // The cluster id may change only if no caller can have seen it: the store begins now.
+        // Give the store its own cluster id only if the store is created by this same format
+        // change. Otherwise callers may already have seen the old id.
         let is_store_new = begins(FormatVersion::KEYS) || planted(Bug::ChangeClusterId);
         if is_store_new && begins(FormatVersion::OWN_IDS) {
             self.store.begin_with_own_id();

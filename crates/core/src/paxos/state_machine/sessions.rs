@@ -110,13 +110,14 @@ impl Sessions {
             return Some(outcome);
         }
         if sequence < session.lowest_open {
-            // The gateway has already received this outcome, so this is a late copy. If the gateway
-            // still waits for it, its machine was reverted to a snapshot, and `Forgotten` reveals
-            // that.
+            // The gateway has already received this outcome, so this command is a late duplicate. A
+            // gateway can still be waiting for it only if its machine was rolled back to a
+            // snapshot. The outcome `Forgotten` lets the gateway detect that.
             let reports_forgotten = !planted(Bug::ResendAfterRollback);
             return Some(if reports_forgotten { Outcome::Forgotten } else { Outcome::Refused });
         }
-        // Never advance past the command itself, or its outcome would be dropped at once.
+        // Never raise `lowest_open` above this command's own number, or its outcome would be
+        // dropped at once.
         session.lowest_open = session.lowest_open.max(command.lowest_open.min(sequence));
         if session.settled.keys().next().is_some_and(|first| *first < session.lowest_open) {
             session.settled = session.settled.split_off(&session.lowest_open);

@@ -82,10 +82,11 @@ impl From<Bytes> for Parts {
     }
 }
 
-/// Returns the value of a message on the path of a write, if the message has exactly one value.
+/// Returns the one batch or command in `message`, if the message proposes, submits or announces a
+/// write. Its buffer can be sent without a copy.
 ///
-/// Other values are never shared. They may hold a permit of a memory budget, which must not be kept
-/// alive among the recent payloads of a link.
+/// The payloads of other messages are never shared. They may hold a permit of a memory budget, and
+/// a link that remembers its recent payloads would keep that permit in use.
 fn shareable_value(message: &Message) -> Option<&Bytes> {
     if let Message::Acceptor(ToAcceptor::Accept { batch, .. }) = message {
         Some(batch.bytes())

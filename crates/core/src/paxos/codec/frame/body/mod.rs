@@ -575,8 +575,8 @@ pub(super) enum Outcome {
     TargetKeys(Span),
 }
 
-/// A range of indices, from the first through the last. Outcomes of the key-value store use it for
-/// two revisions.
+/// An inclusive range of list indices. In outcomes of the key-value store, the two numbers are
+/// instead the revisions before and after the request.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Span {
     #[prost(uint64, tag = "1")]
