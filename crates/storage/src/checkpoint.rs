@@ -16,7 +16,7 @@ use super::durable::{Replacement, link_or_copy, sync_directory};
 use super::parallel_decode::decode_in_parallel;
 use super::{DiskError, free_bytes};
 
-pub(super) const NAME: &str = "checkpoint";
+pub(super) const FILE_NAME: &str = "checkpoint";
 const DRAFT_FILE: &str = "checkpoint.tmp";
 const MAGIC: [u8; 8] = *b"PXCHECK1";
 
@@ -24,14 +24,14 @@ const MAGIC: [u8; 8] = *b"PXCHECK1";
 const HEADER_BYTES: u64 = 12;
 
 /// Number of bytes to read from a file at once.
-pub(super) const READ_BYTES: usize = 1 << 20;
+pub(super) const READ_CHUNK_BYTES: usize = 1 << 20;
 
 /// A large file is synced each time this many bytes have been written. One big sync at the end
 /// would occupy the disk for a long time, and delay the syncs of the log.
-pub(super) const SYNC_BYTES: u64 = 8 << 20;
+pub(super) const SYNC_INTERVAL_BYTES: u64 = 8 << 20;
 
-/// If a learner has only one snapshot, `unshare_snapshot` gives it a separate copy up to this size
-/// in bytes. A larger snapshot remains a hard link to the checkpoint.
+/// If a learner has only one snapshot, `replace_hard_link_with_copy` gives it a separate copy up to
+/// this size in bytes. A larger snapshot remains a hard link to the checkpoint.
 const SNAPSHOT_COPY_BYTES_MAX: u64 = 256 << 20;
 
 /// A new checkpoint that is being written under a temporary name.
@@ -39,25 +39,26 @@ const SNAPSHOT_COPY_BYTES_MAX: u64 = 256 << 20;
 /// Call `begin`, then `add` for each part, then `finish`. Dropping an unfinished draft deletes its
 /// file and leaves the current checkpoint unchanged.
 #[derive(Debug)]
-pub(super) struct Draft {
-    new: Replacement,
+pub(super) struct CheckpointDraft {
+    temporary_file: Replacement,
     /// The CRC32C of the state written so far.
     crc: u32,
     /// Bytes of state written so far, without the header.
     bytes: u64,
     /// Bytes written since the last sync.
-    unsynced: u64,
+    unsynced_bytes: u64,
 }
 
-impl Draft {
+impl CheckpointDraft {
     /// Begins a checkpoint for the directory `dir`.
     pub(super) fn begin(dir: &Path) -> Result<Self, DiskError> {
         let path = dir.join(DRAFT_FILE);
         let writing = |act| DiskError::writing(act, &path, 0);
-        let mut new = Replacement::begin(&dir.join(NAME), &path).map_err(writing("create"))?;
+        let mut temporary_file =
+            Replacement::begin(&dir.join(FILE_NAME), &path).map_err(writing("create"))?;
         // The checksum is not known yet. `finish` overwrites this header.
-        new.file.write_all(&header_of(0)).map_err(writing("write"))?;
-        Ok(Self { new, crc: 0, bytes: 0, unsynced: 0 })
+        temporary_file.file.write_all(&encode_header(0)).map_err(writing("write"))?;
+        Ok(Self { temporary_file, crc: 0, bytes: 0, unsynced_bytes: 0 })
     }
 
     /// Appends the next part of the encoded state.
@@ -65,12 +66,12 @@ impl Draft {
         let length = u64::try_from(bytes.len()).unwrap_or(u64::MAX);
         self.crc = crc32c::crc32c_append(self.crc, bytes);
         self.bytes += length;
-        self.unsynced += length;
-        let writing = |act| DiskError::writing(act, self.new.path(), self.bytes);
-        (&self.new.file).write_all(bytes).map_err(writing("write"))?;
-        if self.unsynced >= SYNC_BYTES {
-            self.unsynced = 0;
-            self.new.file.sync_data().map_err(writing("sync"))?;
+        self.unsynced_bytes += length;
+        let writing = |act| DiskError::writing(act, self.temporary_file.path(), self.bytes);
+        (&self.temporary_file.file).write_all(bytes).map_err(writing("write"))?;
+        if self.unsynced_bytes >= SYNC_INTERVAL_BYTES {
+            self.unsynced_bytes = 0;
+            self.temporary_file.file.sync_data().map_err(writing("sync"))?;
         }
         Ok(())
     }
@@ -78,10 +79,13 @@ impl Draft {
     /// Durably replaces the checkpoint in `dir` with this draft. If `snapshot` is given, also
     /// stores the draft as a snapshot at that path.
     pub(super) fn finish(self, dir: &Path, snapshot: Option<&Path>) -> Result<(), DiskError> {
-        let path = self.new.path().to_owned();
+        let path = self.temporary_file.path().to_owned();
         let writing = |act| DiskError::writing(act, &path, self.bytes);
-        self.new.file.write_all_at(&header_of(self.crc), 0).map_err(writing("write"))?;
-        let synced = self.new.sync().map_err(writing("sync"))?;
+        self.temporary_file
+            .file
+            .write_all_at(&encode_header(self.crc), 0)
+            .map_err(writing("write"))?;
+        let synced = self.temporary_file.sync().map_err(writing("sync"))?;
         // The new checkpoint may refer to the snapshot, so the snapshot must be durable first.
         if let Some(snapshot) = snapshot {
             link_or_copy(&path, snapshot).map_err(writing("copy"))?;
@@ -99,7 +103,7 @@ pub(super) fn split_header(bytes: &[u8]) -> Option<(u32, &[u8])> {
     Some((u32::from_le_bytes(*crc), rest))
 }
 
-fn header_of(crc: u32) -> Vec<u8> {
+fn encode_header(crc: u32) -> Vec<u8> {
     [&MAGIC[..], &crc.to_le_bytes()].concat()
 }
 
@@ -114,28 +118,28 @@ pub(super) fn state_offset(file: &File) -> io::Result<u64> {
 /// Replaces `snapshot` with a real copy if it is a hard link to the checkpoint in `dir`. Otherwise
 /// one bad sector would destroy both. Does nothing if the file is large, or would take more than a
 /// quarter of the free space.
-pub(super) fn unshare_snapshot(dir: &Path, snapshot: &Path) -> io::Result<()> {
+pub(super) fn replace_hard_link_with_copy(dir: &Path, snapshot: &Path) -> io::Result<()> {
     let mut from = File::open(snapshot)?;
     let metadata = from.metadata()?;
     let is_cheap = metadata.len() <= SNAPSHOT_COPY_BYTES_MAX.min(free_bytes(dir) / 4);
-    if metadata.ino() != fs::metadata(dir.join(NAME))?.ino() || !is_cheap {
+    if metadata.ino() != fs::metadata(dir.join(FILE_NAME))?.ino() || !is_cheap {
         return Ok(());
     }
-    let mut new = Replacement::begin(snapshot, &dir.join(DRAFT_FILE))?;
+    let mut temporary_file = Replacement::begin(snapshot, &dir.join(DRAFT_FILE))?;
     let mut part = Vec::new();
     // Copy through a buffer: `io::copy` lets the kernel make a reflink, which would share the disk
     // blocks again.
-    while (&mut from).take(SYNC_BYTES / 4).read_to_end(&mut part)? > 0 {
-        new.file.write_all(&part)?;
-        new.file.sync_data()?;
+    while (&mut from).take(SYNC_INTERVAL_BYTES / 4).read_to_end(&mut part)? > 0 {
+        temporary_file.file.write_all(&part)?;
+        temporary_file.file.sync_data()?;
         part.clear();
     }
-    new.sync()?.rename()
+    temporary_file.sync()?.rename()
 }
 
 /// Returns whether there is a checkpoint file in `dir`.
 pub(super) fn has_checkpoint(dir: &Path) -> bool {
-    dir.join(NAME).exists()
+    dir.join(FILE_NAME).exists()
 }
 
 /// Reads the checkpoint in `dir`. Returns `None` if there is none.
@@ -143,7 +147,7 @@ pub(super) fn has_checkpoint(dir: &Path) -> bool {
 /// # Errors
 /// When the checkpoint cannot be read or is damaged.
 pub fn read_checkpoint(dir: &Path) -> Result<Option<Checkpoint>, DiskError> {
-    let path = &dir.join(NAME);
+    let path = &dir.join(FILE_NAME);
     let damaged = |reason: &str| DiskError::Damaged { path: path.into(), reason: reason.into() };
     let failed = |error| DiskError::io("read", path)(error);
     let mut file = match File::open(path) {
@@ -227,7 +231,7 @@ pub(super) mod tests {
     fn a_damaged_checkpoint_is_refused_at_every_byte() {
         let dir = tempfile::tempdir().unwrap();
         save(dir.path(), 2);
-        let path = dir.path().join(NAME);
+        let path = dir.path().join(FILE_NAME);
         let intact = fs::read(&path).unwrap();
         for byte in 0..intact.len() {
             for bit in 0..8 {
@@ -247,7 +251,7 @@ pub(super) mod tests {
         let snapshot = dir.path().join("snapshot");
         fs::write(&snapshot, b"earlier").unwrap();
         fs::hard_link(&snapshot, dir.path().join("checkpoint.tmp")).unwrap();
-        Draft::begin(dir.path()).unwrap().add(b"later").unwrap();
+        CheckpointDraft::begin(dir.path()).unwrap().add(b"later").unwrap();
         assert_eq!(fs::read(&snapshot).unwrap(), b"earlier");
     }
 

@@ -41,11 +41,11 @@ pub(super) struct Writer {
     file: File,
     path: PathBuf,
     /// The writer never writes at or after this offset.
-    end: u64,
+    end_offset_max: u64,
     /// The buffer for direct I/O. `None` if writes go through the page cache.
     buffer: Option<AlignedBuffer>,
     /// The start and end offsets of the bytes written to the page cache since the last sync.
-    unsynced: Option<(u64, u64)>,
+    unsynced_range: Option<(u64, u64)>,
 }
 
 /// A block-aligned buffer for direct I/O.
@@ -67,21 +67,27 @@ impl Writer {
     /// Opens the existing file at `path`. The writer may use the bytes before the offset `end`.
     pub(super) fn open(path: &Path, end: u64, write_mode: WriteMode) -> io::Result<Self> {
         match write_mode {
-            WriteMode::Cached => Self::cached(path, end),
-            WriteMode::Direct => Self::direct(path, end),
+            WriteMode::Cached => Self::open_cached(path, end),
+            WriteMode::Direct => Self::open_direct(path, end),
         }
     }
 
-    fn cached(path: &Path, end: u64) -> io::Result<Self> {
+    fn open_cached(path: &Path, end: u64) -> io::Result<Self> {
         let file = File::options().write(true).open(path)?;
-        Ok(Self { file, path: path.into(), end, buffer: None, unsynced: None })
+        Ok(Self {
+            file,
+            path: path.into(),
+            end_offset_max: end,
+            buffer: None,
+            unsynced_range: None,
+        })
     }
 
-    fn direct(path: &Path, end: u64) -> io::Result<Self> {
+    fn open_direct(path: &Path, end: u64) -> io::Result<Self> {
         // Direct I/O writes whole blocks. If the segment ends within a block, that would overwrite
         // the end mark that follows the segment.
-        if !end.is_multiple_of(bytes(BLOCK_BYTES)) {
-            return Self::cached(path, end);
+        if !end.is_multiple_of(to_u64(BLOCK_BYTES)) {
+            return Self::open_cached(path, end);
         }
         // Open for reading too: if the first write starts within a block, the beginning of that
         // block must be read from the file.
@@ -89,7 +95,13 @@ impl Writer {
         match rustix::fs::open(path, flags, Mode::empty()) {
             Ok(file) => {
                 let buffer = Some(AlignedBuffer::new(BLOCK_BYTES));
-                Ok(Self { file: file.into(), path: path.into(), end, buffer, unsynced: None })
+                Ok(Self {
+                    file: file.into(),
+                    path: path.into(),
+                    end_offset_max: end,
+                    buffer,
+                    unsynced_range: None,
+                })
             }
             Err(Errno::INVAL | Errno::OPNOTSUPP) => Self::fall_back_to_cache(path, end),
             Err(error) => Err(error.into()),
@@ -99,7 +111,7 @@ impl Writer {
     /// Opens the file for cached writes, after the kernel has rejected direct I/O.
     fn fall_back_to_cache(path: &Path, end: u64) -> io::Result<Self> {
         tracing::debug!(path = %path.display(), "direct writes fail; using the page cache");
-        Self::cached(path, end)
+        Self::open_cached(path, end)
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -114,7 +126,7 @@ impl Writer {
                 Err(error)
                     if matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) =>
                 {
-                    *self = Self::fall_back_to_cache(&self.path, self.end)?;
+                    *self = Self::fall_back_to_cache(&self.path, self.end_offset_max)?;
                 }
                 written => return written,
             }
@@ -126,8 +138,9 @@ impl Writer {
     /// partial page that is not cached, the kernel would first have to read the rest from disk.
     fn write_cached(&mut self, mut offset: u64, batch: &[&[u8]]) -> io::Result<()> {
         let end = offset + total_bytes(batch);
-        let padded = end.next_multiple_of(bytes(BLOCK_BYTES)).min(self.end);
-        self.unsynced = Some((self.unsynced.map_or(offset, |(first, _)| first), padded));
+        let padded = end.next_multiple_of(to_u64(BLOCK_BYTES)).min(self.end_offset_max);
+        self.unsynced_range =
+            Some((self.unsynced_range.map_or(offset, |(first, _)| first), padded));
         let padding = usize::try_from(padded.saturating_sub(end)).map_err(io::Error::other)?;
         let padding = PADDING.get(..padding).unwrap_or_default();
         let mut parts: Vec<_> = batch.iter().copied().chain([padding]).map(IoSlice::new).collect();
@@ -138,7 +151,7 @@ impl Writer {
                 return Err(ErrorKind::WriteZero.into());
             }
             IoSlice::advance_slices(&mut rest, written);
-            offset += bytes(written);
+            offset += to_u64(written);
         }
         Ok(())
     }
@@ -150,13 +163,13 @@ impl Writer {
 
     /// Makes all writes durable.
     pub(super) fn sync(&mut self) -> io::Result<()> {
-        let unsynced = self.unsynced.take();
+        let unsynced_range = self.unsynced_range.take();
         self.file.sync_data().inspect_err(|_| {
             // If the sync fails on blocks that were only preallocated, ext4 refuses to read those
             // pages until it is mounted again. These writes were never acknowledged, so punch a
             // hole over them. Round the start up, to keep the block shared with synced data.
-            let Some((first, end)) = unsynced else { return };
-            let first = first.next_multiple_of(bytes(BLOCK_BYTES));
+            let Some((first, end)) = unsynced_range else { return };
+            let first = first.next_multiple_of(to_u64(BLOCK_BYTES));
             let punch = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
             if first < end
                 && let Err(error) = fallocate(&self.file, punch, first, end - first)
@@ -176,15 +189,15 @@ impl AlignedBuffer {
 
     /// Copies `batch` into the buffer and writes it at `offset`, in whole blocks.
     fn write(&mut self, file: &File, offset: u64, batch: &[&[u8]]) -> io::Result<()> {
-        let start = offset - offset % bytes(self.block);
+        let start = offset - offset % to_u64(self.block);
         let mut end = usize::try_from(offset - start).map_err(io::Error::other)?;
-        self.move_to(file, start, end)?;
+        self.move_to_file_offset(file, start, end)?;
         for mut part in batch.iter().copied() {
             while !part.is_empty() {
                 if end == BUFFER_BYTES {
-                    self.write_prefix(file, end)?;
+                    self.write_buffered_blocks(file, end)?;
                     end = 0;
-                    self.move_to(file, self.start + bytes(self.valid_bytes), end)?;
+                    self.move_to_file_offset(file, self.start + to_u64(self.valid_bytes), end)?;
                 }
                 let (chunk, rest) = part.split_at(part.len().min(BUFFER_BYTES - end));
                 self.aligned_prefix(end + chunk.len()).split_at_mut(end).1.copy_from_slice(chunk);
@@ -192,12 +205,12 @@ impl AlignedBuffer {
                 part = rest;
             }
         }
-        self.write_prefix(file, end)
+        self.write_buffered_blocks(file, end)
     }
 
     /// Moves the buffer to the file offset `start`, and fills its first `head` bytes with the
     /// file's contents. Reads from the file only if those bytes are not buffered already.
-    fn move_to(&mut self, file: &File, start: u64, head: usize) -> io::Result<()> {
+    fn move_to_file_offset(&mut self, file: &File, start: u64, head: usize) -> io::Result<()> {
         let block = self.block;
         let offset_in_buffer =
             start.checked_sub(self.start).and_then(|skipped| usize::try_from(skipped).ok());
@@ -216,7 +229,7 @@ impl AlignedBuffer {
 
     /// Writes the first `end` bytes of the buffer to the file, padded with zeros to a whole block.
     /// Then moves the last two blocks to the front of the buffer.
-    fn write_prefix(&mut self, file: &File, end: usize) -> io::Result<()> {
+    fn write_buffered_blocks(&mut self, file: &File, end: usize) -> io::Result<()> {
         let block = self.block;
         let start = self.start;
         let buffer = self.aligned_prefix(end.next_multiple_of(block));
@@ -224,7 +237,7 @@ impl AlignedBuffer {
         file.write_all_at(buffer, start)?;
         let dropped_bytes = (end - end % block).saturating_sub(block);
         buffer.copy_within(dropped_bytes.., 0);
-        self.start += bytes(dropped_bytes);
+        self.start += to_u64(dropped_bytes);
         self.valid_bytes = end - dropped_bytes;
         Ok(())
     }
@@ -249,10 +262,10 @@ impl fmt::Debug for AlignedBuffer {
 
 /// Returns the total length of `parts` in bytes.
 pub(super) fn total_bytes(parts: &[&[u8]]) -> u64 {
-    parts.iter().map(|part| bytes(part.len())).sum()
+    parts.iter().map(|part| to_u64(part.len())).sum()
 }
 
-fn bytes(length: usize) -> u64 {
+fn to_u64(length: usize) -> u64 {
     u64::try_from(length).unwrap_or(u64::MAX)
 }
 
@@ -315,7 +328,7 @@ mod tests {
             let file = tempfile::NamedTempFile::new().unwrap();
             std::fs::write(&file, vec![7; 4 * BUFFER_BYTES]).unwrap();
             let mut writer =
-                Writer::open(file.path(), bytes(4 * BUFFER_BYTES), write_mode).unwrap();
+                Writer::open(file.path(), to_u64(4 * BUFFER_BYTES), write_mode).unwrap();
             writer.write(8, &batch.chunks(1001).collect::<Vec<_>>()).unwrap();
             let expected = [&[7; 8][..], &batch, &[0; BLOCK_BYTES - 8], &[7]].concat();
             assert!(std::fs::read(&file).unwrap().starts_with(&expected), "{write_mode:?}");
@@ -337,7 +350,7 @@ mod tests {
             let path = temp.path().join("7.seg");
             let capacity = 128 * BLOCK_BYTES;
             std::fs::write(&path, vec![7; capacity]).unwrap();
-            let open = || Writer::open(&path, bytes(capacity), write_mode).unwrap();
+            let open = || Writer::open(&path, to_u64(capacity), write_mode).unwrap();
             let (mut writer, mut end, mut expected) = (open(), 0, Vec::new());
             for (nth, length) in lengths.into_iter().enumerate() {
                 if nth == reopened {
@@ -345,7 +358,7 @@ mod tests {
                 }
                 let content = u8::try_from(nth + 100).unwrap();
                 let batch = [vec![content; length], vec![0; TRAILING_ZEROS]].concat();
-                writer.write(bytes(end), &[&batch]).unwrap();
+                writer.write(to_u64(end), &[&batch]).unwrap();
                 expected.truncate(end);
                 expected.extend(batch);
                 end += length.next_multiple_of(8);
@@ -361,7 +374,7 @@ mod tests {
         let temp = tempfile::tempdir().unwrap();
         let path = temp.path().join("7.seg");
         std::fs::write(&path, vec![7; 4 * BLOCK_BYTES]).unwrap();
-        let mut writer = Writer::open(&path, bytes(4 * BLOCK_BYTES), WriteMode::Direct).unwrap();
+        let mut writer = Writer::open(&path, to_u64(4 * BLOCK_BYTES), WriteMode::Direct).unwrap();
         writer.buffer = Some(AlignedBuffer::new(8));
         writer.write(16, &[&[1; 100]]).unwrap();
         writer.write(116, &[&[2; 100]]).unwrap();

@@ -14,7 +14,7 @@ use paxosd_core::types::{Role, StorageId};
 use rustix::fs::{FlockOperation, flock};
 use rustix::system::uname;
 
-use super::checkpoint::Draft;
+use super::checkpoint::CheckpointDraft;
 use super::direct::WriteMode;
 use super::durable::sync_directory;
 use super::identity::{new_storage_id, read_identity, recover_storage_id, write_identity};
@@ -41,9 +41,9 @@ pub struct Directory {
     is_new: bool,
     reader: Reader,
     /// The checkpoint that is being written, if any.
-    pub(super) draft: Option<Draft>,
+    pub(super) draft: Option<CheckpointDraft>,
     /// If true, a learner's only snapshot stays a hard link to the checkpoint, and is not copied.
-    pub(super) keeps_one_copy: bool,
+    pub(super) keeps_snapshot_as_hard_link: bool,
     lock: Arc<File>,
 }
 
@@ -84,10 +84,10 @@ impl Directory {
         fs::create_dir_all(path.parent().unwrap_or(path)).map_err(failed())?;
         // Values and keys may be secrets, so deny access to users outside the group.
         DirBuilder::new().recursive(true).mode(0o750).create(path).map_err(failed())?;
-        let lock = Arc::new(lock(path)?);
+        let lock = Arc::new(lock_exclusive(path)?);
         // A crash while an acceptor switches to its standby identity can leave no identity file. So
         // finish that switch before reading the file.
-        super::standby::finish_adoption(path)?;
+        super::standby::finish_standby_adoption(path)?;
         let (storage, is_new) = match read_identity(path, identity) {
             Ok(Some(storage)) => (storage, false),
             Ok(None) => (write_identity(path, identity, new_storage_id())?, true),
@@ -108,7 +108,7 @@ impl Directory {
             is_new,
             reader,
             draft: None,
-            keeps_one_copy: false,
+            keeps_snapshot_as_hard_link: false,
             lock,
         })
     }
@@ -246,7 +246,7 @@ pub(super) fn newest_checkpoint(dir: &Path) -> Result<Option<Checkpoint>, DiskEr
 
 /// Takes the exclusive lock on `dir`, and records this process's id and host in the lock file. The
 /// kernel releases the lock when the process exits.
-fn lock(dir: &Path) -> Result<File, DiskError> {
+fn lock_exclusive(dir: &Path) -> Result<File, DiskError> {
     let path = dir.join(LOCK_FILE);
     let mut file = File::options()
         .read(true)
@@ -286,7 +286,8 @@ fn acquire_flock(file: &mut File, dir: &Path, operation: FlockOperation) -> Resu
         Err(rustix::io::Errno::WOULDBLOCK) => {
             let mut text = String::new();
             // The holder may be writing the file right now. In that case the error omits its name.
-            let holder = file.read_to_string(&mut text).ok().and_then(|_| holder_of(&text));
+            let holder =
+                file.read_to_string(&mut text).ok().and_then(|_| describe_lock_holder(&text));
             Err(DiskError::InUse { path: dir.to_owned(), holder })
         }
         Err(error) => Err(DiskError::io("lock", &dir.join(LOCK_FILE))(error)),
@@ -300,7 +301,7 @@ fn hostname() -> String {
 
 /// Describes the lock's holder, given the `text` of the lock file. Returns `None` if the line is
 /// incomplete.
-fn holder_of(text: &str) -> Option<String> {
+fn describe_lock_holder(text: &str) -> Option<String> {
     let (pid, host) = text.strip_suffix('\n')?.split_once(' ')?;
     let pid: u32 = pid.parse().ok()?;
     Some(format!("process {pid} on {}", host.escape_debug()))
@@ -356,9 +357,12 @@ mod tests {
 
     #[test]
     fn a_process_that_is_still_writing_its_name_is_not_named() {
-        assert_eq!(holder_of("7 acceptor1\n").as_deref(), Some("process 7 on acceptor1"));
+        assert_eq!(
+            describe_lock_holder("7 acceptor1\n").as_deref(),
+            Some("process 7 on acceptor1")
+        );
         for half in ["", "7", "7\n", "7 accep", "seven acceptor1\n"] {
-            assert_eq!(holder_of(half), None, "{half:?}");
+            assert_eq!(describe_lock_holder(half), None, "{half:?}");
         }
     }
 

@@ -24,10 +24,10 @@ const TEMPORARY_INFIX: &str = ".new-";
 const TEMPORARY_SUFFIX: &str = ".part";
 
 /// The longest file name on most file systems, in bytes.
-const NAME_BYTES_MAX: usize = 255;
+const FILE_NAME_BYTES_MAX: usize = 255;
 
 /// The longest chain of symbolic links that Linux follows.
-const LINKS_MAX: usize = 40;
+const SYMLINK_DEPTH_MAX: usize = 40;
 
 /// The new contents of a file, kept under a temporary name until they are complete.
 ///
@@ -69,7 +69,7 @@ impl Replacement {
     /// [`check`](Self::check) fails.
     pub fn private(target: &Path) -> io::Result<Self> {
         Self::check(target)?;
-        Self::create_shared(target, 0o600)
+        Self::create_with_random_name(target, 0o600)
     }
 
     /// Checks that `target` is missing or a regular file, and so may be replaced by a rename.
@@ -78,7 +78,7 @@ impl Replacement {
     /// When `target` is a directory, or a special file such as `/dev/null` or `/dev/stdout`.
     pub fn check(target: &Path) -> io::Result<()> {
         let follow = |link: &PathBuf| Some(directory_of(link).join(link.read_link().ok()?));
-        let mut links = successors(Some(target.to_owned()), follow).take(LINKS_MAX);
+        let mut links = successors(Some(target.to_owned()), follow).take(SYMLINK_DEPTH_MAX);
         // `/dev/stdout` links into `/proc/PID/fd`. It looks like a regular file when the output is
         // redirected to one, but a rename would replace the link itself.
         let is_descriptor = links.any(|link| {
@@ -128,12 +128,12 @@ impl Replacement {
 
     /// Begins a replacement in a directory that other processes may write too. The temporary file
     /// gets a random name and a lock, so that concurrent writers cannot mix their contents.
-    fn create_shared(target: &Path, mode: u32) -> io::Result<Self> {
+    fn create_with_random_name(target: &Path, mode: u32) -> io::Result<Self> {
         let dir = directory_of(target);
         let name = target.file_name().unwrap_or_default().as_bytes();
         let suffix =
             format!("{TEMPORARY_INFIX}{:08x}{TEMPORARY_SUFFIX}", Uuid::new_v4().as_fields().0);
-        let name = truncate_name(name, NAME_BYTES_MAX - suffix.len());
+        let name = truncate_name(name, FILE_NAME_BYTES_MAX - suffix.len());
         remove_stale_temporaries(dir, name)?;
         let path = dir.join(OsStr::from_bytes(&[name, suffix.as_bytes()].concat()));
         let new = Self::create(target, path, mode)?;
@@ -190,7 +190,7 @@ pub(super) fn replace(dir: &Path, name: &str, parts: &[&[u8]]) -> Result<(), Dis
 pub fn replace_file(path: &Path, bytes: &[u8]) -> Result<(), DiskError> {
     let path = std::path::absolute(path).map_err(DiskError::io("find", path))?;
     make_directory(directory_of(&path))?;
-    replace_with(&path, |target| Replacement::create_shared(target, 0o666), &[bytes])
+    replace_with(&path, |target| Replacement::create_with_random_name(target, 0o666), &[bytes])
 }
 
 /// Writes `parts` to the temporary file that `begin` creates, and durably renames it to `target`.
@@ -399,7 +399,7 @@ mod tests {
     #[test]
     fn a_file_can_have_the_longest_name() {
         let dir = tempfile::tempdir().unwrap();
-        let target = dir.path().join("a".repeat(NAME_BYTES_MAX));
+        let target = dir.path().join("a".repeat(FILE_NAME_BYTES_MAX));
         replace_private(&target, b"new").unwrap();
         assert_eq!(fs::read(&target).unwrap(), b"new");
     }

@@ -14,7 +14,7 @@ use paxosd_core::paxos::journal::{Generation, Position};
 use super::DiskError;
 use super::segments::list_names;
 
-const PREFIX: &str = "newest-segment-";
+const NAME_PREFIX: &str = "newest-segment-";
 
 /// The end marker file of the journal in a node's directory.
 #[derive(Debug)]
@@ -28,7 +28,7 @@ impl EndMarker {
     /// Reads the end marker in `dir`. If there are several, the highest position is used.
     pub(super) fn find(dir: &Path) -> Result<Self, DiskError> {
         let end_in = |name: &String| {
-            let (segment, offset) = name.strip_prefix(PREFIX)?.split_once('-')?;
+            let (segment, offset) = name.strip_prefix(NAME_PREFIX)?.split_once('-')?;
             Some(Position {
                 generation: Generation::new(segment.parse().ok()?),
                 offset: offset.parse().ok()?,
@@ -42,7 +42,7 @@ impl EndMarker {
     pub(super) fn delete(dir: &Path) -> Result<(), DiskError> {
         for path in list_names(dir)?
             .iter()
-            .filter(|name| name.starts_with(PREFIX))
+            .filter(|name| name.starts_with(NAME_PREFIX))
             .map(|name| dir.join(name))
         {
             fs::remove_file(&path).map_err(DiskError::io("delete", &path))?;
@@ -59,7 +59,7 @@ impl EndMarker {
     pub(super) fn advance(&mut self, end: Option<Position>) {
         let Some(end) = end.filter(|_| end > self.end) else { return };
         let path = |position: Position| {
-            self.dir.join(format!("{PREFIX}{}-{}", position.generation, position.offset))
+            self.dir.join(format!("{NAME_PREFIX}{}-{}", position.generation, position.offset))
         };
         let is_renamed = self.end.is_some_and(|old| fs::rename(path(old), path(end)).is_ok());
         if is_renamed || File::create(path(end)).is_ok() {

@@ -24,7 +24,7 @@ use super::{DiskError, Reader};
 
 pub(super) const IDENTITY_FILE: &str = "identity.json";
 /// The version of the layout of `identity.json`. It is unrelated to the cluster's format version.
-const FORMAT: u32 = 2;
+const IDENTITY_FILE_VERSION: u32 = 2;
 
 /// The node that a directory belongs to.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -124,8 +124,8 @@ pub(super) fn stored_identity(dir: &Path) -> Result<Option<(Identity, StorageId)
     let damaged = |reason: String| DiskError::Damaged { path: path.clone(), reason };
     let FormatOnly { format } =
         serde_json::from_slice(&text).map_err(|e| damaged(e.to_string()))?;
-    if format != FORMAT {
-        return Err(damaged(format!("its format is {format}, not {FORMAT}")));
+    if format != IDENTITY_FILE_VERSION {
+        return Err(damaged(format!("its format is {format}, not {IDENTITY_FILE_VERSION}")));
     }
     let stored: IdentityFile = serde_json::from_slice(&text).map_err(|e| damaged(e.to_string()))?;
     if stored.check != stored.checksum() {
@@ -168,7 +168,7 @@ pub(super) fn write_identity(
         sync_directory(&ancestor)?;
     }
     let mut stored = IdentityFile {
-        format: FORMAT,
+        format: IDENTITY_FILE_VERSION,
         cluster: identity.cluster.clone(),
         node: u64::from(identity.node.get()),
         role: identity.role.to_string(),
@@ -194,11 +194,12 @@ pub(super) fn recover_storage_id(dir: &Path, expected: &Identity) -> Option<Stor
     let may_be_readable_later =
         text.as_ref().is_err_and(|error| error.kind() != io::ErrorKind::NotFound);
     let text = text.unwrap_or_default();
-    let is_other_format =
-        serde_json::from_slice(&text).is_ok_and(|FormatOnly { format }| format != FORMAT);
+    let is_other_format = serde_json::from_slice(&text)
+        .is_ok_and(|FormatOnly { format }| format != IDENTITY_FILE_VERSION);
     // If the checksum matches with our format number, the other number is just a flipped bit.
-    let is_only_format_corrupt =
-        |stored: IdentityFile| stored.check == IdentityFile { format: FORMAT, ..stored }.checksum();
+    let is_only_format_corrupt = |stored: IdentityFile| {
+        stored.check == IdentityFile { format: IDENTITY_FILE_VERSION, ..stored }.checksum()
+    };
     if is_other_format && !serde_json::from_slice(&text).is_ok_and(is_only_format_corrupt) {
         return None;
     }

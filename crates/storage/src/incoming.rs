@@ -10,13 +10,13 @@ use bytes::Bytes;
 use rustix::fs::{FallocateFlags, fallocate};
 
 use super::DiskError;
-use super::checkpoint::SYNC_BYTES;
+use super::checkpoint::SYNC_INTERVAL_BYTES;
 use super::durable::remove;
 
-const NAME: &str = "incoming";
+const TEMPORARY_FILE_NAME: &str = "incoming";
 
 /// Disk space is freed in multiples of this many bytes.
-const FREE_STEP_BYTES: u64 = 256 << 10;
+const HOLE_PUNCH_UNIT_BYTES: u64 = 256 << 10;
 
 /// The received part of a snapshot transfer.
 ///
@@ -29,12 +29,12 @@ pub struct Incoming {
     /// Bytes received so far.
     bytes: u64,
     /// Bytes received since the last sync.
-    unsynced: u64,
+    unsynced_bytes: u64,
     /// A range of the transfer that the learner does not need. `add` skips a part that lies
     /// entirely within this range.
     pub skipped_range: Range<u64>,
     /// The disk space before this offset has been freed.
-    freed: Cell<u64>,
+    freed_before_offset: Cell<u64>,
 }
 
 impl Incoming {
@@ -43,11 +43,18 @@ impl Incoming {
     /// # Errors
     /// When the file cannot be created.
     pub fn begin(dir: &Path) -> Result<Self, DiskError> {
-        let path = dir.join(NAME);
+        let path = dir.join(TEMPORARY_FILE_NAME);
         let file = File::options().read(true).write(true).create(true).truncate(true).open(&path);
         let file = file.map_err(DiskError::writing("create", &path, 0))?;
         remove(&path).map_err(DiskError::io("remove", &path))?;
-        Ok(Self { file, path, bytes: 0, unsynced: 0, skipped_range: 0..0, freed: Cell::new(0) })
+        Ok(Self {
+            file,
+            path,
+            bytes: 0,
+            unsynced_bytes: 0,
+            skipped_range: 0..0,
+            freed_before_offset: Cell::new(0),
+        })
     }
 
     /// How many bytes have arrived.
@@ -66,11 +73,11 @@ impl Incoming {
             self.file.write_all_at(part, self.bytes).map_err(writing("write"))?;
         }
         self.bytes += length;
-        self.unsynced += length;
+        self.unsynced_bytes += length;
         // The file need not be durable. Sync it in steps anyway: if the kernel wrote it back all at
         // once, an acceptor on the same disk would have to wait with its votes.
-        if self.unsynced >= SYNC_BYTES {
-            self.unsynced = 0;
+        if self.unsynced_bytes >= SYNC_INTERVAL_BYTES {
+            self.unsynced_bytes = 0;
             self.file.sync_data().map_err(writing("sync"))?;
         }
         Ok(())
@@ -83,9 +90,9 @@ impl Incoming {
 
     /// Frees the disk space of the bytes before `offset`. The caller must not read them again.
     pub fn free_before(&self, offset: u64) {
-        let end = offset - offset % FREE_STEP_BYTES;
-        if end > self.freed.get() {
-            self.punch_hole(self.freed.replace(end)..end);
+        let end = offset - offset % HOLE_PUNCH_UNIT_BYTES;
+        if end > self.freed_before_offset.get() {
+            self.punch_hole(self.freed_before_offset.replace(end)..end);
         }
     }
 

@@ -25,7 +25,7 @@ pub struct TableEpoch(Epoch);
 
 /// The JSON line of the file.
 #[derive(Serialize, Deserialize)]
-struct Stored {
+struct MemberTableJson {
     notes: Notes,
     epoch: TableEpoch,
 }
@@ -77,7 +77,7 @@ impl TryFrom<String> for TableEpoch {
 pub fn load(file: &Path) -> Option<LocalMemberTable> {
     let text = fs::read_to_string(file).ok()?;
     let (_, json) = text.split_once('\n').filter(|(sum, json)| *sum == checksum(json))?;
-    let Stored { notes, epoch } = serde_json::from_str(json).ok()?;
+    let MemberTableJson { notes, epoch } = serde_json::from_str(json).ok()?;
     LocalMemberTable::stored(epoch.0, notes)
 }
 
@@ -92,8 +92,10 @@ pub fn store(file: &Path, member_table: Option<&LocalMemberTable>) -> Result<(),
     let Some(member_table) = member_table else {
         return durable::remove(file).map_err(DiskError::io("delete", file));
     };
-    let stored =
-        Stored { notes: member_table.notes().clone(), epoch: TableEpoch::of(member_table) };
+    let stored = MemberTableJson {
+        notes: member_table.notes().clone(),
+        epoch: TableEpoch::of(member_table),
+    };
     let json = format!("{}\n", serde_json::json!(stored));
     replace_file(file, format!("{}\n{json}", checksum(&json)).as_bytes())
 }

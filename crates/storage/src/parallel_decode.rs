@@ -13,13 +13,13 @@ use std::thread;
 use paxosd_core::paxos::log_file::{Field, Unreadable};
 use paxosd_core::types::locks::Mutex;
 
-use super::checkpoint::READ_BYTES;
+use super::checkpoint::READ_CHUNK_BYTES;
 
 /// Maximum number of decoder threads. More would only wait for the single consuming thread.
-const THREADS_MAX: usize = 4;
+const DECODER_THREADS_MAX: usize = 4;
 
 /// Maximum number of fields, per decoder thread, that may be queued for the consumer.
-const QUEUED_FIELDS_MAX: usize = 4;
+const QUEUED_FIELDS_PER_THREAD_MAX: usize = 4;
 
 /// Receives one field as soon as its decoder thread has finished decoding it.
 type PendingField = Receiver<Result<Field, Unreadable>>;
@@ -32,15 +32,15 @@ pub(super) fn decode_in_parallel(
     file: impl Read + Send,
     mut take: impl FnMut(Field) -> Result<(), Unreadable>,
 ) -> io::Result<(u32, bool)> {
-    let threads = thread::available_parallelism().map_or(1, NonZero::get).min(THREADS_MAX);
+    let threads = thread::available_parallelism().map_or(1, NonZero::get).min(DECODER_THREADS_MAX);
     let source = Mutex::new(SharedFile { file, lookahead: Vec::new(), crc: 0 });
     let all_consumed = thread::scope(|scope| {
         // The decoder threads exit once the receiver is dropped, even by a panic in `take`.
-        let (to_consumer, in_order) = mpsc::sync_channel(threads * QUEUED_FIELDS_MAX);
+        let (to_consumer, in_order) = mpsc::sync_channel(threads * QUEUED_FIELDS_PER_THREAD_MAX);
         let start = |to_consumer| {
             let builder = thread::Builder::new().name("checkpoint".into());
             let source = &source;
-            builder.spawn_scoped(scope, move || decode(source, &to_consumer))
+            builder.spawn_scoped(scope, move || run_decoder_thread(source, &to_consumer))
         };
         let decoders: io::Result<Vec<_>> =
             vec![to_consumer; threads].into_iter().map(start).collect();
@@ -55,12 +55,12 @@ pub(super) fn decode_in_parallel(
     // Read any bytes after a bad field too, so that the caller can tell a wrong checksum from
     // intact contents that this version cannot decode.
     let mut source = source.into_inner();
-    while source.read(&mut Vec::new(), READ_BYTES)? > 0 {}
+    while source.read_up_to_length(&mut Vec::new(), READ_CHUNK_BYTES)? > 0 {}
     Ok((source.crc, all_consumed))
 }
 
 /// Runs one decoder thread, until the file ends or the consumer stops receiving.
-fn decode(
+fn run_decoder_thread(
     source: &Mutex<SharedFile<impl Read>>,
     to_consumer: &SyncSender<PendingField>,
 ) -> io::Result<()> {
@@ -92,20 +92,20 @@ impl<R: Read> SharedFile<R> {
     /// field's header is invalid, returns the bytes read so far, which then fail to decode.
     fn next_field(&mut self) -> io::Result<Vec<u8>> {
         let mut bytes = std::mem::take(&mut self.lookahead);
-        self.read(&mut bytes, Field::HEAD_BYTES_MAX)?;
+        self.read_up_to_length(&mut bytes, Field::HEAD_BYTES_MAX)?;
         let length = Field::length(&bytes).unwrap_or(bytes.len());
-        self.read(&mut bytes, length)?;
+        self.read_up_to_length(&mut bytes, length)?;
         self.lookahead = bytes.split_off(length.min(bytes.len()));
         Ok(bytes)
     }
 
     /// Appends to `bytes` until it has `length` bytes or the file ends. Returns the number of bytes
     /// appended.
-    fn read(&mut self, bytes: &mut Vec<u8>, length: usize) -> io::Result<usize> {
+    fn read_up_to_length(&mut self, bytes: &mut Vec<u8>, length: usize) -> io::Result<usize> {
         let old_length = bytes.len();
         let missing = length.saturating_sub(bytes.len());
         // A damaged header can claim any length, so limit how much is allocated up front.
-        bytes.reserve_exact(missing.min(4 * READ_BYTES));
+        bytes.reserve_exact(missing.min(4 * READ_CHUNK_BYTES));
         let limit = u64::try_from(missing).unwrap_or(u64::MAX);
         let count = (&mut self.file).take(limit).read_to_end(bytes)?;
         self.crc = crc32c::crc32c_append(self.crc, bytes.split_at(old_length).1);
@@ -149,7 +149,7 @@ mod tests {
     fn the_checksum_covers_what_follows_an_unreadable_field() {
         let huge_length = [EMPTY_FIELD[0], 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f];
         for bad in [&[0][..], &huge_length] {
-            let bytes = [&EMPTY_FIELD[..], bad, &vec![7; 3 * READ_BYTES]].concat();
+            let bytes = [&EMPTY_FIELD[..], bad, &vec![7; 3 * READ_CHUNK_BYTES]].concat();
             let mut state = Decoder::without_digest();
             let read = decode_in_parallel(&bytes[..], |field| state.add_field(field));
             assert_eq!(read.unwrap(), (crc32c::crc32c(&bytes), false));

@@ -27,9 +27,9 @@ use super::uncached::{is_complete, path_of};
 use super::{Directory, DiskError, Snapshots, snapshots, value_files};
 
 /// The quarantine folder for damaged files, inside a node's directory.
-pub(super) const DAMAGED: &str = "damaged";
+pub(super) const DAMAGED_FOLDER: &str = "damaged";
 /// The name of a quarantine folder for an outvoted state, before its `-N` suffix.
-const OUTVOTED: &str = "outvoted";
+const OUTVOTED_FOLDER_PREFIX: &str = "outvoted";
 
 impl Directory {
     /// Returns whether any files are in quarantine because of damage.
@@ -55,12 +55,16 @@ impl Directory {
     #[doc(hidden)]
     pub fn quarantine_outvoted_state(&self) -> Result<PathBuf, DiskError> {
         let dir = self.path();
-        let to = unused_folder(self.path(), OUTVOTED);
+        let to = unused_numbered_folder(self.path(), OUTVOTED_FOLDER_PREFIX);
         // Move the files that contain values first. If a crash interrupts the move, a later repair
         // must not salvage values from the outvoted state.
-        move_into(dir, &[DAMAGED, value_files::DIRECTORY, segments::DIRECTORY], &to)?;
+        move_into(dir, &[DAMAGED_FOLDER, value_files::DIRECTORY, segments::DIRECTORY], &to)?;
         EndMarker::delete(dir)?;
-        move_into(dir, &[value_files::START, snapshots::DIRECTORY, checkpoint::NAME], &to)?;
+        move_into(
+            dir,
+            &[value_files::START_FILE, snapshots::DIRECTORY, checkpoint::FILE_NAME],
+            &to,
+        )?;
         link_or_copy(&dir.join(IDENTITY_FILE), &to.join(IDENTITY_FILE))
             .map_err(DiskError::io("copy into", &to))?;
         Ok(to)
@@ -70,15 +74,17 @@ impl Directory {
 impl LogDirectory for Directory {
     fn inventory(&self) -> Result<Inventory, StorageError> {
         let dir = self.path();
-        let quarantine_dir = self.path().join(DAMAGED);
+        let quarantine_dir = self.path().join(DAMAGED_FOLDER);
         let mut files = Inventory::default();
         files.segments.extend(list_segments(&dir.join(segments::DIRECTORY))?);
-        files.volumes = value_files::lengths(dir)?;
+        files.volumes = value_files::lengths_by_number(dir)?;
         files.cuts = self.snapshots().all()?;
         files.has_checkpoint = checkpoint::has_checkpoint(dir);
         files.aside = list_segments(&quarantine_dir.join(segments::DIRECTORY))?;
         files.aside.extend(
-            value_files::lengths(&quarantine_dir)?.into_keys().map(ValueFile::generation_of),
+            value_files::lengths_by_number(&quarantine_dir)?
+                .into_keys()
+                .map(ValueFile::generation_of),
         );
         Ok(files)
     }
@@ -100,10 +106,11 @@ impl LogDirectory for Directory {
             return Ok(());
         }
         let dir = self.path().to_owned();
-        let quarantine_dir = self.path().join(DAMAGED);
+        let quarantine_dir = self.path().join(DAMAGED_FOLDER);
         self.set_aside(QuarantineScope::Segments)?;
-        let volumes =
-            value_files::lengths(&quarantine_dir)?.into_keys().map(ValueFile::generation_of);
+        let volumes = value_files::lengths_by_number(&quarantine_dir)?
+            .into_keys()
+            .map(ValueFile::generation_of);
         let snapshots =
             Snapshots::of(&quarantine_dir).all()?.into_iter().rev().map(FileId::Snapshot);
         // Move the checkpoint and the snapshots last. Until one of them is back,
@@ -117,7 +124,7 @@ impl LogDirectory for Directory {
 
     fn set_aside(&mut self, scope: QuarantineScope) -> Result<(), StorageError> {
         let dir = self.path();
-        let quarantine_dir = self.path().join(DAMAGED);
+        let quarantine_dir = self.path().join(DAMAGED_FOLDER);
         let found = self.inventory()?;
         let mut files: Vec<FileId> = found.segments.into_iter().map(FileId::Log).collect();
         if scope == QuarantineScope::Everything {
@@ -140,7 +147,7 @@ impl LogDirectory for Directory {
 /// later than `slot`. The keys of the key-value store are not loaded.
 #[must_use]
 pub fn quarantined_snapshot(dir: &Path, slot: Slot) -> Option<Checkpoint> {
-    let snapshots = Snapshots::of(&dir.join(DAMAGED));
+    let snapshots = Snapshots::of(&dir.join(DAMAGED_FOLDER));
     let newest = snapshots.all().ok()?.pop().filter(|cut| cut.slot > slot)?;
     snapshots.open(newest).ok()?.without_keys().ok()
 }
@@ -148,7 +155,7 @@ pub fn quarantined_snapshot(dir: &Path, slot: Slot) -> Option<Checkpoint> {
 /// Returns whether the learner in `dir` has neither a checkpoint nor a snapshot, while one in its
 /// quarantine has become readable again.
 pub fn has_quarantined_state(dir: &Path) -> bool {
-    let quarantine_dir = dir.join(DAMAGED);
+    let quarantine_dir = dir.join(DAMAGED_FOLDER);
     let snapshots = |dir| Snapshots::of(dir).all().unwrap_or_default();
     let mut states =
         snapshots(&quarantine_dir).into_iter().map(FileId::Snapshot).chain([FileId::Checkpoint]);
@@ -190,7 +197,7 @@ pub(super) fn remove_folder(path: &Path) -> Result<(), DiskError> {
 
 /// Returns the quarantine folders for damaged files in `dir`: `damaged` and `damaged-N`.
 pub(super) fn damaged_folders(dir: &Path) -> Result<Vec<PathBuf>, DiskError> {
-    folders(dir, DAMAGED)
+    folders_with_prefix(dir, DAMAGED_FOLDER)
 }
 
 /// Returns the `outvoted-N` folders in `dir`, each of which holds a learner's state that the other
@@ -199,7 +206,7 @@ pub(super) fn damaged_folders(dir: &Path) -> Result<Vec<PathBuf>, DiskError> {
 /// # Errors
 /// When `dir` cannot be listed.
 pub fn outvoted_folders(dir: &Path) -> Result<Vec<PathBuf>, DiskError> {
-    folders(dir, OUTVOTED)
+    folders_with_prefix(dir, OUTVOTED_FOLDER_PREFIX)
 }
 
 /// Moves the entries `names` from `dir` into `to`, skipping missing ones. Each move is durable
@@ -213,7 +220,7 @@ pub(super) fn move_into(
 }
 
 /// Returns the paths in `dir` that are named `kind` or `kind-N`, sorted by name.
-fn folders(dir: &Path, kind: &str) -> Result<Vec<PathBuf>, DiskError> {
+fn folders_with_prefix(dir: &Path, kind: &str) -> Result<Vec<PathBuf>, DiskError> {
     let is_numbered = |name: &str| {
         name.split_once('-')
             .is_some_and(|(prefix, number)| prefix == kind && number.parse::<u32>().is_ok())
@@ -228,7 +235,7 @@ fn folders(dir: &Path, kind: &str) -> Result<Vec<PathBuf>, DiskError> {
 }
 
 /// Returns the first of the paths `kind-1`, `kind-2`, ... in `dir` that does not exist yet.
-pub(super) fn unused_folder(dir: &Path, kind: &str) -> PathBuf {
+pub(super) fn unused_numbered_folder(dir: &Path, kind: &str) -> PathBuf {
     let mut all = (1..=u32::MAX).map(|number| dir.join(format!("{kind}-{number}")));
     all.find(|path| !path.exists()).expect("no directory has billions of folders")
 }

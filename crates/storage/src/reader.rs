@@ -34,7 +34,7 @@ pub struct Reader {
     /// A cache of open segment files.
     files: Arc<Mutex<BTreeMap<Generation, Arc<OpenFile>>>>,
     /// The log's value files, as last passed to `expect_value_files`.
-    volumes: Arc<Mutex<Arc<[ValueFile]>>>,
+    expected_value_files: Arc<Mutex<Arc<[ValueFile]>>>,
     /// The files in which a read has failed since `suspects` last returned.
     suspects: Arc<AssertUnwindSafe<watch::Sender<BTreeSet<FileId>>>>,
 }
@@ -54,7 +54,7 @@ impl Reader {
         Self {
             dir: dir.into(),
             files: Arc::default(),
-            volumes: Arc::default(),
+            expected_value_files: Arc::default(),
             suspects: Arc::default(),
         }
     }
@@ -91,8 +91,8 @@ impl Reader {
 
     /// Records the log's current value files, so that reads can check their lengths.
     #[doc(hidden)]
-    pub fn expect_value_files(&self, volumes: Arc<[ValueFile]>) {
-        *self.volumes.lock() = volumes;
+    pub fn expect_value_files(&self, expected_value_files: Arc<[ValueFile]>) {
+        *self.expected_value_files.lock() = expected_value_files;
     }
 
     /// Waits until a read has failed, and then returns and clears the set of affected files.
@@ -111,7 +111,7 @@ impl Reader {
     /// Returns the length and completeness of a segment. A missing segment is reported as truncated
     /// to zero bytes.
     pub(super) fn extent(&self, generation: Generation) -> Result<Extent, DiskError> {
-        match self.file(generation) {
+        match self.open_or_get_cached(generation) {
             Err(error) if error.is_missing() => Ok(Extent::Cut(0)),
             open => Ok(open?.extent),
         }
@@ -125,12 +125,12 @@ impl Reader {
         offset: u64,
         length: usize,
     ) -> Result<Bytes, DiskError> {
-        let open = self.file(generation)?;
+        let open = self.open_or_get_cached(generation)?;
         read_at(&open, offset, length).map_err(DiskError::io("read", &open.path))
     }
 
     /// Opens a segment or value file, or returns it from the cache.
-    fn file(&self, generation: Generation) -> Result<Arc<OpenFile>, DiskError> {
+    fn open_or_get_cached(&self, generation: Generation) -> Result<Arc<OpenFile>, DiskError> {
         if ValueFile::number_of(generation).is_some() {
             // Do not cache a value file. It is deleted without a call to `close`, and an open
             // handle would keep its disk space in use.
@@ -176,8 +176,8 @@ impl LogReader for Reader {
     }
 
     fn volume_bytes(&self, number: u64) -> Option<u64> {
-        let volumes = self.volumes.lock();
-        volumes
+        let expected_value_files = self.expected_value_files.lock();
+        expected_value_files
             .iter()
             .find(|value_file| value_file.number == number)
             .map(|value_file| value_file.bytes)

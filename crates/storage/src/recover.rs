@@ -20,7 +20,7 @@ use paxosd_core::paxos::log_file::{Entry, StoredEntry};
 use paxosd_core::paxos::state_machine::{StateMachine, UnreadableSlot};
 use paxosd_core::types::{AcceptorId, Epoch, Index, Role, Slot};
 
-use super::quarantine::DAMAGED;
+use super::quarantine::DAMAGED_FOLDER;
 use super::stopped_nodes::{StoppedDirectory, SurvivingAcceptor, SurvivingLearner};
 use super::{Backup, BackupError, Contents, DiskError, PartsLeft, end_part, slots_part};
 
@@ -153,7 +153,7 @@ impl Survivors {
                 Role::Proposer | Role::Client => {}
             }
         }
-        let epoch = common_epoch(&learners, &acceptors)?;
+        let epoch = newest_epoch_of_same_cluster(&learners, &acceptors)?;
         // Count by id, so that several copies of one acceptor's directory count once.
         let mut missing = epoch.acceptors.clone();
         missing.retain(|id, storage| {
@@ -177,7 +177,7 @@ impl Survivors {
             acceptors.iter().any(|acceptor| acceptor.storage.is_none() && &acceptor.path == path)
         };
         let damaged = paths
-            .filter(|&path| path.join(DAMAGED).exists() || has_unreadable_journal(path))
+            .filter(|&path| path.join(DAMAGED_FOLDER).exists() || has_unreadable_journal(path))
             .map(|path| directory_name(path))
             .collect();
         if here > all / 2 && !is_stranded {
@@ -190,7 +190,7 @@ impl Survivors {
         let ends = learners.iter().map(|learner| (&learner.path, learner.torn));
         let ends = ends.chain(acceptors.iter().map(|acceptor| (&acceptor.path, acceptor.torn)));
         let torn = ends.filter_map(|(path, torn)| Some((directory_name(path), torn?))).collect();
-        let logs = choose_logs(learners);
+        let logs = choose_covering_logs(learners);
         let mut log = logs
             .last()
             .map_or_else(|| StateMachine::new(epoch.limits), |(learner, _)| learner.log.clone());
@@ -247,26 +247,32 @@ impl Survivors {
     /// # Errors
     /// When a file cannot be read.
     pub fn into_backup(self) -> Result<Backup<impl Read>, BackupError> {
-        let ready = self.contents.to_bytes();
+        let unread_part_bytes = self.contents.to_bytes();
         let mut snapshot = None;
         if let Some((log, _)) = self.logs.first()
-            && let Some(cut) = log.begin
+            && let Some(cut) = log.first_usable_cut
         {
             let opened = log.snapshots.open(cut).map_err(|error| read_error(&log.path, &error))?;
             snapshot = Some(opened);
         }
         let mut logs = VecDeque::new();
-        let mut next = self.logs.first().map_or(Slot::ZERO, |(log, _)| log.begin_slot()).next();
+        let mut next =
+            self.logs.first().map_or(Slot::ZERO, |(log, _)| log.first_usable_cut_slot()).next();
         for (log, last) in self.logs {
             let mark = log.marks.iter().rev().find(|mark| mark.slot <= next).copied();
-            let values = if logs.is_empty() { log.old_values() } else { Vec::new() };
+            let values = if logs.is_empty() { log.old_value_ranges() } else { Vec::new() };
             let parts = PartsLeft::new(next, last, mark).after(snapshot.take());
             let parts = parts.with_values(values);
             logs.push_back((log, parts));
             next = last.next();
         }
         let undelivered = self.undelivered.into_iter();
-        Backup::open(BackupStream { ready: ready.into(), logs, undelivered, is_finished: false })
+        Backup::open(BackupStream {
+            unread_part_bytes: unread_part_bytes.into(),
+            logs,
+            undelivered,
+            is_finished: false,
+        })
     }
 }
 
@@ -301,7 +307,7 @@ fn open_directories(places: &[PathBuf]) -> Result<Vec<StoppedDirectory>, Survivo
 
 /// Returns the newest epoch that any survivor has stored. Fails if the survivors belong to
 /// different clusters.
-fn common_epoch(
+fn newest_epoch_of_same_cluster(
     learners: &[SurvivingLearner],
     acceptors: &[SurvivingAcceptor],
 ) -> Result<Epoch, SurvivorsError> {
@@ -323,11 +329,12 @@ fn common_epoch(
 
 /// Chooses the learners whose logs together cover the longest range, up to the highest delivered
 /// slot. Returns them in slot order, each with the last slot to take from it.
-fn choose_logs(mut learners: Vec<SurvivingLearner>) -> Vec<(SurvivingLearner, Slot)> {
+fn choose_covering_logs(mut learners: Vec<SurvivingLearner>) -> Vec<(SurvivingLearner, Slot)> {
     let last = learners.iter().map(|it| it.log.slot()).max();
     // Compare by the oldest value first: with value files, a log can have older values although its
     // slots begin later.
-    let oldest_data = |learner: &SurvivingLearner| (learner.oldest_index(), learner.begin_slot());
+    let oldest_data =
+        |learner: &SurvivingLearner| (learner.oldest_index(), learner.first_usable_cut_slot());
     let mut through = last.unwrap_or(Slot::ZERO);
     let mut order = Vec::new();
     // Work backwards from the highest slot. Each round picks, among the logs that reach slot
@@ -335,7 +342,7 @@ fn choose_logs(mut learners: Vec<SurvivingLearner>) -> Vec<(SurvivingLearner, Sl
     loop {
         let extends_range = |learner: &SurvivingLearner| {
             let is_older = |(next, last): &(SurvivingLearner, Slot)| {
-                oldest_data(learner) < oldest_data(next) && learner.begin_slot() <= *last
+                oldest_data(learner) < oldest_data(next) && learner.first_usable_cut_slot() <= *last
             };
             learner.log.slot() >= through && order.last().is_none_or(is_older)
         };
@@ -344,7 +351,7 @@ fn choose_logs(mut learners: Vec<SurvivingLearner>) -> Vec<(SurvivingLearner, Sl
             break;
         };
         let learner = learners.swap_remove(position);
-        let begin = learner.begin_slot();
+        let begin = learner.first_usable_cut_slot();
         order.push((learner, through.max(begin)));
         through = begin;
     }
@@ -367,7 +374,7 @@ fn directory_name(path: &Path) -> String {
 /// A reader that produces the bytes of the backup, building each part on demand.
 struct BackupStream {
     /// The unread bytes of the current part.
-    ready: Bytes,
+    unread_part_bytes: Bytes,
     logs: VecDeque<(SurvivingLearner, PartsLeft)>,
     undelivered: vec::IntoIter<Entry>,
     /// Whether the end part has been built.
@@ -394,10 +401,10 @@ impl BackupStream {
 
 impl Read for BackupStream {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.ready.is_empty() && !self.is_finished {
-            self.ready = self.next_part()?.into();
+        if self.unread_part_bytes.is_empty() && !self.is_finished {
+            self.unread_part_bytes = self.next_part()?.into();
         }
-        Buf::reader(&mut self.ready).read(buffer)
+        Buf::reader(&mut self.unread_part_bytes).read(buffer)
     }
 }
 

@@ -23,14 +23,14 @@ use super::segments::list_names;
 use super::{Directory, DiskError, Identity};
 
 /// The subfolder in which a restore writes its files.
-const RESTORING: &str = "restoring";
+const RESTORING_FOLDER: &str = "restoring";
 
 /// Entries that do not count when checking whether a directory is empty.
-const IGNORED_ENTRIES: [&str; 2] = [RESTORING, "lost+found"];
+const NAMES_ALLOWED_IN_EMPTY_DIRECTORY: [&str; 2] = [RESTORING_FOLDER, "lost+found"];
 
 /// Name prefixes of the entries that a restore moves up before the identity file. An interrupted
 /// restore may have left them behind.
-const RESTORED_PREFIXES: [&str; 7] =
+const RESTORED_FILE_PREFIXES: [&str; 7] =
     ["checkpoint", "lock", "newest-segment-", "segments", "snapshots", "start", "values"];
 
 /// The reason why a restore failed. The directory then contains no usable part of the backup.
@@ -87,7 +87,7 @@ pub fn check_target(
     if let Some(to) = skip_to.filter(|to| *to <= newest) {
         return Err(RestoreError::Behind { newest, to });
     }
-    if !is_empty(path)? {
+    if !is_empty_except_leftovers(path)? {
         return Err(RestoreError::Occupied { path: path.to_owned() });
     }
     Ok(())
@@ -110,10 +110,11 @@ pub fn restore_directory<R: Read>(
     let continuation = continuation.into();
     check_target(path, backup.contents().index, continuation.skip_to)?;
     let is_new = !path.exists();
-    let staging = path.join(RESTORING);
+    let staging = path.join(RESTORING_FOLDER);
     begin(path)?;
     let (segment_bytes, now_ms) = settings;
-    let created = create(&staging, identity, backup, continuation, segment_bytes, now_ms);
+    let created =
+        create_learner_directory(&staging, identity, backup, continuation, segment_bytes, now_ms);
     match &created {
         Ok(_) => {
             let mut files = list_names(&staging)?;
@@ -124,7 +125,7 @@ pub fn restore_directory<R: Read>(
         }
         Err(RestoreError::Backup(_)) => remove_folder(if is_new { path } else { &staging })?,
         // Free the space, but keep the empty subfolder, so that no node starts here without data.
-        Err(_) => clear(&staging)?,
+        Err(_) => delete_contents(&staging)?,
     }
     created
 }
@@ -132,8 +133,9 @@ pub fn restore_directory<R: Read>(
 /// Fails if `path` holds an unfinished restore. Nodes that started there would form an empty
 /// cluster.
 pub(super) fn check_no_unfinished_restore(path: &Path) -> Result<(), DiskError> {
-    let remains =
-        [path.join(RESTORING), legacy_restore_folder(path)].into_iter().find(|it| it.exists());
+    let remains = [path.join(RESTORING_FOLDER), legacy_restore_folder(path)]
+        .into_iter()
+        .find(|it| it.exists());
     remains.filter(|_| !path.join(IDENTITY_FILE).exists()).map_or(Ok(()), |remains| {
         let reason = format!(
             "a restore into it has not finished; run it again, or delete {} to begin without data",
@@ -149,7 +151,7 @@ pub(super) fn check_no_unfinished_restore(path: &Path) -> Result<(), DiskError> 
 /// # Errors
 /// When a file cannot be removed, or the folder cannot be created.
 pub fn begin(path: &Path) -> Result<(), DiskError> {
-    let staging = path.join(RESTORING);
+    let staging = path.join(RESTORING_FOLDER);
     fs::create_dir_all(&staging).map_err(DiskError::io("create the directory", &staging))?;
     // Ignore a failure: a mount point may belong to another user, who then controls its
     // permissions.
@@ -157,19 +159,19 @@ pub fn begin(path: &Path) -> Result<(), DiskError> {
     // The subfolder must be durable before anything is deleted, so that a crash cannot leave a
     // directory that merely looks new.
     sync_directory(path)?;
-    clear(path)?;
-    clear(&staging)?;
+    delete_contents(path)?;
+    delete_contents(&staging)?;
     remove_folder(&legacy_restore_folder(path))
 }
 
 /// Returns the sibling folder `PATH.restoring`, in which older binaries wrote a restore.
 fn legacy_restore_folder(path: &Path) -> PathBuf {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    path.with_file_name(format!("{name}.{RESTORING}"))
+    path.with_file_name(format!("{name}.{RESTORING_FOLDER}"))
 }
 
 /// Creates a complete learner's directory at `path` from `backup`.
-fn create<R: Read>(
+fn create_learner_directory<R: Read>(
     path: &Path,
     identity: &Identity,
     backup: Backup<R>,
@@ -216,19 +218,22 @@ pub fn fill<S: Storage, R: Read>(
 }
 
 /// Returns whether `path` is empty, apart from the leftovers of an interrupted restore.
-fn is_empty(path: &Path) -> Result<bool, DiskError> {
-    let is_unfinished = path.join(RESTORING).join(IDENTITY_FILE).exists();
+fn is_empty_except_leftovers(path: &Path) -> Result<bool, DiskError> {
+    let is_unfinished = path.join(RESTORING_FOLDER).join(IDENTITY_FILE).exists();
     let is_leftover = |name: &str| {
-        is_unfinished && RESTORED_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+        is_unfinished && RESTORED_FILE_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
     };
     Ok(list_names(path)?
         .iter()
-        .all(|name| IGNORED_ENTRIES.contains(&name.as_str()) || is_leftover(name)))
+        .all(|name| NAMES_ALLOWED_IN_EMPTY_DIRECTORY.contains(&name.as_str()) || is_leftover(name)))
 }
 
-/// Deletes all entries of `dir` except those in `IGNORED_ENTRIES`.
-fn clear(dir: &Path) -> Result<(), DiskError> {
-    for name in list_names(dir)?.iter().filter(|name| !IGNORED_ENTRIES.contains(&name.as_str())) {
+/// Deletes all entries of `dir` except those in `NAMES_ALLOWED_IN_EMPTY_DIRECTORY`.
+fn delete_contents(dir: &Path) -> Result<(), DiskError> {
+    for name in list_names(dir)?
+        .iter()
+        .filter(|name| !NAMES_ALLOWED_IN_EMPTY_DIRECTORY.contains(&name.as_str()))
+    {
         let path = dir.join(name);
         let removed =
             if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };

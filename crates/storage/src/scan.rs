@@ -9,7 +9,7 @@ use paxosd_core::types::Slot;
 use super::{Reader, Snapshot, slots_part, snapshot_part, values_part};
 
 /// Target size of one part of a backup, in bytes.
-const PART_BYTES: usize = 4 << 20;
+const TARGET_PART_BYTES: usize = 4 << 20;
 
 /// Passes the log's entries from `mark` on to `visit`, until `visit` returns false. See
 /// [`LogReader::scan`].
@@ -70,7 +70,7 @@ impl PartsLeft {
     /// When a file cannot be read, or was deleted.
     pub fn read(&mut self, reader: &Reader) -> Result<Option<Vec<u8>>, StorageError> {
         if let Some((snapshot, offset)) = &mut self.snapshot {
-            let bytes = snapshot.part(*offset, PART_BYTES)?;
+            let bytes = snapshot.part(*offset, TARGET_PART_BYTES)?;
             *offset += u64::try_from(bytes.len()).unwrap_or(u64::MAX);
             if !bytes.is_empty() {
                 return Ok(Some(snapshot_part(&bytes)));
@@ -99,10 +99,10 @@ impl PartsLeft {
             slot = entry.slot.next();
             bytes += entry.batch.len();
             entries.push(entry);
-            bytes < PART_BYTES
+            bytes < TARGET_PART_BYTES
         })?;
         // If the size limit ended the scan early, the next call resumes at `slot`.
-        if let Some(last) = passed.last().filter(|_| bytes >= PART_BYTES && slot < end) {
+        if let Some(last) = passed.last().filter(|_| bytes >= TARGET_PART_BYTES && slot < end) {
             self.values.push_front((Mark { slot, ..*last }, end));
         }
         Ok(values_part(&entries))
@@ -119,7 +119,7 @@ impl PartsLeft {
             self.next = entry.slot.next();
             bytes += entry.batch.len();
             entries.push(entry);
-            self.next <= self.last && bytes < PART_BYTES
+            self.next <= self.last && bytes < TARGET_PART_BYTES
         })?;
         self.mark = passed.last().copied().or(self.mark);
         Ok(slots_part(entries))

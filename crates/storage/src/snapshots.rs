@@ -11,7 +11,9 @@ use paxosd_core::paxos::journal::{Generation, StorageError};
 use paxosd_core::paxos::log_file::{Checkpoint, Cut, Decoder, Files, LogStart, TransferSource};
 use paxosd_core::types::{Index, Slot};
 
-use super::checkpoint::{Draft, READ_BYTES, state_offset, unshare_snapshot};
+use super::checkpoint::{
+    CheckpointDraft, READ_CHUNK_BYTES, replace_hard_link_with_copy, state_offset,
+};
 use super::durable::make_directory;
 use super::{Directory, DiskError, Reader, quarantine, value_files};
 
@@ -43,7 +45,7 @@ impl Snapshots {
         let mut cuts = Vec::new();
         for entry in entries {
             let entry = entry.map_err(DiskError::io("list", &self.dir))?;
-            cuts.extend(entry.file_name().to_str().and_then(cut_of));
+            cuts.extend(entry.file_name().to_str().and_then(parse_cut_from_name));
         }
         cuts.sort_unstable();
         Ok(cuts)
@@ -64,12 +66,12 @@ impl Snapshots {
     pub fn open(&self, cut: Cut) -> Result<Snapshot, DiskError> {
         let path = self.dir.join(name_of(cut));
         let opened = File::open(&path).and_then(|file| {
-            let begin = state_offset(&file)?;
-            let length = file.metadata()?.len().saturating_sub(begin);
-            Ok((file, begin, length))
+            let state_file_offset = state_offset(&file)?;
+            let length = file.metadata()?.len().saturating_sub(state_file_offset);
+            Ok((file, state_file_offset, length))
         });
-        let (file, begin, length) = opened.map_err(DiskError::io("read", &path))?;
-        Ok(Snapshot { file, path, begin, length })
+        let (file, state_file_offset, length) = opened.map_err(DiskError::io("read", &path))?;
+        Ok(Snapshot { file, path, state_file_offset, length })
     }
 
     /// Reads up to `bytes_max` bytes at `offset` of the snapshot at `slot`. Returns the snapshot's
@@ -131,7 +133,7 @@ pub struct Snapshot {
     file: File,
     path: PathBuf,
     /// The file offset of the encoded state, after the header.
-    begin: u64,
+    state_file_offset: u64,
     /// The length of the encoded state in bytes.
     length: u64,
 }
@@ -145,7 +147,8 @@ impl Snapshot {
     pub fn part(&self, offset: u64, bytes_max: usize) -> Result<Bytes, DiskError> {
         let left = usize::try_from(self.length.saturating_sub(offset)).unwrap_or(usize::MAX);
         let mut bytes = vec![0; left.min(bytes_max)];
-        let read = self.file.read_exact_at(&mut bytes, offset.saturating_add(self.begin));
+        let read =
+            self.file.read_exact_at(&mut bytes, offset.saturating_add(self.state_file_offset));
         read.map_err(DiskError::io("read", &self.path))?;
         Ok(bytes.into())
     }
@@ -171,8 +174,8 @@ impl Snapshot {
             path: self.path.clone(),
             reason: "its contents are corrupt, or a later version wrote it".into(),
         };
-        for offset in (0..self.length).step_by(READ_BYTES) {
-            state.add(&self.part(offset, READ_BYTES)?).map_err(|_| damaged())?;
+        for offset in (0..self.length).step_by(READ_CHUNK_BYTES) {
+            state.add(&self.part(offset, READ_CHUNK_BYTES)?).map_err(|_| damaged())?;
         }
         state.finish().ok_or_else(damaged)
     }
@@ -183,9 +186,9 @@ impl Directory {
     /// hard link to the checkpoint. The next checkpoint or restart makes that copy.
     #[doc(hidden)]
     pub fn with_one_copy<T>(&mut self, save: impl FnOnce(&mut Self) -> T) -> T {
-        self.keeps_one_copy = true;
+        self.keeps_snapshot_as_hard_link = true;
         let saved = save(self);
-        self.keeps_one_copy = false;
+        self.keeps_snapshot_as_hard_link = false;
         saved
     }
 }
@@ -193,7 +196,7 @@ impl Directory {
 impl Files for Directory {
     fn begin_checkpoint(&mut self) -> Result<(), StorageError> {
         self.drop_draft();
-        self.draft = Some(Draft::begin(self.path())?);
+        self.draft = Some(CheckpointDraft::begin(self.path())?);
         Ok(())
     }
 
@@ -222,8 +225,9 @@ impl Files for Directory {
         // A sole snapshot may be a hard link to the checkpoint, and then the only copy of the
         // state. A second copy is just a precaution, so a failure is not an error.
         if let [only] = cuts
-            && !self.keeps_one_copy
-            && let Err(error) = unshare_snapshot(self.path(), &snapshots.dir.join(name_of(*only)))
+            && !self.keeps_snapshot_as_hard_link
+            && let Err(error) =
+                replace_hard_link_with_copy(self.path(), &snapshots.dir.join(name_of(*only)))
         {
             tracing::debug!(%error, "the snapshot and the checkpoint stay one file");
         }
@@ -262,7 +266,7 @@ pub(super) fn name_of(Cut { slot, index, segment, at_ms }: Cut) -> String {
 
 /// Parses the cut from the file name of a snapshot. Returns `None` for other names, such as that of
 /// a temporary file.
-fn cut_of(name: &str) -> Option<Cut> {
+fn parse_cut_from_name(name: &str) -> Option<Cut> {
     let mut numbers = name.split('-').map(str::parse::<u64>);
     let mut next = || numbers.next()?.ok();
     let slot = Slot::new(next()?);

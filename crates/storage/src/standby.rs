@@ -15,17 +15,19 @@ use paxosd_core::paxos::standby::Standby;
 
 use super::end_marker::EndMarker;
 use super::identity::{IDENTITY_FILE, stored_identity};
-use super::quarantine::{DAMAGED, move_into, remove_folder, rename_durably, unused_folder};
+use super::quarantine::{
+    DAMAGED_FOLDER, move_into, remove_folder, rename_durably, unused_numbered_folder,
+};
 use super::segments::{self, list_names};
 use super::{Directory, DiskError};
 
-const PREFIX: &str = "standby-";
+const NAME_PREFIX: &str = "standby-";
 
 impl Directory {
     /// Returns the standby identity, or `None` if there is none or its identity file is damaged.
     #[doc(hidden)]
     pub fn standby(&self) -> Result<Option<Standby>, DiskError> {
-        let Some(own_epoch) = find_own_epoch(self.path())? else { return Ok(None) };
+        let Some(own_epoch) = standby_folder_epoch(self.path())? else { return Ok(None) };
         match stored_identity(&standby_folder(self.path(), own_epoch)) {
             Err(error) if error.is_damage() => Ok(None),
             stored => Ok(stored?.map(|(_, storage)| Standby { storage, own_epoch })),
@@ -35,7 +37,7 @@ impl Directory {
     /// Opens the standby's folder as a node directory, creating it if necessary.
     #[doc(hidden)]
     pub fn open_standby(&self) -> Result<Self, DiskError> {
-        let path = standby_folder(self.path(), find_own_epoch(self.path())?.unwrap_or(0));
+        let path = standby_folder(self.path(), standby_folder_epoch(self.path())?.unwrap_or(0));
         Self::open_repairing(&path, self.identity()).map(|(standby, _)| standby)
     }
 
@@ -70,11 +72,14 @@ impl Directory {
             // Keep an earlier quarantine under another name. If the identity file is gone, the
             // quarantine belongs to an interrupted attempt of this adoption, and stays.
             if dir.join(IDENTITY_FILE).exists() {
-                rename_durably(&dir.join(DAMAGED), &unused_folder(dir, DAMAGED))?;
+                rename_durably(
+                    &dir.join(DAMAGED_FOLDER),
+                    &unused_numbered_folder(dir, DAMAGED_FOLDER),
+                )?;
             }
             // Move the identity file before the journal. If a crash left the old id with an empty
             // journal, the acceptor would vote as if it had promised nothing.
-            move_into(dir, &[IDENTITY_FILE], &dir.join(DAMAGED))?;
+            move_into(dir, &[IDENTITY_FILE], &dir.join(DAMAGED_FOLDER))?;
             install_standby(dir, &standby_folder(dir, standby.own_epoch))?;
         }
         *storage = standby.storage;
@@ -86,15 +91,15 @@ impl Directory {
 
 /// Finishes an acceptor's switch to its standby identity in `dir`, if a crash has interrupted that
 /// switch.
-pub(super) fn finish_adoption(dir: &Path) -> Result<(), DiskError> {
-    let Some(standby) = find_own_epoch(dir)?.map(|epoch| standby_folder(dir, epoch)) else {
+pub(super) fn finish_standby_adoption(dir: &Path) -> Result<(), DiskError> {
+    let Some(standby) = standby_folder_epoch(dir)?.map(|epoch| standby_folder(dir, epoch)) else {
         return Ok(());
     };
     let has_identity =
         |path: &Path| path.join(IDENTITY_FILE).try_exists().map_err(DiskError::io("list", path));
     // An adoption first moves the identity file into quarantine, and last moves the standby's
     // identity file up. This state exists only between those two steps.
-    if !has_identity(dir)? && has_identity(&dir.join(DAMAGED))? && has_identity(&standby)? {
+    if !has_identity(dir)? && has_identity(&dir.join(DAMAGED_FOLDER))? && has_identity(&standby)? {
         install_standby(dir, &standby)?;
     }
     Ok(())
@@ -102,21 +107,24 @@ pub(super) fn finish_adoption(dir: &Path) -> Result<(), DiskError> {
 
 /// Returns the epoch number in the name of the standby's folder in `dir`, or `None` if there is no
 /// standby.
-pub(super) fn find_own_epoch(dir: &Path) -> Result<Option<u64>, DiskError> {
-    Ok(list_names(dir)?.iter().filter_map(|name| name.strip_prefix(PREFIX)?.parse().ok()).max())
+pub(super) fn standby_folder_epoch(dir: &Path) -> Result<Option<u64>, DiskError> {
+    Ok(list_names(dir)?
+        .iter()
+        .filter_map(|name| name.strip_prefix(NAME_PREFIX)?.parse().ok())
+        .max())
 }
 
 /// Quarantines the old journal of `dir`, and then installs the identity file from the folder
 /// `standby`. In the other order, a crash could pair the new id with the old votes.
 fn install_standby(dir: &Path, standby: &Path) -> Result<(), DiskError> {
-    move_into(dir, &[segments::DIRECTORY], &dir.join(DAMAGED))?;
+    move_into(dir, &[segments::DIRECTORY], &dir.join(DAMAGED_FOLDER))?;
     EndMarker::delete(dir)?;
     move_into(standby, &[IDENTITY_FILE], dir)?;
     remove_folder(standby)
 }
 
 fn standby_folder(dir: &Path, own_epoch: u64) -> PathBuf {
-    dir.join(format!("{PREFIX}{own_epoch}"))
+    dir.join(format!("{NAME_PREFIX}{own_epoch}"))
 }
 
 #[cfg(test)]
@@ -136,7 +144,7 @@ mod tests {
         for moved in 0..=2 {
             let temp = tempfile::tempdir().unwrap();
             let dir = temp.path();
-            let quarantine_dir = temp.path().join(DAMAGED);
+            let quarantine_dir = temp.path().join(DAMAGED_FOLDER);
             let before = Directory::open(dir, &identity).unwrap();
             let own = before.storage_id();
             let standby = before.open_standby().unwrap().storage_id();

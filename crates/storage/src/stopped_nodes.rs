@@ -40,8 +40,8 @@ impl StoppedDirectory {
             return kind_of_data_in(path)?.map_or(Ok(None), |found| Err(unidentified(found)));
         };
         let lock = lock_shared(path)?;
-        let (reader, live) = Reader::of(path)?;
-        let segments = ReadOnlySegments { live, reader, _lock: lock };
+        let (reader, generations) = Reader::of(path)?;
+        let segments = ReadOnlySegments { generations, reader, _lock: lock };
         Ok(Some(Self { path: path.to_owned(), identity, storage, segments }))
     }
 }
@@ -52,14 +52,14 @@ impl StoppedDirectory {
 /// discarded. Never commit to a journal that was opened on this storage.
 #[derive(Debug)]
 pub(super) struct ReadOnlySegments {
-    live: BTreeSet<Generation>,
+    generations: BTreeSet<Generation>,
     reader: Reader,
     _lock: File,
 }
 
 impl Storage for ReadOnlySegments {
     fn segments(&self) -> Vec<Generation> {
-        self.live.iter().copied().collect()
+        self.generations.iter().copied().collect()
     }
 
     /// No segment is ever created, so any valid size will do.
@@ -105,7 +105,7 @@ pub(super) struct SurvivingLearner {
     /// The learner's state after its last delivered slot.
     pub(super) log: StateMachine,
     /// The snapshot after which the learner's usable slots begin. `None` if no slot was deleted.
-    pub(super) begin: Option<Cut>,
+    pub(super) first_usable_cut: Option<Cut>,
     /// Positions in the log at which a scan can start.
     pub(super) marks: Vec<Mark>,
     pub(super) reader: Reader,
@@ -129,12 +129,12 @@ impl SurvivingLearner {
         let cuts = snapshots.all()?;
         let store = value_files::register_files(&path, store)?;
         let deleted = store.deleted().slot;
-        let mut begin = None;
+        let mut first_usable_cut = None;
         if deleted > Slot::ZERO {
             // If the first snapshot is damaged, use a later one. The backup then has fewer slots.
             let mut cuts = cuts.iter().filter(|cut| (deleted..=log.slot()).contains(&cut.slot));
             let is_readable = |cut: &&Cut| snapshots.load(**cut).is_ok_and(|it| it.is_some());
-            begin = Some(*cuts.find(is_readable).ok_or_else(|| DiskError::Damaged {
+            first_usable_cut = Some(*cuts.find(is_readable).ok_or_else(|| DiskError::Damaged {
                 path: path.clone(),
                 reason: "none of its snapshots can be read".to_owned(),
             })?);
@@ -143,7 +143,7 @@ impl SurvivingLearner {
             path,
             epoch,
             log,
-            begin,
+            first_usable_cut,
             marks: kept.marks,
             reader,
             snapshots,
@@ -152,15 +152,15 @@ impl SurvivingLearner {
         }))
     }
 
-    /// Returns where to find the list's values from before the snapshot `begin`. Each item is a
-    /// position at which to start scanning, and the slot before which to stop.
-    pub(super) fn old_values(&self) -> Vec<(Mark, Slot)> {
+    /// Returns where to find the list's values from before the snapshot `first_usable_cut`. Each
+    /// item is a position at which to start scanning, and the slot before which to stop.
+    pub(super) fn old_value_ranges(&self) -> Vec<(Mark, Slot)> {
         let cut = self.store.deleted();
-        let end = self.begin_slot().next();
+        let end = self.first_usable_cut_slot().next();
         let mut parts: Vec<_> =
             self.usable_value_files().iter().map(|value_file| (value_file.mark(), end)).collect();
-        // If the log's first snapshot is damaged, `begin` is a later one. The values between the
-        // two are still in the segments.
+        // If the log's first snapshot is damaged, `first_usable_cut` is a later one. The values
+        // between the two are still in the segments.
         let slot = cut.slot.next();
         if slot < end && !parts.is_empty() {
             let before = self.marks.iter().rev().find(|mark| mark.slot <= slot);
@@ -171,7 +171,7 @@ impl SurvivingLearner {
 
     /// Returns the index of the oldest value that can be recovered from this learner.
     pub(super) fn oldest_index(&self) -> Index {
-        let after_cut = self.begin.map_or(Index::FIRST, |cut| cut.index.next());
+        let after_cut = self.first_usable_cut.map_or(Index::FIRST, |cut| cut.index.next());
         self.usable_value_files().first().map_or(after_cut, |value_file| value_file.first)
     }
 
@@ -181,9 +181,10 @@ impl SurvivingLearner {
         self.store.start().volumes.rsplit(ValueFile::is_hole).next().unwrap_or_default()
     }
 
-    /// Returns the slot of the snapshot `begin`, after which the usable slots start, or slot 0.
-    pub(super) fn begin_slot(&self) -> Slot {
-        self.begin.map_or(Slot::ZERO, |cut| cut.slot)
+    /// Returns the slot of the snapshot `first_usable_cut`, after which the usable slots start, or
+    /// slot 0.
+    pub(super) fn first_usable_cut_slot(&self) -> Slot {
+        self.first_usable_cut.map_or(Slot::ZERO, |cut| cut.slot)
     }
 }
 
@@ -212,7 +213,7 @@ impl SurvivingAcceptor {
             Ok((_, recovery)) => (Some(storage), recovery.torn),
             // A standby identity shows that the node itself found this damage. So the damage is not
             // the result of a bad copy, and copying the directory again would not help.
-            Err(error) if error.is_damage() && standby::find_own_epoch(&path)?.is_some() => {
+            Err(error) if error.is_damage() && standby::standby_folder_epoch(&path)?.is_some() => {
                 (None, None)
             }
             Err(error) => return Err(SurvivorsError::unreadable(&path)(error)),
@@ -220,7 +221,7 @@ impl SurvivingAcceptor {
         let mut states = Vec::new();
         let mut records = Vec::new();
         for folder in damaged_folders(&path)?.iter().chain([&path]) {
-            if let Some((state, salvaged_records)) = salvage(folder)? {
+            if let Some((state, salvaged_records)) = salvage_acceptor_state(folder)? {
                 states.push(state);
                 records.extend(salvaged_records);
             }
@@ -235,13 +236,14 @@ impl SurvivingAcceptor {
 
 /// Returns the acceptor state that the intact records of the journal in `folder` produce, and those
 /// records. Returns `None` if `folder` has no identity file, or the records are unusable.
-fn salvage(folder: &Path) -> Result<Option<(Acceptor, Vec<Record>)>, DiskError> {
+fn salvage_acceptor_state(folder: &Path) -> Result<Option<(Acceptor, Vec<Record>)>, DiskError> {
     let Some((identity, storage)) = stored_identity(folder)? else { return Ok(None) };
     let damaged = |reason| DiskError::Damaged { path: folder.to_owned(), reason };
     let (reader, segments) = Reader::of(folder)?;
     let records = sound_records(&reader, &Vec::from_iter(segments))
         .map_err(|error| damaged(error.to_string()))?;
-    let state = Acceptor::salvaged(config_of(identity, storage), records.clone()).ok();
+    let state =
+        Acceptor::salvaged(offline_acceptor_config(identity, storage), records.clone()).ok();
     // Votes are meaningless without the record of the epoch in which they were cast.
     Ok(state.filter(|state| state.epoch().is_some()).map(|state| (state, records)))
 }
@@ -252,10 +254,10 @@ pub(super) fn open_acceptor_journal<S: Storage>(
     storage: StorageId,
     segments: S,
 ) -> Result<(Durable<S>, Recovery), JournalError> {
-    Durable::open(config_of(identity, storage), segments)
+    Durable::open(offline_acceptor_config(identity, storage), segments)
 }
 
-fn config_of(identity: Identity, storage: StorageId) -> AcceptorConfig {
+fn offline_acceptor_config(identity: Identity, storage: StorageId) -> AcceptorConfig {
     // This acceptor never handles a request, so the limits are irrelevant.
     AcceptorConfig {
         me: AcceptorId(identity.node),

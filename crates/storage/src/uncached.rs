@@ -12,7 +12,7 @@ use paxosd_core::paxos::scrub::FileId;
 use rustix::fs::{Advice, OFlags, fadvise, fcntl_setfl};
 use rustix::io::{Errno, pread, retry_on_intr};
 
-use super::checkpoint::{self, READ_BYTES, split_header};
+use super::checkpoint::{self, READ_CHUNK_BYTES, split_header};
 use super::{DiskError, quarantine, segments, snapshots, value_files};
 
 /// The alignment of direct reads in bytes, and the amount of data given up for one bad sector.
@@ -26,20 +26,20 @@ pub(super) fn path_of(dir: &Path, file: FileId) -> PathBuf {
             None => segments::path_of(&dir.join(segments::DIRECTORY), generation),
         },
         FileId::Aside(generation) => {
-            path_of(&dir.join(quarantine::DAMAGED), FileId::Log(generation))
+            path_of(&dir.join(quarantine::DAMAGED_FOLDER), FileId::Log(generation))
         }
         FileId::Snapshot(cut) => dir.join(snapshots::DIRECTORY).join(snapshots::name_of(cut)),
-        FileId::Checkpoint => dir.join(checkpoint::NAME),
-        FileId::Start => dir.join(value_files::START),
+        FileId::Checkpoint => dir.join(checkpoint::FILE_NAME),
+        FileId::Start => dir.join(value_files::START_FILE),
     }
 }
 
 /// Reads all of `file`, or returns `None` if it is missing. Bad sectors are returned as 0xff bytes,
 /// because zeros could be mistaken for the end of a segment's data.
 pub(super) fn read(dir: &Path, file: FileId) -> Result<Option<Bytes>, DiskError> {
-    with_file(dir, file, |open| {
+    with_file_if_readable(dir, file, |open| {
         let mut bytes = Vec::with_capacity(usize::try_from(open.metadata()?.len()).unwrap_or(0));
-        read_parts(open, |part| bytes.extend_from_slice(part))?;
+        read_chunks_uncached(open, |part| bytes.extend_from_slice(part))?;
         // The end mark of a segment file is not part of the segment's data.
         bytes.truncate(bytes.strip_suffix(&segments::END_MARK).map_or(bytes.len(), <[u8]>::len));
         Ok(bytes.into())
@@ -49,8 +49,8 @@ pub(super) fn read(dir: &Path, file: FileId) -> Result<Option<Bytes>, DiskError>
 /// Returns whether a segment has its end mark, or a checkpoint or snapshot has the right checksum.
 /// Returns false for a missing file.
 pub(super) fn is_complete(dir: &Path, file: FileId) -> Result<bool, DiskError> {
-    let is_complete = with_file(dir, file, |open| match file {
-        FileId::Checkpoint | FileId::Snapshot(_) => is_intact_state(open, file),
+    let is_complete = with_file_if_readable(dir, file, |open| match file {
+        FileId::Checkpoint | FileId::Snapshot(_) => is_checkpoint_or_snapshot_intact(open, file),
         FileId::Log(_) | FileId::Aside(_) | FileId::Start => {
             Ok(matches!(segments::extent(open)?, Extent::Whole(_)))
         }
@@ -65,7 +65,7 @@ pub fn is_bad_sector(error: &io::Error) -> bool {
 }
 
 /// Opens `file` and passes it to `read`. Returns `None` if the file is missing or damaged.
-fn with_file<T>(
+fn with_file_if_readable<T>(
     dir: &Path,
     file: FileId,
     read: impl FnOnce(&File) -> io::Result<T>,
@@ -79,12 +79,12 @@ fn with_file<T>(
 
 /// Verifies a checkpoint by the checksum in its header, and a snapshot by the digest in its
 /// contents. Those are the only checks that older checkpoints and snapshots support.
-fn is_intact_state(open: &File, file: FileId) -> io::Result<bool> {
+fn is_checkpoint_or_snapshot_intact(open: &File, file: FileId) -> io::Result<bool> {
     let mut state = (file != FileId::Checkpoint).then(Decoder::without_keys);
     let mut is_first = true;
     let mut expected = None;
     let mut crc = 0;
-    read_parts(open, |mut part| {
+    read_chunks_uncached(open, |mut part| {
         if std::mem::take(&mut is_first)
             && let Some((crc, rest)) = split_header(part)
         {
@@ -103,16 +103,16 @@ fn is_intact_state(open: &File, file: FileId) -> io::Result<bool> {
 
 /// Reads `file` from the disk and passes it to `visit` in chunks, with 0xff bytes in place of each
 /// unreadable block.
-fn read_parts(file: &File, mut visit: impl FnMut(&[u8])) -> io::Result<()> {
+fn read_chunks_uncached(file: &File, mut visit: impl FnMut(&[u8])) -> io::Result<()> {
     // If direct I/O is unavailable, evicting the cached pages has the same effect.
     if fcntl_setfl(file, OFlags::DIRECT).is_err() {
         fadvise(file, 0, None, Advice::DontNeed)?;
     }
-    let mut memory = vec![0; READ_BYTES + BLOCK_BYTES];
+    let mut memory = vec![0; READ_CHUNK_BYTES + BLOCK_BYTES];
     let unaligned = memory.as_ptr().align_offset(BLOCK_BYTES);
     let (_, aligned) = memory.split_at_mut(unaligned);
     let mut offset = 0;
-    let mut step = READ_BYTES;
+    let mut step = READ_CHUNK_BYTES;
     let length = file.metadata()?.len();
     while offset < length {
         let (buffer, _) = aligned.split_at_mut(step);

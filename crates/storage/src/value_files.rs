@@ -17,7 +17,7 @@ use super::durable::{make_directory, replace};
 use super::segments::{check_space, list_names};
 
 pub(super) const DIRECTORY: &str = "values";
-pub(super) const START: &str = "start";
+pub(super) const START_FILE: &str = "start";
 
 /// Returns the path of value file `number` in the node's directory `dir`.
 pub(super) fn path_of(dir: &Path, number: u64) -> PathBuf {
@@ -39,7 +39,7 @@ pub(super) fn write_value_file(dir: &Path, number: u64, bytes: &[u8]) -> Result<
 }
 
 /// Returns the length in bytes of each value file in `dir`, by file number.
-pub(super) fn lengths(dir: &Path) -> Result<BTreeMap<u64, u64>, DiskError> {
+pub(super) fn lengths_by_number(dir: &Path) -> Result<BTreeMap<u64, u64>, DiskError> {
     let numbers = list_names(&dir.join(DIRECTORY))?
         .into_iter()
         .filter_map(|name| name.strip_suffix(".vol")?.parse().ok());
@@ -65,7 +65,7 @@ pub(super) fn retain_value_files(dir: &Path, numbers: &[u64]) -> Result<(), Disk
 
 /// Durably replaces the `start` file in `dir`.
 pub(super) fn write_start(dir: &Path, bytes: &[u8]) -> Result<(), DiskError> {
-    replace(dir, START, &[bytes])
+    replace(dir, START_FILE, &[bytes])
 }
 
 /// Registers the `start` file and the snapshots in `dir` with `log`, and checks that each value
@@ -88,7 +88,7 @@ pub(super) fn register_files<S: Storage>(
 }
 
 fn read_start(dir: &Path) -> Result<Option<LogStart>, DiskError> {
-    let path = dir.join(START);
+    let path = dir.join(START_FILE);
     let bytes = match fs::read(&path) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),

@@ -53,17 +53,17 @@ const PART_HEADER_BYTES: usize = 1 + 4 + 4;
 const PART_BYTES_MAX: usize = 1 << 30;
 
 // The kinds of parts. The module's documentation describes their payloads.
-const HEAD: u8 = 1;
-const SNAPSHOT: u8 = 2;
-const SLOTS: u8 = 3;
-const END: u8 = 4;
+const HEAD_PART: u8 = 1;
+const SNAPSHOT_PART: u8 = 2;
+const SLOTS_PART: u8 = 3;
+const END_PART: u8 = 4;
 /// A part with values from before the snapshot. Written from format version 7 on.
-const VALUES: u8 = 5;
+const VALUES_PART: u8 = 5;
 /// A part with the highest revision in an archive. It follows the head of a backup that was
 /// extracted from that archive.
-const HIGHEST_REVISION: u8 = 6;
+const HIGHEST_REVISION_PART: u8 = 6;
 /// A part with an [`archive::Head`]. It occurs only in archives, at the start of each response.
-const ARCHIVE_HEAD: u8 = 7;
+const ARCHIVE_HEAD_PART: u8 = 7;
 
 /// The head of a backup, which describes the state of the learner at the backup's last slot.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -124,7 +124,7 @@ impl Contents {
         head.put_u128_le(hash);
         let summary = Summary::Learner { storage, epoch: Some(epoch), slot, index, format };
         Record::Summary(summary).encode(&mut head);
-        [&MAGIC[..], &part(HEAD, &head)].concat()
+        [&MAGIC[..], &encode_part(HEAD_PART, &head)].concat()
     }
 
     fn decode(mut head: Bytes) -> Option<Self> {
@@ -149,7 +149,7 @@ pub fn is_backup(head: &[u8]) -> bool {
 /// slots.
 #[must_use]
 pub fn snapshot_part(snapshot: &[u8]) -> Vec<u8> {
-    part(SNAPSHOT, snapshot)
+    encode_part(SNAPSHOT_PART, snapshot)
 }
 
 /// Encodes a part with delivered slots.
@@ -158,7 +158,7 @@ pub fn snapshot_part(snapshot: &[u8]) -> Vec<u8> {
 /// When a slot is longer than the limits of the configuration allow.
 #[must_use]
 pub fn slots_part(entries: Vec<StoredEntry>) -> Vec<u8> {
-    entries_part(SLOTS, entries)
+    encode_entries_part(SLOTS_PART, entries)
 }
 
 /// Encodes a part with the values of slots from before the snapshot. The other commands of those
@@ -168,10 +168,10 @@ pub fn slots_part(entries: Vec<StoredEntry>) -> Vec<u8> {
 /// When a slot is longer than the limits of the configuration allow.
 #[must_use]
 pub fn values_part(entries: &[StoredEntry]) -> Vec<u8> {
-    entries_part(VALUES, entries.iter().filter_map(|entry| Some(entry.list_only()?.0)))
+    encode_entries_part(VALUES_PART, entries.iter().filter_map(|entry| Some(entry.list_only()?.0)))
 }
 
-fn entries_part(kind: u8, entries: impl IntoIterator<Item = StoredEntry>) -> Vec<u8> {
+fn encode_entries_part(kind: u8, entries: impl IntoIterator<Item = StoredEntry>) -> Vec<u8> {
     let mut payload = BytesMut::new();
     let mut record = BytesMut::new();
     for entry in entries {
@@ -180,17 +180,17 @@ fn entries_part(kind: u8, entries: impl IntoIterator<Item = StoredEntry>) -> Vec
         payload.put_u32_le(u32::try_from(record.len()).expect("a record is far below 4 GiB"));
         payload.put_slice(&record);
     }
-    part(kind, &payload)
+    encode_part(kind, &payload)
 }
 
 /// Encodes the last part of a backup.
 #[must_use]
 pub fn end_part() -> Vec<u8> {
-    part(END, &[])
+    encode_part(END_PART, &[])
 }
 
 /// Compresses `payload`, and encodes it as a part of this kind.
-fn part(kind: u8, payload: &[u8]) -> Vec<u8> {
+fn encode_part(kind: u8, payload: &[u8]) -> Vec<u8> {
     let compressed = lz4_flex::compress_prepend_size(payload);
     let length = u32::try_from(compressed.len()).expect("a part is far below 4 GiB");
     let mut part = Vec::with_capacity(PART_HEADER_BYTES + compressed.len());
@@ -222,17 +222,17 @@ struct Part {
 pub struct Backup<R> {
     input: R,
     /// The number of bytes that were read so far.
-    at: u64,
+    bytes_read: u64,
     contents: Contents,
     log: StateMachine,
     /// Verifies the values before the snapshot against the state in the snapshot.
-    values: ListCheck,
+    value_check: ListCheck,
     has_read_values: bool,
     /// A part that was read ahead, and is not processed yet.
-    next: Option<Part>,
+    peeked_part: Option<Part>,
     /// The highest revision that clients are known to have seen, including after the backup was
     /// made. Zero if unknown.
-    seen: Revision,
+    highest_revision_seen: Revision,
 }
 
 impl<R: Read> Backup<R> {
@@ -251,32 +251,41 @@ impl<R: Read> Backup<R> {
             return Err(BackupError::Cut { at });
         }
         let head = read_part(&mut input, &mut at)?;
-        let contents = Contents::decode(head.payload).filter(|_| head.kind == HEAD);
+        let contents = Contents::decode(head.payload).filter(|_| head.kind == HEAD_PART);
         let contents = contents.ok_or_else(|| damaged(head.offset, "its head cannot be read"))?;
         let mut log = StateMachine::new(contents.epoch.limits);
         let mut next = read_part(&mut input, &mut at)?;
-        let mut seen = Revision::ZERO;
-        if next.kind == HIGHEST_REVISION {
+        let mut highest_revision_seen = Revision::ZERO;
+        if next.kind == HIGHEST_REVISION_PART {
             let revision = next
                 .payload
                 .try_get_u64_le()
                 .map_err(|_| damaged(next.offset, "it is too short"))?;
-            seen = Revision::new(revision.min(RAISE_MAX));
+            highest_revision_seen = Revision::new(revision.min(RAISE_MAX));
             next = read_part(&mut input, &mut at)?;
         }
-        if next.kind == SNAPSHOT {
+        if next.kind == SNAPSHOT_PART {
             let begin = next.offset;
             let mut snapshot = Decoder::default();
             let unreadable = || damaged(begin, "its snapshot cannot be read");
-            while next.kind == SNAPSHOT {
+            while next.kind == SNAPSHOT_PART {
                 snapshot.add(&next.payload).map_err(|_| unreadable())?;
                 next = read_part(&mut input, &mut at)?;
             }
             log = snapshot.finish().ok_or_else(unreadable)?.into_log();
         }
-        let values = ListCheck::before(&log);
-        let next = Some(next);
-        Ok(Self { input, at, contents, log, values, has_read_values: false, next, seen })
+        let value_check = ListCheck::before(&log);
+        let peeked_part = Some(next);
+        Ok(Self {
+            input,
+            bytes_read: at,
+            contents,
+            log,
+            value_check,
+            has_read_values: false,
+            peeked_part,
+            highest_revision_seen,
+        })
     }
 
     /// Returns the head of the backup, which describes the state at its end.
@@ -299,19 +308,19 @@ impl<R: Read> Backup<R> {
         if self.has_read_values {
             return Ok(None);
         }
-        let Part { offset: begin, kind, mut payload } = self.part()?;
-        if kind != VALUES {
-            if !self.values.leads_to(&self.log) {
+        let Part { offset: begin, kind, mut payload } = self.next_part()?;
+        if kind != VALUES_PART {
+            if !self.value_check.leads_to(&self.log) {
                 return Err(damaged(begin, "some values are missing, or were changed"));
             }
-            self.next = Some(Part { offset: begin, kind, payload });
+            self.peeked_part = Some(Part { offset: begin, kind, payload });
             self.has_read_values = true;
             return Ok(None);
         }
         let mut entries = Vec::new();
         while !payload.is_empty() {
             let entry = next_entry(begin, &mut payload)?;
-            self.values.add(&entry);
+            self.value_check.add(&entry);
             entries.push(entry);
         }
         Ok(Some(entries))
@@ -320,7 +329,7 @@ impl<R: Read> Backup<R> {
     /// Returns the index of the first value from before the snapshot, and how many such values were
     /// read so far. `None` if none was read.
     pub fn old_values(&self) -> Option<(Index, u64)> {
-        self.values.found()
+        self.value_check.found()
     }
 
     /// Reads and applies the next slots, after skipping any unread values. Returns `None` at the
@@ -330,23 +339,23 @@ impl<R: Read> Backup<R> {
     /// When the backup is damaged or truncated. The slots that were returned before are valid.
     pub fn slots(&mut self) -> Result<Option<Vec<Entry>>, BackupError> {
         while self.values()?.is_some() {}
-        let Part { offset: begin, kind, mut payload } = self.part()?;
+        let Part { offset: begin, kind, mut payload } = self.next_part()?;
         match kind {
-            SLOTS => {
+            SLOTS_PART => {
                 let mut entries = Vec::new();
                 while !payload.is_empty() {
-                    entries.push(self.deliver(begin, &mut payload)?);
+                    entries.push(self.deliver_next_entry(begin, &mut payload)?);
                 }
                 Ok(Some(entries))
             }
-            END => {
+            END_PART => {
                 let Contents { slot, index, hash, .. } = self.contents;
                 let state = (self.log.slot(), self.log.index(), self.log.hash());
                 if state != (slot, index, hash) {
                     return Err(damaged(begin, "some slots are missing, or were changed"));
                 }
                 if self.input.read(&mut [0])? > 0 {
-                    return Err(damaged(self.at, "something follows its end"));
+                    return Err(damaged(self.bytes_read, "something follows its end"));
                 }
                 Ok(None)
             }
@@ -356,7 +365,11 @@ impl<R: Read> Backup<R> {
 
     /// Takes the next entry from the `payload` of the part at byte `begin`, and applies it to the
     /// state.
-    fn deliver(&mut self, begin: u64, payload: &mut Bytes) -> Result<Entry, BackupError> {
+    fn deliver_next_entry(
+        &mut self,
+        begin: u64,
+        payload: &mut Bytes,
+    ) -> Result<Entry, BackupError> {
         let StoredEntry { slot, ballot, first_index, at_ms, batch, .. } =
             next_entry(begin, payload)?;
         if slot != self.log.slot().next() || first_index != self.log.index().next() {
@@ -366,10 +379,10 @@ impl<R: Read> Backup<R> {
     }
 
     /// Returns the next part, which may have been read ahead.
-    fn part(&mut self) -> Result<Part, BackupError> {
-        match self.next.take() {
+    fn next_part(&mut self) -> Result<Part, BackupError> {
+        match self.peeked_part.take() {
             Some(part) => Ok(part),
-            None => read_part(&mut self.input, &mut self.at),
+            None => read_part(&mut self.input, &mut self.bytes_read),
         }
     }
 }
@@ -386,13 +399,13 @@ fn next_entry(begin: u64, payload: &mut Bytes) -> Result<StoredEntry, BackupErro
 /// Reads the part that begins at byte `at`, and advances `at` past it.
 fn read_part(input: &mut impl Read, at: &mut u64) -> Result<Part, BackupError> {
     let begin = *at;
-    let mut header = read(input, at, PART_HEADER_BYTES)?;
+    let mut header = read_exact_bytes(input, at, PART_HEADER_BYTES)?;
     let kind = header.get_u8();
     let length = header.get_u32_le();
     let crc = header.get_u32_le();
     let length = usize::try_from(length).ok().filter(|length| *length <= PART_BYTES_MAX);
     let compressed =
-        read(input, at, length.ok_or_else(|| damaged(begin, "an impossible length"))?)?;
+        read_exact_bytes(input, at, length.ok_or_else(|| damaged(begin, "an impossible length"))?)?;
     if checksum(kind, &compressed) != crc {
         return Err(damaged(begin, "a wrong checksum"));
     }
@@ -409,7 +422,11 @@ fn read_part(input: &mut impl Read, at: &mut u64) -> Result<Part, BackupError> {
 
 /// Reads exactly `length` bytes, and advances `at`. The buffer grows with the bytes that arrive,
 /// because `length` may come from a damaged header.
-fn read(input: &mut impl Read, at: &mut u64, length: usize) -> Result<Bytes, BackupError> {
+fn read_exact_bytes(
+    input: &mut impl Read,
+    at: &mut u64,
+    length: usize,
+) -> Result<Bytes, BackupError> {
     let mut bytes = Vec::new();
     let wanted = u64::try_from(length).unwrap_or(u64::MAX);
     input.by_ref().take(wanted).read_to_end(&mut bytes)?;

@@ -96,14 +96,20 @@ impl<R> Backup<R> {
     /// jumps.
     #[must_use]
     pub fn continuing_above(self, seen: Revision) -> Self {
-        Self { seen: self.seen.max(seen).min(Revision::new(RAISE_MAX)), ..self }
+        Self {
+            highest_revision_seen: self
+                .highest_revision_seen
+                .max(seen)
+                .min(Revision::new(RAISE_MAX)),
+            ..self
+        }
     }
 
     /// Returns the highest revision that clients are known to have seen, according to an archive or
     /// the operator. A restored cluster continues above this revision. `None` if it is unknown.
     #[must_use]
     pub fn seen(&self) -> Option<Revision> {
-        Some(self.seen).filter(|seen| *seen > Revision::ZERO)
+        Some(self.highest_revision_seen).filter(|seen| *seen > Revision::ZERO)
     }
 }
 
@@ -158,7 +164,8 @@ pub fn load<S: Storage, R: Read>(
         (store, _) = store.append(&entries)?;
     }
     let mut log = backup.log().clone();
-    if let Some(entry) = continuation.deliver_above(&mut log, backup.seen, now_ms) {
+    if let Some(entry) = continuation.deliver_above(&mut log, backup.highest_revision_seen, now_ms)
+    {
         (store, _) = store.append(&[entry])?;
     }
     // Store the epoch again. It must name the last slot and revision, which are known only now.

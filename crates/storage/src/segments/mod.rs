@@ -48,8 +48,8 @@ pub(super) const SPARE_PREFIX: &str = "spare-";
 pub(super) const SPARES_MAX: usize = 2;
 
 /// The `statfs` magic numbers of the copy-on-write file systems: btrfs, ZFS and bcachefs.
-const COPY_ON_WRITE_FILE_SYSTEMS: [u32; 3] = [BTRFS, 0x2fc1_2fc1, 0xca45_1a4e];
-const BTRFS: u32 = 0x9123_683e;
+const COPY_ON_WRITE_FILE_SYSTEMS: [u32; 3] = [BTRFS_MAGIC, 0x2fc1_2fc1, 0xca45_1a4e];
+const BTRFS_MAGIC: u32 = 0x9123_683e;
 
 /// Bytes to leave free on a copy-on-write file system, for its metadata and for the writes of other
 /// processes.
@@ -63,18 +63,18 @@ const COPY_ON_WRITE_MARGIN_BYTES: u64 = 8 << 20;
 pub struct Segments {
     pool: Arc<SegmentPool>,
     /// The segments that are part of the journal, that is, created and not yet retired.
-    live: BTreeSet<Generation>,
+    live_generations: BTreeSet<Generation>,
     /// The position in the end marker file when the journal was opened. The journal had been
     /// written at least this far.
     noted_end: Option<Position>,
     /// The segment that is being written.
-    current: Option<(Generation, Writer)>,
+    current_writer: Option<(Generation, Writer)>,
     reader: Reader,
-    ahead: ReadAhead,
+    read_ahead: ReadAhead,
     recycler: Recycler,
     /// Whether the file system needs free space even to overwrite a preallocated file.
     copies_on_write: bool,
-    observer: Option<SyncObserver>,
+    sync_observer: Option<SyncObserver>,
     /// The directory's lock. This must be the last field, so that it is dropped after the recycler
     /// thread has exited.
     _lock: Arc<File>,
@@ -103,16 +103,25 @@ impl Segments {
         fs::create_dir_all(&dir).map_err(DiskError::io("create the directory", &dir))?;
         // The folder may be new, and its name must be durable before any segment in it is.
         sync_directory(parent)?;
-        let mut live = list_segments(&dir)?;
+        let mut live_generations = list_segments(&dir)?;
         // A killed process may have left a batch in the page cache that is not on the disk yet, so
         // the newest segment is synced and evicted. Direct writes bypass the cache, so an acceptor
         // evicts all segments. A learner's older segments were synced from the cache, and match the
         // disk.
         let segments_to_evict =
-            if matches!(write_mode, WriteMode::Direct) { live.len() } else { 1 };
-        evict_from_page_cache(&dir, live.iter().rev().take(segments_to_evict), live.last())?;
-        let pool = Arc::new(SegmentPool::open(dir, segment_bytes, write_mode, !live.is_empty())?);
-        let end = live.last().map(|&generation| Position { generation, offset: 0 });
+            if matches!(write_mode, WriteMode::Direct) { live_generations.len() } else { 1 };
+        evict_from_page_cache(
+            &dir,
+            live_generations.iter().rev().take(segments_to_evict),
+            live_generations.last(),
+        )?;
+        let pool = Arc::new(SegmentPool::open(
+            dir,
+            segment_bytes,
+            write_mode,
+            !live_generations.is_empty(),
+        )?);
+        let end = live_generations.last().map(|&generation| Position { generation, offset: 0 });
         let end_marker = EndMarker::find(parent)?;
         let noted_end = end_marker.end();
         let recycler = Recycler::start(&pool, end_marker, end)?;
@@ -121,28 +130,30 @@ impl Segments {
         reader.close(|_| true);
         // If the end marker names a segment that is missing, list it anyway. The journal then sees
         // a truncated segment, and reports the loss.
-        live.extend(
-            noted_end.map(|end| end.generation).filter(|generation| Some(generation) > live.last()),
+        live_generations.extend(
+            noted_end
+                .map(|end| end.generation)
+                .filter(|generation| Some(generation) > live_generations.last()),
         );
         Ok(Self {
             pool,
-            live,
+            live_generations,
             noted_end,
-            current: None,
+            current_writer: None,
             reader,
-            ahead: ReadAhead::default(),
+            read_ahead: ReadAhead::default(),
             recycler,
             copies_on_write: rustix::fs::statfs(parent)
                 .is_ok_and(|file_system| is_copy_on_write(&file_system)),
-            observer: None,
+            sync_observer: None,
             _lock: lock,
         })
     }
 
-    /// Calls `observer` after each sync, with its duration.
+    /// Calls `sync_observer` after each sync, with its duration.
     #[must_use]
-    pub fn observed_by(self, observer: impl Fn(Duration) + Send + 'static) -> Self {
-        Self { observer: Some(SyncObserver(Box::new(observer))), ..self }
+    pub fn observed_by(self, sync_observer: impl Fn(Duration) + Send + 'static) -> Self {
+        Self { sync_observer: Some(SyncObserver(Box::new(sync_observer))), ..self }
     }
 
     /// Returns a reader that any thread can use.
@@ -154,15 +165,15 @@ impl Segments {
     /// Removes a segment from the journal, and has the recycler delete its file or, if `may_reuse`
     /// is true, keep it as a spare file.
     fn release(&mut self, generation: Generation, may_reuse: bool) -> Result<(), StorageError> {
-        self.recycler.check()?;
-        self.live.remove(&generation);
+        self.recycler.take_failure()?;
+        self.live_generations.remove(&generation);
         self.reader.close(|other| other == generation);
         Ok(self.recycler.submit(Job::Retire(generation, may_reuse))?)
     }
 
     /// Returns the writer for a segment, opening the file unless it is the current one.
     fn writer(&mut self, generation: Generation) -> Result<&mut Writer, DiskError> {
-        let file = match self.current.take() {
+        let file = match self.current_writer.take() {
             Some((current, file)) if current == generation => file,
             Some(_) | None => {
                 let (Extent::Whole(end) | Extent::Cut(end)) = self.reader.extent(generation)?;
@@ -171,13 +182,13 @@ impl Segments {
                     .map_err(DiskError::io("open", path))?
             }
         };
-        Ok(&mut self.current.insert((generation, file)).1)
+        Ok(&mut self.current_writer.insert((generation, file)).1)
     }
 }
 
 impl Storage for Segments {
     fn segments(&self) -> Vec<Generation> {
-        self.live.iter().copied().collect()
+        self.live_generations.iter().copied().collect()
     }
 
     fn segment_bytes(&self) -> u64 {
@@ -194,7 +205,7 @@ impl Storage for Segments {
         offset: u64,
         length: usize,
     ) -> Result<Bytes, StorageError> {
-        let prefetched = self.ahead.get(generation, offset, length);
+        let prefetched = self.read_ahead.get(generation, offset, length);
         Ok(prefetched.map_or_else(|| self.reader.bytes(generation, offset, length), Ok)?)
     }
 
@@ -203,19 +214,20 @@ impl Storage for Segments {
         // would pin the buffer of its whole segment.
         if self.pool.write_mode == WriteMode::Cached {
             // Never read the last segment ahead: the journal may still write to it.
-            let next = Some(generation.next()).filter(|next| Some(next) < self.live.last());
-            self.ahead.advance(&self.reader, next);
+            let next =
+                Some(generation.next()).filter(|next| Some(next) < self.live_generations.last());
+            self.read_ahead.advance(&self.reader, next);
         }
     }
 
     fn create(&mut self, generation: Generation) -> Result<(), StorageError> {
-        self.recycler.check()?;
+        self.recycler.take_failure()?;
         let spare = self.pool.take_spare()?;
         let path = path_of(&self.pool.dir, generation);
         fs::rename(&spare, &path).map_err(DiskError::io("rename", &spare))?;
         // Syncing a batch does not persist the file's name, so do that before the first write.
         sync_directory(&self.pool.dir)?;
-        self.live.insert(generation);
+        self.live_generations.insert(generation);
         self.note_end(Position { generation, offset: 0 });
         self.recycler.submit(Job::Prepare)?;
         Ok(())
@@ -249,8 +261,8 @@ impl Storage for Segments {
         let writer = self.writer(generation)?;
         let started = Instant::now();
         writer.sync().map_err(DiskError::io("sync", writer.path()))?;
-        if let Some(SyncObserver(observer)) = &self.observer {
-            observer(started.elapsed());
+        if let Some(SyncObserver(sync_observer)) = &self.sync_observer {
+            sync_observer(started.elapsed());
         }
         Ok(())
     }
@@ -265,7 +277,7 @@ impl Storage for Segments {
 
     fn reserve(&mut self, segments: usize) -> bool {
         // Only a full disk matters here. The commit that needs the segment reports other errors.
-        !matches!(self.pool.prepare(segments), Err(DiskError::Full { .. }))
+        !matches!(self.pool.prepare_spares(segments), Err(DiskError::Full { .. }))
     }
 
     fn can_overwrite(&self, bytes: u64) -> bool {

@@ -15,15 +15,15 @@ use paxosd_core::types::locks::Mutex;
 use rustix::fs::{FallocateFlags, IFlags, fallocate, fstatfs, ioctl_getflags, ioctl_setflags};
 
 use super::{
-    BTRFS, END_MARK, END_MARK_BYTES, SPARE_PREFIX, SPARES_MAX, check_space, extent, list_names,
-    path_of,
+    BTRFS_MAGIC, END_MARK, END_MARK_BYTES, SPARE_PREFIX, SPARES_MAX, check_space, extent,
+    list_names, path_of,
 };
 use crate::DiskError;
 use crate::direct::{WriteMode, Writer};
 use crate::durable::{make_directory, remove, sync_directory};
 
 /// Number of zero bytes to write at once when filling a new file.
-const ZERO_FILL_BYTES: usize = 256 << 10;
+const ZERO_FILL_CHUNK_BYTES: usize = 256 << 10;
 
 /// The directory of the segments, with its spare files.
 #[derive(Debug)]
@@ -33,14 +33,14 @@ pub(super) struct SegmentPool {
     pub(super) write_mode: WriteMode,
     spares: Mutex<Spares>,
     /// Held while a spare file is written. Two concurrent writes would each take twice as long.
-    writing: Mutex<()>,
+    spare_creation_lock: Mutex<()>,
 }
 
 #[derive(Debug, Default)]
 struct Spares {
     ready: Vec<PathBuf>,
     /// The number of the last created spare file.
-    next: u64,
+    last_number: u64,
 }
 
 impl SegmentPool {
@@ -51,24 +51,25 @@ impl SegmentPool {
         write_mode: WriteMode,
         has_segments: bool,
     ) -> Result<Self, DiskError> {
-        let spares = Mutex::new(tidy_spares(&dir, segment_bytes, has_segments)?);
+        let spares =
+            Mutex::new(find_spares_and_delete_unusable(&dir, segment_bytes, has_segments)?);
         // A killed process may have created files whose names are not durable yet.
         sync_directory(&dir)?;
-        Ok(Self { dir, segment_bytes, write_mode, spares, writing: Mutex::default() })
+        Ok(Self { dir, segment_bytes, write_mode, spares, spare_creation_lock: Mutex::default() })
     }
 
     /// Removes a complete spare file from the pool, or creates one if there is none. The caller
     /// renames the returned file.
     pub(super) fn take_spare(&self) -> Result<PathBuf, DiskError> {
-        if let Some(spare) = self.take_ready() {
+        if let Some(spare) = self.take_ready_spare() {
             return Ok(spare);
         }
         // The recycler may be about to finish a spare file, so wait for it and check again.
-        let _writing = self.writing.lock();
-        self.take_ready().map_or_else(|| self.write_spare(), Ok)
+        let _writing = self.spare_creation_lock.lock();
+        self.take_ready_spare().map_or_else(|| self.write_spare(), Ok)
     }
 
-    fn take_ready(&self) -> Option<PathBuf> {
+    fn take_ready_spare(&self) -> Option<PathBuf> {
         loop {
             let spare = self.lock_spares().ready.pop()?;
             if is_complete_segment(&spare, self.segment_bytes) {
@@ -80,8 +81,8 @@ impl SegmentPool {
     }
 
     /// Creates spare files until `count` of them are ready.
-    pub(super) fn prepare(&self, count: usize) -> Result<(), DiskError> {
-        let _writing = self.writing.lock();
+    pub(super) fn prepare_spares(&self, count: usize) -> Result<(), DiskError> {
+        let _writing = self.spare_creation_lock.lock();
         while self.lock_spares().ready.len() < count {
             let spare = self.write_spare()?;
             self.lock_spares().ready.push(spare);
@@ -103,7 +104,7 @@ impl SegmentPool {
             && !lacks_nocow_flag(&path)
             && is_complete_segment(&path, self.segment_bytes);
         if self.lock_spares().ready.len() < SPARES_MAX && is_reusable {
-            let spare = self.dir.join(format!("{SPARE_PREFIX}{}", self.take_number()));
+            let spare = self.dir.join(format!("{SPARE_PREFIX}{}", self.take_next_spare_number()));
             fs::rename(&path, &spare).map_err(DiskError::io("rename", &path))?;
             sync_directory(&self.dir)?;
             self.lock_spares().ready.push(spare);
@@ -127,10 +128,10 @@ impl SegmentPool {
     /// Creates a spare file under a temporary name, so that a crash cannot leave an incomplete file
     /// with a spare's name. Returns the final path.
     fn write_spare(&self) -> Result<PathBuf, DiskError> {
-        let number = self.take_number();
+        let number = self.take_next_spare_number();
         let spare = self.dir.join(format!("{SPARE_PREFIX}{number}"));
         let temporary = spare.with_extension("tmp");
-        let written = self.write_zeros(&temporary);
+        let written = self.create_preallocated_file(&temporary);
         if written.is_err() {
             // If the disk is full, do not keep half a spare file on it.
             drop(fs::remove_file(&temporary));
@@ -141,7 +142,7 @@ impl SegmentPool {
     }
 
     /// Creates the file `path` with the size of a segment, adds the end mark, and syncs it.
-    fn write_zeros(&self, path: &Path) -> Result<(), DiskError> {
+    fn create_preallocated_file(&self, path: &Path) -> Result<(), DiskError> {
         let bytes = self.segment_bytes + END_MARK_BYTES;
         self.recreate_lost_folder()?;
         check_space(&self.dir, bytes)?;
@@ -169,34 +170,38 @@ impl SegmentPool {
     /// Fills the segment with zeros, in small direct writes. The page cache would write them all
     /// back at once, and concurrent syncs of votes would have to wait.
     fn fill_with_zeros(&self, path: &Path) -> io::Result<()> {
-        let zeros = vec![0; ZERO_FILL_BYTES];
+        let zeros = vec![0; ZERO_FILL_CHUNK_BYTES];
         let mut writer = Writer::open(path, self.segment_bytes, WriteMode::Direct)?;
-        for offset in (0..self.segment_bytes).step_by(ZERO_FILL_BYTES) {
+        for offset in (0..self.segment_bytes).step_by(ZERO_FILL_CHUNK_BYTES) {
             let left = usize::try_from(self.segment_bytes - offset).map_err(io::Error::other)?;
-            let (piece, _) = zeros.split_at(left.min(ZERO_FILL_BYTES));
+            let (piece, _) = zeros.split_at(left.min(ZERO_FILL_CHUNK_BYTES));
             writer.write(offset, &[piece])?;
         }
         Ok(())
     }
 
-    fn take_number(&self) -> u64 {
+    fn take_next_spare_number(&self) -> u64 {
         let mut spares = self.lock_spares();
-        spares.next += 1;
-        spares.next
+        spares.last_number += 1;
+        spares.last_number
     }
 }
 
 /// Finds the usable spare files in `dir`, and deletes the others: incomplete or damaged ones, and
 /// ones with another size. If the journal is empty, all are deleted, because their old contents
 /// could look newer than the journal.
-fn tidy_spares(dir: &Path, segment_bytes: u64, has_segments: bool) -> Result<Spares, DiskError> {
+fn find_spares_and_delete_unusable(
+    dir: &Path,
+    segment_bytes: u64,
+    has_segments: bool,
+) -> Result<Spares, DiskError> {
     let mut spares = Spares::default();
     for name in list_names(dir)? {
         let Some(number) = name.strip_prefix(SPARE_PREFIX) else { continue };
         let path = dir.join(&name);
         match number.parse() {
             Ok(number) if has_segments && is_complete_segment(&path, segment_bytes) => {
-                spares.next = spares.next.max(number);
+                spares.last_number = spares.last_number.max(number);
                 spares.ready.push(path);
             }
             Ok(_) | Err(_) => fs::remove_file(&path).map_err(DiskError::io("delete", &path))?,
@@ -209,7 +214,7 @@ fn tidy_spares(dir: &Path, segment_bytes: u64, has_segments: bool) -> Result<Spa
 /// a file reserves no space for being overwritten, so it must not be reused.
 fn lacks_nocow_flag(path: &Path) -> bool {
     File::open(path).is_ok_and(|file| {
-        fstatfs(&file).is_ok_and(|stats| u32::try_from(stats.f_type) == Ok(BTRFS))
+        fstatfs(&file).is_ok_and(|stats| u32::try_from(stats.f_type) == Ok(BTRFS_MAGIC))
             && ioctl_getflags(&file).is_ok_and(|flags| !flags.contains(IFlags::NOCOW))
     })
 }

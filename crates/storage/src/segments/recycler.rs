@@ -33,7 +33,7 @@ pub(super) struct Recycler {
 #[derive(Debug)]
 struct SharedState {
     /// The journal is durable up to this position. The thread records it in [`EndMarker`].
-    end: Option<Position>,
+    durable_end: Option<Position>,
     /// The error that ended the thread.
     failure: Option<DiskError>,
 }
@@ -48,16 +48,16 @@ pub(super) enum Job {
 }
 
 impl Recycler {
-    /// Starts the thread. The journal is durable up to `end`.
+    /// Starts the thread. The journal is durable up to `durable_end`.
     pub(super) fn start(
         pool: &Arc<SegmentPool>,
         end_marker: EndMarker,
-        end: Option<Position>,
+        durable_end: Option<Position>,
     ) -> Result<Self, DiskError> {
         let (jobs, inbox) = mpsc::sync_channel(QUEUED_JOBS_MAX);
         let dir = pool.dir.clone();
         let pool = Arc::clone(pool);
-        let state = Arc::new(Mutex::new(SharedState { end, failure: None }));
+        let state = Arc::new(Mutex::new(SharedState { durable_end, failure: None }));
         let shared = Arc::clone(&state);
         let thread = thread::Builder::new()
             .name("segments".to_owned())
@@ -75,19 +75,20 @@ impl Recycler {
     pub(super) fn submit(&self, job: Job) -> Result<(), DiskError> {
         let sent = self.jobs.as_ref().is_some_and(|jobs| jobs.send(job).is_ok());
         if !sent {
-            self.check()?;
+            self.take_failure()?;
             return Err(DiskError::SegmentRecycler { path: self.dir.clone() });
         }
         Ok(())
     }
 
-    /// Reports that the journal is durable up to `end`, for the next update of the end marker.
-    pub(super) fn note_end(&self, end: Position) {
-        self.state.lock().end = Some(end);
+    /// Reports that the journal is durable up to `durable_end`, for the next update of the end
+    /// marker.
+    pub(super) fn note_end(&self, durable_end: Position) {
+        self.state.lock().durable_end = Some(durable_end);
     }
 
     /// Returns the error that stopped the thread, if any. Each error is returned only once.
-    pub(super) fn check(&self) -> Result<(), DiskError> {
+    pub(super) fn take_failure(&self) -> Result<(), DiskError> {
         self.state.lock().failure.take().map_or(Ok(()), Err)
     }
 
@@ -115,15 +116,15 @@ fn run_jobs(
 ) -> Result<(), DiskError> {
     loop {
         let job = inbox.recv_timeout(END_MARKER_INTERVAL);
-        let end = state.lock().end;
-        end_marker.advance(end);
+        let durable_end = state.lock().durable_end;
+        end_marker.advance(durable_end);
         match job {
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return Ok(()),
             Ok(Job::Prepare) => {
                 // A failure is not fatal: the next commit that needs a spare file creates one
                 // itself, and reports any error.
-                if let Err(error) = pool.prepare(1) {
+                if let Err(error) = pool.prepare_spares(1) {
                     let cause = error.source().map(tracing::field::display);
                     tracing::warn!(%error, cause, "cannot prepare a spare segment file");
                 }

@@ -8,7 +8,7 @@ use paxosd_core::paxos::journal::Generation;
 use crate::Reader;
 
 /// Maximum number of bytes read ahead per segment. A segment of the default size (16 MiB) fits.
-const AHEAD_BYTES_MAX: usize = 17 << 20;
+const READ_AHEAD_BYTES_MAX: usize = 17 << 20;
 
 /// The prefetched bytes of the segment being replayed, and the pending read of the next segment.
 ///
@@ -22,10 +22,10 @@ pub(super) struct ReadAhead {
 impl ReadAhead {
     /// Waits for the pending read, makes its segment the current one, and starts reading `next`.
     pub(super) fn advance(&mut self, reader: &Reader, next: Option<Generation>) {
-        self.current = self.wait();
+        self.current = self.wait_for_pending_read();
         self.next = next.and_then(|next| {
             let reader = reader.clone();
-            let read = move || Some((next, reader.bytes(next, 0, AHEAD_BYTES_MAX).ok()?));
+            let read = move || Some((next, reader.bytes(next, 0, READ_AHEAD_BYTES_MAX).ok()?));
             thread::Builder::new().name("replay".into()).spawn(read).ok()
         });
     }
@@ -38,12 +38,12 @@ impl ReadAhead {
         let start = usize::try_from(offset).ok()?;
         let end = start.saturating_add(length);
         let available = bytes.len();
-        let is_entire_segment = available < AHEAD_BYTES_MAX;
+        let is_entire_segment = available < READ_AHEAD_BYTES_MAX;
         (is_entire_segment || end <= available)
             .then(|| bytes.slice(start.min(available)..end.min(available)))
     }
 
-    fn wait(&mut self) -> Option<(Generation, Bytes)> {
+    fn wait_for_pending_read(&mut self) -> Option<(Generation, Bytes)> {
         self.next.take()?.join().ok()?
     }
 }
@@ -52,6 +52,6 @@ impl Drop for ReadAhead {
     fn drop(&mut self) {
         // Join the thread. After a failed replay, it must not open a file that a repair is about to
         // replace.
-        self.wait();
+        self.wait_for_pending_read();
     }
 }

@@ -151,7 +151,7 @@ fn acceptors_write_directly_and_learners_through_the_cache() {
         // Only if the disk supports direct writes.
         let direct = OFlags::WRONLY | OFlags::DIRECT;
         let may_be_direct = rustix::fs::open(&path, direct, Mode::empty()).is_ok();
-        let is_direct = segments.current.unwrap().1.is_direct();
+        let is_direct = segments.current_writer.unwrap().1.is_direct();
         assert_eq!(is_direct, role == Role::Acceptor && may_be_direct, "{role}");
         assert_eq!(fs::read(&path).unwrap()[..100], [1; 100]);
     }

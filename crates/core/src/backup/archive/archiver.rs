@@ -8,9 +8,12 @@ use std::io::{self, Read};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use super::chains::{marker_of, name_for};
+use super::chains::{completion_marker_name, new_chain_name};
 use super::inventory::Inventory;
-use super::objects::{BASE, Download, ObjectId, Upload, Uploaded, check_parts};
+use super::objects::{
+    BASE_RESPONSE_NUMBER, ObjectId, ResponseDownload, UncommittedUpload, UploadingReader,
+    verify_remaining_parts,
+};
 use super::{Bucket, Head, Learners, Tip};
 use crate::types::Instant;
 use crate::types::planted::{Bug, planted};
@@ -19,27 +22,27 @@ use crate::types::planted::{Bug, planted};
 const CHAIN_AGE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// A new chain also begins when the increments are larger than this multiple of the base, and
-/// larger than [`INCREMENT_BYTES_MIN`].
-const INCREMENTS_PER_BASE_MAX: u64 = 4;
+/// larger than [`INCREMENT_BYTES_BEFORE_NEW_CHAIN_MIN`].
+const INCREMENTS_TO_BASE_RATIO_MAX: u64 = 4;
 /// Increments of up to this total size never cause a new chain, however small the base is.
-const INCREMENT_BYTES_MIN: u64 = 1 << 30;
+const INCREMENT_BYTES_BEFORE_NEW_CHAIN_MIN: u64 = 1 << 30;
 
 /// A new chain also begins when a chain has made no progress for three intervals, and for at least
 /// this long.
-const STALL_MIN: Duration = Duration::from_secs(30);
+const STALL_BEFORE_NEW_CHAIN_MIN: Duration = Duration::from_secs(30);
 
 /// The maximum pause between two attempts to store a base, in intervals. The pause doubles after
 /// each failure.
-const PAUSE_INTERVALS_MAX: u32 = 16;
+const BASE_RETRY_INTERVALS_MAX: u32 = 16;
 
 /// The target size of an increment, which sets how often rounds run. A learner always keeps at
 /// least one segment of its log, and this size is smaller. So the learner still has the next slots
 /// when the next round requests them.
-const ROUND_BYTES: u64 = 4 << 20;
+const TARGET_INCREMENT_BYTES: u64 = 4 << 20;
 
 /// The time from the start of a chain to its second round. Each later period is at most twice the
 /// previous one.
-const FIRST_PERIOD: Duration = Duration::from_millis(250);
+const FIRST_ROUND_PERIOD: Duration = Duration::from_millis(250);
 
 /// Archives one cluster continuously.
 ///
@@ -52,39 +55,39 @@ pub struct Archiver {
     interval: Duration,
     object_bytes: usize,
     /// The newest complete chain. It receives increments until the next chain is complete.
-    complete: Option<Writer>,
+    complete_chain: Option<ChainWriter>,
     /// The chain whose base is being stored.
-    next: Option<Writer>,
+    next_chain: Option<ChainWriter>,
     /// When the host last requested a base.
     base_requested_at: Option<Instant>,
     /// How many intervals after `base_requested_at` the host may request another base.
-    pause_intervals: u32,
+    base_retry_intervals: u32,
 }
 
 /// The state of the only writer of a chain.
 #[derive(Debug)]
-struct Writer {
+struct ChainWriter {
     chain: String,
-    begun: Instant,
+    begun_at: Instant,
     /// The end of the chain. `None` once the chain cannot be continued.
     tip: Option<Tip>,
     /// The chain has every write that was confirmed before this moment.
-    as_of: Instant,
-    /// The sequence number of the last learner response that was stored in the chain, or [`BASE`]
-    /// if the chain has no increment yet.
-    last_response: u64,
+    up_to_date_at: Instant,
+    /// The sequence number of the last learner response that was stored in the chain, or
+    /// [`BASE_RESPONSE_NUMBER`] if the chain has no increment yet.
+    last_response_number: u64,
     /// An increment whose last object the bucket has not confirmed yet. The other two items become
-    /// the new `tip` and `as_of` after that confirmation.
-    unconfirmed: Option<(Uploaded, Tip, Instant)>,
+    /// the new `tip` and `up_to_date_at` after that confirmation.
+    unconfirmed_increment: Option<(UncommittedUpload, Tip, Instant)>,
     /// The uncompressed size of the base, in bytes.
     base_size: u64,
     /// The uncompressed size of all increments, in bytes.
     increments_size: u64,
     inventory: Inventory,
     /// If the chain has ended because the bucket lost one of its objects, the name of that object.
-    lost: Option<String>,
+    lost_object: Option<String>,
     /// The last object of the base. [`Base::store`] sets it, possibly on another thread.
-    base_end: Arc<OnceLock<ObjectId>>,
+    last_base_object: Arc<OnceLock<ObjectId>>,
 }
 
 /// The base of a new chain, of which only the head has been read. Call [`Base::store`] next.
@@ -96,7 +99,7 @@ pub struct Base<R> {
     pub head: Head,
     response: R,
     object_bytes: usize,
-    end: Arc<OnceLock<ObjectId>>,
+    last_base_object: Arc<OnceLock<ObjectId>>,
 }
 
 /// The result of [`Archiver::round`].
@@ -133,24 +136,24 @@ impl Archiver {
         Self {
             interval,
             object_bytes,
-            complete: None,
-            next: None,
+            complete_chain: None,
+            next_chain: None,
             base_requested_at: None,
-            pause_intervals: 1,
+            base_retry_intervals: 1,
         }
     }
 
     /// Returns the name of this archiver's newest complete chain.
     #[must_use]
     pub fn chain(&self) -> Option<&str> {
-        self.complete.as_ref().map(|writer| &*writer.chain)
+        self.complete_chain.as_ref().map(|writer| &*writer.chain)
     }
 
     /// Returns whether this archiver has a complete chain that still receives increments.
     #[doc(hidden)]
     #[must_use]
     pub fn has_live_chain(&self) -> bool {
-        self.complete
+        self.complete_chain
             .as_ref()
             .is_some_and(|writer| writer.tip.is_some() || planted(Bug::ForgetChainEnd))
     }
@@ -160,7 +163,7 @@ impl Archiver {
     #[doc(hidden)]
     #[must_use]
     pub fn lost_object(&self, chain: &str) -> Option<&str> {
-        self.complete.as_ref().filter(|writer| writer.chain == chain)?.lost.as_deref()
+        self.complete_chain.as_ref().filter(|writer| writer.chain == chain)?.lost_object.as_deref()
     }
 
     /// Checks that a restore finds every write that was confirmed before `moment`. The host calls
@@ -176,31 +179,34 @@ impl Archiver {
         bucket: &impl Bucket,
     ) -> Result<(), Shortfall> {
         let is_live = self.has_live_chain();
-        let writer = self.complete.as_mut().ok_or(Shortfall::NoChain)?;
+        let writer = self.complete_chain.as_mut().ok_or(Shortfall::NoChain)?;
         if !is_live {
-            return Err(writer.lost.clone().map_or(Shortfall::NoChain, Shortfall::Lost));
+            return Err(writer.lost_object.clone().map_or(Shortfall::NoChain, Shortfall::Lost));
         }
-        if writer.as_of < moment && !planted(Bug::StopWhileBehind) {
+        if writer.up_to_date_at < moment && !planted(Bug::StopWhileBehind) {
             return Err(Shortfall::Behind);
         }
         if planted(Bug::StopWithoutListing) {
             return Ok(());
         }
-        let lost = writer.inventory.first_lost(bucket).map_err(Shortfall::Unchecked)?;
-        lost.map(Shortfall::Lost).map_or(Ok(()), Err)
+        let lost_object = writer
+            .inventory
+            .find_lost_object_in_full_listing(bucket)
+            .map_err(Shortfall::Unchecked)?;
+        lost_object.map(Shortfall::Lost).map_or(Ok(()), Err)
     }
 
     /// Returns whether the host must now request a base, and pass it to [`begin`](Self::begin). A
     /// result of `true` counts as an attempt, and starts the pause before the next one.
     pub fn wants_base(&mut self, now: Instant) -> bool {
-        let wants = self.next.is_none()
+        let wants = self.next_chain.is_none()
             && self
-                .complete
+                .complete_chain
                 .as_ref()
                 .is_none_or(|writer| writer.needs_successor(now, self.interval))
             && self
                 .base_requested_at
-                .is_none_or(|at| now.since(at) >= self.interval * self.pause_intervals);
+                .is_none_or(|at| now.since(at) >= self.interval * self.base_retry_intervals);
         self.base_requested_at = wants.then_some(now).or(self.base_requested_at);
         wants
     }
@@ -217,35 +223,38 @@ impl Archiver {
         random: u64,
     ) -> io::Result<Base<R>> {
         let head = Head::read(&mut response)?;
-        let chain = name_for(head.tip, random);
-        let end = Arc::default();
-        self.next = Some(Writer {
+        let chain = new_chain_name(head.tip, random);
+        let last_base_object = Arc::default();
+        self.next_chain = Some(ChainWriter {
             chain: chain.clone(),
-            begun: now,
+            begun_at: now,
             tip: Some(head.tip),
-            as_of: now,
-            last_response: BASE,
-            unconfirmed: None,
+            up_to_date_at: now,
+            last_response_number: BASE_RESPONSE_NUMBER,
+            unconfirmed_increment: None,
             base_size: 0,
             increments_size: 0,
             inventory: Inventory::default(),
-            lost: None,
-            base_end: Arc::clone(&end),
+            lost_object: None,
+            last_base_object: Arc::clone(&last_base_object),
         });
-        Ok(Base { chain, head, response, object_bytes: self.object_bytes, end })
+        Ok(Base { chain, head, response, object_bytes: self.object_bytes, last_base_object })
     }
 
     /// Reports the result of [`Base::store`]: the size of the base, or `None` if it has failed. On
     /// success, the new chain replaces the previous complete chain.
     pub fn on_base(&mut self, size: Option<u64>) {
-        self.pause_intervals =
-            if size.is_some() { 1 } else { PAUSE_INTERVALS_MAX.min(2 * self.pause_intervals) };
-        if let Some((mut writer, base_size)) = self.next.take().zip(size) {
-            writer.inventory.add(marker_of(&writer.chain), 1);
-            if let Some(&last) = writer.base_end.get() {
+        self.base_retry_intervals = if size.is_some() {
+            1
+        } else {
+            BASE_RETRY_INTERVALS_MAX.min(2 * self.base_retry_intervals)
+        };
+        if let Some((mut writer, base_size)) = self.next_chain.take().zip(size) {
+            writer.inventory.add(completion_marker_name(&writer.chain), 1);
+            if let Some(&last) = writer.last_base_object.get() {
                 writer.inventory.add_response(&writer.chain, last);
             }
-            self.complete = Some(Writer { base_size, ..writer });
+            self.complete_chain = Some(ChainWriter { base_size, ..writer });
         }
     }
 
@@ -258,17 +267,18 @@ impl Archiver {
         bucket: &impl Bucket,
     ) -> Round {
         let mut round = Round { next_at: now + self.interval, ended: Vec::new(), error: None };
-        let next = self.next.as_mut().filter(|_| !planted(Bug::FollowAfterBase));
-        for (writer, is_complete) in [(self.complete.as_mut(), true), (next, false)] {
+        let next_chain = self.next_chain.as_mut().filter(|_| !planted(Bug::FollowAfterBase));
+        for (writer, is_complete) in [(self.complete_chain.as_mut(), true), (next_chain, false)] {
             let Some(writer) = writer.filter(|writer| writer.tip.is_some()) else { continue };
-            let since = now.since(writer.as_of);
+            let since = now.since(writer.up_to_date_at);
             let size = writer.increments_size;
             // A chain that cannot be listed still gets its increments. But its age is not reported
             // to the cluster, because a restore might not find the chain.
-            let checked = is_complete.then(|| writer.check(now, bucket));
-            let is_reported = checked
+            let checked = is_complete.then(|| writer.end_if_object_lost(now, bucket));
+            let should_report_age = checked
                 .is_some_and(|result| result.map_err(|error| round.error = Some(error)).is_ok());
-            match writer.add_increment(now, is_reported, learners, bucket, self.object_bytes) {
+            match writer.add_increment(now, should_report_age, learners, bucket, self.object_bytes)
+            {
                 Err(error) if planted(Bug::HideChainEnd) => round.error = Some(error),
                 _ if writer.tip.is_none() => {
                     round.ended.push(writer.chain.clone());
@@ -276,7 +286,7 @@ impl Archiver {
                 }
                 Err(error) => round.error = Some(error),
                 Ok(()) => {
-                    let period = next_period(since, writer.increments_size - size);
+                    let period = next_round_period(since, writer.increments_size - size);
                     round.next_at = round.next_at.min(now + period);
                 }
             }
@@ -285,20 +295,21 @@ impl Archiver {
     }
 }
 
-impl Writer {
+impl ChainWriter {
     /// Returns whether a new chain should begin, because this chain has ended, has stalled, or is
     /// too old or too long.
     fn needs_successor(&self, now: Instant, interval: Duration) -> bool {
         self.tip.is_none()
-            || now.since(self.as_of) >= STALL_MIN.max(3 * interval)
-            || now.since(self.begun) >= CHAIN_AGE_MAX
+            || now.since(self.up_to_date_at) >= STALL_BEFORE_NEW_CHAIN_MIN.max(3 * interval)
+            || now.since(self.begun_at) >= CHAIN_AGE_MAX
             || self.increments_size
-                > (INCREMENTS_PER_BASE_MAX * self.base_size).max(INCREMENT_BYTES_MIN)
+                > (INCREMENTS_TO_BASE_RATIO_MAX * self.base_size)
+                    .max(INCREMENT_BYTES_BEFORE_NEW_CHAIN_MIN)
     }
 
     /// Ends the chain if the bucket has lost any of its objects.
-    fn check(&mut self, now: Instant, bucket: &impl Bucket) -> io::Result<()> {
-        if let Some(name) = self.inventory.find_loss(now, &self.chain, bucket)? {
+    fn end_if_object_lost(&mut self, now: Instant, bucket: &impl Bucket) -> io::Result<()> {
+        if let Some(name) = self.inventory.find_lost_object_if_due(now, &self.chain, bucket)? {
             self.end_for_loss(name);
         }
         Ok(())
@@ -307,17 +318,17 @@ impl Writer {
     /// Ends the chain because the object `name` is lost. Only the first lost name is recorded.
     fn end_for_loss(&mut self, name: String) {
         self.tip = None;
-        self.unconfirmed = None;
-        self.lost.get_or_insert(name);
+        self.unconfirmed_increment = None;
+        self.lost_object.get_or_insert(name);
     }
 
     /// Fetches the next increment from the learners and stores it. Ends the chain if no learner can
-    /// continue it. `is_reported` says that the chain is complete and verified, so that its age is
-    /// reported to the cluster.
+    /// continue it. `should_report_age` says that the chain is complete and verified, so that its
+    /// age is reported to the cluster.
     fn add_increment(
         &mut self,
         now: Instant,
-        is_reported: bool,
+        should_report_age: bool,
         learners: &mut impl Learners,
         bucket: &impl Bucket,
         object_bytes: usize,
@@ -325,8 +336,8 @@ impl Writer {
         self.commit_unconfirmed(bucket)?;
         // Read the marker in every round. An idle chain stores nothing, so it would otherwise not
         // notice that the bucket was emptied.
-        let marker = marker_of(&self.chain);
-        match is_reported.then(|| bucket.get(&marker)) {
+        let marker = completion_marker_name(&self.chain);
+        match should_report_age.then(|| bucket.get(&marker)) {
             Some(Err(error)) if error.kind() == io::ErrorKind::NotFound => {
                 self.end_for_loss(marker);
             }
@@ -334,7 +345,9 @@ impl Writer {
             Some(Ok(_)) | None => {}
         }
         let Some(tip) = self.tip else { return Ok(()) };
-        let age_ms = u64::try_from(now.since(self.as_of).as_millis()).ok().filter(|_| is_reported);
+        let age_ms = u64::try_from(now.since(self.up_to_date_at).as_millis())
+            .ok()
+            .filter(|_| should_report_age);
         let Some(mut response) = learners.increment(tip, age_ms)? else {
             self.tip = None;
             return Ok(());
@@ -343,35 +356,42 @@ impl Writer {
         let next = Tip { anchor: head.tip.anchor.or(tip.anchor), ..head.tip };
         // There are no new slots, so there is nothing to store. The chain is up to date.
         if next.slot == tip.slot {
-            check_parts(&mut response, self.last_response + 1)?;
+            verify_remaining_parts(&mut response, self.last_response_number + 1)?;
             self.tip = Some(next);
-            self.as_of = now;
+            self.up_to_date_at = now;
             return Ok(());
         }
         if planted(Bug::AdvanceBeforeStored) {
             self.tip = Some(next);
         }
-        let number = self.last_response + 1;
-        let uploaded = Upload::run(bucket, &self.chain, number, &head, response, object_bytes);
+        let number = self.last_response_number + 1;
+        let uploaded = UploadingReader::store_all_but_last_object(
+            bucket,
+            &self.chain,
+            number,
+            &head,
+            response,
+            object_bytes,
+        );
         // A failed upload may have stored some objects, so its number is used up too.
         if uploaded.is_ok() || !planted(Bug::ReuseObjectName) {
-            self.last_response = number;
+            self.last_response_number = number;
         }
-        self.unconfirmed = Some((uploaded?, next, now));
+        self.unconfirmed_increment = Some((uploaded?, next, now));
         self.commit_unconfirmed(bucket)
     }
 
     /// Stores the last object of the pending increment, if there is one. The chain advances only
     /// once the bucket has confirmed that object, so increments never overlap.
     fn commit_unconfirmed(&mut self, bucket: &impl Bucket) -> io::Result<()> {
-        if let Some((uploaded, tip, as_of)) = &self.unconfirmed {
+        if let Some((uploaded, tip, up_to_date_at)) = &self.unconfirmed_increment {
             bucket.put(&uploaded.last.name_in(&self.chain), uploaded.last_bytes.clone())?;
             self.increments_size += uploaded.size;
             self.inventory.add_response(&self.chain, uploaded.last);
             self.inventory.add(uploaded.last.name_in(&self.chain), uploaded.last_bytes.len());
             self.tip = Some(*tip);
-            self.as_of = *as_of;
-            self.unconfirmed = None;
+            self.up_to_date_at = *up_to_date_at;
+            self.unconfirmed_increment = None;
         }
         Ok(())
     }
@@ -384,32 +404,41 @@ impl<R: Read> Base<R> {
     /// # Errors
     /// When the learner or the bucket fails.
     pub fn store(self, bucket: &impl Bucket) -> io::Result<u64> {
-        let Self { chain, head, response, object_bytes, end } = self;
-        let mark = || bucket.put(&marker_of(&chain), head.to_part().into());
+        let Self { chain, head, response, object_bytes, last_base_object } = self;
+        let mark = || bucket.put(&completion_marker_name(&chain), head.to_part().into());
         if planted(Bug::CompleteBeforeBase) {
             mark()?;
         }
-        let Uploaded { last, last_bytes, size } =
-            Upload::run(bucket, &chain, BASE, &head, response, object_bytes)?;
+        let UncommittedUpload { last, last_bytes, size } =
+            UploadingReader::store_all_but_last_object(
+                bucket,
+                &chain,
+                BASE_RESPONSE_NUMBER,
+                &head,
+                response,
+                object_bytes,
+            )?;
         bucket.put(&last.name_in(&chain), last_bytes)?;
-        let mut stored = Download::new(bucket, &chain, last);
-        let found = Head::read(&mut stored)
-            .and_then(|stored_head| Ok((stored_head, check_parts(&mut stored, BASE)?)));
+        let mut stored = ResponseDownload::new(bucket, &chain, last);
+        let found = Head::read(&mut stored).and_then(|stored_head| {
+            Ok((stored_head, verify_remaining_parts(&mut stored, BASE_RESPONSE_NUMBER)?))
+        });
         if found.map_err(|error| stored.with_object_name(&error))? != (head.clone(), size) {
             return Err(io::Error::other(
                 "the base that was read back differs from the one stored",
             ));
         }
-        end.get_or_init(|| last);
+        last_base_object.get_or_init(|| last);
         mark().map(|()| size)
     }
 }
 
 /// Returns the time until the next round, if the last `period` has produced `size` bytes. It aims
-/// for increments of [`ROUND_BYTES`].
-fn next_period(period: Duration, size: u64) -> Duration {
-    let steady_us = period.as_micros() * u128::from(ROUND_BYTES) / u128::from(size.max(1));
-    let longest = (2 * period).max(FIRST_PERIOD);
+/// for increments of [`TARGET_INCREMENT_BYTES`].
+fn next_round_period(period: Duration, size: u64) -> Duration {
+    let steady_us =
+        period.as_micros() * u128::from(TARGET_INCREMENT_BYTES) / u128::from(size.max(1));
+    let longest = (2 * period).max(FIRST_ROUND_PERIOD);
     let steady = u64::try_from(steady_us).ok().filter(|_| size > 0).map(Duration::from_micros);
     steady.map_or(longest, |steady| steady.min(longest))
 }
@@ -421,8 +450,8 @@ mod tests {
     #[test]
     fn rounds_come_sooner_under_load_and_slow_down_step_by_step() {
         let second = Duration::from_secs(1);
-        assert_eq!(next_period(10 * second, 10 * ROUND_BYTES), second);
-        assert_eq!(next_period(second, 1), 2 * second);
-        assert_eq!(next_period(Duration::ZERO, 0), FIRST_PERIOD);
+        assert_eq!(next_round_period(10 * second, 10 * TARGET_INCREMENT_BYTES), second);
+        assert_eq!(next_round_period(second, 1), 2 * second);
+        assert_eq!(next_round_period(Duration::ZERO, 0), FIRST_ROUND_PERIOD);
     }
 }

@@ -10,22 +10,22 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind, Write};
 
-use super::chains::marker_of;
-use super::histories::histories;
-use super::objects::{BASE, Download, ObjectId};
+use super::chains::completion_marker_name;
+use super::histories::group_into_histories;
+use super::objects::{BASE_RESPONSE_NUMBER, ObjectId, ResponseDownload};
 use super::replay::replay;
 use super::{Bucket, Chain, Extract, Head, is_unreachable};
 use crate::types::planted::{Bug, planted};
 use crate::types::{Index, Revision, Slot};
 
 /// How many responses are tried, from the last one backwards, to find the readable end of a chain.
-const HEADS_TRIED: usize = 4;
+const LAST_RESPONSES_TRIED_MAX: usize = 4;
 
 /// A chain whose end is this much older than the end of another chain counts as stopped.
-const STOPPED_MS: u64 = 60_000;
+const STOPPED_CHAIN_LAG_MS: u64 = 60_000;
 
 /// A complete chain, with the heads of its first and its last response.
-pub(super) type Ends<'a> = (&'a Chain, &'a Head, &'a Head);
+pub(super) type ChainWithEnds<'a> = (&'a Chain, &'a Head, &'a Head);
 
 /// The moment to restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -88,7 +88,7 @@ pub struct Span {
     pub fault: Option<String>,
     /// Whether the bucket refuses to send the chain's objects, for example because they are in a
     /// cold storage class.
-    is_refused: bool,
+    is_access_denied: bool,
 }
 
 /// A listing of all chains in an archive, from which a state can be extracted.
@@ -98,7 +98,7 @@ pub struct Catalog {
     /// The chains, the oldest first.
     pub spans: Vec<Span>,
     /// If the caller has chosen a history: a prefix of the id of one of its chains.
-    history: Option<String>,
+    chosen_history_id: Option<String>,
 }
 
 impl Catalog {
@@ -107,13 +107,18 @@ impl Catalog {
     /// # Errors
     /// When the bucket cannot be listed or reached.
     pub fn read(bucket: &impl Bucket) -> io::Result<Self> {
-        let chains: Vec<_> = Chain::all(bucket)?.into_iter().map(Chain::restorable).collect();
+        let chains: Vec<_> =
+            Chain::all(bucket)?.into_iter().map(Chain::completed_if_only_marker_missing).collect();
         let ends = |chain: &Chain| {
             let last = chain
-                .responses()
+                .last_object_of_each_response()
                 .next_back()
-                .and_then(|last| chain.object(last.with_earlier().next()?));
-            chain.completed_ms.map(|_| (marker_of(&chain.name), 0)).into_iter().chain(last)
+                .and_then(|last| chain.object_name_and_size(last.objects_up_to_this().next()?));
+            chain
+                .completed_ms
+                .map(|_| (completion_marker_name(&chain.name), 0))
+                .into_iter()
+                .chain(last)
         };
         bucket.fetch_ahead(chains.iter().flat_map(ends).collect());
         let mut spans = chains
@@ -121,24 +126,24 @@ impl Catalog {
             .map(|chain| Span::read(bucket, chain))
             .collect::<io::Result<Vec<_>>>()?;
         spans.sort_by_key(|span| span.first.as_ref().or(span.last.as_ref()).map(|head| head.at_ms));
-        Ok(Self { spans, history: None })
+        Ok(Self { spans, chosen_history_id: None })
     }
 
     /// Makes [`Catalog::extract`] use the history that has a chain whose id begins with `id`.
     pub fn choose_history(&mut self, id: &str) {
-        self.history = Some(id.to_owned());
+        self.chosen_history_id = Some(id.to_owned());
     }
 
     /// Returns the ids of the clusters that have a complete chain.
     #[must_use]
     pub fn clusters(&self) -> BTreeSet<u64> {
-        self.complete(None).map(|span| span.chain.cluster).collect()
+        self.complete_spans(None).map(|span| span.chain.cluster).collect()
     }
 
     /// Returns the highest index at the end of any chain, of any cluster. Clients may have seen it.
     #[must_use]
     pub fn highest_index(&self) -> Index {
-        self.highest(|head| head.index)
+        self.max_over_last_heads(|head| head.index)
     }
 
     /// Returns the newest incomplete chain of `cluster` that has writes after `slot`.
@@ -154,8 +159,9 @@ impl Catalog {
                 chain.cluster == cluster && chain.completed_ms.is_none() && is_later
             })?;
         let at_ms = last.as_ref()?.at_ms;
-        let has_stopped = |span: &Span| span.last.iter().all(|end| end.at_ms + STOPPED_MS < at_ms);
-        Some((chain, self.complete(Some(cluster)).all(has_stopped)))
+        let has_stopped =
+            |span: &Span| span.last.iter().all(|end| end.at_ms + STOPPED_CHAIN_LAG_MS < at_ms);
+        Some((chain, self.complete_spans(Some(cluster)).all(has_stopped)))
     }
 
     /// Returns the state of `cluster` at `target`, by replaying a chain. If that fails, tries the
@@ -173,24 +179,28 @@ impl Catalog {
         if cluster.is_none() && self.clusters().len() > 1 {
             return Err(ArchiveError::SeveralClusters);
         }
-        let history = self.history_for(bucket, cluster, target)?;
+        let history = self.select_history(bucket, cluster, target)?;
         // The first damage is the error to report. `furthest_intact` is the furthest point that any
         // chain reaches, which the operator can restore instead.
-        let mut damage = self.unreadable_end(cluster, &history, target);
+        let mut damage = self.unreadable_end_error(cluster, &history, target);
         let mut furthest_intact = None::<Box<Head>>;
         // A chain that the store refuses to send may be intact, and may cover the target. Reporting
         // that as damage would make the operator give up data.
-        let refusal = self.complete(cluster).filter(|it| it.is_refused).find_map(Span::error);
-        let refusal = refusal.filter(|_| chains_for(&history, target).is_err());
+        let refusal = self
+            .complete_spans(cluster)
+            .filter(|it| it.is_access_denied)
+            .find_map(Span::fault_as_error);
+        let refusal = refusal.filter(|_| chains_covering(&history, target).is_err());
         if let Some(error) = damage.take_if(|error| is_unreachable(error)).or(refusal) {
             return Err(ArchiveError::Unreachable(error));
         }
-        let tried = if damage.is_some() { Vec::new() } else { chains_for(&history, target)? };
+        let tried = if damage.is_some() { Vec::new() } else { chains_covering(&history, target)? };
         let slot_of = |head: &Option<Box<Head>>| head.as_ref().map(|head| head.tip.slot);
         // If all chains with the target fail, also replay the chains that end before it, but only
         // to find out how far a restore can get.
-        let is_earlier = |(chain, _, last): &&Ends<'_>| {
-            !target.distance(last).0 && tried.iter().all(|(other, ..)| other.name != chain.name)
+        let is_earlier = |(chain, _, last): &&ChainWithEnds<'_>| {
+            !target.distance_sort_key(last).0
+                && tried.iter().all(|(other, ..)| other.name != chain.name)
         };
         let earlier = history.iter().filter(is_earlier).filter(|_| !planted(Bug::TryOneChain));
         for (position, &(chain, _, last)) in tried.iter().chain(earlier).enumerate() {
@@ -204,9 +214,14 @@ impl Catalog {
                         // Another archiver's chain, whose end is damaged, may have contained a few
                         // more seconds of writes. Report that damage along with the result.
                         let is_near = |span: &&Span| {
-                            span.last.iter().any(|end| end.at_ms + STOPPED_MS > last.at_ms)
+                            span.last
+                                .iter()
+                                .any(|end| end.at_ms + STOPPED_CHAIN_LAG_MS > last.at_ms)
                         };
-                        let near = self.complete(cluster).filter(is_near).find_map(Span::error);
+                        let near = self
+                            .complete_spans(cluster)
+                            .filter(is_near)
+                            .find_map(Span::fault_as_error);
                         return Ok(self.raise_to_archive_maximum(
                             extract,
                             damage.or(near.filter(|_| target == Target::Newest)),
@@ -234,10 +249,11 @@ impl Catalog {
         avoided: Option<io::Error>,
     ) -> Extract<W> {
         if !planted(Bug::ForgetHighestRevision) {
-            extract.seen = self.highest(|head| head.revision);
+            extract.highest_revision_seen = self.max_over_last_heads(|head| head.revision);
         }
         if !planted(Bug::ForgetJumpedTime) {
-            extract.log.jumped_ms = extract.log.jumped_ms.max(self.highest(|head| head.jumped_ms));
+            extract.log.jumped_ms =
+                extract.log.jumped_ms.max(self.max_over_last_heads(|head| head.jumped_ms));
         }
         extract.avoided = extract.avoided.or(avoided.map(|error| error.to_string()));
         extract
@@ -245,20 +261,21 @@ impl Catalog {
 
     /// Returns the chains of the history that the caller has chosen, or else of the only history
     /// that covers `target`. If no history covers it, returns the nearest one.
-    fn history_for(
+    fn select_history(
         &self,
         bucket: &impl Bucket,
         cluster: Option<u64>,
         target: Target,
-    ) -> Result<Vec<Ends<'_>>, ArchiveError> {
-        let known: Vec<_> = self.complete(cluster).filter_map(Span::ends).collect();
-        let mut all = histories(bucket, known).map_err(ArchiveError::Unreachable)?;
-        if let Some(id) = &self.history {
+    ) -> Result<Vec<ChainWithEnds<'_>>, ArchiveError> {
+        let known: Vec<_> =
+            self.complete_spans(cluster).filter_map(Span::chain_with_ends).collect();
+        let mut all = group_into_histories(bucket, known).map_err(ArchiveError::Unreachable)?;
+        if let Some(id) = &self.chosen_history_id {
             all.retain(|history| history.iter().any(|(chain, ..)| chain.id().starts_with(id)));
             all.first().ok_or(ArchiveError::UnknownHistory)?;
         }
-        let best = |history: &Vec<Ends<'_>>| {
-            Some(chains_for(history, target).ok()?.first()?.0.name.clone())
+        let best = |history: &Vec<ChainWithEnds<'_>>| {
+            Some(chains_covering(history, target).ok()?.first()?.0.name.clone())
         };
         // Revisions repeat across histories, so the operator may mean a history whose chains do not
         // cover the revision. Such a history makes the choice ambiguous too.
@@ -271,17 +288,20 @@ impl Catalog {
             return Err(ArchiveError::SeveralHistories(named.collect()));
         }
         all.sort_by_cached_key(|history| {
-            (best(history).is_none(), history.iter().map(|(.., last)| target.distance(last)).min())
+            (
+                best(history).is_none(),
+                history.iter().map(|(.., last)| target.distance_sort_key(last)).min(),
+            )
         });
         Ok(all.into_iter().next().unwrap_or_default())
     }
 
     /// Returns the error of a chain whose end cannot be read, if that chain may reach further than
     /// `history`. The newest state of the archive is then unknown.
-    fn unreadable_end(
+    fn unreadable_end_error(
         &self,
         cluster: Option<u64>,
-        history: &[Ends<'_>],
+        history: &[ChainWithEnds<'_>],
         target: Target,
     ) -> Option<io::Error> {
         let may_go_further = |span: &&Span| match (history.first(), &span.last) {
@@ -296,11 +316,11 @@ impl Catalog {
             (Some((.., end)), Some(last)) => last.tip.slot >= end.tip.slot,
             (Some((furthest, ..)), None) => span.chain.base_slot() >= furthest.base_slot(),
         };
-        self.complete(cluster).filter(may_go_further).find_map(Span::error)
+        self.complete_spans(cluster).filter(may_go_further).find_map(Span::fault_as_error)
     }
 
     /// Returns the complete chains of `cluster`, or of all clusters for `None`.
-    fn complete(&self, cluster: Option<u64>) -> impl Iterator<Item = &Span> {
+    fn complete_spans(&self, cluster: Option<u64>) -> impl Iterator<Item = &Span> {
         let is_wanted = move |chain: &Chain| cluster.is_none_or(|wanted| wanted == chain.cluster);
         self.spans
             .iter()
@@ -308,17 +328,20 @@ impl Catalog {
     }
 
     /// Returns the maximum of `field` over the last points of all chains.
-    fn highest<T: Ord + Default>(&self, field: impl Fn(&Head) -> T) -> T {
+    fn max_over_last_heads<T: Ord + Default>(&self, field: impl Fn(&Head) -> T) -> T {
         self.spans.iter().flat_map(|span| &span.last).map(field).max().unwrap_or_default()
     }
 }
 
 /// Returns the chains of a history that cover `target`, the best first. `known` must begin with the
 /// chain that reaches furthest.
-fn chains_for<'a>(known: &[Ends<'a>], target: Target) -> Result<Vec<Ends<'a>>, ArchiveError> {
+fn chains_covering<'a>(
+    known: &[ChainWithEnds<'a>],
+    target: Target,
+) -> Result<Vec<ChainWithEnds<'a>>, ArchiveError> {
     let (_, _, newest) = known.first().ok_or(ArchiveError::Empty)?;
     let heads = || known.iter().flat_map(|(_, first, last)| [*first, *last]);
-    let has_target = |(_, first, last): &&Ends<'_>| match target {
+    let has_target = |(_, first, last): &&ChainWithEnds<'_>| match target {
         Target::Newest => last.tip.has_same_state(newest.tip),
         Target::Revision(revision) => (first.revision..=last.revision).contains(&revision),
         // An idle chain gets no increments, so its last head can be old. A later head with the same
@@ -335,7 +358,7 @@ fn chains_for<'a>(known: &[Ends<'a>], target: Target) -> Result<Vec<Ends<'a>>, A
         (target == Target::Revision(last.revision), Reverse(first.at_ms))
     });
     if found.is_empty() {
-        let nearest = heads().min_by_key(|head| target.distance(head)).unwrap_or(newest);
+        let nearest = heads().min_by_key(|head| target.distance_sort_key(head)).unwrap_or(newest);
         return Err(ArchiveError::Outside(Box::new(nearest.clone())));
     }
     Ok(found.into_iter().copied().collect())
@@ -346,14 +369,15 @@ impl Span {
         match Self::read_ends(bucket, chain.clone()) {
             Err(error) if error.kind() == ErrorKind::PermissionDenied => {
                 let fault = Some(format!("the chain {} cannot be read: {error}", chain.name));
-                Ok(Self { chain, first: None, last: None, fault, is_refused: true })
+                Ok(Self { chain, first: None, last: None, fault, is_access_denied: true })
             }
             read => read,
         }
     }
 
-    fn error(&self) -> Option<io::Error> {
-        let kind = if self.is_refused { ErrorKind::PermissionDenied } else { ErrorKind::Other };
+    fn fault_as_error(&self) -> Option<io::Error> {
+        let kind =
+            if self.is_access_denied { ErrorKind::PermissionDenied } else { ErrorKind::Other };
         Some(io::Error::new(kind, self.fault.clone()?))
     }
 
@@ -362,7 +386,7 @@ impl Span {
     fn read_ends(bucket: &impl Bucket, chain: Chain) -> io::Result<Self> {
         let mut fault = None;
         let mut head_of = |last: ObjectId| {
-            let mut download = Download::new(bucket, &chain.name, last);
+            let mut download = ResponseDownload::new(bucket, &chain.name, last);
             match Head::read(&mut download) {
                 Err(error) if !is_unreachable(&error) => {
                     fault.get_or_insert_with(|| download.with_object_name(&error).to_string());
@@ -371,19 +395,35 @@ impl Span {
                 head => Some(head),
             }
         };
+        let base = chain
+            .objects
+            .keys()
+            .next()
+            .copied()
+            .filter(|object_id| object_id.response == BASE_RESPONSE_NUMBER);
         let base =
-            chain.objects.keys().next().copied().filter(|object_id| object_id.response == BASE);
-        let base = base.unwrap_or(ObjectId { response: BASE, number: 0, is_last: false });
+            base.unwrap_or(ObjectId { response: BASE_RESPONSE_NUMBER, number: 0, is_last: false });
         let first = match chain.completed_ms.map(|_| chain.first_head(bucket)) {
             Some(Err(error)) if !is_unreachable(&error) => head_of(base),
             marked => marked,
         };
         let first = first.transpose()?;
-        let last = chain.responses().rev().take(HEADS_TRIED).find_map(head_of).transpose()?;
-        Ok(Self { chain, last: last.or_else(|| first.clone()), first, fault, is_refused: false })
+        let last = chain
+            .last_object_of_each_response()
+            .rev()
+            .take(LAST_RESPONSES_TRIED_MAX)
+            .find_map(head_of)
+            .transpose()?;
+        Ok(Self {
+            chain,
+            last: last.or_else(|| first.clone()),
+            first,
+            fault,
+            is_access_denied: false,
+        })
     }
 
-    fn ends(&self) -> Option<Ends<'_>> {
+    fn chain_with_ends(&self) -> Option<ChainWithEnds<'_>> {
         Some((&self.chain, self.first.as_ref()?, self.last.as_ref()?))
     }
 }
@@ -392,7 +432,7 @@ impl Target {
     /// Returns a sort key for how far `head` is from this target: whether it lies after the target,
     /// and by how much it differs. So earlier points sort first, because a later point may include
     /// the mistake that the operator wants to undo.
-    fn distance(self, head: &Head) -> (bool, u64) {
+    fn distance_sort_key(self, head: &Head) -> (bool, u64) {
         match self {
             Self::Newest => (false, u64::MAX - head.at_ms),
             Self::Time(at_ms) => (head.at_ms > at_ms, at_ms.abs_diff(head.at_ms)),

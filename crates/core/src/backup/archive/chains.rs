@@ -7,20 +7,20 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::io;
 
-use super::objects::{BASE, ObjectId};
+use super::objects::{BASE_RESPONSE_NUMBER, ObjectId};
 use super::{Bucket, Head, Tip};
 use crate::types::planted::{Bug, planted};
 
 /// The name of a chain's *marker*: the object that is written once the base was read back, and so
 /// makes the chain complete. It contains the head of the base.
-const MARKER: &str = "/complete";
+const COMPLETION_MARKER_SUFFIX: &str = "/complete";
 
 /// This many of a cluster's newest complete chains are kept, however old they are.
-const KEPT_CHAINS: usize = 2;
+const KEPT_CHAINS_MIN: usize = 2;
 
 /// An unfinished base that has received no object for this long counts as abandoned by its
 /// archiver.
-const ABANDONED_MS: u64 = 15 * 60 * 1000;
+const BASE_ABANDONED_AFTER_MS: u64 = 15 * 60 * 1000;
 
 /// A chain in an archive: a folder with a base and its increments.
 #[derive(Debug, Clone, Default)]
@@ -34,7 +34,7 @@ pub struct Chain {
     /// When the chain became complete, in milliseconds since 1970. `None` if it is not complete.
     pub completed_ms: Option<u64>,
     /// When the chain's newest object was written, in milliseconds since 1970.
-    pub(super) written_ms: u64,
+    pub(super) last_written_ms: u64,
     /// The objects other than the marker, with their sizes in bytes.
     pub(super) objects: BTreeMap<ObjectId, u64>,
 }
@@ -48,12 +48,15 @@ impl Chain {
         let mut chains = BTreeMap::<String, Self>::new();
         for (name, bytes, at_ms) in bucket.list()? {
             let (folder, object_id) = ObjectId::of(&name).unzip();
-            let Some(folder) = folder.or_else(|| name.strip_suffix(MARKER)) else { continue };
-            let Some(cluster) = cluster_in(folder) else { continue };
+            let Some(folder) = folder.or_else(|| name.strip_suffix(COMPLETION_MARKER_SUFFIX))
+            else {
+                continue;
+            };
+            let Some(cluster) = cluster_of_chain_name(folder) else { continue };
             let new = || Self { name: folder.to_owned(), cluster, ..Self::default() };
             let chain = chains.entry(folder.to_owned()).or_insert_with(new);
             chain.bytes += bytes;
-            chain.written_ms = chain.written_ms.max(at_ms);
+            chain.last_written_ms = chain.last_written_ms.max(at_ms);
             chain.completed_ms = chain.completed_ms.or(object_id.is_none().then_some(at_ms));
             chain.objects.extend(object_id.map(|object_id| (object_id, bytes)));
         }
@@ -65,7 +68,7 @@ impl Chain {
     /// # Errors
     /// When the marker cannot be read.
     pub fn first_head(&self, bucket: &impl Bucket) -> io::Result<Head> {
-        Head::read(&mut &*bucket.get(&marker_of(&self.name))?)
+        Head::read(&mut &*bucket.get(&completion_marker_name(&self.name))?)
     }
 
     /// Returns whether the object names show that a complete chain has lost an object. Only a
@@ -74,16 +77,17 @@ impl Chain {
     #[must_use]
     pub fn lacks_object(&self) -> bool {
         let has_all_objects = |last: ObjectId| {
-            last.with_earlier().all(|object_id| self.objects.contains_key(&object_id))
+            last.objects_up_to_this().all(|object_id| self.objects.contains_key(&object_id))
         };
-        self.completed_ms.is_some() && !(self.has_base() && self.responses().all(has_all_objects))
+        self.completed_ms.is_some()
+            && !(self.has_base() && self.last_object_of_each_response().all(has_all_objects))
     }
 
     /// Returns whether `folder` has the form of a chain's name.
     #[doc(hidden)]
     #[must_use]
     pub fn is_name(folder: &str) -> bool {
-        cluster_in(folder).is_some()
+        cluster_of_chain_name(folder).is_some()
     }
 
     /// Returns the name of the chain's smallest object, other than the marker.
@@ -99,40 +103,42 @@ impl Chain {
     /// Returns the last slot of the base. It is taken from the chain's name, so this works without
     /// the encryption key.
     pub(super) fn base_slot(&self) -> u64 {
-        fields_in(&self.name).map_or(0, |(_, slot, _)| slot)
+        parse_chain_name(&self.name).map_or(0, |(_, slot, _)| slot)
     }
 
     /// Returns the chain's id, which is the random part of its name.
     pub(super) fn id(&self) -> &str {
-        fields_in(&self.name).map_or("", |(.., id)| id)
+        parse_chain_name(&self.name).map_or("", |(.., id)| id)
     }
 
     /// Returns the name and the size of the object at `object_id`, if it exists.
-    pub(super) fn object(&self, object_id: ObjectId) -> Option<(String, u64)> {
+    pub(super) fn object_name_and_size(&self, object_id: ObjectId) -> Option<(String, u64)> {
         Some((object_id.name_in(&self.name), *self.objects.get(&object_id)?))
     }
 
     /// Marks the chain as complete if only its marker is missing. A restore needs no marker,
     /// because its replay verifies the base.
-    pub(super) fn restorable(self) -> Self {
+    pub(super) fn completed_if_only_marker_missing(self) -> Self {
         let marked =
-            Self { completed_ms: self.completed_ms.or(Some(self.written_ms)), ..self.clone() };
+            Self { completed_ms: self.completed_ms.or(Some(self.last_written_ms)), ..self.clone() };
         if marked.lacks_object() { self } else { marked }
     }
 
     fn has_base(&self) -> bool {
-        self.responses().next().is_some_and(|last| last.response == BASE)
+        self.last_object_of_each_response()
+            .next()
+            .is_some_and(|last| last.response == BASE_RESPONSE_NUMBER)
     }
 
     /// Returns the last object of each response that was stored to its end, in order.
-    pub(super) fn responses(&self) -> impl DoubleEndedIterator<Item = ObjectId> {
+    pub(super) fn last_object_of_each_response(&self) -> impl DoubleEndedIterator<Item = ObjectId> {
         self.objects.keys().copied().filter(|object_id| object_id.is_last)
     }
 
     fn delete(&self, bucket: &impl Bucket) -> io::Result<()> {
         // Delete the marker first, so that a partly deleted chain never looks complete.
         if self.completed_ms.is_some() {
-            bucket.delete(&[marker_of(&self.name)])?;
+            bucket.delete(&[completion_marker_name(&self.name)])?;
         }
         bucket.delete(
             &self.objects.keys().map(|object_id| object_id.name_in(&self.name)).collect::<Vec<_>>(),
@@ -148,19 +154,20 @@ impl Chain {
 /// When the bucket returns an error. A chain that was partly deleted is no longer complete.
 pub fn expire(bucket: &impl Bucket, own: &str, before_ms: u64) -> io::Result<Vec<String>> {
     let mut chains = Chain::all(bucket)?;
-    chains
-        .retain(|chain| Some(chain.cluster) == cluster_in(own) || planted(Bug::ExpireOtherCluster));
+    chains.retain(|chain| {
+        Some(chain.cluster) == cluster_of_chain_name(own) || planted(Bug::ExpireOtherCluster)
+    });
     let completed = |chain: &Chain| {
         chain
             .completed_ms
             .filter(|_| !chain.lacks_object())
-            .or(planted(Bug::CountIncompleteChain).then_some(chain.written_ms))
+            .or(planted(Bug::CountIncompleteChain).then_some(chain.last_written_ms))
     };
     chains.sort_by_key(|chain| Reverse(completed(chain)));
-    let kept = chains.iter().take(KEPT_CHAINS).filter_map(completed).count();
+    let kept = chains.iter().take(KEPT_CHAINS_MIN).filter_map(completed).count();
     let mut deleted = Vec::new();
     for chain in chains.into_iter().skip(kept) {
-        if chain.name != own && chain.written_ms < before_ms {
+        if chain.name != own && chain.last_written_ms < before_ms {
             chain.delete(bucket)?;
             deleted.push(chain.name);
         }
@@ -189,29 +196,30 @@ pub fn discard(bucket: &impl Bucket, own: &str) -> io::Result<()> {
 pub fn expire_broken(bucket: &impl Bucket, own: &str, now_ms: u64) -> io::Result<()> {
     let chains = Chain::all(bucket)?;
     // The bucket's clock may be behind ours, so measure ages from its newest object at the latest.
-    let newest_ms = chains.iter().map(|it| it.written_ms).max().unwrap_or(0);
-    let before_ms = now_ms.min(newest_ms).saturating_sub(ABANDONED_MS);
+    let newest_ms = chains.iter().map(|it| it.last_written_ms).max().unwrap_or(0);
+    let before_ms = now_ms.min(newest_ms).saturating_sub(BASE_ABANDONED_AFTER_MS);
     let is_broken = |chain: &&Chain| chain.completed_ms.is_none() && !chain.has_base();
-    let is_old =
-        |chain: &&Chain| Some(chain.cluster) == cluster_in(own) && chain.written_ms < before_ms;
+    let is_old = |chain: &&Chain| {
+        Some(chain.cluster) == cluster_of_chain_name(own) && chain.last_written_ms < before_ms
+    };
     chains.iter().filter(is_broken).filter(is_old).try_for_each(|chain| chain.delete(bucket))
 }
 
 /// Returns the name for a chain whose base ends at `tip`. `random` must be unique to the writer.
-pub(super) fn name_for(tip: Tip, random: u64) -> String {
+pub(super) fn new_chain_name(tip: Tip, random: u64) -> String {
     format!("{:016x}-{:012}-{random:016x}", tip.cluster, tip.slot.get())
 }
 
-pub(super) fn marker_of(chain: &str) -> String {
-    format!("{chain}{MARKER}")
+pub(super) fn completion_marker_name(chain: &str) -> String {
+    format!("{chain}{COMPLETION_MARKER_SUFFIX}")
 }
 
-fn cluster_in(chain: &str) -> Option<u64> {
-    fields_in(chain).map(|(cluster, ..)| cluster)
+fn cluster_of_chain_name(chain: &str) -> Option<u64> {
+    parse_chain_name(chain).map(|(cluster, ..)| cluster)
 }
 
 /// Parses the name of a chain into the cluster's id, the last slot of the base, and the chain's id.
-fn fields_in(chain: &str) -> Option<(u64, u64, &str)> {
+fn parse_chain_name(chain: &str) -> Option<(u64, u64, &str)> {
     let [cluster, slot, random] = chain.split('-').collect::<Vec<_>>()[..] else { return None };
     let number = |field: &str| u64::from_str_radix(field, 16).ok().filter(|_| field.len() == 16);
     number(random).and(Some((number(cluster)?, slot.parse().ok()?, random)))

@@ -31,7 +31,7 @@ impl Head {
     /// # Errors
     /// When the log cannot be read.
     pub fn anchored(mut self, log: &impl StoredLog) -> io::Result<Self> {
-        self.tip.anchor = anchor(log, self.tip.slot)?;
+        self.tip.anchor = find_last_slot_with_commands(log, self.tip.slot)?;
         Ok(self)
     }
 
@@ -48,7 +48,8 @@ impl Head {
         // If no slot after the tip has commands, the learner's current hash is also its hash at the
         // tip.
         let is_idle = own.anchor.is_none_or(|(slot, _)| slot <= tip.slot);
-        let anchor = if is_idle { own.anchor } else { anchor(log, tip.slot)? };
+        let anchor =
+            if is_idle { own.anchor } else { find_last_slot_with_commands(log, tip.slot)? };
         Ok(match (anchor, tip.anchor) {
             _ if planted(Bug::JoinOtherHistory) => true,
             // Two histories can end in the same command of a leader, such as a new format version.
@@ -70,7 +71,10 @@ impl Head {
 
 /// Returns the last slot with commands up to and including `last`. `None` if the log has no such
 /// slot. Scans backwards, in ranges of growing length.
-fn anchor(log: &impl StoredLog, mut last: Slot) -> io::Result<Option<Anchor>> {
+fn find_last_slot_with_commands(
+    log: &impl StoredLog,
+    mut last: Slot,
+) -> io::Result<Option<Anchor>> {
     let mut found = None;
     let mut count = 1_u64;
     while found.is_none() && last > log.deleted() {

@@ -13,7 +13,7 @@ use std::str::FromStr;
 use bytes::{Buf as _, BufMut as _, Bytes};
 
 use super::objects::next_part;
-use crate::backup::{ARCHIVE_HEAD, part};
+use crate::backup::{ARCHIVE_HEAD_PART, encode_part};
 use crate::paxos::state_machine::StateMachine;
 use crate::types::{BatchDigest, Epoch, Index, Revision, Slot};
 
@@ -74,16 +74,16 @@ impl Head {
     pub fn to_part(&self) -> Vec<u8> {
         let mut payload = self.tip.hash.to_le_bytes().to_vec();
         let own = [self.index.get(), self.revision.get(), self.at_ms, self.jumped_ms];
-        for number in self.tip.numbers().into_iter().chain(own) {
+        for number in self.tip.to_numbers().into_iter().chain(own) {
             payload.put_u64_le(number);
         }
         payload.put_slice(self.name.as_bytes());
-        part(ARCHIVE_HEAD, &payload)
+        encode_part(ARCHIVE_HEAD_PART, &payload)
     }
 
     pub(super) fn read(response: &mut impl Read) -> io::Result<Self> {
         let (kind, payload) = next_part(response)?;
-        let head = Self::decode(payload).filter(|_| kind == ARCHIVE_HEAD);
+        let head = Self::decode(payload).filter(|_| kind == ARCHIVE_HEAD_PART);
         head.ok_or_else(|| io::Error::other("its head is damaged, or of a later version"))
     }
 
@@ -107,7 +107,7 @@ impl Tip {
         (self.cluster, self.slot, self.hash) == (other.cluster, other.slot, other.hash)
     }
 
-    fn numbers(self) -> [u64; 4] {
+    fn to_numbers(self) -> [u64; 4] {
         let (anchor, digest) = self.anchor.map_or((0, 0), |(slot, digest)| (slot.get(), digest.0));
         [self.cluster, self.slot.get(), anchor, digest]
     }
@@ -121,7 +121,7 @@ impl Tip {
 
 impl fmt::Display for Tip {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let [cluster, slot, anchor, digest] = self.numbers();
+        let [cluster, slot, anchor, digest] = self.to_numbers();
         write!(f, "{}.{cluster}.{slot}.{anchor}.{digest}", self.hash)
     }
 }

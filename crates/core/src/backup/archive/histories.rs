@@ -8,9 +8,9 @@
 use std::cmp::Reverse;
 use std::io;
 
-use super::catalog::Ends;
-use super::objects::{Download, ObjectId};
-use super::replay::next_slots;
+use super::catalog::ChainWithEnds;
+use super::objects::{ObjectId, ResponseDownload};
+use super::replay::read_next_entries;
 use super::{Bucket, Chain, Head, is_unreachable};
 use crate::types::planted::{Bug, planted};
 use crate::types::{BatchDigest, Slot};
@@ -20,17 +20,17 @@ const CLOCK_SKEW_MS_MAX: u64 = 60_000;
 
 /// Groups `chains` into histories. Each history begins with the chain that reaches furthest. A
 /// chain from before a fork belongs to both histories.
-pub(super) fn histories<'a>(
+pub(super) fn group_into_histories<'a>(
     bucket: &impl Bucket,
-    mut chains: Vec<Ends<'a>>,
-) -> io::Result<Vec<Vec<Ends<'a>>>> {
+    mut chains: Vec<ChainWithEnds<'a>>,
+) -> io::Result<Vec<Vec<ChainWithEnds<'a>>>> {
     chains.sort_by_key(|(_, first, last)| Reverse((last.tip.slot, first.tip.slot, last.at_ms)));
-    let mut all: Vec<Vec<Ends<'a>>> = Vec::new();
+    let mut all: Vec<Vec<ChainWithEnds<'a>>> = Vec::new();
     for chain in chains {
         let mut has_joined = false;
         for history in &mut all {
             let mut verdicts =
-                history.iter().map(|longer_chain| contradicts(bucket, chain, *longer_chain));
+                history.iter().map(|longer_chain| have_diverged(bucket, chain, *longer_chain));
             if verdicts.find(|verdict| !matches!(verdict, Ok(false))).transpose()?.is_none() {
                 history.push(chain);
                 has_joined = true;
@@ -45,7 +45,11 @@ pub(super) fn histories<'a>(
 
 /// Returns whether the chain `shorter` ends in a state that the chain `longer` never had. `longer`
 /// must reach at least the same slot.
-fn contradicts(bucket: &impl Bucket, shorter: Ends<'_>, longer: Ends<'_>) -> io::Result<bool> {
+fn have_diverged(
+    bucket: &impl Bucket,
+    shorter: ChainWithEnds<'_>,
+    longer: ChainWithEnds<'_>,
+) -> io::Result<bool> {
     let (_, begin, end) = shorter;
     let (longer_chain, first, last) = longer;
     if last.tip.hash == end.tip.hash || planted(Bug::MixHistories) {
@@ -75,7 +79,7 @@ fn contradicts(bucket: &impl Bucket, shorter: Ends<'_>, longer: Ends<'_>) -> io:
         // The shorter chain has no commands after the base of the longer chain. If both had the
         // same history, its final hash would equal the hash of that base, but the hashes differ.
         Some((slot, _)) if slot <= first.tip.slot => Ok(true),
-        Some((slot, digest)) => match digest_at(bucket, longer_chain, slot) {
+        Some((slot, digest)) => match batch_digest_at(bucket, longer_chain, slot) {
             Err(error) if is_unreachable(&error) => Err(error),
             // Damage is no evidence of a fork. A replay of the chain will report it.
             found => Ok(found.ok().flatten().is_some_and(|found| found != digest)),
@@ -86,8 +90,12 @@ fn contradicts(bucket: &impl Bucket, shorter: Ends<'_>, longer: Ends<'_>) -> io:
 
 /// Returns the digest of the batch that an increment of `chain` has in `slot`. `None` if no
 /// increment has that slot.
-fn digest_at(bucket: &impl Bucket, chain: &Chain, slot: Slot) -> io::Result<Option<BatchDigest>> {
-    let increments: Vec<ObjectId> = chain.responses().skip(1).collect();
+fn batch_digest_at(
+    bucket: &impl Bucket,
+    chain: &Chain,
+    slot: Slot,
+) -> io::Result<Option<BatchDigest>> {
+    let increments: Vec<ObjectId> = chain.last_object_of_each_response().skip(1).collect();
     let mut low = 0;
     let mut high = increments.len();
     let mut found = None;
@@ -96,7 +104,7 @@ fn digest_at(bucket: &impl Bucket, chain: &Chain, slot: Slot) -> io::Result<Opti
         // the next chain begins.
         let middle = low.midpoint(high).min(4 * low);
         let Some(&last) = increments.get(middle) else { break };
-        let mut increment = Download::new(bucket, &chain.name, last);
+        let mut increment = ResponseDownload::new(bucket, &chain.name, last);
         if Head::read(&mut increment)?.tip.slot < slot {
             low = middle + 1;
         } else {
@@ -105,7 +113,7 @@ fn digest_at(bucket: &impl Bucket, chain: &Chain, slot: Slot) -> io::Result<Opti
         }
     }
     let Some(mut increment) = found else { return Ok(None) };
-    while let Some(entries) = next_slots(&mut increment)? {
+    while let Some(entries) = read_next_entries(&mut increment)? {
         if let Some(entry) = entries.iter().find(|entry| entry.slot == slot) {
             return Ok(Some(entry.batch.digest()));
         }

@@ -14,26 +14,26 @@ use crate::types::Instant;
 use crate::types::planted::{Bug, planted};
 
 /// The minimum time between two checks.
-const CHECK_PERIOD: Duration = Duration::from_secs(30);
+const CHECK_INTERVAL_MIN: Duration = Duration::from_secs(30);
 
 /// The number of objects in one page of a check.
-const PAGE_OBJECTS: usize = 900;
+const OBJECTS_PER_PAGE: usize = 900;
 
 /// One in this many checks lists the whole archive, because a restore must be able to do that too.
-const FULL_LISTING_EVERY: u64 = 20;
+const CHECKS_PER_FULL_LISTING: u64 = 20;
 
 /// The objects of one chain that a restore needs, and the progress of their checks.
 #[derive(Debug, Default)]
 pub(super) struct Inventory {
     /// The names of the objects, each with the minimum size in bytes that it must have.
-    objects: BTreeMap<String, u64>,
+    min_size_by_name: BTreeMap<String, u64>,
     /// The number of checks that have passed.
-    checks: u64,
-    /// The index in `objects` at which the next page of older objects begins.
-    next: usize,
+    passed_check_count: u64,
+    /// The index in `min_size_by_name` at which the next page of older objects begins.
+    next_older_page_start: usize,
     checked_at: Option<Instant>,
     /// The error of the last check, if it has failed.
-    failure: Option<String>,
+    last_check_error: Option<String>,
     /// Whether the listing of a page has failed, so that checks list the whole archive instead. Not
     /// every store can list pages.
     needs_full_listing: bool,
@@ -42,16 +42,16 @@ pub(super) struct Inventory {
 impl Inventory {
     /// Adds all objects of the response whose last object is `last`.
     pub(super) fn add_response(&mut self, chain: &str, last: ObjectId) {
-        last.with_earlier().for_each(|object_id| self.add(object_id.name_in(chain), 1));
+        last.objects_up_to_this().for_each(|object_id| self.add(object_id.name_in(chain), 1));
     }
 
     pub(super) fn add(&mut self, name: String, bytes: usize) {
-        self.objects.insert(name, u64::try_from(bytes).unwrap_or(0));
+        self.min_size_by_name.insert(name, u64::try_from(bytes).unwrap_or(0));
     }
 
     /// Returns the name of a lost object of `chain`, if a check is due and finds one. Between
     /// checks, this does not call the bucket, and repeats the error of the last check if it failed.
-    pub(super) fn find_loss(
+    pub(super) fn find_lost_object_if_due(
         &mut self,
         now: Instant,
         chain: &str,
@@ -59,38 +59,51 @@ impl Inventory {
     ) -> io::Result<Option<String>> {
         if self
             .checked_at
-            .is_some_and(|at| now.since(at) < CHECK_PERIOD || planted(Bug::ListChainOnce))
+            .is_some_and(|at| now.since(at) < CHECK_INTERVAL_MIN || planted(Bug::ListChainOnce))
         {
-            return self.failure.clone().map_or(Ok(None), |why| Err(io::Error::other(why)));
+            return self
+                .last_check_error
+                .clone()
+                .map_or(Ok(None), |why| Err(io::Error::other(why)));
         }
         // Wait a full period after a failed check too. A failing listing takes long, and would
         // otherwise leave no time for the increments.
         self.checked_at = Some(now);
-        let checked = self.check(chain, bucket);
-        self.failure = checked.as_ref().err().map(ToString::to_string);
+        let checked = self.find_lost_object(chain, bucket);
+        self.last_check_error = checked.as_ref().err().map(ToString::to_string);
         checked
     }
 
-    fn check(&mut self, chain: &str, bucket: &impl Bucket) -> io::Result<Option<String>> {
-        let newest = self.objects.len().saturating_sub(PAGE_OBJECTS);
-        let older = if self.next < newest { self.next } else { 0 };
+    fn find_lost_object(
+        &mut self,
+        chain: &str,
+        bucket: &impl Bucket,
+    ) -> io::Result<Option<String>> {
+        let newest = self.min_size_by_name.len().saturating_sub(OBJECTS_PER_PAGE);
+        let older =
+            if self.next_older_page_start < newest { self.next_older_page_start } else { 0 };
         let has_pages = !self.needs_full_listing
-            && !self.checks.is_multiple_of(FULL_LISTING_EVERY)
-            && self.has_page(chain, newest, bucket)?
-            && (older == newest || self.has_page(chain, older, bucket)?);
+            && !self.passed_check_count.is_multiple_of(CHECKS_PER_FULL_LISTING)
+            && self.is_page_fully_listed(chain, newest, bucket)?
+            && (older == newest || self.is_page_fully_listed(chain, older, bucket)?);
         // If a page seems to lack an object, confirm that with a listing of the whole archive.
-        if !has_pages && let Some(name) = self.first_lost(bucket)? {
+        if !has_pages && let Some(name) = self.find_lost_object_in_full_listing(bucket)? {
             return Ok(Some(name));
         }
-        self.checks += 1;
-        self.next = older + PAGE_OBJECTS;
+        self.passed_check_count += 1;
+        self.next_older_page_start = older + OBJECTS_PER_PAGE;
         Ok(None)
     }
 
     /// Lists the whole archive, and returns the name of the first object that is lost or truncated.
-    pub(super) fn first_lost(&mut self, bucket: &impl Bucket) -> io::Result<Option<String>> {
-        let sizes = sizes_in(bucket.list()?);
-        while let Some((name, is_listed)) = self.first_missing(&sizes, 0, usize::MAX) {
+    pub(super) fn find_lost_object_in_full_listing(
+        &mut self,
+        bucket: &impl Bucket,
+    ) -> io::Result<Option<String>> {
+        let sizes = sizes_by_name(bucket.list()?);
+        while let Some((name, is_listed)) =
+            self.update_sizes_and_find_missing_object(&sizes, 0, usize::MAX)
+        {
             match bucket.get(&name) {
                 // The store has the object but does not list it. Report an error instead of a loss,
                 // because a new chain would have the same problem.
@@ -106,9 +119,10 @@ impl Inventory {
                 // The object is complete, so the listing measures sizes differently. Ignore the
                 // recorded sizes, and check only the names of the other objects.
                 Ok(bytes)
-                    if u64::try_from(bytes.len()).ok().as_ref() >= self.objects.get(&name) =>
+                    if u64::try_from(bytes.len()).ok().as_ref()
+                        >= self.min_size_by_name.get(&name) =>
                 {
-                    self.objects.values_mut().for_each(|size| *size = 0);
+                    self.min_size_by_name.values_mut().for_each(|size| *size = 0);
                 }
                 Ok(_) | Err(_) => return Ok(Some(name)),
             }
@@ -120,25 +134,32 @@ impl Inventory {
     }
 
     /// Lists the page of objects from the index `first` on, and returns whether all of them exist.
-    fn has_page(&mut self, chain: &str, first: usize, bucket: &impl Bucket) -> io::Result<bool> {
-        let after = self.objects.keys().take(first).next_back().map_or("", String::as_str);
+    fn is_page_fully_listed(
+        &mut self,
+        chain: &str,
+        first: usize,
+        bucket: &impl Bucket,
+    ) -> io::Result<bool> {
+        let after = self.min_size_by_name.keys().take(first).next_back().map_or("", String::as_str);
         // Request more than one page of names, because interrupted uploads leave unneeded objects
         // between the needed ones.
-        let listed = bucket.list_part(chain, after, PAGE_OBJECTS + PAGE_OBJECTS / 9);
+        let listed = bucket.list_part(chain, after, OBJECTS_PER_PAGE + OBJECTS_PER_PAGE / 9);
         self.needs_full_listing = listed.is_err();
-        Ok(self.first_missing(&sizes_in(listed?), first, PAGE_OBJECTS).is_none())
+        Ok(self
+            .update_sizes_and_find_missing_object(&sizes_by_name(listed?), first, OBJECTS_PER_PAGE)
+            .is_none())
     }
 
     /// Checks `count` objects from the index `first` on against the listed `sizes`. Returns the
     /// first object that is missing or too small, and whether it is listed at all. Each listed size
     /// becomes the object's new minimum size.
-    fn first_missing(
+    fn update_sizes_and_find_missing_object(
         &mut self,
         sizes: &BTreeMap<String, u64>,
         first: usize,
         count: usize,
     ) -> Option<(String, bool)> {
-        self.objects.iter_mut().skip(first).take(count).find_map(|(name, known)| {
+        self.min_size_by_name.iter_mut().skip(first).take(count).find_map(|(name, known)| {
             let size = sizes.get(name).copied();
             *known = size.unwrap_or(0).max(*known);
             (size < Some(*known)).then(|| (name.clone(), size.is_some()))
@@ -146,6 +167,6 @@ impl Inventory {
     }
 }
 
-fn sizes_in(listed: Vec<(String, u64, u64)>) -> BTreeMap<String, u64> {
+fn sizes_by_name(listed: Vec<(String, u64, u64)>) -> BTreeMap<String, u64> {
     listed.into_iter().map(|(name, size, _)| (name, size)).collect()
 }

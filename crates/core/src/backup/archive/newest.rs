@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::io::{self, Read};
 
-use super::objects::{BASE, Download, next_part};
-use super::replay::next_slots;
+use super::objects::{BASE_RESPONSE_NUMBER, ResponseDownload, next_part};
+use super::replay::read_next_entries;
 use super::{Bucket, Catalog, Head, Span};
 use crate::backup::{Contents, MAGIC};
 use crate::kv::Request;
@@ -16,7 +16,7 @@ use crate::types::{Epoch, Operation, Slot};
 pub const DRILL: &str = "-drill";
 
 /// A cluster whose archive was written this recently counts as still running.
-const RUNNING_MS: u64 = 120_000;
+const RUNNING_CLUSTER_SILENCE_MS_MAX: u64 = 120_000;
 
 /// The changes, other than to the data, that a restore to an earlier moment would undo.
 #[doc(hidden)]
@@ -40,10 +40,13 @@ impl Catalog {
         later.sort_by_key(|span| end(span));
         let mut changes = LaterChanges::default();
         for Span { chain, .. } in later {
-            let increments =
-                chain.objects.iter().filter(|(object_id, _)| object_id.response != BASE);
-            let mut responses =
-                chain.responses().map(|last| Download::new(bucket, &chain.name, last));
+            let increments = chain
+                .objects
+                .iter()
+                .filter(|(object_id, _)| object_id.response != BASE_RESPONSE_NUMBER);
+            let mut responses = chain
+                .last_object_of_each_response()
+                .map(|last| ResponseDownload::new(bucket, &chain.name, last));
             let base = responses.next().and_then(|mut base| epoch_of_base(&mut base));
             changes.epoch = base.or(changes.epoch);
             let names = increments.map(|(object_id, size)| (object_id.name_in(&chain.name), *size));
@@ -64,7 +67,7 @@ impl Catalog {
     pub fn original_of(&self, own: &Head) -> Option<&Head> {
         let mut ends = self.spans.iter().flat_map(|it| &it.last);
         let is_new = self.spans.iter().all(|span| span.chain.cluster != own.tip.cluster);
-        ends.find(|other| is_new && is_copy(own, other) && !planted(Bug::ArchiveTheDrill))
+        ends.find(|other| is_new && is_restored_copy(own, other) && !planted(Bug::ArchiveTheDrill))
     }
 }
 
@@ -78,11 +81,12 @@ pub fn is_drill(name: &str) -> bool {
 /// Returns whether the cluster of `own` is a copy of the cluster of `other`. A drill is recognised
 /// by its name. Any other copy has the same name and was restored later, while the original has
 /// continued to write and is still running.
-fn is_copy(own: &Head, other: &Head) -> bool {
+fn is_restored_copy(own: &Head, other: &Head) -> bool {
     // With etcd's flags, the name is derived from the first members, so a restore may change it.
     let have_same_name =
         own.name == other.name || [own, other].iter().all(|head| head.name.starts_with("etcd-"));
-    let is_original_running = own.jumped_ms < other.at_ms && own.at_ms < other.at_ms + RUNNING_MS;
+    let is_original_running =
+        own.jumped_ms < other.at_ms && own.at_ms < other.at_ms + RUNNING_CLUSTER_SILENCE_MS_MAX;
     is_drill(&own.name) && own.name != other.name
         || have_same_name && own.jumped_ms > other.jumped_ms && is_original_running
 }
@@ -97,7 +101,7 @@ impl LaterChanges {
     /// Records the epochs in one increment, and its changes of users in slots after `after`.
     fn scan_increment(&mut self, increment: &mut impl Read, after: Slot) -> io::Result<()> {
         Head::read(increment)?;
-        while let Some(entries) = next_slots(increment)? {
+        while let Some(entries) = read_next_entries(increment)? {
             for entry in &entries {
                 for command in entry.batch.commands().map_while(Result::ok) {
                     let (_, operation) = command.operation.split();
@@ -133,13 +137,14 @@ mod tests {
         };
         let old = head("a", 0, 1000);
         assert!(
-            is_copy(&head("a-drill", 5000, 5001), &old) && is_copy(&head("a", 900, 1010), &old)
+            is_restored_copy(&head("a-drill", 5000, 5001), &old)
+                && is_restored_copy(&head("a", 900, 1010), &old)
         );
-        assert!(is_copy(&head("etcd-2", 900, 1010), &head("etcd-1", 0, 1000)));
+        assert!(is_restored_copy(&head("etcd-2", 900, 1010), &head("etcd-1", 0, 1000)));
         // These are not copies: a restore after a disaster, a restore after a move, and two
         // clusters that only share the archive.
         for own in [("a", 1005, 1010), ("a", 900, 1200), ("a", 0, 1010), ("b", 900, 1010)] {
-            assert!(!is_copy(&head(own.0, own.1, own.2), &old), "{own:?}");
+            assert!(!is_restored_copy(&head(own.0, own.1, own.2), &old), "{own:?}");
         }
     }
 }

@@ -9,14 +9,14 @@ use std::io::{self, Read};
 use bytes::{Buf as _, Bytes};
 
 use super::{Bucket, Head};
-use crate::backup::{BackupError, END, MAGIC, SNAPSHOT, read_part};
+use crate::backup::{BackupError, END_PART, MAGIC, SNAPSHOT_PART, read_part};
 use crate::paxos::log_file::Decoder;
 
 /// The usual limit for the size of an object.
 pub const OBJECT_BYTES: usize = 8 << 20;
 
 /// The number of the base among the responses of its chain.
-pub(super) const BASE: u64 = 0;
+pub(super) const BASE_RESPONSE_NUMBER: u64 = 0;
 
 /// The position of an object in its chain, from which its name is formed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,7 +35,7 @@ impl ObjectId {
     }
 
     /// Returns all objects of the same response, up to and including this one.
-    pub(super) fn with_earlier(self) -> impl Iterator<Item = Self> {
+    pub(super) fn objects_up_to_this(self) -> impl Iterator<Item = Self> {
         (0..self.number).map(move |number| Self { number, is_last: false, ..self }).chain([self])
     }
 
@@ -52,100 +52,111 @@ impl ObjectId {
 }
 
 /// A reader of a response that also stores the bytes that it reads, as objects in the bucket.
-pub(super) struct Upload<'a, B, R> {
+pub(super) struct UploadingReader<'a, B, R> {
     bucket: &'a B,
     chain: &'a str,
     response: R,
-    next: ObjectId,
-    unsent: Vec<u8>,
+    next_object: ObjectId,
+    unstored_bytes: Vec<u8>,
     object_bytes: usize,
 }
 
 /// A response that was read to its end and verified. All its objects are stored except the last,
 /// which the caller must store to commit the response.
 #[derive(Debug)]
-pub(super) struct Uploaded {
+pub(super) struct UncommittedUpload {
     pub(super) last: ObjectId,
     pub(super) last_bytes: Bytes,
     /// The uncompressed size of the response, in bytes.
     pub(super) size: u64,
 }
 
-impl<'a, B: Bucket, R: Read> Upload<'a, B, R> {
+impl<'a, B: Bucket, R: Read> UploadingReader<'a, B, R> {
     /// Verifies the response with this `number` in `chain`, and stores all but its last object.
     /// `head` was already read from `response`.
-    pub(super) fn run(
+    pub(super) fn store_all_but_last_object(
         bucket: &'a B,
         chain: &'a str,
         number: u64,
         head: &Head,
         response: R,
         object_bytes: usize,
-    ) -> io::Result<Uploaded> {
-        let next = ObjectId { response: number, number: 0, is_last: false };
-        let mut upload =
-            Self { bucket, chain, response, next, unsent: head.to_part(), object_bytes };
-        let size = check_parts(&mut upload, number)?;
-        let last = ObjectId { is_last: true, ..upload.next };
-        Ok(Uploaded { last, last_bytes: upload.unsent.into(), size })
+    ) -> io::Result<UncommittedUpload> {
+        let next_object = ObjectId { response: number, number: 0, is_last: false };
+        let mut upload = Self {
+            bucket,
+            chain,
+            response,
+            next_object,
+            unstored_bytes: head.to_part(),
+            object_bytes,
+        };
+        let size = verify_remaining_parts(&mut upload, number)?;
+        let last = ObjectId { is_last: true, ..upload.next_object };
+        Ok(UncommittedUpload { last, last_bytes: upload.unstored_bytes.into(), size })
     }
 }
 
-impl<B: Bucket, R: Read> Read for Upload<'_, B, R> {
+impl<B: Bucket, R: Read> Read for UploadingReader<'_, B, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.unsent.len() >= self.object_bytes {
-            self.bucket
-                .put(&self.next.name_in(self.chain), std::mem::take(&mut self.unsent).into())?;
-            self.next.number += 1;
+        if self.unstored_bytes.len() >= self.object_bytes {
+            self.bucket.put(
+                &self.next_object.name_in(self.chain),
+                std::mem::take(&mut self.unstored_bytes).into(),
+            )?;
+            self.next_object.number += 1;
         }
-        let capacity = buffer.len().min(self.object_bytes - self.unsent.len());
+        let capacity = buffer.len().min(self.object_bytes - self.unstored_bytes.len());
         let count = self.response.read(buffer.split_at_mut(capacity).0)?;
-        self.unsent.extend_from_slice(buffer.split_at(count).0);
+        self.unstored_bytes.extend_from_slice(buffer.split_at(count).0);
         Ok(count)
     }
 }
 
 /// Reads the objects of one response as one stream, up to and including the object `last`.
-pub(super) struct Download<'a, B> {
+pub(super) struct ResponseDownload<'a, B> {
     bucket: &'a B,
     chain: &'a str,
     last: ObjectId,
-    fetched: u64,
-    unread: Bytes,
+    fetched_object_count: u64,
+    unread_bytes: Bytes,
 }
 
-impl<'a, B> Download<'a, B> {
+impl<'a, B> ResponseDownload<'a, B> {
     pub(super) const fn new(bucket: &'a B, chain: &'a str, last: ObjectId) -> Self {
-        Self { bucket, chain, last, fetched: 0, unread: Bytes::new() }
+        Self { bucket, chain, last, fetched_object_count: 0, unread_bytes: Bytes::new() }
     }
 
     /// Returns the name of the object that is being read.
-    pub(super) fn name(&self) -> String {
-        let number = self.fetched.saturating_sub(1);
+    pub(super) fn current_object_name(&self) -> String {
+        let number = self.fetched_object_count.saturating_sub(1);
         let is_last = self.last.is_last && number == self.last.number;
         ObjectId { number, is_last, ..self.last }.name_in(self.chain)
     }
 
     /// Adds the name of the object that is being read to `error`.
     pub(super) fn with_object_name(&self, error: &io::Error) -> io::Error {
-        io::Error::new(error.kind(), format!("the object {} cannot be used: {error}", self.name()))
+        io::Error::new(
+            error.kind(),
+            format!("the object {} cannot be used: {error}", self.current_object_name()),
+        )
     }
 }
 
-impl<B: Bucket> Read for Download<'_, B> {
+impl<B: Bucket> Read for ResponseDownload<'_, B> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.unread.is_empty() && self.fetched <= self.last.number {
-            self.fetched += 1;
-            self.unread = self.bucket.get(&self.name())?;
+        while self.unread_bytes.is_empty() && self.fetched_object_count <= self.last.number {
+            self.fetched_object_count += 1;
+            self.unread_bytes = self.bucket.get(&self.current_object_name())?;
         }
-        (&mut self.unread).reader().read(buffer)
+        (&mut self.unread_bytes).reader().read(buffer)
     }
 }
 
 /// Reads the rest of the response with this `number`, and verifies each part without keeping it.
 /// Returns the uncompressed size, in bytes.
-pub(super) fn check_parts(response: &mut impl Read, number: u64) -> io::Result<u64> {
-    if number == BASE {
+pub(super) fn verify_remaining_parts(response: &mut impl Read, number: u64) -> io::Result<u64> {
+    if number == BASE_RESPONSE_NUMBER {
         let mut magic = [0; MAGIC.len()];
         response.read_exact(&mut magic)?;
         if magic != MAGIC {
@@ -159,14 +170,14 @@ pub(super) fn check_parts(response: &mut impl Read, number: u64) -> io::Result<u
     let mut snapshot = None::<Decoder>;
     loop {
         let (kind, payload) = next_part(response)?;
-        if kind == SNAPSHOT {
+        if kind == SNAPSHOT_PART {
             snapshot
                 .get_or_insert_with(Decoder::without_keys)
                 .add(&payload)
                 .map_err(|_| damaged())?;
         } else if snapshot.take().is_some_and(|decoder| decoder.finish().is_none()) {
             return Err(damaged());
-        } else if kind == END {
+        } else if kind == END_PART {
             return Ok(size);
         }
         size += u64::try_from(payload.len()).unwrap_or(0);
@@ -197,6 +208,11 @@ mod tests {
     #[test]
     fn a_base_with_a_damaged_snapshot_in_intact_parts_is_refused() {
         let base = [&MAGIC[..], &snapshot_part(b"damage"), &end_part()].concat();
-        assert!(check_parts(&mut &*base, BASE).unwrap_err().to_string().contains("snapshot"));
+        assert!(
+            verify_remaining_parts(&mut &*base, BASE_RESPONSE_NUMBER)
+                .unwrap_err()
+                .to_string()
+                .contains("snapshot")
+        );
     }
 }

@@ -6,11 +6,11 @@
 
 use std::io::{self, Cursor, Read, Write};
 
-use super::objects::{BASE, Download, ObjectId, next_part, to_io_error};
+use super::objects::{BASE_RESPONSE_NUMBER, ObjectId, ResponseDownload, next_part, to_io_error};
 use super::{ArchiveError, Bucket, Chain, Head, Target, is_unreachable};
 use crate::backup::{
-    Backup, BackupError, Contents, END, HIGHEST_REVISION, SLOTS, end_part, next_entry, part,
-    snapshot_part, values_part,
+    Backup, BackupError, Contents, END_PART, HIGHEST_REVISION_PART, SLOTS_PART, encode_part,
+    end_part, next_entry, snapshot_part, values_part,
 };
 use crate::paxos::log_file::{Entry, StoredEntry, snapshot_parts};
 use crate::paxos::state_machine::{ListCheck, StateMachine};
@@ -32,7 +32,7 @@ pub struct Extract<W> {
     /// Describes damage in the archive that did not prevent reaching the target.
     pub avoided: Option<String>,
     /// The highest revision in the archive, above which a restored cluster must continue.
-    pub(super) seen: Revision,
+    pub(super) highest_revision_seen: Revision,
 }
 
 impl<W: Read> Extract<W> {
@@ -41,7 +41,7 @@ impl<W: Read> Extract<W> {
     /// # Errors
     /// When `file` cannot be written, or the values cannot be read.
     pub fn write_to(mut self, file: &mut impl Write) -> io::Result<()> {
-        file.write_all(&self.head())?;
+        file.write_all(&self.encode_backup_header())?;
         for piece in snapshot_parts(&self.epoch, &self.log.snapshot()) {
             file.write_all(&snapshot_part(&piece))?;
         }
@@ -55,18 +55,28 @@ impl<W: Read> Extract<W> {
     /// # Errors
     /// When the values cannot be read.
     pub fn into_backup(self) -> Result<Backup<impl Read>, BackupError> {
-        let file = Cursor::new(self.head()).chain(self.values).chain(Cursor::new(end_part()));
-        Ok(Backup { values: ListCheck::before(&self.log), log: self.log, ..Backup::open(file)? })
+        let file = Cursor::new(self.encode_backup_header())
+            .chain(self.values)
+            .chain(Cursor::new(end_part()));
+        Ok(Backup {
+            value_check: ListCheck::before(&self.log),
+            log: self.log,
+            ..Backup::open(file)?
+        })
     }
 
-    fn head(&self) -> Vec<u8> {
+    fn encode_backup_header(&self) -> Vec<u8> {
         let contents = Contents::of(self.epoch.clone(), &self.log);
-        [contents.to_bytes(), part(HIGHEST_REVISION, &self.seen.get().to_le_bytes())].concat()
+        [
+            contents.to_bytes(),
+            encode_part(HIGHEST_REVISION_PART, &self.highest_revision_seen.get().to_le_bytes()),
+        ]
+        .concat()
     }
 }
 
 /// Why a replay cannot continue.
-enum Fault {
+enum ReplayError {
     /// An object cannot be read. The slots before it are intact.
     Object(io::Error),
     /// The slots do not lead to the state that their learner had.
@@ -75,7 +85,7 @@ enum Fault {
     Write(io::Error),
 }
 
-impl From<io::Error> for Fault {
+impl From<io::Error> for ReplayError {
     fn from(error: io::Error) -> Self {
         Self::Object(error)
     }
@@ -89,7 +99,7 @@ struct Replay<W> {
     last_verified: Head,
     /// Once the target is passed: a copy of the state that continues to the end of the increment,
     /// so that the increment's hash can be verified.
-    past_target: Option<StateMachine>,
+    state_past_target: Option<StateMachine>,
 }
 
 /// Replays `chain` up to `target`, and writes the values of the list to `values`.
@@ -99,32 +109,34 @@ pub(super) fn replay<W: Write>(
     target: Target,
     values: W,
 ) -> Result<Extract<W>, ArchiveError> {
-    let mut responses = chain.responses();
-    let Some(base) = responses.next().filter(|object_id| object_id.response == BASE) else {
+    let mut responses = chain.last_object_of_each_response();
+    let Some(base) =
+        responses.next().filter(|object_id| object_id.response == BASE_RESPONSE_NUMBER)
+    else {
         let why = format!("the last object of the base of {} is missing", chain.name);
         return Err(ArchiveError::Broken(io::Error::other(why), None));
     };
-    let places = chain.responses().flat_map(|last| {
+    let places = chain.last_object_of_each_response().flat_map(|last| {
         chain.objects.range(ObjectId { number: 0, is_last: false, ..last }..=last)
     });
     bucket.fetch_ahead(
         places.map(|(object_id, size)| (object_id.name_in(&chain.name), *size)).collect(),
     );
-    let mut download = Download::new(bucket, &chain.name, base);
-    let mut replay = Replay::begin(&mut download, target, values)
+    let mut download = ResponseDownload::new(bucket, &chain.name, base);
+    let mut replay = Replay::from_base(&mut download, target, values)
         .map_err(|fault| fault.into_error(&download, None))?;
     for last in responses {
         let is_due = matches!(target, Target::Time(at_ms) if replay.last_verified.at_ms >= at_ms);
-        if is_due || replay.past_target.is_some() {
+        if is_due || replay.state_past_target.is_some() {
             break;
         }
-        let mut download = Download::new(bucket, &chain.name, last);
+        let mut download = ResponseDownload::new(bucket, &chain.name, last);
         let has_revision = target == Target::Revision(replay.last_verified.revision);
-        match replay.add_increment(&mut download) {
+        match replay.replay_increment(&mut download) {
             Ok(()) => {}
             // The target revision was already reached. This increment could at most have added
             // values to the list, so its damage is only reported.
-            Err(Fault::Object(error))
+            Err(ReplayError::Object(error))
                 if has_revision && !is_unreachable(&error) || planted(Bug::SkipHole) =>
             {
                 replay.extract.avoided = Some(download.with_object_name(&error).to_string());
@@ -138,7 +150,7 @@ pub(super) fn replay<W: Write>(
 
 impl<W: Write> Replay<W> {
     /// Loads the base of a chain, and verifies it against its head.
-    fn begin(base: &mut impl Read, target: Target, mut values: W) -> Result<Self, Fault> {
+    fn from_base(base: &mut impl Read, target: Target, mut values: W) -> Result<Self, ReplayError> {
         let last_verified = Head::read(base)?;
         let mut backup = Backup::open(base).map_err(to_io_error)?;
         while let Some(entries) = backup.values().map_err(to_io_error)? {
@@ -155,23 +167,24 @@ impl<W: Write> Replay<W> {
             values,
             epoch,
             avoided: None,
-            seen: Revision::ZERO,
+            highest_revision_seen: Revision::ZERO,
         };
-        Ok(Self { target, extract, last_verified, past_target: None })
+        Ok(Self { target, extract, last_verified, state_past_target: None })
     }
 
     /// Replays one increment as far as the target allows, and verifies the whole increment.
-    fn add_increment(&mut self, increment: &mut impl Read) -> Result<(), Fault> {
+    fn replay_increment(&mut self, increment: &mut impl Read) -> Result<(), ReplayError> {
         let head = Head::read(increment)?;
-        while let Some(entries) = next_slots(increment)? {
-            if self.past_target.is_none() && !self.target.lies_before(&head) {
-                self.apply(&entries)?;
+        while let Some(entries) = read_next_entries(increment)? {
+            if self.state_past_target.is_none() && !self.target.lies_before(&head) {
+                self.apply_and_write_values(&entries)?;
                 continue;
             }
             // The target may lie in these entries. Apply them to a copy, to find the first entry
             // that passes the target.
-            let is_reached = self.past_target.is_some();
-            let mut ahead = self.past_target.take().unwrap_or_else(|| self.extract.log.clone());
+            let is_reached = self.state_past_target.is_some();
+            let mut ahead =
+                self.state_past_target.take().unwrap_or_else(|| self.extract.log.clone());
             let mut passing = None;
             for (position, entry) in entries.iter().enumerate() {
                 deliver(&mut ahead, entry)?;
@@ -179,20 +192,20 @@ impl<W: Write> Replay<W> {
             }
             if !is_reached {
                 let (before, rest) = entries.split_at(passing.unwrap_or(entries.len()));
-                self.apply(before)?;
-                self.apply(
+                self.apply_and_write_values(before)?;
+                self.apply_and_write_values(
                     rest.first().and_then(|entry| self.truncated_at_target(entry)).as_slice(),
                 )?;
             }
-            self.past_target = (is_reached || passing.is_some()).then_some(ahead);
+            self.state_past_target = (is_reached || passing.is_some()).then_some(ahead);
         }
-        verify_hash(self.past_target.as_ref().unwrap_or(&self.extract.log), &head)?;
+        verify_hash(self.state_past_target.as_ref().unwrap_or(&self.extract.log), &head)?;
         self.last_verified = head;
         Ok(())
     }
 
     /// Applies `entries` to the extracted state, and writes their values to the temporary file.
-    fn apply(&mut self, entries: &[StoredEntry]) -> Result<(), Fault> {
+    fn apply_and_write_values(&mut self, entries: &[StoredEntry]) -> Result<(), ReplayError> {
         let mut delivered = Vec::new();
         let result = entries.iter().try_for_each(|entry| {
             let next = deliver(&mut self.extract.log, entry)?;
@@ -244,12 +257,12 @@ impl Target {
     }
 }
 
-impl Fault {
+impl ReplayError {
     /// Converts the fault into an error that names the object that `download` was reading.
     /// `furthest_intact` is the last verified point.
     fn into_error<B>(
         self,
-        download: &Download<'_, B>,
+        download: &ResponseDownload<'_, B>,
         furthest_intact: Option<Head>,
     ) -> ArchiveError {
         let error = match self {
@@ -267,10 +280,10 @@ impl Fault {
 }
 
 /// Reads the entries in the next part of an increment. Returns `None` at the end of the increment.
-pub(super) fn next_slots(increment: &mut impl Read) -> io::Result<Option<Vec<StoredEntry>>> {
+pub(super) fn read_next_entries(increment: &mut impl Read) -> io::Result<Option<Vec<StoredEntry>>> {
     match next_part(increment)? {
-        (END, _) => Ok(None),
-        (SLOTS, mut payload) => {
+        (END_PART, _) => Ok(None),
+        (SLOTS_PART, mut payload) => {
             let next =
                 || (!payload.is_empty()).then(|| next_entry(0, &mut payload).map_err(to_io_error));
             std::iter::from_fn(next).collect::<io::Result<_>>().map(Some)
@@ -288,11 +301,11 @@ fn deliver(log: &mut StateMachine, entry: &StoredEntry) -> io::Result<Entry> {
     Ok(Entry { delivered: delivered.map_err(io::Error::other)?, at_ms: entry.at_ms })
 }
 
-fn verify_hash(log: &StateMachine, head: &Head) -> Result<(), Fault> {
+fn verify_hash(log: &StateMachine, head: &Head) -> Result<(), ReplayError> {
     let is_same = (log.slot(), log.hash()) == (head.tip.slot, head.tip.hash);
-    if is_same { Ok(()) } else { Err(Fault::HashMismatch) }
+    if is_same { Ok(()) } else { Err(ReplayError::HashMismatch) }
 }
 
-fn write_values(values: &mut impl Write, entries: &[StoredEntry]) -> Result<(), Fault> {
-    values.write_all(&values_part(entries)).map_err(Fault::Write)
+fn write_values(values: &mut impl Write, entries: &[StoredEntry]) -> Result<(), ReplayError> {
+    values.write_all(&values_part(entries)).map_err(ReplayError::Write)
 }

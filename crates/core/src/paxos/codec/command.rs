@@ -32,8 +32,8 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use uuid::Uuid;
 
 use super::record::{
-    LATER_EPOCH, RecordError, WITH_FILE, WITH_MACHINES, file_record_bytes, layout_of, put_epoch,
-    take_epoch, take_file_record,
+    LAYOUT_LATER_EPOCH, LAYOUT_WITH_CONFIG_FILE, LAYOUT_WITH_MACHINES, RecordError,
+    file_record_bytes, layout_of, put_epoch, take_epoch, take_file_record,
 };
 use crate::kv::Extras;
 use crate::types::{
@@ -69,7 +69,7 @@ pub enum DecodeError {
 
 /// The size of a command before its pass and operation: its id, the lowest open sequence number,
 /// and the origin.
-pub(super) const HEAD_BYTES: usize = 24 + 8 + 1;
+pub(super) const COMMAND_HEADER_BYTES: usize = 24 + 8 + 1;
 
 /// A typical upper bound for the size of a command without its values. A buffer of this size rarely
 /// needs to grow.
@@ -84,19 +84,19 @@ const RAISE_FORMAT: u8 = 5;
 const SEAL: u8 = 6;
 const SKIP: u8 = 7;
 pub(super) const KEYS: u8 = 8;
-const SEAL_WITH_FILE: u8 = 9;
+const SEAL_WITH_CONFIG_FILE: u8 = 9;
 const RECORD_FILE: u8 = 10;
-pub(super) const WITH_PASS: u8 = 11;
+pub(super) const PASS_PREFIX_CODE: u8 = 11;
 const SEAL_WITH_MACHINES: u8 = 12;
 
 /// The size of an encoded [`Pass`], which identifies the authenticated caller before an operation:
-/// the code [`WITH_PASS`], and the user's number or 0.
+/// the code [`PASS_PREFIX_CODE`], and the user's number or 0.
 pub(super) const PASS_BYTES: usize = 1 + 8;
 
 /// The code of `Request::Tick`, which follows the operation code [`KEYS`].
-pub(super) const TICK: u8 = 6;
+pub(super) const TICK_REQUEST_CODE: u8 = 6;
 /// The code of `Request::WithExtras`, which follows the operation code [`KEYS`].
-pub(super) const WITH_EXTRAS: u8 = 20;
+pub(super) const WITH_EXTRAS_REQUEST_CODE: u8 = 20;
 
 /// The offset in a batch of its first operation code: after the command's length, its id, the
 /// lowest open sequence number and the origin.
@@ -104,31 +104,34 @@ const FIRST_OPERATION_OFFSET: usize = 4 + 24 + 8 + 1;
 
 /// The size of the stamp at the end of a batch. No command is this short, so exactly this many
 /// remaining bytes identify a stamp.
-const STAMP_BYTES: usize = 6;
+const TIMESTAMP_BYTES: usize = 6;
 
 /// Returns whether an encoded command can add values to the list.
 pub(in crate::paxos) fn may_append(command: &[u8]) -> bool {
-    matches!(operation_of(command), Some([WRITE | WRITE_WITH_KEY, ..] | [KEYS, WITH_EXTRAS, ..]))
+    matches!(
+        operation_of(command),
+        Some([WRITE | WRITE_WITH_KEY, ..] | [KEYS, WITH_EXTRAS_REQUEST_CODE, ..])
+    )
 }
 
 /// Returns the operation of an encoded command, without the caller's credentials ([`Pass`]) that
 /// may precede it.
 fn operation_of(command: &[u8]) -> Option<&[u8]> {
-    let operation = command.get(HEAD_BYTES..)?;
-    operation.get(if let [WITH_PASS, ..] = operation { PASS_BYTES } else { 0 }..)
+    let operation = command.get(COMMAND_HEADER_BYTES..)?;
+    operation.get(if let [PASS_PREFIX_CODE, ..] = operation { PASS_BYTES } else { 0 }..)
 }
 
 /// Returns whether an encoded command is a request to the key-value store that carries no
 /// credentials ([`Pass`]). Binaries before format version 5 cannot read such a request.
 pub(in crate::paxos) fn is_for_keys(command: &[u8]) -> bool {
-    command.get(HEAD_BYTES) == Some(&KEYS)
+    command.get(COMMAND_HEADER_BYTES) == Some(&KEYS)
 }
 
 /// Returns the format version that a binary needs to read an encoded command from a gateway.
 pub(in crate::paxos) fn format_of(command: &[u8]) -> FormatVersion {
-    match command.get(HEAD_BYTES) {
+    match command.get(COMMAND_HEADER_BYTES) {
         Some(&KEYS) => FormatVersion::KEYS,
-        Some(&WITH_PASS) => FormatVersion::USERS,
+        Some(&PASS_PREFIX_CODE) => FormatVersion::USERS,
         Some(_) | None => FormatVersion::FIRST,
     }
 }
@@ -177,11 +180,11 @@ impl Command {
                     version => Operation::RaiseFormat { version: FormatVersion::new(version) },
                 }
             }
-            seal @ (SEAL | SEAL_WITH_FILE | SEAL_WITH_MACHINES) => {
+            seal @ (SEAL | SEAL_WITH_CONFIG_FILE | SEAL_WITH_MACHINES) => {
                 let layout = match seal {
-                    SEAL => LATER_EPOCH,
-                    SEAL_WITH_FILE => WITH_FILE,
-                    _ => WITH_MACHINES,
+                    SEAL => LAYOUT_LATER_EPOCH,
+                    SEAL_WITH_CONFIG_FILE => LAYOUT_WITH_CONFIG_FILE,
+                    _ => LAYOUT_WITH_MACHINES,
                 };
                 let epoch = take_epoch(&mut bytes, layout).map_err(DecodeError::Epoch)?;
                 Operation::Seal { epoch }
@@ -231,7 +234,9 @@ impl Batch {
     #[doc(hidden)]
     #[must_use]
     pub fn stamp_ms(&self) -> Option<u64> {
-        stamp_in(self.bytes().get(self.encoded().last().map_or(0, |last| last.range.end)..)?)
+        decode_timestamp(
+            self.bytes().get(self.encoded().last().map_or(0, |last| last.range.end)..)?,
+        )
     }
 
     /// Returns the seal that begins `epoch`: a batch with a single command, chosen in the last slot
@@ -260,7 +265,7 @@ impl Batch {
     pub fn sealed(&self) -> Option<Epoch> {
         if !matches!(
             self.bytes().get(FIRST_OPERATION_OFFSET),
-            Some(&(SEAL | SEAL_WITH_FILE | SEAL_WITH_MACHINES))
+            Some(&(SEAL | SEAL_WITH_CONFIG_FILE | SEAL_WITH_MACHINES))
         ) {
             return None;
         }
@@ -282,8 +287,9 @@ impl Batch {
     #[must_use]
     pub fn has_only_ticks(&self) -> bool {
         let is_tick = |Encoded { batch, range }: Encoded<'_>| {
-            let operation = batch.get(range).and_then(|command| command.get(HEAD_BYTES..));
-            matches!(operation, Some([KEYS, TICK, ..]))
+            let operation =
+                batch.get(range).and_then(|command| command.get(COMMAND_HEADER_BYTES..));
+            matches!(operation, Some([KEYS, TICK_REQUEST_CODE, ..]))
         };
         !self.is_noop() && self.encoded().all(is_tick)
     }
@@ -306,7 +312,7 @@ impl Batch {
         let batch = self.bytes();
         let mut offset = 0;
         std::iter::from_fn(move || {
-            let part = next_command(batch, &mut offset)?.ok()?;
+            let part = next_command_range(batch, &mut offset)?.ok()?;
             Some(Encoded { batch, range: part })
         })
     }
@@ -316,7 +322,7 @@ impl Batch {
         let batch = self.bytes().clone();
         let mut offset = 0;
         std::iter::from_fn(move || {
-            let part = next_command(&batch, &mut offset)?;
+            let part = next_command_range(&batch, &mut offset)?;
             let command = part.and_then(|part| Command::decode(batch.slice(part)));
             if command.is_err() {
                 offset = batch.len();
@@ -374,7 +380,7 @@ pub struct BatchBuilder(BytesMut);
 impl BatchBuilder {
     /// Creates a builder with capacity for this many `commands`, with a total size of `bytes`.
     pub(crate) fn with_capacity(commands: usize, bytes: usize) -> Self {
-        Self(BytesMut::with_capacity(4 * commands + bytes + STAMP_BYTES))
+        Self(BytesMut::with_capacity(4 * commands + bytes + TIMESTAMP_BYTES))
     }
 
     /// Appends one encoded command.
@@ -399,7 +405,7 @@ impl BatchBuilder {
     /// Returns the finished batch, followed by a [stamp](Batch::stamp_ms) if one is given.
     pub(crate) fn finish_at(mut self, stamp_ms: Option<u64>) -> Batch {
         if let Some(ms) = stamp_ms {
-            self.0.put_uint_le(ms, STAMP_BYTES);
+            self.0.put_uint_le(ms, TIMESTAMP_BYTES);
         }
         self.finish()
     }
@@ -414,7 +420,7 @@ impl BatchBuilder {
 fn put_operation(out: &mut BytesMut, operation: &Operation) {
     match operation {
         Operation::WithPass { pass, operation } => {
-            out.put_u8(WITH_PASS);
+            out.put_u8(PASS_PREFIX_CODE);
             out.put_u64_le(if let Pass::User(number) = pass { *number } else { 0 });
             put_operation(out, operation);
         }
@@ -443,8 +449,8 @@ fn put_operation(out: &mut BytesMut, operation: &Operation) {
         }
         Operation::Seal { epoch } => {
             out.put_u8(match layout_of(epoch) {
-                WITH_MACHINES => SEAL_WITH_MACHINES,
-                WITH_FILE => SEAL_WITH_FILE,
+                LAYOUT_WITH_MACHINES => SEAL_WITH_MACHINES,
+                LAYOUT_WITH_CONFIG_FILE => SEAL_WITH_CONFIG_FILE,
                 _ => SEAL,
             });
             put_epoch(out, epoch);
@@ -467,13 +473,13 @@ fn put_operation(out: &mut BytesMut, operation: &Operation) {
 /// Decodes the pass, if one precedes the operation. Only the operations of callers can have a pass:
 /// writes, and requests to the keys.
 fn take_pass(bytes: &mut Bytes) -> Result<Option<Pass>, DecodeError> {
-    if bytes.first() != Some(&WITH_PASS) {
+    if bytes.first() != Some(&PASS_PREFIX_CODE) {
         return Ok(None);
     }
     bytes.advance(1);
     let number = take_u64(bytes)?;
     if !matches!(bytes.first(), Some(&(WRITE | WRITE_WITH_KEY | KEYS)) | None) {
-        return Err(DecodeError::Operation(WITH_PASS));
+        return Err(DecodeError::Operation(PASS_PREFIX_CODE));
     }
     Ok(Some(if number == 0 { Pass::File } else { Pass::User(number) }))
 }
@@ -489,9 +495,12 @@ fn put_length(out: &mut BytesMut, length: usize) {
 
 /// Returns the byte range of the command at `offset` in `batch`, and advances `offset` past it.
 /// Returns `None` at the end of the commands. After an error, `offset` is at the end of the batch.
-fn next_command(batch: &[u8], offset: &mut usize) -> Option<Result<Range<usize>, DecodeError>> {
+fn next_command_range(
+    batch: &[u8],
+    offset: &mut usize,
+) -> Option<Result<Range<usize>, DecodeError>> {
     let mut rest =
-        batch.get(*offset..).filter(|rest| !rest.is_empty() && rest.len() != STAMP_BYTES)?;
+        batch.get(*offset..).filter(|rest| !rest.is_empty() && rest.len() != TIMESTAMP_BYTES)?;
     let length =
         take_length(&mut rest).and_then(|length| ensure_length(rest, length).map(|()| length));
     let begin = batch.len() - rest.len();
@@ -502,8 +511,8 @@ fn next_command(batch: &[u8], offset: &mut usize) -> Option<Result<Range<usize>,
 
 /// Decodes the leader's timestamp from the `rest` of a batch, in milliseconds since 1970. `None`
 /// unless `rest` has exactly the size of a timestamp.
-fn stamp_in(mut rest: &[u8]) -> Option<u64> {
-    (rest.len() == STAMP_BYTES).then(|| rest.get_uint_le(STAMP_BYTES))
+fn decode_timestamp(mut rest: &[u8]) -> Option<u64> {
+    (rest.len() == TIMESTAMP_BYTES).then(|| rest.get_uint_le(TIMESTAMP_BYTES))
 }
 
 /// Fails unless `bytes` has at least `count` bytes.

@@ -15,7 +15,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use super::command::{DecodeError, WITH_EXTRAS};
+use super::command::{DecodeError, WITH_EXTRAS_REQUEST_CODE};
 use crate::kv::{
     Attach, Beginning, Compare, Content, Delete, DeleteResult, Entry, Event, Events, Extras, Grant,
     Head, Key, KeyRange, LeaseId, LeaseState, LeaseStatus, Limits, Lookup, LookupContent,
@@ -27,12 +27,12 @@ use crate::types::{IdempotencyKey, Index, Revision};
 
 /// The maximum nesting depth of transactions, which bounds the decoder's recursion. The validation
 /// of a transaction allows no more either.
-const DEPTH_MAX: u32 = 128;
+const NESTING_DEPTH_MAX: u32 = 128;
 
 /// The byte that follows the list values in an encoded [`Extras`] if any value has a name. A binary
 /// of format version 9 expects 0 or 1 at that position, and so refuses the request. This binary
 /// refuses it too while version 9 is in force, so all learners agree.
-const NAMES_MARKER: u8 = 2;
+const NAMED_VALUES_MARKER: u8 = 2;
 
 /// The state of the decoder: the remaining bytes, and the current nesting depth.
 #[derive(Debug)]
@@ -46,27 +46,27 @@ impl Input {
         T::take(self)
     }
 
-    fn bytes(&mut self, count: usize) -> Result<Bytes, DecodeError> {
+    fn take_bytes(&mut self, count: usize) -> Result<Bytes, DecodeError> {
         match count.checked_sub(self.bytes.len()) {
             None | Some(0) => Ok(self.bytes.split_to(count)),
             Some(missing) => Err(DecodeError::Truncated(missing)),
         }
     }
 
-    pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
+    pub(super) fn take_array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
         let missing = || DecodeError::Truncated(N - self.bytes.len());
         let array = *self.bytes.first_chunk().ok_or_else(missing)?;
         self.bytes.advance(N);
         Ok(array)
     }
 
-    /// Runs `take` one nesting level deeper. Fails at [`DEPTH_MAX`], so that malformed input cannot
-    /// overflow the stack.
-    fn nested<T>(
+    /// Runs `take` one nesting level deeper. Fails at [`NESTING_DEPTH_MAX`], so that malformed
+    /// input cannot overflow the stack.
+    fn take_nested<T>(
         &mut self,
         take: impl FnOnce(&mut Self) -> Result<T, DecodeError>,
     ) -> Result<T, DecodeError> {
-        if self.depth == DEPTH_MAX {
+        if self.depth == NESTING_DEPTH_MAX {
             return Err(DecodeError::Keys);
         }
         self.depth += 1;
@@ -79,7 +79,7 @@ impl Input {
 /// A type with an encoding in this module's format.
 pub(super) trait Encodable: Sized {
     /// Returns the exact length of the encoding, in bytes.
-    fn size(&self) -> usize;
+    fn encoded_size(&self) -> usize;
 
     /// Appends the encoding to `out`.
     fn put(&self, out: &mut impl BufMut);
@@ -89,7 +89,7 @@ pub(super) trait Encodable: Sized {
 }
 
 pub(super) fn encode(value: &impl Encodable) -> Bytes {
-    let mut out = BytesMut::with_capacity(value.size());
+    let mut out = BytesMut::with_capacity(value.encoded_size());
     value.put(&mut out);
     out.freeze()
 }
@@ -138,7 +138,7 @@ impl Extras {
     /// a slice of `bytes`. Returns `None` if the request has no extras, or is malformed.
     #[must_use]
     pub fn of_encoded(bytes: &Bytes, request: &[u8]) -> Option<Self> {
-        let [WITH_EXTRAS, rest @ ..] = request else { return None };
+        let [WITH_EXTRAS_REQUEST_CODE, rest @ ..] = request else { return None };
         Input { bytes: bytes.slice_ref(rest), depth: 0 }.take().ok()
     }
 }
@@ -195,8 +195,8 @@ impl Piece {
 macro_rules! encode_structs {
     ($($type:ident { $($field:ident),* })*) => {$(
         impl Encodable for $type {
-            fn size(&self) -> usize {
-                0 $(+ self.$field.size())*
+            fn encoded_size(&self) -> usize {
+                0 $(+ self.$field.encoded_size())*
             }
 
             fn put(&self, out: &mut impl BufMut) {
@@ -217,10 +217,10 @@ macro_rules! encode_enums {
         $($number:literal = $variant:ident $(($($field:ident),*))? $({ $($named:ident),* })?),*
     })*) => {$(
         impl Encodable for $type {
-            fn size(&self) -> usize {
+            fn encoded_size(&self) -> usize {
                 match self {
                     $(Self::$variant $(($($field),*))? $({ $($named),* })? => {
-                        1 $($(+ $field.size())*)? $($(+ $named.size())*)?
+                        1 $($(+ $field.encoded_size())*)? $($(+ $named.encoded_size())*)?
                     })*
                 }
             }
@@ -308,8 +308,8 @@ encode_enums! {
 }
 
 impl<T: Encodable> Encodable for Box<T> {
-    fn size(&self) -> usize {
-        T::size(self)
+    fn encoded_size(&self) -> usize {
+        T::encoded_size(self)
     }
 
     fn put(&self, out: &mut impl BufMut) {
@@ -317,13 +317,13 @@ impl<T: Encodable> Encodable for Box<T> {
     }
 
     fn take(from: &mut Input) -> Result<Self, DecodeError> {
-        from.nested(Input::take).map(Self::new)
+        from.take_nested(Input::take).map(Self::new)
     }
 }
 
 impl Encodable for Txn {
-    fn size(&self) -> usize {
-        self.compares.size() + self.then.size() + self.or_else.size()
+    fn encoded_size(&self) -> usize {
+        self.compares.encoded_size() + self.then.encoded_size() + self.or_else.encoded_size()
     }
 
     fn put(&self, out: &mut impl BufMut) {
@@ -333,23 +333,24 @@ impl Encodable for Txn {
     }
 
     fn take(from: &mut Input) -> Result<Self, DecodeError> {
-        from.nested(|from| {
+        from.take_nested(|from| {
             Ok(Self { compares: from.take()?, then: from.take()?, or_else: from.take()? })
         })
     }
 }
 
 impl Encodable for Extras {
-    fn size(&self) -> usize {
-        let values = self.then.size() + self.or_else.size() + usize::from(self.has_names());
-        values + self.last_index.size() + self.once.size()
+    fn encoded_size(&self) -> usize {
+        let values =
+            self.then.encoded_size() + self.or_else.encoded_size() + usize::from(self.has_names());
+        values + self.last_index.encoded_size() + self.once.encoded_size()
     }
 
     fn put(&self, out: &mut impl BufMut) {
         self.then.put(out);
         self.or_else.put(out);
         if self.has_names() {
-            out.put_u8(NAMES_MARKER);
+            out.put_u8(NAMED_VALUES_MARKER);
         }
         self.last_index.put(out);
         self.once.put(out);
@@ -357,7 +358,7 @@ impl Encodable for Extras {
 
     fn take(from: &mut Input) -> Result<Self, DecodeError> {
         let values = Self { then: from.take()?, or_else: from.take()?, ..Self::default() };
-        if values.has_names() && from.take::<u8>()? != NAMES_MARKER {
+        if values.has_names() && from.take::<u8>()? != NAMED_VALUES_MARKER {
             return Err(DecodeError::Keys);
         }
         Ok(Self { last_index: from.take()?, once: from.take()?, ..values })
@@ -365,8 +366,8 @@ impl Encodable for Extras {
 }
 
 impl Encodable for TxnResult {
-    fn size(&self) -> usize {
-        self.succeeded.size() + self.answers.size()
+    fn encoded_size(&self) -> usize {
+        self.succeeded.encoded_size() + self.answers.encoded_size()
     }
 
     fn put(&self, out: &mut impl BufMut) {
@@ -375,13 +376,13 @@ impl Encodable for TxnResult {
     }
 
     fn take(from: &mut Input) -> Result<Self, DecodeError> {
-        from.nested(|from| Ok(Self { succeeded: from.take()?, answers: from.take()? }))
+        from.take_nested(|from| Ok(Self { succeeded: from.take()?, answers: from.take()? }))
     }
 }
 
 impl Encodable for Entry {
-    fn size(&self) -> usize {
-        self.head().size() + 8 + self.key().as_bytes().len() + self.value().len()
+    fn encoded_size(&self) -> usize {
+        self.head().encoded_size() + 8 + self.key().as_bytes().len() + self.value().len()
     }
 
     fn put(&self, out: &mut impl BufMut) {
@@ -399,7 +400,7 @@ impl Encodable for Entry {
 }
 
 impl Encodable for Key {
-    fn size(&self) -> usize {
+    fn encoded_size(&self) -> usize {
         4 + self.as_bytes().len()
     }
 
@@ -413,7 +414,7 @@ impl Encodable for Key {
 }
 
 impl Encodable for Refusal {
-    fn size(&self) -> usize {
+    fn encoded_size(&self) -> usize {
         1
     }
 
@@ -427,7 +428,7 @@ impl Encodable for Refusal {
 }
 
 impl Encodable for u8 {
-    fn size(&self) -> usize {
+    fn encoded_size(&self) -> usize {
         1
     }
 
@@ -436,12 +437,12 @@ impl Encodable for u8 {
     }
 
     fn take(from: &mut Input) -> Result<Self, DecodeError> {
-        from.array().map(Self::from_le_bytes)
+        from.take_array().map(Self::from_le_bytes)
     }
 }
 
 impl Encodable for bool {
-    fn size(&self) -> usize {
+    fn encoded_size(&self) -> usize {
         1
     }
 
@@ -459,7 +460,7 @@ impl Encodable for bool {
 }
 
 impl Encodable for u64 {
-    fn size(&self) -> usize {
+    fn encoded_size(&self) -> usize {
         8
     }
 
@@ -468,12 +469,12 @@ impl Encodable for u64 {
     }
 
     fn take(from: &mut Input) -> Result<Self, DecodeError> {
-        from.array().map(Self::from_le_bytes)
+        from.take_array().map(Self::from_le_bytes)
     }
 }
 
 impl Encodable for i64 {
-    fn size(&self) -> usize {
+    fn encoded_size(&self) -> usize {
         8
     }
 
@@ -482,12 +483,12 @@ impl Encodable for i64 {
     }
 
     fn take(from: &mut Input) -> Result<Self, DecodeError> {
-        from.array().map(Self::from_le_bytes)
+        from.take_array().map(Self::from_le_bytes)
     }
 }
 
 impl Encodable for Revision {
-    fn size(&self) -> usize {
+    fn encoded_size(&self) -> usize {
         8
     }
 
@@ -501,7 +502,7 @@ impl Encodable for Revision {
 }
 
 impl Encodable for Index {
-    fn size(&self) -> usize {
+    fn encoded_size(&self) -> usize {
         8
     }
 
@@ -515,7 +516,7 @@ impl Encodable for Index {
 }
 
 impl Encodable for IdempotencyKey {
-    fn size(&self) -> usize {
+    fn encoded_size(&self) -> usize {
         16
     }
 
@@ -524,12 +525,12 @@ impl Encodable for IdempotencyKey {
     }
 
     fn take(from: &mut Input) -> Result<Self, DecodeError> {
-        from.array().map(u128::from_le_bytes).map(Self)
+        from.take_array().map(u128::from_le_bytes).map(Self)
     }
 }
 
 impl Encodable for LeaseId {
-    fn size(&self) -> usize {
+    fn encoded_size(&self) -> usize {
         8
     }
 
@@ -543,7 +544,7 @@ impl Encodable for LeaseId {
 }
 
 impl Encodable for Bytes {
-    fn size(&self) -> usize {
+    fn encoded_size(&self) -> usize {
         4 + self.len()
     }
 
@@ -553,13 +554,13 @@ impl Encodable for Bytes {
 
     fn take(from: &mut Input) -> Result<Self, DecodeError> {
         let length = take_length(from)?;
-        from.bytes(length)
+        from.take_bytes(length)
     }
 }
 
 impl<T: Encodable> Encodable for Option<T> {
-    fn size(&self) -> usize {
-        1 + self.as_ref().map_or(0, T::size)
+    fn encoded_size(&self) -> usize {
+        1 + self.as_ref().map_or(0, T::encoded_size)
     }
 
     fn put(&self, out: &mut impl BufMut) {
@@ -575,12 +576,12 @@ impl<T: Encodable> Encodable for Option<T> {
 }
 
 impl<T: Encodable> Encodable for Vec<T> {
-    fn size(&self) -> usize {
-        4 + self.iter().map(T::size).sum::<usize>()
+    fn encoded_size(&self) -> usize {
+        4 + self.iter().map(T::encoded_size).sum::<usize>()
     }
 
     fn put(&self, out: &mut impl BufMut) {
-        put_all(out, self.iter());
+        put_length_and_items(out, self.iter());
     }
 
     fn take(from: &mut Input) -> Result<Self, DecodeError> {
@@ -594,7 +595,7 @@ impl<T: Encodable> Encodable for Vec<T> {
     }
 }
 
-pub(super) fn put_all<'a, T: Encodable + 'a>(
+pub(super) fn put_length_and_items<'a, T: Encodable + 'a>(
     out: &mut impl BufMut,
     items: impl ExactSizeIterator<Item = &'a T>,
 ) {
@@ -614,6 +615,6 @@ fn put_length(out: &mut impl BufMut, length: usize) {
 }
 
 fn take_length(from: &mut Input) -> Result<usize, DecodeError> {
-    let length = u32::from_le_bytes(from.array()?);
+    let length = u32::from_le_bytes(from.take_array()?);
     Ok(usize::try_from(length).unwrap_or(usize::MAX))
 }

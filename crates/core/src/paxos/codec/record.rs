@@ -187,18 +187,18 @@ impl From<TryGetError> for RecordError {
 const FIRST_LAYOUT: u8 = 1;
 
 /// The layout of a summary that names its format version.
-const WITH_FORMAT: u8 = 2;
+const LAYOUT_WITH_FORMAT: u8 = 2;
 
 /// The layout of a record that belongs to a later epoch than the first one.
-pub(super) const LATER_EPOCH: u8 = 3;
+pub(super) const LAYOUT_LATER_EPOCH: u8 = 3;
 
 /// The layout of a record whose epoch began by applying a configuration file. The record includes
 /// the listing of that file.
-pub(super) const WITH_FILE: u8 = 4;
+pub(super) const LAYOUT_WITH_CONFIG_FILE: u8 = 4;
 
 /// The layout of a record with an epoch that has a table of machines. The table replaces the
 /// listing of the configuration file.
-pub(super) const WITH_MACHINES: u8 = 5;
+pub(super) const LAYOUT_WITH_MACHINES: u8 = 5;
 
 // The kinds of records.
 const ACCEPTOR_SUMMARY: u8 = 1;
@@ -268,15 +268,17 @@ impl Record {
         let version = bytes.try_get_u8()?;
         let is_known = match version {
             FIRST_LAYOUT => true,
-            WITH_FORMAT => matches!(kind, ACCEPTOR_SUMMARY | LEARNER_SUMMARY),
-            LATER_EPOCH => matches!(kind, ACCEPTOR_SUMMARY | LEARNER_SUMMARY | EPOCH | VOTE),
-            WITH_FILE | WITH_MACHINES => matches!(kind, ACCEPTOR_SUMMARY | LEARNER_SUMMARY | EPOCH),
+            LAYOUT_WITH_FORMAT => matches!(kind, ACCEPTOR_SUMMARY | LEARNER_SUMMARY),
+            LAYOUT_LATER_EPOCH => matches!(kind, ACCEPTOR_SUMMARY | LEARNER_SUMMARY | EPOCH | VOTE),
+            LAYOUT_WITH_CONFIG_FILE | LAYOUT_WITH_MACHINES => {
+                matches!(kind, ACCEPTOR_SUMMARY | LEARNER_SUMMARY | EPOCH)
+            }
             _ => false,
         };
         if !is_known {
             return Err(RecordError::Version { kind, version });
         }
-        let has_epoch_number = version == LATER_EPOCH;
+        let has_epoch_number = version == LAYOUT_LATER_EPOCH;
         let record = match kind {
             ACCEPTOR_SUMMARY | LEARNER_SUMMARY => {
                 Self::Summary(take_summary(kind, version, &mut bytes)?)
@@ -298,7 +300,7 @@ impl Record {
                 ballot: take_ballot(&mut bytes)?,
                 first_index: take_index(&mut bytes)?,
                 delivered_at_ms: bytes.try_get_u64_le()?,
-                skipped: take_positions(&mut bytes)?,
+                skipped: take_skipped_positions(&mut bytes)?,
                 batch: Batch::from_bytes(std::mem::take(&mut bytes)),
             },
             FORMAT => Self::Format { version: take_format(&mut bytes)? },
@@ -337,7 +339,7 @@ impl Record {
         match self {
             Self::Summary(summary) => summary.layout(),
             Self::Epoch { epoch, .. } => layout_of(epoch),
-            Self::Vote { epoch, .. } if *epoch > 1 => LATER_EPOCH,
+            Self::Vote { epoch, .. } if *epoch > 1 => LAYOUT_LATER_EPOCH,
             Self::Promise { .. }
             | Self::Vote { .. }
             | Self::Trim { .. }
@@ -362,7 +364,7 @@ impl Summary {
             Self::Learner { epoch, .. } => epoch.as_ref(),
         };
         let oldest_layout =
-            if self.format() > FormatVersion::FIRST { WITH_FORMAT } else { FIRST_LAYOUT };
+            if self.format() > FormatVersion::FIRST { LAYOUT_WITH_FORMAT } else { FIRST_LAYOUT };
         epoch.map_or(oldest_layout, |epoch| oldest_layout.max(layout_of(epoch)))
     }
 }
@@ -371,9 +373,9 @@ impl Summary {
 pub(super) const fn layout_of(epoch: &Epoch) -> u8 {
     match (epoch.succession, &epoch.machines) {
         (None, _) => FIRST_LAYOUT,
-        (Some(_), Some(_)) => WITH_MACHINES,
-        (Some(Succession { file: Some(_), .. }), None) => WITH_FILE,
-        (Some(_), None) => LATER_EPOCH,
+        (Some(_), Some(_)) => LAYOUT_WITH_MACHINES,
+        (Some(Succession { file: Some(_), .. }), None) => LAYOUT_WITH_CONFIG_FILE,
+        (Some(_), None) => LAYOUT_LATER_EPOCH,
     }
 }
 
@@ -412,7 +414,7 @@ fn take_summary(kind: u8, layout: u8, bytes: &mut Bytes) -> Result<Summary, Reco
     let format = |bytes: &mut Bytes| {
         if layout == FIRST_LAYOUT { Ok(FormatVersion::FIRST) } else { take_format(bytes) }
     };
-    let storage = take_storage(bytes)?;
+    let storage = take_storage_id(bytes)?;
     if kind == ACCEPTOR_SUMMARY {
         let promised = if take_flag(bytes)? { Some(take_ballot(bytes)?) } else { None };
         let trimmed_slot = take_slot(bytes)?;
@@ -443,7 +445,7 @@ fn take_format(bytes: &mut Bytes) -> Result<FormatVersion, RecordError> {
     if version > FormatVersion::NEWEST { Err(RecordError::Format(version)) } else { Ok(version) }
 }
 
-fn take_positions(bytes: &mut Bytes) -> Result<Vec<u32>, RecordError> {
+fn take_skipped_positions(bytes: &mut Bytes) -> Result<Vec<u32>, RecordError> {
     let count = usize::try_from(bytes.try_get_u32_le()?).unwrap_or(usize::MAX);
     // The count may be corrupt, so reserve no more than `bytes` can contain.
     let mut positions = Vec::with_capacity(count.min(bytes.len() / 4));
@@ -500,7 +502,7 @@ pub(super) fn take_epoch(bytes: &mut Bytes, layout: u8) -> Result<Epoch, RecordE
         if acceptors.last_key_value().is_some_and(|(last, _)| *last >= id) {
             return Err(RecordError::Order);
         }
-        acceptors.insert(id, take_storage(bytes)?);
+        acceptors.insert(id, take_storage_id(bytes)?);
     }
     let mut learners = BTreeSet::new();
     for _ in 0..bytes.try_get_u8()? {
@@ -515,18 +517,20 @@ pub(super) fn take_epoch(bytes: &mut Bytes, layout: u8) -> Result<Epoch, RecordE
         session_window: bytes.try_get_u64_le()?,
         sessions_max: bytes.try_get_u64_le()?,
     };
-    let succession = (layout >= LATER_EPOCH).then(|| take_succession(bytes, layout)).transpose()?;
-    let machines = (layout == WITH_MACHINES).then(|| take_table(bytes)).transpose()?;
+    let succession =
+        (layout >= LAYOUT_LATER_EPOCH).then(|| take_succession(bytes, layout)).transpose()?;
+    let machines =
+        (layout == LAYOUT_WITH_MACHINES).then(|| take_machine_table(bytes)).transpose()?;
     Ok(Epoch { cluster, acceptors, learners, limits, succession, machines })
 }
 
-fn take_table(bytes: &mut Bytes) -> Result<SealedTable, RecordError> {
+fn take_machine_table(bytes: &mut Bytes) -> Result<SealedTable, RecordError> {
     let length = usize::try_from(bytes.try_get_u32_le()?).unwrap_or(usize::MAX);
     if bytes.len() < length {
         return Err(RecordError::Truncated(length - bytes.len()));
     }
     SealedTable::decode(&bytes.split_to(length))
-        .ok_or(RecordError::Version { kind: EPOCH, version: WITH_MACHINES })
+        .ok_or(RecordError::Version { kind: EPOCH, version: LAYOUT_WITH_MACHINES })
 }
 
 fn take_succession(bytes: &mut Bytes, layout: u8) -> Result<Succession, RecordError> {
@@ -535,7 +539,7 @@ fn take_succession(bytes: &mut Bytes, layout: u8) -> Result<Succession, RecordEr
         founded: EpochDigest(bytes.try_get_u64_le()?),
         seal: take_slot(bytes)?,
         ballot: take_ballot(bytes)?,
-        file: (layout == WITH_FILE).then(|| take_listing(bytes)).transpose()?,
+        file: (layout == LAYOUT_WITH_CONFIG_FILE).then(|| take_listing(bytes)).transpose()?,
     })
 }
 
@@ -582,7 +586,7 @@ fn take_index(bytes: &mut Bytes) -> Result<Index, RecordError> {
     Ok(Index::new(bytes.try_get_u64_le()?))
 }
 
-fn take_storage(bytes: &mut Bytes) -> Result<StorageId, RecordError> {
+fn take_storage_id(bytes: &mut Bytes) -> Result<StorageId, RecordError> {
     // UUIDs are written in big-endian order, as in their text form.
     Ok(StorageId(Uuid::from_u128(bytes.try_get_u128()?)))
 }
@@ -627,7 +631,7 @@ mod tests {
         fn garbage_is_refused_without_a_panic(
             mut bytes in prop::collection::vec(any::<u8>(), 0..200),
             kind in 0..9_u8,
-            layout in FIRST_LAYOUT..=WITH_MACHINES,
+            layout in FIRST_LAYOUT..=LAYOUT_WITH_MACHINES,
         ) {
             if let [first, version, ..] = &mut bytes[..] {
                 (*first, *version) = (kind, layout);

@@ -14,7 +14,7 @@ use crate::types::{
 };
 
 use crate::kv::{Receipt, Refusal, Store};
-use crate::paxos::state_machine::{Gap, Gaps, KeyUse, Outcome, Session, Touch};
+use crate::paxos::state_machine::{Gap, Gaps, IdempotencyKeyUse, LastUse, Outcome, Session};
 
 /// The head of a learner's checkpoint: everything except the keys. The pieces of the keys follow as
 /// field 6, and a digest of all earlier bytes as field 7. `log_file/checkpoint.rs` writes and reads
@@ -28,7 +28,7 @@ pub(in crate::paxos) struct CheckpointBytes {
     #[prost(bytes = "bytes", tag = "2")]
     pub(in crate::paxos) summary: Bytes,
     #[prost(message, optional, tag = "3")]
-    pub(in crate::paxos) log: Option<LogBytes>,
+    pub(in crate::paxos) log: Option<StateMachineBytes>,
     /// The last slot that the learner has deleted; 0 if it has all slots.
     #[prost(uint64, tag = "4")]
     pub(in crate::paxos) deleted_slot: u64,
@@ -46,7 +46,7 @@ pub(in crate::paxos) struct CheckpointBytes {
 
 /// The stored form of a [`LogStart`](crate::paxos::log_file::LogStart).
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-pub(in crate::paxos) struct StartBytes {
+pub(in crate::paxos) struct LogStartBytes {
     #[prost(uint64, tag = "1")]
     pub(in crate::paxos) slot: u64,
     #[prost(uint64, tag = "2")]
@@ -77,7 +77,7 @@ pub(in crate::paxos) struct ValueFileBytes {
 /// [`StateMachine::snapshot`](crate::paxos::state_machine::StateMachine::snapshot) creates it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Snapshot {
-    pub(in crate::paxos) log: LogBytes,
+    pub(in crate::paxos) log: StateMachineBytes,
     /// The key-value store. This copy shares its memory with the learner's store, which can
     /// continue to change.
     pub(in crate::paxos) store: Store,
@@ -85,7 +85,7 @@ pub struct Snapshot {
 
 /// The stored form of a learner's state, without the key-value store.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-pub(in crate::paxos) struct LogBytes {
+pub(in crate::paxos) struct StateMachineBytes {
     #[prost(uint64, tag = "1")]
     pub(in crate::paxos) slot: u64,
     #[prost(uint64, tag = "2")]
@@ -96,10 +96,10 @@ pub(in crate::paxos) struct LogBytes {
     pub(in crate::paxos) sessions: Vec<SessionBytes>,
     /// The idempotency keys of recent writes to the list.
     #[prost(message, repeated, tag = "5")]
-    pub(in crate::paxos) keys: Vec<KeyBytes>,
+    pub(in crate::paxos) keys: Vec<IdempotencyKeyBytes>,
     /// The total number of uses of all sessions, by which sessions are ordered for eviction.
     #[prost(uint64, tag = "6")]
-    pub(in crate::paxos) touches: u64,
+    pub(in crate::paxos) total_use_count: u64,
     /// The format version in force; 0 stands for the first version.
     #[prost(uint32, tag = "7")]
     pub(in crate::paxos) format: u32,
@@ -159,7 +159,7 @@ impl Snapshot {
     /// are out of order.
     #[must_use]
     pub fn gaps(&self) -> Gaps {
-        Gaps::restore(self.log.gaps.iter().map(read_gap)).unwrap_or_default()
+        Gaps::restore(self.log.gaps.iter().map(decode_gap)).unwrap_or_default()
     }
 
     /// Returns the format version in force after the snapshot's last slot.
@@ -177,15 +177,15 @@ pub(in crate::paxos) struct SessionBytes {
     #[prost(uint32, tag = "2")]
     origin: u32,
     #[prost(uint64, tag = "3")]
-    opened: u64,
+    opened_slot: u64,
     #[prost(uint64, tag = "4")]
-    touched_age: u64,
+    last_use_age: u64,
     #[prost(uint64, tag = "5")]
     lowest_open: u64,
     #[prost(message, repeated, tag = "6")]
-    settled: Vec<SettledBytes>,
+    outcomes: Vec<CommandOutcomeBytes>,
     #[prost(uint64, tag = "7")]
-    touched_number: u64,
+    last_use_number: u64,
     #[prost(bool, tag = "8")]
     is_used: bool,
     /// The receipts of the session's transactions. From format version 9 on.
@@ -208,10 +208,10 @@ struct ReceiptBytes {
 
 /// The stored outcome of one command of a session.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-struct SettledBytes {
+struct CommandOutcomeBytes {
     #[prost(uint64, tag = "1")]
     sequence: u64,
-    /// One of the outcome constants below, such as [`APPLIED`].
+    /// One of the outcome constants below, such as [`OUTCOME_APPLIED`].
     #[prost(uint32, tag = "2")]
     kind: u32,
     /// The first index, the revision before the command, or the number of a refusal, depending on
@@ -226,7 +226,7 @@ struct SettledBytes {
 /// A stored idempotency key, with the digest and the indices of the values that were written with
 /// it.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-pub(in crate::paxos) struct KeyBytes {
+pub(in crate::paxos) struct IdempotencyKeyBytes {
     #[prost(bytes = "bytes", tag = "1")]
     key: Bytes,
     #[prost(bytes = "bytes", tag = "2")]
@@ -248,31 +248,31 @@ pub(in crate::paxos) struct GapBytes {
     until: u64,
 }
 
-// The values of `SettledBytes::kind`, one for each stored variant of `Outcome`.
-const APPLIED: u32 = 1;
-const REPEATED: u32 = 2;
-const KEY_REUSED: u32 = 3;
-const NOT_APPLIED: u32 = 4;
-const REFUSED: u32 = 5;
-const OPENED: u32 = 6;
-const TARGET_APPLIED: u32 = 7;
-const TARGET_NOT_APPLIED: u32 = 8;
-const TARGET_FORGOTTEN: u32 = 9;
-const KEYS: u32 = 10;
-const KEYS_REFUSED: u32 = 11;
-const TARGET_KEYS: u32 = 12;
+// The values of `CommandOutcomeBytes::kind`, one for each stored variant of `Outcome`.
+const OUTCOME_APPLIED: u32 = 1;
+const OUTCOME_REPEATED: u32 = 2;
+const OUTCOME_KEY_REUSED: u32 = 3;
+const OUTCOME_NOT_APPLIED: u32 = 4;
+const OUTCOME_REFUSED: u32 = 5;
+const OUTCOME_OPENED: u32 = 6;
+const OUTCOME_TARGET_APPLIED: u32 = 7;
+const OUTCOME_TARGET_NOT_APPLIED: u32 = 8;
+const OUTCOME_TARGET_FORGOTTEN: u32 = 9;
+const OUTCOME_KEYS: u32 = 10;
+const OUTCOME_KEYS_REFUSED: u32 = 11;
+const OUTCOME_TARGET_KEYS: u32 = 12;
 
-pub(in crate::paxos) fn session(id: SessionId, session: &Session) -> SessionBytes {
+pub(in crate::paxos) fn encode_session(id: SessionId, session: &Session) -> SessionBytes {
     SessionBytes {
         id: Bytes::copy_from_slice(id.0.as_bytes()),
         origin: u32::from(session.origin.get()),
-        opened: session.opened.get(),
-        touched_age: session.touched.age.get(),
-        touched_number: session.touched.number,
+        opened_slot: session.opened.get(),
+        last_use_age: session.last_use.age.get(),
+        last_use_number: session.last_use.number,
         is_used: session.is_used,
         lowest_open: session.lowest_open.0,
-        settled: session
-            .settled
+        outcomes: session
+            .outcomes
             .iter()
             .map(|(sequence, outcome)| encode_outcome(*sequence, *outcome))
             .collect(),
@@ -289,95 +289,101 @@ const fn encode_receipt(Sequence(sequence): Sequence, receipt: &Receipt) -> Rece
     ReceiptBytes { sequence, succeeded, last_index: last_index.get(), is_repeat }
 }
 
-fn encode_outcome(sequence: Sequence, outcome: Outcome) -> SettledBytes {
+fn encode_outcome(sequence: Sequence, outcome: Outcome) -> CommandOutcomeBytes {
     let (kind, first, last) = match outcome {
-        Outcome::Applied { first, last } => (APPLIED, first, last),
-        Outcome::Repeated { first, last } => (REPEATED, first, last),
-        Outcome::KeyReused => (KEY_REUSED, Index::ZERO, Index::ZERO),
+        Outcome::Applied { first, last } => (OUTCOME_APPLIED, first, last),
+        Outcome::Repeated { first, last } => (OUTCOME_REPEATED, first, last),
+        Outcome::KeyReused => (OUTCOME_KEY_REUSED, Index::ZERO, Index::ZERO),
         Outcome::Keys { before, after } => {
-            (KEYS, revision_as_index(before), revision_as_index(after))
+            (OUTCOME_KEYS, revision_as_index(before), revision_as_index(after))
         }
         Outcome::KeysRefused(refusal) => {
-            (KEYS_REFUSED, Index::new(u64::from(refusal.number())), Index::ZERO)
+            (OUTCOME_KEYS_REFUSED, Index::new(u64::from(refusal.number())), Index::ZERO)
         }
         Outcome::TargetKeys { before, after } => {
-            (TARGET_KEYS, revision_as_index(before), revision_as_index(after))
+            (OUTCOME_TARGET_KEYS, revision_as_index(before), revision_as_index(after))
         }
-        Outcome::NotApplied => (NOT_APPLIED, Index::ZERO, Index::ZERO),
+        Outcome::NotApplied => (OUTCOME_NOT_APPLIED, Index::ZERO, Index::ZERO),
         // A session stores only the outcomes of delivered commands, so `Pending`, `Unknown` and
         // `Forgotten` never occur here.
         Outcome::Refused | Outcome::Pending | Outcome::Unknown | Outcome::Forgotten => {
-            (REFUSED, Index::ZERO, Index::ZERO)
+            (OUTCOME_REFUSED, Index::ZERO, Index::ZERO)
         }
-        Outcome::Opened => (OPENED, Index::ZERO, Index::ZERO),
-        Outcome::TargetApplied { first, last } => (TARGET_APPLIED, first, last),
-        Outcome::TargetNotApplied => (TARGET_NOT_APPLIED, Index::ZERO, Index::ZERO),
-        Outcome::TargetForgotten => (TARGET_FORGOTTEN, Index::ZERO, Index::ZERO),
+        Outcome::Opened => (OUTCOME_OPENED, Index::ZERO, Index::ZERO),
+        Outcome::TargetApplied { first, last } => (OUTCOME_TARGET_APPLIED, first, last),
+        Outcome::TargetNotApplied => (OUTCOME_TARGET_NOT_APPLIED, Index::ZERO, Index::ZERO),
+        Outcome::TargetForgotten => (OUTCOME_TARGET_FORGOTTEN, Index::ZERO, Index::ZERO),
     };
-    SettledBytes { sequence: sequence.0, kind, first: first.get(), last: last.get() }
+    CommandOutcomeBytes { sequence: sequence.0, kind, first: first.get(), last: last.get() }
 }
 
-/// Wraps a revision as an index, because [`SettledBytes`] stores both in the same fields.
+/// Wraps a revision as an index, because [`CommandOutcomeBytes`] stores both in the same fields.
 fn revision_as_index(revision: Revision) -> Index {
     Index::new(revision.get())
 }
 
-pub(in crate::paxos) fn read_session(bytes: SessionBytes) -> Option<(SessionId, Session)> {
-    let mut settled = BTreeMap::new();
-    for stored in bytes.settled {
-        settled.insert(Sequence(stored.sequence), decode_outcome(stored)?);
+pub(in crate::paxos) fn decode_session(bytes: SessionBytes) -> Option<(SessionId, Session)> {
+    let mut outcomes = BTreeMap::new();
+    for stored in bytes.outcomes {
+        outcomes.insert(Sequence(stored.sequence), decode_outcome(stored)?);
     }
     let mut receipts = BTreeMap::new();
     for ReceiptBytes { sequence, succeeded, last_index, is_repeat } in bytes.receipts {
         let sequence = Sequence(sequence);
         let last_index = Index::new(last_index);
-        let Outcome::Keys { before, after } = *settled.get(&sequence)? else { return None };
+        let Outcome::Keys { before, after } = *outcomes.get(&sequence)? else { return None };
         receipts.insert(sequence, Receipt { succeeded, before, after, last_index, is_repeat });
     }
     let session = Session {
         origin: NodeId::new(u64::from(bytes.origin)).ok()?,
-        opened: Slot::new(bytes.opened),
-        touched: Touch { number: bytes.touched_number, age: Index::new(bytes.touched_age) },
+        opened: Slot::new(bytes.opened_slot),
+        last_use: LastUse { number: bytes.last_use_number, age: Index::new(bytes.last_use_age) },
         is_used: bytes.is_used,
         lowest_open: Sequence(bytes.lowest_open),
-        settled,
+        outcomes,
         receipts,
     };
     Some((SessionId(Uuid::from_slice(&bytes.id).ok()?), session))
 }
 
-fn decode_outcome(bytes: SettledBytes) -> Option<Outcome> {
+fn decode_outcome(bytes: CommandOutcomeBytes) -> Option<Outcome> {
     let first = Index::new(bytes.first);
     let last = Index::new(bytes.last);
     let before = Revision::new(bytes.first);
     let after = Revision::new(bytes.last);
     Some(match bytes.kind {
-        KEYS => Outcome::Keys { before, after },
-        KEYS_REFUSED => Outcome::KeysRefused(Refusal::of_number(u32::try_from(bytes.first).ok()?)?),
-        TARGET_KEYS => Outcome::TargetKeys { before, after },
-        APPLIED => Outcome::Applied { first, last },
-        REPEATED => Outcome::Repeated { first, last },
-        KEY_REUSED => Outcome::KeyReused,
-        NOT_APPLIED => Outcome::NotApplied,
-        REFUSED => Outcome::Refused,
-        OPENED => Outcome::Opened,
-        TARGET_APPLIED => Outcome::TargetApplied { first, last },
-        TARGET_NOT_APPLIED => Outcome::TargetNotApplied,
-        TARGET_FORGOTTEN => Outcome::TargetForgotten,
+        OUTCOME_KEYS => Outcome::Keys { before, after },
+        OUTCOME_KEYS_REFUSED => {
+            Outcome::KeysRefused(Refusal::of_number(u32::try_from(bytes.first).ok()?)?)
+        }
+        OUTCOME_TARGET_KEYS => Outcome::TargetKeys { before, after },
+        OUTCOME_APPLIED => Outcome::Applied { first, last },
+        OUTCOME_REPEATED => Outcome::Repeated { first, last },
+        OUTCOME_KEY_REUSED => Outcome::KeyReused,
+        OUTCOME_NOT_APPLIED => Outcome::NotApplied,
+        OUTCOME_REFUSED => Outcome::Refused,
+        OUTCOME_OPENED => Outcome::Opened,
+        OUTCOME_TARGET_APPLIED => Outcome::TargetApplied { first, last },
+        OUTCOME_TARGET_NOT_APPLIED => Outcome::TargetNotApplied,
+        OUTCOME_TARGET_FORGOTTEN => Outcome::TargetForgotten,
         _ => return None,
     })
 }
 
-pub(in crate::paxos) fn gap(gap: &Gap) -> GapBytes {
+pub(in crate::paxos) fn encode_gap(gap: &Gap) -> GapBytes {
     GapBytes { from: gap.from.get(), until: gap.until.get() }
 }
 
-pub(in crate::paxos) fn read_gap(bytes: &GapBytes) -> Gap {
+pub(in crate::paxos) fn decode_gap(bytes: &GapBytes) -> Gap {
     Gap { from: Index::new(bytes.from), until: Index::new(bytes.until) }
 }
 
-pub(in crate::paxos) fn key(key: IdempotencyKey, used: &KeyUse, txn_values: u64) -> KeyBytes {
-    KeyBytes {
+pub(in crate::paxos) fn encode_idempotency_key(
+    key: IdempotencyKey,
+    used: &IdempotencyKeyUse,
+    txn_values: u64,
+) -> IdempotencyKeyBytes {
+    IdempotencyKeyBytes {
         key: Bytes::copy_from_slice(&key.0.to_le_bytes()),
         digest: Bytes::copy_from_slice(&used.digest.0.to_le_bytes()),
         first: used.first.get(),
@@ -386,12 +392,14 @@ pub(in crate::paxos) fn key(key: IdempotencyKey, used: &KeyUse, txn_values: u64)
     }
 }
 
-pub(in crate::paxos) fn read_key(bytes: &KeyBytes) -> Option<(IdempotencyKey, KeyUse)> {
+pub(in crate::paxos) fn decode_idempotency_key(
+    bytes: &IdempotencyKeyBytes,
+) -> Option<(IdempotencyKey, IdempotencyKeyUse)> {
     let key = IdempotencyKey(u128::from_le_bytes(bytes.key.as_ref().try_into().ok()?));
     let digest = ValueDigest(u128::from_le_bytes(bytes.digest.as_ref().try_into().ok()?));
     let first = Index::new(bytes.first);
     let last = Index::new(bytes.last);
-    Some((key, KeyUse { digest, first, last }))
+    Some((key, IdempotencyKeyUse { digest, first, last }))
 }
 
 #[cfg(test)]
@@ -409,7 +417,7 @@ mod tests {
             log.snapshot()
         };
         deliver(&[open(1), write(1, 1, &["a", "b"])]);
-        let Snapshot { log: LogBytes { requests, keys_hash, .. }, store } =
+        let Snapshot { log: StateMachineBytes { requests, keys_hash, .. }, store } =
             deliver(&[write_once(1, 2, "k", &["c", "d"]), write(1, 3, &["e"])]);
         assert_eq!((store, requests, keys_hash), (Store::default(), 0, Bytes::new()));
         let later = deliver(&[put(1, 4, "a", "1")]);

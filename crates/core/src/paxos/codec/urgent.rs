@@ -6,15 +6,17 @@
 
 use bytes::Bytes;
 
-use super::command::{HEAD_BYTES, KEYS, OPEN, PASS_BYTES, TICK, WITH_PASS};
+use super::command::{
+    COMMAND_HEADER_BYTES, KEYS, OPEN, PASS_BYTES, PASS_PREFIX_CODE, TICK_REQUEST_CODE,
+};
 use crate::kv::Request;
 use crate::types::Operation;
 use crate::types::planted::{Bug, planted};
 
 /// The code of `Request::Renew`, which follows the operation code [`KEYS`].
-const RENEW: u8 = 4;
+const RENEW_REQUEST_CODE: u8 = 4;
 /// The code of `Request::Within`, which wraps the request of a caller who is limited to some keys.
-const WITHIN: u8 = 10;
+const WITHIN_REQUEST_CODE: u8 = 10;
 
 impl Operation {
     /// Returns whether the operation renews a lease.
@@ -31,8 +33,8 @@ impl Operation {
 /// Returns whether a gateway's encoded command renews a lease, or opens a session, which a renewal
 /// needs first.
 pub(in crate::paxos) fn is_urgent(command: &Bytes) -> bool {
-    let has_pass = command.get(HEAD_BYTES) == Some(&WITH_PASS);
-    match command.get(HEAD_BYTES + if has_pass { PASS_BYTES } else { 0 }..) {
+    let has_pass = command.get(COMMAND_HEADER_BYTES) == Some(&PASS_PREFIX_CODE);
+    match command.get(COMMAND_HEADER_BYTES + if has_pass { PASS_BYTES } else { 0 }..) {
         Some([OPEN]) => true,
         Some([KEYS, request @ ..]) => is_renewal(command, request),
         _ => false,
@@ -41,8 +43,8 @@ pub(in crate::paxos) fn is_urgent(command: &Bytes) -> bool {
 
 /// If the encoded command is a tick of the lease clock, returns the number of the preceding tick.
 pub(in crate::paxos) fn tick_after(command: &Bytes) -> Option<u64> {
-    let [KEYS, TICK, ..] = command.get(HEAD_BYTES..)? else { return None };
-    let request = Request::decode(command.slice(HEAD_BYTES + 1..));
+    let [KEYS, TICK_REQUEST_CODE, ..] = command.get(COMMAND_HEADER_BYTES..)? else { return None };
+    let request = Request::decode(command.slice(COMMAND_HEADER_BYTES + 1..));
     if let Ok(Request::Tick(tick)) = request { Some(tick.after) } else { None }
 }
 
@@ -52,8 +54,8 @@ pub(in crate::paxos) fn tick_after(command: &Bytes) -> Option<u64> {
 fn is_renewal(bytes: &Bytes, request: &[u8]) -> bool {
     match request {
         _ if planted(Bug::RenewBehindWrites) => false,
-        [RENEW, ..] => true,
-        [WITHIN, .., RENEW, _, _, _, _, _, _, _, _] => matches!(
+        [RENEW_REQUEST_CODE, ..] => true,
+        [WITHIN_REQUEST_CODE, .., RENEW_REQUEST_CODE, _, _, _, _, _, _, _, _] => matches!(
             Request::decode(bytes.slice_ref(request)),
             Ok(Request::Within(_, inner)) if matches!(*inner, Request::Renew(_))
         ),
@@ -73,7 +75,7 @@ mod tests {
         let within =
             |request| Request::Within(vec![KeyRange::prefix("a".into())], Box::new(request));
         let renewal = Request::Renew(LeaseId::new(7).unwrap());
-        let or_else = vec![Op::Put(Put::new("a", vec![RENEW; 20]))];
+        let or_else = vec![Op::Put(Put::new("a", vec![RENEW_REQUEST_CODE; 20]))];
         let put = Request::Txn(Txn { compares: Vec::new(), then: Vec::new(), or_else });
         for (request, wanted) in
             [(renewal.clone(), true), (within(renewal), true), (within(put), false)]

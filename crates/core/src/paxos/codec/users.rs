@@ -7,7 +7,8 @@ use bytes::{BufMut, Bytes};
 
 use super::command::DecodeError;
 use super::kv::{
-    Encodable, Input, decode, encode, encode_enums, encode_structs, messages, put_all, put_bytes,
+    Encodable, Input, decode, encode, encode_enums, encode_structs, messages, put_bytes,
+    put_length_and_items,
 };
 use crate::kv::users::{
     Credential, Edit, Fetched, Login, Permission, Powers, Role, Table, TokenHash, User,
@@ -44,7 +45,7 @@ encode_enums! {
 
 impl Table {
     pub(crate) fn encoded_len(&self) -> usize {
-        self.size()
+        self.encoded_size()
     }
 
     /// Returns a deep copy of the table, which shares no buffer with the original.
@@ -63,20 +64,20 @@ impl Edit {
 impl User {
     /// Returns the number of bytes that this user adds to an encoded table, under this `name`.
     pub(crate) fn encoded_len(&self, name: &str) -> usize {
-        4 + name.len() + self.size()
+        4 + name.len() + self.encoded_size()
     }
 }
 
 impl Role {
     /// Returns the number of bytes that this role adds to an encoded table, under this `name`.
     pub(crate) fn encoded_len(&self, name: &str) -> usize {
-        4 + name.len() + self.size()
+        4 + name.len() + self.encoded_size()
     }
 }
 
 impl Encodable for Arc<Table> {
-    fn size(&self) -> usize {
-        Table::size(self)
+    fn encoded_size(&self) -> usize {
+        Table::encoded_size(self)
     }
 
     fn put(&self, out: &mut impl BufMut) {
@@ -89,7 +90,7 @@ impl Encodable for Arc<Table> {
 }
 
 impl Encodable for TokenHash {
-    fn size(&self) -> usize {
+    fn encoded_size(&self) -> usize {
         self.len()
     }
 
@@ -98,12 +99,12 @@ impl Encodable for TokenHash {
     }
 
     fn take(from: &mut Input) -> Result<Self, DecodeError> {
-        from.array()
+        from.take_array()
     }
 }
 
 impl Encodable for String {
-    fn size(&self) -> usize {
+    fn encoded_size(&self) -> usize {
         4 + self.len()
     }
 
@@ -117,12 +118,12 @@ impl Encodable for String {
 }
 
 impl Encodable for BTreeSet<String> {
-    fn size(&self) -> usize {
-        4 + self.iter().map(String::size).sum::<usize>()
+    fn encoded_size(&self) -> usize {
+        4 + self.iter().map(String::encoded_size).sum::<usize>()
     }
 
     fn put(&self, out: &mut impl BufMut) {
-        put_all(out, self.iter());
+        put_length_and_items(out, self.iter());
     }
 
     fn take(from: &mut Input) -> Result<Self, DecodeError> {
@@ -135,13 +136,16 @@ impl Encodable for BTreeSet<String> {
 /// A map is encoded as the list of its names, in ascending order, followed by the list of its
 /// values.
 impl<T: Encodable> Encodable for BTreeMap<String, T> {
-    fn size(&self) -> usize {
-        8 + self.iter().map(|(name, value)| name.size() + value.size()).sum::<usize>()
+    fn encoded_size(&self) -> usize {
+        8 + self
+            .iter()
+            .map(|(name, value)| name.encoded_size() + value.encoded_size())
+            .sum::<usize>()
     }
 
     fn put(&self, out: &mut impl BufMut) {
-        put_all(out, self.keys());
-        put_all(out, self.values());
+        put_length_and_items(out, self.keys());
+        put_length_and_items(out, self.values());
     }
 
     fn take(from: &mut Input) -> Result<Self, DecodeError> {

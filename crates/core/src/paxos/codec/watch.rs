@@ -34,8 +34,8 @@ encode_enums! {
 }
 
 impl Encodable for StreamId {
-    fn size(&self) -> usize {
-        self.0.size()
+    fn encoded_size(&self) -> usize {
+        self.0.encoded_size()
     }
 
     fn put(&self, out: &mut impl BufMut) {
@@ -107,7 +107,7 @@ mod tests {
     fn round_trips<T: Encodable + Debug + PartialEq>(messages: &[T]) {
         for message in messages {
             let bytes = encode(message);
-            assert_eq!(bytes.len(), message.size());
+            assert_eq!(bytes.len(), message.encoded_size());
             assert_eq!(decode::<T>(bytes.clone()).as_ref(), Ok(message));
             assert!((0..bytes.len()).all(|end| decode::<T>(bytes.slice(..end)).is_err()));
         }

@@ -10,36 +10,38 @@ use crate::paxos::codec::record::Record;
 
 /// A batch of commands below this size is copied, because that costs less than one more part in the
 /// vectored write.
-const SHARED_BYTES_MIN: usize = 16 << 10;
+const SHARED_BATCH_BYTES_MIN: usize = 16 << 10;
 
 /// The payload of a commit: a sequence of encoded records, each preceded by its length.
 #[derive(Debug, Default)]
 pub(super) struct Body {
-    /// All bytes of the payload, except for the batches in `shared`.
-    copied: BytesMut,
-    /// The large batches of commands, each with the offset in `copied` at which it belongs.
-    shared: Vec<(usize, Bytes)>,
-    /// The total length of the batches in `shared`.
+    /// All bytes of the payload, except for the batches in `shared_batches`.
+    copied_bytes: BytesMut,
+    /// The large batches of commands, each with the offset in `copied_bytes` at which it belongs.
+    shared_batches: Vec<(usize, Bytes)>,
+    /// The total length of the batches in `shared_batches`.
     shared_bytes: usize,
 }
 
 impl Body {
     pub(super) fn len(&self) -> usize {
-        self.copied.len() + self.shared_bytes
+        self.copied_bytes.len() + self.shared_bytes
     }
 
     pub(super) fn clear(&mut self) {
-        self.copied.clear();
-        self.shared.clear();
+        self.copied_bytes.clear();
+        self.shared_batches.clear();
         self.shared_bytes = 0;
     }
 
     pub(super) fn push(&mut self, record: &Record) {
-        let Some(batch) = frame::push_without_commands(&mut self.copied, record) else { return };
-        if batch.len() < SHARED_BYTES_MIN {
-            self.copied.put_slice(batch);
+        let Some(batch) = frame::push_without_commands(&mut self.copied_bytes, record) else {
+            return;
+        };
+        if batch.len() < SHARED_BATCH_BYTES_MIN {
+            self.copied_bytes.put_slice(batch);
         } else {
-            self.shared.push((self.copied.len(), batch.clone()));
+            self.shared_batches.push((self.copied_bytes.len(), batch.clone()));
             self.shared_bytes += batch.len();
         }
     }
@@ -54,12 +56,12 @@ impl Body {
             start += part.len();
         };
         let mut from = 0;
-        for (until, batch) in &self.shared {
-            add(self.copied.get(from..*until).expect("the offsets ascend"));
+        for (until, batch) in &self.shared_batches {
+            add(self.copied_bytes.get(from..*until).expect("the offsets ascend"));
             add(batch);
             from = *until;
         }
-        add(self.copied.split_at(from).1);
+        add(self.copied_bytes.split_at(from).1);
     }
 }
 
@@ -71,7 +73,7 @@ mod tests {
     use super::*;
     use crate::types::{Ballot, Batch, Slot};
 
-    const LENGTHS: [usize; 5] = [0, 9, SHARED_BYTES_MIN - 1, SHARED_BYTES_MIN, 40_001];
+    const LENGTHS: [usize; 5] = [0, 9, SHARED_BATCH_BYTES_MIN - 1, SHARED_BATCH_BYTES_MIN, 40_001];
 
     fn vote(bytes: Bytes) -> Record {
         let ballot = Ballot::from_proposal_number(101).unwrap();
@@ -100,7 +102,7 @@ mod tests {
 
     #[test]
     fn a_long_batch_is_shared_until_the_body_is_cleared() {
-        let batch = Bytes::from(vec![7; SHARED_BYTES_MIN]);
+        let batch = Bytes::from(vec![7; SHARED_BATCH_BYTES_MIN]);
         let mut body = Body::default();
         let mut parts = Vec::new();
         body.push(&vote(batch.clone()));

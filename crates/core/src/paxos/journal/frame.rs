@@ -44,19 +44,19 @@ pub(super) const SCAN_READ_BYTES: usize = 1 << 20;
 
 /// The version of the frame layout in a header without a salt. This is not the cluster's format
 /// version.
-const VERSION: u32 = 1;
+const LAYOUT_VERSION: u32 = 1;
 /// The bit that is set in every salt. The salt shares a header field with the layout version, and
 /// this bit shows which of the two the field holds.
 const SALT_MARKER_BIT: u64 = 1 << 63;
 /// The mask for the lower 32 bits of a number.
-const LOWER_HALF: u64 = 0xffff_ffff;
+const LOWER_32_BITS_MASK: u64 = 0xffff_ffff;
 /// The offset in the header from which the checksum covers the frame.
-const CHECKSUMMED_FROM: usize = 8;
+const CHECKSUM_START_OFFSET: usize = 8;
 
 /// The header fields that identify a frame: its journal, its segment, and its place in the sequence
 /// of batches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Stamp {
+pub(super) struct FrameStamp {
     pub(super) generation: Generation,
     /// The number of the batch in the journal, counted from 1 across all segments.
     pub(super) sequence: u64,
@@ -91,7 +91,7 @@ impl ExpectedBatch {
     ///
     /// The generation and the salt must match. The sequence number may be higher than expected, but
     /// only by the number of batches that fit into `distance`.
-    pub(super) fn allows(self, stamp: Stamp, distance: u64) -> bool {
+    pub(super) fn could_match(self, stamp: FrameStamp, distance: u64) -> bool {
         let batches_max = distance / u64::try_from(HEADER_BYTES).unwrap_or(1);
         let follows = |expected| {
             stamp.sequence.checked_sub(expected).is_some_and(|ahead| ahead <= batches_max)
@@ -106,7 +106,7 @@ impl ExpectedBatch {
 /// A complete frame with a correct checksum.
 #[derive(Debug)]
 pub(super) struct ValidFrame {
-    pub(super) stamp: Stamp,
+    pub(super) stamp: FrameStamp,
     version: u32,
     payload: Bytes,
     /// The offset of the next frame in the segment.
@@ -115,13 +115,13 @@ pub(super) struct ValidFrame {
 
 /// The result of examining one offset of a segment.
 #[derive(Debug)]
-pub(super) enum Scanned {
+pub(super) enum FrameScanResult {
     /// A complete frame with a correct checksum.
     ValidFrame(ValidFrame),
     /// Zeros, or too few bytes for a header.
     Blank,
     /// The bytes are not a valid frame. If they contain a readable header, `stamp` has its fields.
-    Bad { reason: &'static str, stamp: Option<Stamp> },
+    Bad { reason: &'static str, stamp: Option<FrameStamp> },
 }
 
 /// A later batch that was found after a bad batch. It proves that the bad batch was once synced.
@@ -149,8 +149,8 @@ pub(super) const fn frame_bytes(payload: usize) -> usize {
     (HEADER_BYTES + payload).next_multiple_of(ALIGNMENT)
 }
 
-/// Clears `frame` and reserves space for the header, which [`seal`] fills in.
-pub(super) fn begin(frame: &mut BytesMut) {
+/// Clears `frame` and reserves space for the header, which [`fill_in_header`] fills in.
+pub(super) fn reserve_header(frame: &mut BytesMut) {
     frame.clear();
     frame.put_bytes(0, HEADER_BYTES);
 }
@@ -182,21 +182,21 @@ pub(super) fn push_without_commands<'a>(
 }
 
 /// Fills in the header of the frame, and pads the frame to a multiple of eight bytes.
-pub(super) fn seal(frame: &mut BytesMut, stamp: Stamp) {
+pub(super) fn fill_in_header(frame: &mut BytesMut, stamp: FrameStamp) {
     let (header, payload) = frame.split_at_mut(HEADER_BYTES);
     header.copy_from_slice(&header_of(&[payload], stamp));
     frame.put_bytes(0, frame.len().next_multiple_of(ALIGNMENT) - frame.len());
 }
 
 /// Returns the header of a frame whose payload is the concatenation of these parts.
-pub(super) fn header_of(payload: &[&[u8]], stamp: Stamp) -> [u8; HEADER_BYTES] {
+pub(super) fn header_of(payload: &[&[u8]], stamp: FrameStamp) -> [u8; HEADER_BYTES] {
     let mut bytes = [0; HEADER_BYTES];
-    let (mut front, checked) = bytes.split_at_mut(CHECKSUMMED_FROM);
+    let (mut front, checked) = bytes.split_at_mut(CHECKSUM_START_OFFSET);
     let length: usize = payload.iter().map(|part| part.len()).sum();
     let mut header = &mut *checked;
     header.put_u32_le(u32::try_from(length).expect("a segment is below 4 GiB"));
     let (version, retention_floor) =
-        stamp.salt.map_or((VERSION.into(), stamp.retention_floor.get()), |Salt(salt)| {
+        stamp.salt.map_or((LAYOUT_VERSION.into(), stamp.retention_floor.get()), |Salt(salt)| {
             (salt >> 32, salt << 32 | (stamp.generation.get() - stamp.retention_floor.get()))
         });
     header.put_uint_le(version, 4);
@@ -213,7 +213,7 @@ struct Header {
     crc: u32,
     length: u32,
     version: u32,
-    stamp: Stamp,
+    stamp: FrameStamp,
 }
 
 impl Header {
@@ -223,17 +223,23 @@ impl Header {
         let [generation, sequence, retention_floor] = [(); 3].map(|()| bytes.get_u64_le());
         let salt = Some(Salt(u64::from(version) << 32 | retention_floor >> 32))
             .filter(|salt| salt.0 >= SALT_MARKER_BIT);
-        let retention_floor = salt
-            .map_or(retention_floor, |_| generation.saturating_sub(retention_floor & LOWER_HALF));
+        let retention_floor = salt.map_or(retention_floor, |_| {
+            generation.saturating_sub(retention_floor & LOWER_32_BITS_MASK)
+        });
         let [generation, retention_floor] = [generation, retention_floor].map(Generation::new);
-        Self { crc, length, version, stamp: Stamp { generation, sequence, retention_floor, salt } }
+        Self {
+            crc,
+            length,
+            version,
+            stamp: FrameStamp { generation, sequence, retention_floor, salt },
+        }
     }
 }
 
 impl ValidFrame {
     /// Decodes the records, which share the memory of the frame.
     pub(super) fn records(&self) -> Result<Vec<Record>, PayloadError> {
-        if self.version != VERSION && self.stamp.salt.is_none() {
+        if self.version != LAYOUT_VERSION && self.stamp.salt.is_none() {
             return Err(PayloadError::Version(self.version));
         }
         let mut payload = self.payload.clone();
@@ -258,16 +264,16 @@ impl ValidFrame {
 pub(super) struct FrameReader<F> {
     read: F,
     /// The minimum size of a read from the file, in bytes.
-    read_bytes: usize,
+    read_bytes_min: usize,
     /// The buffer, with the bytes of the last read.
     bytes: Bytes,
     /// The offset of the buffer in the file.
-    start: u64,
+    buffer_offset: u64,
 }
 
 impl<F: FnMut(u64, usize) -> Result<Bytes, StorageError>> FrameReader<F> {
-    pub(super) fn new(read: F, read_bytes: usize) -> Self {
-        Self { read, read_bytes, bytes: Bytes::new(), start: 0 }
+    pub(super) fn new(read: F, read_bytes_min: usize) -> Self {
+        Self { read, read_bytes_min, bytes: Bytes::new(), buffer_offset: 0 }
     }
 
     /// Returns `length` bytes from `offset`, and fewer only at the end of the file.
@@ -275,41 +281,41 @@ impl<F: FnMut(u64, usize) -> Result<Bytes, StorageError>> FrameReader<F> {
         if let Some(bytes) = self.buffered(offset, length) {
             return Ok(bytes);
         }
-        self.bytes = (self.read)(offset, length.max(self.read_bytes))?;
-        self.start = offset;
+        self.bytes = (self.read)(offset, length.max(self.read_bytes_min))?;
+        self.buffer_offset = offset;
         Ok(self.bytes.slice(..length.min(self.bytes.len())))
     }
 
     /// Returns the requested bytes if the buffer has all of them.
     fn buffered(&self, offset: u64, length: usize) -> Option<Bytes> {
-        let from = usize::try_from(offset.checked_sub(self.start)?).ok()?;
+        let from = usize::try_from(offset.checked_sub(self.buffer_offset)?).ok()?;
         let to = from.checked_add(length)?;
         (to <= self.bytes.len()).then(|| self.bytes.slice(from..to))
     }
 
     /// Reads the frame at `offset`, and verifies its checksum.
-    pub(super) fn examine(&mut self, offset: u64) -> Result<Scanned, StorageError> {
+    pub(super) fn read_frame_at(&mut self, offset: u64) -> Result<FrameScanResult, StorageError> {
         let header = self.get(offset, HEADER_BYTES)?;
         if header.len() < HEADER_BYTES || header.iter().all(|byte| *byte == 0) {
-            return Ok(Scanned::Blank);
+            return Ok(FrameScanResult::Blank);
         }
         if !header.starts_with(&MAGIC) {
-            return Ok(Scanned::Bad { reason: "no batch header", stamp: None });
+            return Ok(FrameScanResult::Bad { reason: "no batch header", stamp: None });
         }
         let Header { crc, length, version, stamp } = Header::of(&header);
         let Ok(length) = usize::try_from(length) else {
-            return Ok(Scanned::Bad { reason: "an impossible length", stamp: None });
+            return Ok(FrameScanResult::Bad { reason: "an impossible length", stamp: None });
         };
         let frame = self.get(offset, HEADER_BYTES + length)?;
         let is_whole = frame.len() == HEADER_BYTES + length
-            && (crc32c::crc32c(&frame.slice(CHECKSUMMED_FROM..)) == crc
+            && (crc32c::crc32c(&frame.slice(CHECKSUM_START_OFFSET..)) == crc
                 || planted(Bug::IgnoreChecksum));
         if !is_whole {
-            let stamp = (version == VERSION || stamp.salt.is_some()).then_some(stamp);
-            return Ok(Scanned::Bad { reason: "a wrong checksum", stamp });
+            let stamp = (version == LAYOUT_VERSION || stamp.salt.is_some()).then_some(stamp);
+            return Ok(FrameScanResult::Bad { reason: "a wrong checksum", stamp });
         }
         let end = offset + u64::try_from(frame_bytes(length)).unwrap_or(u64::MAX);
-        Ok(Scanned::ValidFrame(ValidFrame {
+        Ok(FrameScanResult::ValidFrame(ValidFrame {
             stamp,
             version,
             payload: frame.slice(HEADER_BYTES..),
@@ -319,7 +325,10 @@ impl<F: FnMut(u64, usize) -> Result<Bytes, StorageError>> FrameReader<F> {
 
     /// Returns the stamp in the header at `offset` without verifying the checksum. `None` if there
     /// is no header.
-    pub(super) fn stamp_at(&mut self, offset: u64) -> Result<Option<Stamp>, StorageError> {
+    pub(super) fn unverified_stamp_at(
+        &mut self,
+        offset: u64,
+    ) -> Result<Option<FrameStamp>, StorageError> {
         let header = self.get(offset, HEADER_BYTES)?;
         Ok((header.len() == HEADER_BYTES && header.starts_with(&MAGIC))
             .then(|| Header::of(&header).stamp))
@@ -334,12 +343,15 @@ impl<F: FnMut(u64, usize) -> Result<Bytes, StorageError>> FrameReader<F> {
         offset: u64,
         expected: ExpectedBatch,
     ) -> Option<u64> {
-        let bad = self.stamp_at(offset).ok()?.filter(|stamp| expected.allows(*stamp, 0))?;
+        let bad = self
+            .unverified_stamp_at(offset)
+            .ok()?
+            .filter(|stamp| expected.could_match(*stamp, 0))?;
         let length =
             usize::try_from(Header::of(&self.get(offset, HEADER_BYTES).ok()?).length).ok()?;
         let end = offset + u64::try_from(frame_bytes(length)).ok()?;
         let next = ExpectedBatch { sequence: Some(bad.sequence.checked_add(1)?), ..expected };
-        next.allows(self.stamp_at(end).ok()??, 0).then_some(end)
+        next.could_match(self.unverified_stamp_at(end).ok()??, 0).then_some(end)
     }
 
     /// Searches from the offset `from` on for a frame that proves that the batch `expected` at
@@ -355,30 +367,32 @@ impl<F: FnMut(u64, usize) -> Result<Bytes, StorageError>> FrameReader<F> {
     ) -> Result<(Option<LaterBatch>, u64), StorageError> {
         // If the first batch of a file is lost, the last batches of the previous file may be lost
         // too. So at the start of a file, allow a much larger jump in the sequence number.
-        let extra_distance = if from == 0 { LOWER_HALF } else { 0 };
+        let extra_distance = if from == 0 { LOWER_32_BITS_MASK } else { 0 };
         let mut offset = from;
         loop {
-            let chunk = self.get(offset, self.read_bytes)?;
+            let chunk = self.get(offset, self.read_bytes_min)?;
             for (offset, word) in (offset..).step_by(ALIGNMENT).zip(chunk.chunks(ALIGNMENT)) {
                 // Check the stamp before the checksum. A client's value can contain many fake
                 // headers, and each could claim megabytes to read and checksum.
-                let is_ours = |stamp| expected.allows(stamp, extra_distance + offset - from);
-                if !word.starts_with(&MAGIC) || !self.stamp_at(offset)?.is_some_and(is_ours) {
+                let is_ours = |stamp| expected.could_match(stamp, extra_distance + offset - from);
+                if !word.starts_with(&MAGIC)
+                    || !self.unverified_stamp_at(offset)?.is_some_and(is_ours)
+                {
                     continue;
                 }
-                let later_batch = match self.examine(offset)? {
-                    Scanned::ValidFrame(_) => LaterBatch::Whole { offset },
-                    Scanned::Bad { stamp: Some(Stamp { sequence, .. }), .. }
+                let later_batch = match self.read_frame_at(offset)? {
+                    FrameScanResult::ValidFrame(_) => LaterBatch::Whole { offset },
+                    FrameScanResult::Bad { stamp: Some(FrameStamp { sequence, .. }), .. }
                         if expected.sequence.is_some_and(|expected| sequence > expected) =>
                     {
                         LaterBatch::Torn { offset, sequence }
                     }
-                    Scanned::Blank | Scanned::Bad { .. } => continue,
+                    FrameScanResult::Blank | FrameScanResult::Bad { .. } => continue,
                 };
                 return Ok((Some(later_batch), offset));
             }
             offset += u64::try_from(chunk.len()).unwrap_or(u64::MAX);
-            if chunk.len() < self.read_bytes {
+            if chunk.len() < self.read_bytes_min {
                 return Ok((None, offset));
             }
         }
@@ -392,7 +406,7 @@ mod tests {
 
     #[test]
     fn a_frame_reads_back_and_any_changed_byte_is_noticed() {
-        let stamp = Stamp {
+        let stamp = FrameStamp {
             generation: Generation::new(3),
             sequence: 9,
             retention_floor: Generation::new(2),
@@ -401,28 +415,33 @@ mod tests {
         let records =
             vec![Record::Trim { slot: Slot::new(4) }, Record::Trim { slot: Slot::new(5) }];
         let mut frame = BytesMut::new();
-        begin(&mut frame);
+        reserve_header(&mut frame);
         for record in &records {
             push(&mut frame, record);
         }
         let payload = frame.len() - HEADER_BYTES;
-        seal(&mut frame, stamp);
+        fill_in_header(&mut frame, stamp);
         assert_eq!(frame.len(), frame_bytes(payload));
-        let Scanned::ValidFrame(valid_frame) = examine(&frame) else { panic!("a frame") };
+        let FrameScanResult::ValidFrame(valid_frame) = read_frame_at(&frame) else {
+            panic!("a frame")
+        };
         assert_eq!((valid_frame.stamp, valid_frame.records()), (stamp, Ok(records)));
         for byte in 0..HEADER_BYTES + payload {
             let mut flipped = frame.clone();
             flipped[byte] ^= 0x10;
-            assert!(!matches!(examine(&flipped), Scanned::ValidFrame(_)), "byte {byte}");
+            assert!(
+                !matches!(read_frame_at(&flipped), FrameScanResult::ValidFrame(_)),
+                "byte {byte}"
+            );
         }
     }
 
-    fn examine(bytes: &[u8]) -> Scanned {
+    fn read_frame_at(bytes: &[u8]) -> FrameScanResult {
         let bytes = Bytes::copy_from_slice(bytes);
         let read = move |offset, length| {
             let from = bytes.len().min(usize::try_from(offset).unwrap());
             Ok(bytes.slice(from..bytes.len().min(from + length)))
         };
-        FrameReader::new(read, SCAN_READ_BYTES).examine(0).unwrap()
+        FrameReader::new(read, SCAN_READ_BYTES).read_frame_at(0).unwrap()
     }
 }

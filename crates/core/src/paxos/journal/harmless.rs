@@ -13,16 +13,17 @@ use std::cell::RefCell;
 
 use bytes::Bytes;
 
-use super::frame::{ALIGNMENT, FrameReader, HEADER_BYTES, Scanned};
+use super::frame::{ALIGNMENT, FrameReader, FrameScanResult, HEADER_BYTES};
 use super::{
-    ACT_READ, Extent, FIRST_READ_BYTES, Generation, JournalError, Position, Storage, StorageError,
+    ACT_READ_SEGMENT, Extent, FIRST_READ_BYTES, Generation, JournalError, Position, Storage,
+    StorageError,
 };
 use crate::paxos::codec::record::{Record, Summary};
 use crate::types::Slot;
 use crate::types::planted::{Bug, planted};
 
 /// The number of bytes that one bad sector makes unreadable.
-const BLOCK_BYTES: u64 = 4096;
+const BAD_SECTOR_BYTES: u64 = 4096;
 
 /// Records the offset of the first unreadable block of a segment, and the error of its read.
 #[derive(Debug, Default)]
@@ -41,7 +42,7 @@ impl BadSectors {
         let end = end.min(offset.saturating_add(to_u64(length)));
         let mut bytes = Vec::new();
         while offset < end {
-            let next = (offset + 1).next_multiple_of(BLOCK_BYTES).min(end);
+            let next = (offset + 1).next_multiple_of(BAD_SECTOR_BYTES).min(end);
             let length = usize::try_from(next - offset).map_err(StorageError::new)?;
             match storage.read(generation, offset, length) {
                 Err(error) if error.is_bad_sector() => {
@@ -72,7 +73,7 @@ impl BadSectors {
         {
             return Ok(true);
         }
-        Err(JournalError::storage(ACT_READ, Position { offset, ..end })(error))
+        Err(JournalError::storage(ACT_READ_SEGMENT, Position { offset, ..end })(error))
     }
 }
 
@@ -84,11 +85,11 @@ pub(super) fn has_full_length(storage: &impl Storage, bytes: u64) -> bool {
 
 /// Returns the oldest segment that recovery must read. All votes in earlier segments are trimmed,
 /// and the summary of the returned segment repeats everything else that they contain.
-pub(super) fn first_needed(storage: &impl Storage) -> Generation {
+pub(super) fn first_needed_segment(storage: &impl Storage) -> Generation {
     let mut trimmed = Slot::ZERO;
     for generation in storage.segments().into_iter().rev() {
         if let Some(Summary::Acceptor { trimmed_slot, highest_voted, .. }) =
-            summary_of(storage, generation)
+            read_segment_summary(storage, generation)
         {
             trimmed = trimmed.max(trimmed_slot);
             if highest_voted <= trimmed || planted(Bug::SkipUntrimmedSegment) {
@@ -101,9 +102,10 @@ pub(super) fn first_needed(storage: &impl Storage) -> Generation {
 
 /// Returns the summary at the start of a segment. `None` if it cannot be read, or is left over from
 /// an earlier use of the file.
-fn summary_of(storage: &impl Storage, generation: Generation) -> Option<Summary> {
+fn read_segment_summary(storage: &impl Storage, generation: Generation) -> Option<Summary> {
     let read = |offset, length| storage.read(generation, offset, length);
-    let Scanned::ValidFrame(first) = FrameReader::new(read, FIRST_READ_BYTES).examine(0).ok()?
+    let FrameScanResult::ValidFrame(first) =
+        FrameReader::new(read, FIRST_READ_BYTES).read_frame_at(0).ok()?
     else {
         return None;
     };

@@ -40,7 +40,7 @@ use bytes::{Bytes, BytesMut};
 
 use self::body::Body;
 pub(crate) use self::frame::Salt;
-use self::frame::{ALIGNMENT, FrameReader, HEADER_BYTES, Scanned, Stamp};
+use self::frame::{ALIGNMENT, FrameReader, FrameScanResult, FrameStamp, HEADER_BYTES};
 pub use self::recovery::{Recovery, Torn};
 pub(crate) use self::salvage::{Salvaged, SegmentEnd, is_intact_value_file};
 pub use self::storage::{Extent, Storage, StorageError};
@@ -100,10 +100,10 @@ impl fmt::Display for Position {
 }
 
 /// The `act` of a [`JournalError::Storage`] when recovery fails to read a segment. Only this act
-/// and `ACT_MEASURE` can indicate damage; see [`JournalError::is_damage`].
-const ACT_READ: &str = "read a segment";
+/// and `ACT_GET_SEGMENT_SIZE` can indicate damage; see [`JournalError::is_damage`].
+const ACT_READ_SEGMENT: &str = "read a segment";
 /// The `act` of a [`JournalError::Storage`] when recovery fails to get the size of a segment.
-const ACT_MEASURE: &str = "measure a segment";
+const ACT_GET_SEGMENT_SIZE: &str = "measure a segment";
 
 /// The reason why a journal cannot continue. The disk has everything up to the last successful
 /// commit, and perhaps a torn batch after it.
@@ -168,7 +168,7 @@ impl JournalError {
         match self {
             Self::Damaged { .. } | Self::Missing { .. } | Self::Refused { .. } => true,
             Self::Storage { act, source, .. } => {
-                [ACT_READ, ACT_MEASURE].contains(act) && source.is_bad_sector()
+                [ACT_READ_SEGMENT, ACT_GET_SEGMENT_SIZE].contains(act) && source.is_bad_sector()
             }
             Self::TooLarge { .. } | Self::SegmentSize { .. } => false,
         }
@@ -294,12 +294,12 @@ pub struct Journal<S> {
     tail: Option<Position>,
     /// The size of the segment that contains `tail`, in bytes. The configured size may have changed
     /// since that segment was created.
-    tail_bytes: u64,
+    tail_segment_bytes: u64,
     /// The sequence number of the last durable batch. The first batch of a journal has number 1.
     sequence: u64,
     /// The oldest segment that the acceptor or learner still needs. The next commit makes this
     /// value durable, in the `retention_floor` field of its last batch.
-    oldest_needed: Generation,
+    oldest_needed_segment: Generation,
     /// The oldest needed segment according to the last durable batch. Older segments may be
     /// deleted.
     retention_floor: Generation,
@@ -308,9 +308,9 @@ pub struct Journal<S> {
     /// The salt that is written into each batch header. `None` before format version 8.
     salt: Option<Salt>,
     /// The sequence number of the first batch in each segment.
-    first_batches: BTreeMap<Generation, u64>,
+    first_sequence_by_segment: BTreeMap<Generation, u64>,
     /// The newest segment that may be damaged. Its file and all older files are never reused.
-    damaged_through: Option<Generation>,
+    newest_damaged_segment: Option<Generation>,
     /// The encoded records of the current commit.
     body: Body,
     /// The encoded summary record with which the current commit begins a new segment.
@@ -325,14 +325,14 @@ struct StagedRecord {
     /// The offset in the body at which the record ends.
     end: usize,
     /// The slot of the record if it is a vote, and zero otherwise.
-    vote: Slot,
+    vote_slot: Slot,
     /// The slot and first index of the record if it is a learner's entry.
-    entry: Option<(Slot, Index)>,
+    entry_slot_and_index: Option<(Slot, Index)>,
 }
 
 impl StagedRecord {
     fn of(record: &Record, end: usize) -> Self {
-        let (vote, entry) = match record {
+        let (vote_slot, entry_slot_and_index) = match record {
             Record::Vote { slot, .. } => (*slot, None),
             Record::Entry { slot, first_index, .. } => (Slot::ZERO, Some((*slot, *first_index))),
             Record::Summary(_)
@@ -341,7 +341,7 @@ impl StagedRecord {
             | Record::Trim { .. }
             | Record::Format { .. } => (Slot::ZERO, None),
         };
-        Self { end, vote, entry }
+        Self { end, vote_slot, entry_slot_and_index }
     }
 }
 
@@ -351,9 +351,9 @@ impl SegmentInfo {
     }
 
     /// Updates the information for one more record in the segment.
-    fn note(&mut self, staged: StagedRecord) {
-        self.highest_vote = self.highest_vote.max(staged.vote);
-        self.first_entry = self.first_entry.or(staged.entry);
+    fn include_record(&mut self, staged: StagedRecord) {
+        self.highest_vote = self.highest_vote.max(staged.vote_slot);
+        self.first_entry = self.first_entry.or(staged.entry_slot_and_index);
     }
 }
 
@@ -377,7 +377,7 @@ impl<S: Storage> Journal<S> {
         batch: Vec<Pending<T>>,
         summary: impl FnOnce() -> Summary,
     ) -> Result<(Self, Vec<T>), JournalError> {
-        self.stage(batch.iter().filter_map(|pending| pending.record.as_ref()));
+        self.stage_records(batch.iter().filter_map(|pending| pending.record.as_ref()));
         self.write_staged(summary, |_| ())?;
         Ok((self, batch.into_iter().map(|pending| pending.reply).collect()))
     }
@@ -397,7 +397,7 @@ impl<S: Storage> Journal<S> {
         summary: impl FnOnce() -> Summary,
     ) -> Result<(Self, Vec<Position>), JournalError> {
         let mut positions = Vec::with_capacity(records.len());
-        self.stage(records.iter());
+        self.stage_records(records.iter());
         self.write_staged(summary, |position| positions.push(position))?;
         Ok((self, positions))
     }
@@ -421,7 +421,9 @@ impl<S: Storage> Journal<S> {
     /// Returns the total size of all segments that are still needed, in bytes.
     #[must_use]
     pub fn bytes_in_use(&self) -> u64 {
-        let live = self.tail.map_or(0, |tail| tail.generation.get() + 1 - self.oldest_needed.get());
+        let live = self
+            .tail
+            .map_or(0, |tail| tail.generation.get() + 1 - self.oldest_needed_segment.get());
         live.saturating_mul(self.storage.segment_bytes())
     }
 
@@ -431,14 +433,15 @@ impl<S: Storage> Journal<S> {
         self.storage.segment_bytes()
     }
 
-    /// Allows the journal to delete the segments before `oldest_needed`. The current segment is
-    /// always kept.
+    /// Allows the journal to delete the segments before `oldest_needed_segment`. The current
+    /// segment is always kept.
     ///
     /// The segments are deleted only after the next commit with records, whose batch stores the
     /// release durably. So recovery can distinguish a released segment from a lost file.
-    pub fn release_before(&mut self, oldest_needed: Generation) {
+    pub fn release_before(&mut self, oldest_needed_segment: Generation) {
         if let Some((current, _)) = self.segments.last() {
-            self.oldest_needed = self.oldest_needed.max(oldest_needed.min(*current));
+            self.oldest_needed_segment =
+                self.oldest_needed_segment.max(oldest_needed_segment.min(*current));
         }
     }
 
@@ -446,8 +449,8 @@ impl<S: Storage> Journal<S> {
     /// contain no higher vote (see [`Journal::release_before`]). The caller must commit the
     /// [`Record::Trim`] next.
     pub fn release_votes(&mut self, slot: Slot) {
-        let oldest_needed = self.segments.iter().find(|(_, info)| info.highest_vote > slot);
-        if let Some((generation, _)) = oldest_needed.or(self.segments.last()) {
+        let oldest_needed_segment = self.segments.iter().find(|(_, info)| info.highest_vote > slot);
+        if let Some((generation, _)) = oldest_needed_segment.or(self.segments.last()) {
             self.release_before(*generation);
         }
     }
@@ -458,11 +461,11 @@ impl<S: Storage> Journal<S> {
     /// # Errors
     /// When the storage fails. The journal must not be used after that.
     pub fn begin_segment(&mut self) -> Result<(), JournalError> {
-        self.next_segment().map(|_| ())
+        self.ensure_empty_segment().map(|_| ())
     }
 
     /// Encodes the records of a commit into `body`, and checks that no record lowers the promise.
-    fn stage<'a>(&mut self, records: impl Iterator<Item = &'a Record>) {
+    fn stage_records<'a>(&mut self, records: impl Iterator<Item = &'a Record>) {
         self.staged.clear();
         for record in records {
             if let Some(ballot) = record.promises() {
@@ -486,16 +489,17 @@ impl<S: Storage> Journal<S> {
         let mut from = 0;
         while from < count {
             let open_tail = self.tail.filter(|tail| tail.offset > 0);
-            let left_in_open = open_tail.map_or(0, |tail| free_bytes(self.tail_bytes, tail.offset));
-            let unwritten_bytes = self.body.len() - self.start_of(from);
+            let left_in_open = open_tail
+                .map_or(0, |tail| free_payload_bytes(self.tail_segment_bytes, tail.offset));
+            let unwritten_bytes = self.body.len() - self.staged_record_start(from);
             // Choose where the next batch goes, and which records (`from..until`) it takes.
             let (position, until) = match open_tail {
                 Some(tail) if unwritten_bytes <= left_in_open => (tail, count),
                 Some(_) | None => {
                     let promised = self.promised;
-                    let summary_bytes = summary.encoded(&mut self.encoded_summary, promised);
-                    let capacity_of_next =
-                        free_bytes(self.next_segment_bytes(), 0).saturating_sub(summary_bytes);
+                    let summary_bytes = summary.encode_once(&mut self.encoded_summary, promised);
+                    let capacity_of_next = free_payload_bytes(self.next_segment_bytes(), 0)
+                        .saturating_sub(summary_bytes);
                     // Prefer one batch in a new segment, which takes one sync. Fill up the current
                     // segment only if the records must be split anyway.
                     match open_tail {
@@ -506,7 +510,7 @@ impl<S: Storage> Journal<S> {
                             (tail, self.end_of_fitting_records(from, left_in_open))
                         }
                         Some(_) | None => (
-                            self.next_segment()?,
+                            self.ensure_empty_segment()?,
                             self.end_of_fitting_records(from, capacity_of_next),
                         ),
                     }
@@ -514,8 +518,8 @@ impl<S: Storage> Journal<S> {
             };
             if until == from {
                 return Err(JournalError::TooLarge {
-                    bytes: self.end_of(from) - self.start_of(from),
-                    capacity: free_bytes(self.tail_bytes, 0)
+                    bytes: self.staged_record_end(from) - self.staged_record_start(from),
+                    capacity: free_payload_bytes(self.tail_segment_bytes, 0)
                         .saturating_sub(self.encoded_summary.len()),
                 });
             }
@@ -543,13 +547,13 @@ impl<S: Storage> Journal<S> {
         // unnecessary may be in that batch, so a crash after an earlier batch must find every
         // segment.
         if until == self.staged.len() || planted(Bug::ReleaseWithFirstPart) {
-            self.retention_floor = self.oldest_needed;
+            self.retention_floor = self.oldest_needed_segment;
         }
         if planted(Bug::RetireEarly) {
-            self.retire_released()?;
+            self.retire_released_segments()?;
         }
         let end = self
-            .write_frame(position, self.start_of(from)..self.start_of(until))
+            .write_frame(position, self.staged_record_start(from)..self.staged_record_start(until))
             .map_err(JournalError::storage("write a batch", position))?;
         if !planted(Bug::AnswerBeforeSync) {
             self.storage
@@ -563,12 +567,16 @@ impl<S: Storage> Journal<S> {
             && let LazySummary::Computed(summary) = summary
         {
             self.segments.push((generation, SegmentInfo::new(Summary::clone(summary))));
-            self.first_batches.insert(generation, self.sequence);
+            self.first_sequence_by_segment.insert(generation, self.sequence);
         }
         if let Some((_, info)) = self.segments.last_mut() {
-            self.staged.iter().take(until).skip(from).for_each(|staged| info.note(*staged));
+            self.staged
+                .iter()
+                .take(until)
+                .skip(from)
+                .for_each(|staged| info.include_record(*staged));
         }
-        self.retire_released()
+        self.retire_released_segments()
     }
 
     /// Writes a frame with this byte range of the body, and returns the offset at which the frame
@@ -584,7 +592,7 @@ impl<S: Storage> Journal<S> {
         let mut parts = Vec::with_capacity(4);
         parts.extend(Some(encoded_summary).filter(|summary| !summary.is_empty()));
         self.body.append_slices(range, &mut parts);
-        let stamp = Stamp {
+        let stamp = FrameStamp {
             generation,
             sequence: self.sequence + 1,
             retention_floor: self.retention_floor,
@@ -595,7 +603,7 @@ impl<S: Storage> Journal<S> {
 
         let end = offset + u64::try_from(frame::frame_bytes(payload)).unwrap_or(u64::MAX);
         let bytes_after_frame =
-            usize::try_from(self.tail_bytes.saturating_sub(end)).unwrap_or(usize::MAX);
+            usize::try_from(self.tail_segment_bytes.saturating_sub(end)).unwrap_or(usize::MAX);
         // Pad the frame to the alignment, and add a header of zeros if the segment has space for
         // it. The zeros separate this batch from stale data in a reused file.
         let zeros =
@@ -607,15 +615,15 @@ impl<S: Storage> Journal<S> {
 
     /// Hands the segments before the durable `retention_floor` back to the storage, the oldest
     /// first.
-    fn retire_released(&mut self) -> Result<(), JournalError> {
+    fn retire_released_segments(&mut self) -> Result<(), JournalError> {
         let released =
             self.segments.partition_point(|(generation, _)| *generation < self.retention_floor);
         for (generation, _) in self.segments.drain(..released) {
             let position = Position { generation, offset: 0 };
-            self.first_batches.remove(&generation);
+            self.first_sequence_by_segment.remove(&generation);
             // Reuse a file only if the journal has a salt. Without one, the bytes of an old value
             // in the file could be mistaken for a batch.
-            let may_reuse = self.salt.is_some() && Some(generation) > self.damaged_through;
+            let may_reuse = self.salt.is_some() && Some(generation) > self.newest_damaged_segment;
             let release = if may_reuse { S::retire } else { S::discard };
             release(&mut self.storage, generation)
                 .map_err(JournalError::storage("retire a segment", position))?;
@@ -624,25 +632,25 @@ impl<S: Storage> Journal<S> {
     }
 
     /// Returns the start of an empty segment, which is created unless the current segment is empty.
-    fn next_segment(&mut self) -> Result<Position, JournalError> {
+    fn ensure_empty_segment(&mut self) -> Result<Position, JournalError> {
         let generation = match self.tail {
             Some(tail) if tail.offset == 0 => return Ok(tail),
             Some(tail) => tail.generation.next(),
-            None => self.oldest_needed,
+            None => self.oldest_needed_segment,
         };
         let position = Position { generation, offset: 0 };
         self.storage
             .create(generation)
             .map_err(JournalError::storage("create a segment", position))?;
         self.tail = Some(position);
-        self.tail_bytes = self.storage.segment_bytes();
+        self.tail_segment_bytes = self.storage.segment_bytes();
         Ok(position)
     }
 
-    /// Returns the size in bytes of the segment that [`Self::next_segment`] will return.
+    /// Returns the size in bytes of the segment that [`Self::ensure_empty_segment`] will return.
     fn next_segment_bytes(&self) -> u64 {
         match self.tail {
-            Some(tail) if tail.offset == 0 => self.tail_bytes,
+            Some(tail) if tail.offset == 0 => self.tail_segment_bytes,
             Some(_) | None => self.storage.segment_bytes(),
         }
     }
@@ -650,25 +658,25 @@ impl<S: Storage> Journal<S> {
     /// Returns the largest `until` for which the staged records `from..until` fit into
     /// `free_bytes`. That is `from` if not even one record fits.
     fn end_of_fitting_records(&self, from: usize, free_bytes: usize) -> usize {
-        let start = self.start_of(from);
+        let start = self.staged_record_start(from);
         self.staged
             .partition_point(|staged| staged.end.saturating_sub(start) <= free_bytes)
             .max(from)
     }
 
     /// Returns the offset in the body at which the staged record with this index begins.
-    fn start_of(&self, staged: usize) -> usize {
-        staged.checked_sub(1).map_or(0, |before| self.end_of(before))
+    fn staged_record_start(&self, staged: usize) -> usize {
+        staged.checked_sub(1).map_or(0, |before| self.staged_record_end(before))
     }
 
     /// Returns the offset in the body at which the staged record with this index ends.
-    fn end_of(&self, staged: usize) -> usize {
+    fn staged_record_end(&self, staged: usize) -> usize {
         self.staged.get(staged).map_or(self.body.len(), |staged| staged.end)
     }
 }
 
 /// Returns how many bytes of payload a frame at `offset` can have in a segment of `segment_bytes`.
-fn free_bytes(segment_bytes: u64, offset: u64) -> usize {
+fn free_payload_bytes(segment_bytes: u64, offset: u64) -> usize {
     let bytes = usize::try_from(segment_bytes.saturating_sub(offset)).unwrap_or(usize::MAX);
     (bytes / ALIGNMENT * ALIGNMENT).saturating_sub(HEADER_BYTES)
 }
@@ -683,7 +691,7 @@ enum LazySummary<F> {
 impl<F: FnOnce() -> Summary> LazySummary<F> {
     /// Encodes the summary into `encoded_summary` on the first call, and returns its length in
     /// bytes.
-    fn encoded(&mut self, encoded_summary: &mut BytesMut, promised: Option<Ballot>) -> usize {
+    fn encode_once(&mut self, encoded_summary: &mut BytesMut, promised: Option<Ballot>) -> usize {
         if let Self::NotComputed(compute) = self
             && let Some(compute) = compute.take()
         {
@@ -706,13 +714,13 @@ impl<F: FnOnce() -> Summary> LazySummary<F> {
 /// segment, so its batches need neither a sequence number nor a salt.
 pub(crate) fn batch_of(generation: Generation, records: &[Record]) -> BytesMut {
     let mut batch = BytesMut::new();
-    frame::begin(&mut batch);
+    frame::reserve_header(&mut batch);
     for record in records {
         frame::push(&mut batch, record);
     }
-    frame::seal(
+    frame::fill_in_header(
         &mut batch,
-        Stamp { generation, sequence: 0, retention_floor: generation, salt: None },
+        FrameStamp { generation, sequence: 0, retention_floor: generation, salt: None },
     );
     batch
 }
@@ -743,21 +751,21 @@ pub fn find_batch(
     mut read: impl FnMut(u64, usize) -> Result<Bytes, StorageError>,
 ) -> Result<Option<Frame>, JournalError> {
     let found = FrameReader::new(&mut read, FIRST_READ_BYTES)
-        .examine(position.offset)
+        .read_frame_at(position.offset)
         .map_err(JournalError::storage("read a batch", position))?;
     let valid_frame = match found {
-        Scanned::ValidFrame(valid_frame) => valid_frame,
+        FrameScanResult::ValidFrame(valid_frame) => valid_frame,
         // A value file has at least one batch, and no zeros after its last batch. So a blank header
         // is damage, unless the file really ends here.
-        Scanned::Blank
+        FrameScanResult::Blank
             if ValueFile::number_of(position.generation).is_some()
                 && (position.offset == 0
                     || !read(position.offset, 1).is_ok_and(|it| it.is_empty())) =>
         {
             return Err(JournalError::damaged(position, "a batch is missing"));
         }
-        Scanned::Blank => return Ok(None),
-        Scanned::Bad { reason, .. } => return Err(JournalError::damaged(position, reason)),
+        FrameScanResult::Blank => return Ok(None),
+        FrameScanResult::Bad { reason, .. } => return Err(JournalError::damaged(position, reason)),
     };
     if valid_frame.stamp.generation != position.generation {
         let reason = format!("this batch belongs to segment {}", valid_frame.stamp.generation);

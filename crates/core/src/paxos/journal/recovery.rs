@@ -19,12 +19,12 @@ use bytes::{Bytes, BytesMut};
 
 use super::body::Body;
 use super::frame::{
-    ExpectedBatch, FrameReader, LaterBatch, SCAN_READ_BYTES, Salt, Scanned, ValidFrame,
+    ExpectedBatch, FrameReader, FrameScanResult, LaterBatch, SCAN_READ_BYTES, Salt, ValidFrame,
 };
 use super::harmless::{self, BadSectors};
 use super::{
-    ACT_MEASURE, ACT_READ, Extent, FIRST_READ_BYTES, Generation, Journal, JournalError, Position,
-    SegmentInfo, StagedRecord, Storage, StorageError,
+    ACT_GET_SEGMENT_SIZE, ACT_READ_SEGMENT, Extent, FIRST_READ_BYTES, Generation, Journal,
+    JournalError, Position, SegmentInfo, StagedRecord, Storage, StorageError,
 };
 use crate::paxos::codec::record::{Record, Summary};
 use crate::types::Ballot;
@@ -83,17 +83,17 @@ impl<S: Storage> Journal<S> {
         storage: S,
         visit: impl FnMut(Position, Record) -> Result<(), String>,
     ) -> Result<(Self, Recovery), JournalError> {
-        let first_needed = harmless::first_needed(&storage);
-        Self::open_with(storage, None, Some(first_needed), visit)
+        let first_needed_segment = harmless::first_needed_segment(&storage);
+        Self::open_with(storage, None, Some(first_needed_segment), visit)
     }
 
     /// Opens a journal. Of the segments before `from`, only the first batch is read. If
-    /// `first_needed` is given, the segments before it are not read at all, and harmless damage is
-    /// tolerated.
+    /// `first_needed_segment` is given, the segments before it are not read at all, and harmless
+    /// damage is tolerated.
     fn open_with(
         mut storage: S,
         from: Option<Generation>,
-        first_needed: Option<Generation>,
+        first_needed_segment: Option<Generation>,
         visit: impl FnMut(Position, Record) -> Result<(), String>,
     ) -> Result<(Self, Recovery), JournalError> {
         let bytes = storage.segment_bytes();
@@ -101,39 +101,41 @@ impl<S: Storage> Journal<S> {
             return Err(JournalError::SegmentSize { bytes });
         }
         let all = storage.segments();
-        let (trimmed_segments, generations) =
-            all.split_at(all.partition_point(|generation| Some(*generation) < first_needed));
+        let (trimmed_segments, generations) = all
+            .split_at(all.partition_point(|generation| Some(*generation) < first_needed_segment));
         check_contiguous(generations, from)?;
-        let tolerates_harmless_damage = first_needed.is_some();
-        let mut tail_bytes = check_not_truncated(&storage, generations, tolerates_harmless_damage)?;
+        let tolerates_harmless_damage = first_needed_segment.is_some();
+        let mut tail_segment_bytes =
+            check_not_truncated(&storage, generations, tolerates_harmless_damage)?;
         let mut replay = Replay {
             visit,
             state: ReplayState::default(),
             recovery: Recovery::default(),
             tolerates_harmless_damage,
-            last_with_bad_sectors: None,
+            last_segment_with_bad_sectors: None,
         };
         let mut tail = None;
         if let Some((last, before)) = generations.split_last() {
             for generation in before {
                 if from.is_some_and(|from| *generation < from) {
-                    replay.skip_segment(&storage, *generation)?;
+                    replay.read_first_batch_only(&storage, *generation)?;
                 } else {
                     storage.on_replay(*generation);
-                    replay.read_closed(&storage, *generation)?;
+                    replay.replay_closed_segment(&storage, *generation)?;
                 }
             }
             storage.on_replay(*last);
-            tail = Some(replay.read_last(&mut storage, *last)?);
+            tail = Some(replay.replay_last_segment_and_clear_torn_tail(&mut storage, *last)?);
         }
-        let Replay { mut state, mut recovery, last_with_bad_sectors, .. } = replay;
+        let Replay { mut state, mut recovery, last_segment_with_bad_sectors, .. } = replay;
         recovery.segments = state.segments.len();
         let retention_floor = state.retention_floor.unwrap_or(Generation::FIRST);
-        let oldest_needed = retention_floor.max(first_needed.unwrap_or(retention_floor));
-        if generations.first().is_some_and(|first| *first > oldest_needed) {
+        let oldest_needed_segment =
+            retention_floor.max(first_needed_segment.unwrap_or(retention_floor));
+        if generations.first().is_some_and(|first| *first > oldest_needed_segment) {
             // The journal deletes a file only after a durable batch has released it. So this file
             // disappeared for another reason.
-            return Err(JournalError::Missing { segment: oldest_needed });
+            return Err(JournalError::Missing { segment: oldest_needed_segment });
         }
         if let Some((_, SegmentInfo { summary, .. })) = state.segments.first().cloned() {
             // The unread segments stay in the list until a durable batch releases them. Their own
@@ -142,29 +144,30 @@ impl<S: Storage> Journal<S> {
                 trimmed_segments.iter().map(|old| (*old, SegmentInfo::new(summary.clone())));
             state.segments.splice(..0, unread);
         }
-        if let Some(tail) =
-            tail.filter(|tail| Some(tail.generation) == last_with_bad_sectors && tail.offset > 0)
-        {
+        if let Some(tail) = tail.filter(|tail| {
+            Some(tail.generation) == last_segment_with_bad_sectors && tail.offset > 0
+        }) {
             // Treat the segment as full, so that no new batch is written onto its bad sectors.
-            tail_bytes = tail.offset;
+            tail_segment_bytes = tail.offset;
         }
         let mut journal = Self {
             storage,
             segments: state.segments,
             tail,
-            tail_bytes,
+            tail_segment_bytes,
             sequence: state.sequence.unwrap_or(0),
-            oldest_needed,
+            oldest_needed_segment,
             retention_floor,
             promised: state.promised.max(state.summary_promised),
             salt: state.salt,
-            first_batches: state.first_batches,
-            damaged_through: last_with_bad_sectors.max(trimmed_segments.last().copied()),
+            first_sequence_by_segment: state.first_sequence_by_segment,
+            newest_damaged_segment: last_segment_with_bad_sectors
+                .max(trimmed_segments.last().copied()),
             body: Body::default(),
             encoded_summary: BytesMut::new(),
             staged: Vec::new(),
         };
-        journal.retire_released()?;
+        journal.retire_released_segments()?;
         Ok((journal, recovery))
     }
 }
@@ -198,8 +201,9 @@ fn check_not_truncated<S: Storage>(
     let mut last = 0;
     for &generation in generations {
         let position = Position { generation, offset: 0 };
-        let extent =
-            storage.extent(generation).map_err(JournalError::storage(ACT_MEASURE, position))?;
+        let extent = storage
+            .extent(generation)
+            .map_err(JournalError::storage(ACT_GET_SEGMENT_SIZE, position))?;
         match extent {
             Extent::Whole(bytes) => last = bytes,
             // The file has its full length, so only its end mark is damaged and no batch is lost.
@@ -225,12 +229,12 @@ struct ReplayState {
     sequence: Option<u64>,
     /// Whether the batches after the last read batch were skipped, so that the next sequence number
     /// may be higher than usual.
-    skipped: bool,
+    has_skipped_batches: bool,
     /// The oldest needed segment, according to the last batch that was read.
     retention_floor: Option<Generation>,
     salt: Option<Salt>,
     /// The sequence number of the first batch in each segment.
-    first_batches: BTreeMap<Generation, u64>,
+    first_sequence_by_segment: BTreeMap<Generation, u64>,
     /// The highest promise in a record.
     promised: Option<Ballot>,
     /// The highest promise in a summary. A summary describes the state after its commit, so it can
@@ -240,20 +244,22 @@ struct ReplayState {
 }
 
 impl ReplayState {
-    /// Checks that the header of a batch continues the earlier batches, and records it. `skipping`
-    /// says that the rest of this segment will not be read. The error describes the damage.
+    /// Checks that the header of a batch continues the earlier batches, and records it.
+    /// `is_segment_skipped` says that the rest of this segment will not be read. The error
+    /// describes the damage.
     fn check_batch(
         &mut self,
         position: Position,
         valid_frame: &ValidFrame,
-        skipping: bool,
+        is_segment_skipped: bool,
     ) -> Result<(), String> {
         let stamp = valid_frame.stamp;
         if stamp.generation != position.generation {
             return Err(format!("this batch belongs to segment {}", stamp.generation));
         }
-        if let Some(expected) = self.expected(position) {
-            let follows = stamp.sequence == expected || self.skipped && stamp.sequence > expected;
+        if let Some(expected) = self.expected_sequence(position) {
+            let follows =
+                stamp.sequence == expected || self.has_skipped_batches && stamp.sequence > expected;
             if !follows {
                 return Err(format!(
                     "batch {expected} is missing: this is batch {}",
@@ -271,29 +277,29 @@ impl ReplayState {
             ));
         }
         self.sequence = Some(stamp.sequence);
-        self.skipped = skipping;
+        self.has_skipped_batches = is_segment_skipped;
         self.retention_floor = Some(stamp.retention_floor);
         self.salt = stamp.salt;
-        self.first_batches.entry(stamp.generation).or_insert(stamp.sequence);
+        self.first_sequence_by_segment.entry(stamp.generation).or_insert(stamp.sequence);
         Ok(())
     }
 
     /// Returns whether a valid frame has the wrong generation or salt, and so must be part of a
     /// client's value. No value is stored at offset 0, so a mismatch there is damage instead.
-    fn is_foreign(
+    fn is_frame_inside_value(
         &self,
         Position { generation, offset }: Position,
         valid_frame: &ValidFrame,
     ) -> bool {
         offset > 0
             && !ExpectedBatch { generation, sequence: None, salt: self.salt }
-                .allows(valid_frame.stamp, 0)
+                .could_match(valid_frame.stamp, 0)
     }
 
     /// Returns the sequence number that the batch at `position` must have, or its minimum if
     /// batches were skipped. `None` for the first batch that is read after older segments were
     /// deleted.
-    fn expected(&self, position: Position) -> Option<u64> {
+    fn expected_sequence(&self, position: Position) -> Option<u64> {
         let first = position.generation == Generation::FIRST && position.offset == 0;
         if first { Some(1) } else { self.sequence.map(|before| before + 1) }
     }
@@ -332,7 +338,7 @@ impl ReplayState {
             self.promised = Some(ballot);
         }
         if let Some((_, info)) = self.segments.last_mut() {
-            info.note(StagedRecord::of(record, 0));
+            info.include_record(StagedRecord::of(record, 0));
         }
         Ok(())
     }
@@ -342,7 +348,7 @@ impl ReplayState {
 struct EndOfBatches {
     position: Position,
     /// Why the bytes at `position` are not a batch. `None` if the segment ends cleanly there.
-    bad: Option<&'static str>,
+    bad_frame_reason: Option<&'static str>,
     /// The length of the segment, in bytes.
     length: u64,
 }
@@ -355,36 +361,39 @@ struct Replay<V> {
     /// Whether bad sectors after the readable end of a segment's batches are tolerated.
     tolerates_harmless_damage: bool,
     /// The newest segment in which harmless bad sectors were found.
-    last_with_bad_sectors: Option<Generation>,
+    last_segment_with_bad_sectors: Option<Generation>,
 }
 
 impl<V: FnMut(Position, Record) -> Result<(), String>> Replay<V> {
     /// Reads only the first batch of a segment, because the caller does not need the rest.
-    fn skip_segment<S: Storage>(
+    fn read_first_batch_only<S: Storage>(
         &mut self,
         storage: &S,
         generation: Generation,
     ) -> Result<(), JournalError> {
         let position = Position { generation, offset: 0 };
-        let found = FrameReader::new(reader(storage, generation), FIRST_READ_BYTES)
-            .examine(0)
-            .map_err(JournalError::storage(ACT_READ, position))?;
+        let found = FrameReader::new(segment_read_fn(storage, generation), FIRST_READ_BYTES)
+            .read_frame_at(0)
+            .map_err(JournalError::storage(ACT_READ_SEGMENT, position))?;
         match found {
-            Scanned::ValidFrame(valid_frame) => self.replay_batch(position, &valid_frame, true),
-            Scanned::Blank => Err(JournalError::damaged(position, "the segment is empty")),
-            Scanned::Bad { reason, .. } => Err(JournalError::damaged(position, reason)),
+            FrameScanResult::ValidFrame(valid_frame) => {
+                self.replay_batch(position, &valid_frame, true)
+            }
+            FrameScanResult::Blank => Err(JournalError::damaged(position, "the segment is empty")),
+            FrameScanResult::Bad { reason, .. } => Err(JournalError::damaged(position, reason)),
         }
     }
 
     /// Reads a segment that is not the last one. It was complete when the next one was created, so
     /// anything bad in it is damage.
-    fn read_closed<S: Storage>(
+    fn replay_closed_segment<S: Storage>(
         &mut self,
         storage: &S,
         generation: Generation,
     ) -> Result<(), JournalError> {
-        let EndOfBatches { position, bad, .. } = self.read_segment(storage, generation)?;
-        match bad {
+        let EndOfBatches { position, bad_frame_reason, .. } =
+            self.read_segment(storage, generation)?;
+        match bad_frame_reason {
             Some(reason) => Err(JournalError::damaged(position, reason)),
             None if position.offset == 0 => {
                 Err(JournalError::damaged(position, "the segment is empty"))
@@ -397,22 +406,25 @@ impl<V: FnMut(Position, Record) -> Result<(), String>> Replay<V> {
     ///
     /// A torn tail is overwritten with zeros through the end of the segment, so that none of its
     /// bytes can ever be mistaken for a later batch.
-    fn read_last<S: Storage>(
+    fn replay_last_segment_and_clear_torn_tail<S: Storage>(
         &mut self,
         storage: &mut S,
         generation: Generation,
     ) -> Result<Position, JournalError> {
-        let EndOfBatches { position, bad, length: file_end } =
+        let EndOfBatches { position, bad_frame_reason, length: file_end } =
             self.read_segment(storage, generation)?;
         // The storage has recorded a position up to which the journal was synced. If the batches
         // end before that position, synced data was lost, and this is not a torn write.
         if let Some(end) =
             storage.noted_end().filter(|end| *end > position && !planted(Bug::LostTailIsTorn))
         {
-            let reason = format!("{}, but all before {end} was synced", bad.unwrap_or("no batch"));
+            let reason = format!(
+                "{}, but all before {end} was synced",
+                bad_frame_reason.unwrap_or("no batch")
+            );
             return Err(JournalError::damaged(position, reason));
         }
-        if let Some(reason) = bad {
+        if let Some(reason) = bad_frame_reason {
             let zeros = vec![0; SCAN_READ_BYTES];
             let mut offset = position.offset;
             while offset < file_end {
@@ -452,44 +464,47 @@ impl<V: FnMut(Position, Record) -> Result<(), String>> Replay<V> {
             read => read,
         };
         let mut frames = FrameReader::new(read, SCAN_READ_BYTES);
-        let bad = loop {
+        let bad_frame_reason = loop {
             let found = frames
-                .examine(position.offset)
-                .map_err(JournalError::storage(ACT_READ, position))?;
+                .read_frame_at(position.offset)
+                .map_err(JournalError::storage(ACT_READ_SEGMENT, position))?;
             match found {
                 // A stale batch from the previous use of this file: the current batches end here.
-                Scanned::ValidFrame(valid_frame) if valid_frame.stamp.generation < generation => {
+                FrameScanResult::ValidFrame(valid_frame)
+                    if valid_frame.stamp.generation < generation =>
+                {
                     break None;
                 }
                 // A crash lost the zeros after the last batch, and exposed an old value that looks
                 // like a frame.
-                Scanned::ValidFrame(valid_frame)
-                    if self.state.is_foreign(position, &valid_frame) =>
+                FrameScanResult::ValidFrame(valid_frame)
+                    if self.state.is_frame_inside_value(position, &valid_frame) =>
                 {
                     break Some("a batch of another journal");
                 }
-                Scanned::ValidFrame(valid_frame) => {
+                FrameScanResult::ValidFrame(valid_frame) => {
                     self.replay_batch(position, &valid_frame, false)?;
                     position.offset = valid_frame.end;
                 }
-                Scanned::Blank => break None,
-                Scanned::Bad { reason, .. } => break Some(reason),
+                FrameScanResult::Blank => break None,
+                FrameScanResult::Bad { reason, .. } => break Some(reason),
             }
         };
-        let expected = self.state.expected(position).filter(|_| !self.state.skipped);
+        let expected =
+            self.state.expected_sequence(position).filter(|_| !self.state.has_skipped_batches);
         let (later_batch, file_end) = frames
             .search(
                 position.offset,
                 ExpectedBatch { generation, sequence: expected, salt: self.state.salt },
             )
-            .map_err(JournalError::storage(ACT_READ, position))?;
-        if sectors.are_harmless(position, bad.is_none())? {
-            self.last_with_bad_sectors = Some(generation);
+            .map_err(JournalError::storage(ACT_READ_SEGMENT, position))?;
+        if sectors.are_harmless(position, bad_frame_reason.is_none())? {
+            self.last_segment_with_bad_sectors = Some(generation);
         }
         if let Some(later_batch) = later_batch
             && !planted(Bug::CutTheMiddle)
         {
-            let what = bad.unwrap_or("no batch");
+            let what = bad_frame_reason.unwrap_or("no batch");
             let reason = match later_batch {
                 LaterBatch::Whole { offset } => {
                     format!("{what}, but a good batch follows at offset {offset}")
@@ -500,7 +515,7 @@ impl<V: FnMut(Position, Record) -> Result<(), String>> Replay<V> {
             };
             return Err(JournalError::damaged(position, reason));
         }
-        Ok(EndOfBatches { position, bad, length: file_end })
+        Ok(EndOfBatches { position, bad_frame_reason, length: file_end })
     }
 
     /// Checks one batch, and passes its records to `visit` unless the segment is skipped.
@@ -508,10 +523,10 @@ impl<V: FnMut(Position, Record) -> Result<(), String>> Replay<V> {
         &mut self,
         position: Position,
         valid_frame: &ValidFrame,
-        skipping: bool,
+        is_segment_skipped: bool,
     ) -> Result<(), JournalError> {
         self.state
-            .check_batch(position, valid_frame, skipping)
+            .check_batch(position, valid_frame, is_segment_skipped)
             .map_err(|reason| JournalError::damaged(position, reason))?;
         let records =
             valid_frame.records().map_err(|reason| JournalError::damaged(position, reason))?;
@@ -528,7 +543,7 @@ impl<V: FnMut(Position, Record) -> Result<(), String>> Replay<V> {
                 .check_record(is_first_record, position.generation, &record)
                 .map_err(|reason| JournalError::damaged(position, reason))?;
             self.recovery.records += 1;
-            if !skipping {
+            if !is_segment_skipped {
                 (self.visit)(position, record)
                     .map_err(|reason| JournalError::Refused { position, reason })?;
             }
@@ -537,7 +552,7 @@ impl<V: FnMut(Position, Record) -> Result<(), String>> Replay<V> {
     }
 }
 
-fn reader<S: Storage>(
+fn segment_read_fn<S: Storage>(
     storage: &S,
     generation: Generation,
 ) -> impl FnMut(u64, usize) -> Result<Bytes, StorageError> {

@@ -7,7 +7,8 @@
 use bytes::Bytes;
 
 use super::frame::{
-    ALIGNMENT, ExpectedBatch, FrameReader, LaterBatch, SCAN_READ_BYTES, Salt, Scanned, ValidFrame,
+    ALIGNMENT, ExpectedBatch, FrameReader, FrameScanResult, LaterBatch, SCAN_READ_BYTES, Salt,
+    ValidFrame,
 };
 use super::{Generation, StorageError};
 use crate::paxos::codec::record::Record;
@@ -18,7 +19,7 @@ use crate::paxos::codec::record::Record;
 pub(crate) struct SegmentEnd {
     pub(crate) generation: Generation,
     /// The sequence number of the last batch in the segment.
-    pub(super) last_batch: u64,
+    pub(super) last_batch_sequence: u64,
     /// Whether a later segment exists. If not, more batches may have been appended since.
     pub(super) is_closed: bool,
     pub(super) salt: Option<Salt>,
@@ -27,15 +28,18 @@ pub(crate) struct SegmentEnd {
 impl SegmentEnd {
     /// Returns whether `file` has all batches of the segment, undamaged.
     pub(crate) fn is_reached_by(self, file: &Bytes) -> bool {
-        let mut batches = batches_of(file, self.generation);
+        let mut batches = leading_intact_batches(file, self.generation);
         batches
-            .find(|batch| batch.stamp.sequence == self.last_batch)
+            .find(|batch| batch.stamp.sequence == self.last_batch_sequence)
             .filter(|last| last.stamp.salt.is_none() || last.stamp.salt == self.salt)
             .is_some_and(|last| {
                 // Recovery would refuse a bad frame after the last batch of a closed segment. In
                 // the open segment, such a frame may be a write in progress.
                 !self.is_closed
-                    || !matches!(frame_reader_of(file).examine(last.end), Ok(Scanned::Bad { .. }))
+                    || !matches!(
+                        frame_reader_of(file).read_frame_at(last.end),
+                        Ok(FrameScanResult::Bad { .. })
+                    )
             })
     }
 }
@@ -44,7 +48,7 @@ impl SegmentEnd {
 /// file `generation`.
 pub(crate) fn is_intact_value_file(file: &Bytes, generation: Generation, bytes: u64) -> bool {
     u64::try_from(file.len()) == Ok(bytes)
-        && batches_of(file, generation).last().is_some_and(|last| last.end == bytes)
+        && leading_intact_batches(file, generation).last().is_some_and(|last| last.end == bytes)
 }
 
 /// The intact contents of a segment or value file that may be damaged.
@@ -69,7 +73,11 @@ impl Salvaged {
     /// Without any salt, a frame after a damaged header could be part of a client's value, so
     /// salvage stops at such a header.
     pub(crate) fn of_segment(file: &Bytes, generation: Generation, salt: Option<Salt>) -> Self {
-        let claimed = frame_reader_of(file).stamp_at(0).ok().flatten().and_then(|stamp| stamp.salt);
+        let claimed = frame_reader_of(file)
+            .unverified_stamp_at(0)
+            .ok()
+            .flatten()
+            .and_then(|stamp| stamp.salt);
         let found = Self::read(file, generation, salt.or(claimed), false);
         if found.records.is_empty() {
             Self::read(file, generation, claimed.or(salt), false)
@@ -80,7 +88,7 @@ impl Salvaged {
 
     /// Returns the salt in the first batch of a segment, if that batch is intact and has a salt.
     pub(crate) fn salt_in(file: &Bytes, generation: Generation) -> Option<Salt> {
-        batches_of(file, generation).next()?.stamp.salt
+        leading_intact_batches(file, generation).next()?.stamp.salt
     }
 
     /// Salvages a value file. Its values are JSON, which cannot look like a frame, so no salt is
@@ -97,8 +105,8 @@ impl Salvaged {
         let mut offset = 0;
         let mut expected = ExpectedBatch { generation, sequence: None, salt: None };
         loop {
-            if let Ok(Scanned::ValidFrame(batch)) = frames.examine(offset)
-                && expected.allows(batch.stamp, 0)
+            if let Ok(FrameScanResult::ValidFrame(batch)) = frames.read_frame_at(offset)
+                && expected.could_match(batch.stamp, 0)
             {
                 match batch.records() {
                     Ok(records) => found.records.extend(records),
@@ -109,7 +117,7 @@ impl Salvaged {
                 found.salt = expected.salt.or(found.salt);
                 continue;
             }
-            found.has_gaps |= !matches!(frames.examine(offset), Ok(Scanned::Blank));
+            found.has_gaps |= !matches!(frames.read_frame_at(offset), Ok(FrameScanResult::Blank));
             if let Some(next) = frames.skip_damaged_frame(offset, expected) {
                 offset = next;
                 continue;
@@ -132,11 +140,16 @@ impl Salvaged {
 }
 
 /// Returns the batches of `file` up to the first damage, or the first batch of another generation.
-fn batches_of(file: &Bytes, generation: Generation) -> impl Iterator<Item = ValidFrame> {
+fn leading_intact_batches(
+    file: &Bytes,
+    generation: Generation,
+) -> impl Iterator<Item = ValidFrame> {
     let mut frames = frame_reader_of(file);
     let mut offset = 0;
     std::iter::from_fn(move || {
-        let Ok(Scanned::ValidFrame(batch)) = frames.examine(offset) else { return None };
+        let Ok(FrameScanResult::ValidFrame(batch)) = frames.read_frame_at(offset) else {
+            return None;
+        };
         offset = batch.end;
         (batch.stamp.generation == generation).then_some(batch)
     })

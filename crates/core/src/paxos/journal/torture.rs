@@ -6,7 +6,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use uuid::Uuid;
 
-use super::frame::{HEADER_BYTES, Salt, Stamp};
+use super::frame::{FrameStamp, HEADER_BYTES, Salt};
 use super::memory::MemoryStorage;
 use super::{Generation, Journal, JournalError, Pending, Position, Recovery, Storage};
 use crate::paxos::codec::record::{Record, Summary};
@@ -46,8 +46,11 @@ fn a_frame_behind_the_end_counts_only_with_the_salt_of_the_journal() {
     for salt in [None, Some(Salt::new(8)), own] {
         let (mut disk, mut forged) = (journal.storage.crashed(), bytes::BytesMut::new());
         let (generation, retention_floor) = (Generation::FIRST, Generation::FIRST);
-        super::frame::begin(&mut forged);
-        super::frame::seal(&mut forged, Stamp { generation, sequence: 3, retention_floor, salt });
+        super::frame::reserve_header(&mut forged);
+        super::frame::fill_in_header(
+            &mut forged,
+            FrameStamp { generation, sequence: 3, retention_floor, salt },
+        );
         disk.bytes_of(1)[400..][..forged.len()].copy_from_slice(&forged);
         assert_eq!(reopen(disk).is_err(), salt == own, "{salt:?}");
     }

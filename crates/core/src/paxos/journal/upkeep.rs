@@ -4,7 +4,7 @@
 //! A failed write ends the process, so the owner checks for space before it commits.
 
 use super::{
-    Generation, Journal, JournalError, Salt, SegmentEnd, Storage, StorageError, free_bytes,
+    Generation, Journal, JournalError, Salt, SegmentEnd, Storage, StorageError, free_payload_bytes,
 };
 use crate::paxos::codec::record::{Record, Summary};
 use crate::paxos::message::Space;
@@ -13,7 +13,7 @@ use crate::types::planted::{Bug, planted};
 
 /// Client commands must leave one sixteenth of a segment free. On a full disk, the journal can then
 /// still record promises and epochs, and that old segments may be deleted.
-const CONTROL_RESERVE_DIVISOR: u64 = 16;
+const CONTROL_RECORD_SPACE_DIVISOR: u64 = 16;
 
 impl<S: Storage> Journal<S> {
     /// Reports the cluster's current format version. From version 8 on, all further batches are
@@ -31,7 +31,7 @@ impl<S: Storage> Journal<S> {
     /// Sets the generation of the first segment of an empty journal.
     pub(crate) fn begin_with(&mut self, first: Generation) {
         assert!(self.tail.is_none(), "the journal is empty");
-        self.oldest_needed = first;
+        self.oldest_needed_segment = first;
         self.retention_floor = first;
     }
 
@@ -52,7 +52,8 @@ impl<S: Storage> Journal<S> {
     /// segments if the records do not fit into the current one.
     pub(crate) fn has_space(&mut self, bytes: u64) -> bool {
         let segment = self.segment_bytes();
-        let left = self.tail.map_or(0, |tail| free_bytes(self.tail_bytes, tail.offset));
+        let left =
+            self.tail.map_or(0, |tail| free_payload_bytes(self.tail_segment_bytes, tail.offset));
         // A record never spans two segments, so large records may fill only half of each segment.
         let segments = if bytes <= segment / 4 * 3 { 1 } else { 2 * bytes / segment + 1 };
         let has_files = usize::try_from(bytes).is_ok_and(|bytes| bytes <= left)
@@ -70,13 +71,13 @@ impl<S: Storage> Journal<S> {
     /// Returns whether the disk has space for `bytes` of commands, in addition to the space that is
     /// kept free for promises, epochs and releases.
     pub(crate) fn has_space_for_commands(&mut self, bytes: u64) -> bool {
-        self.has_space(bytes + self.segment_bytes() / CONTROL_RESERVE_DIVISOR)
+        self.has_space(bytes + self.segment_bytes() / CONTROL_RECORD_SPACE_DIVISOR)
     }
 
     /// Returns whether the disk has space for one more segment, and reserves that segment.
     pub(crate) fn has_next_segment(&mut self) -> bool {
         self.storage.reserve(1)
-            && self.storage.can_overwrite(self.segment_bytes() / CONTROL_RESERVE_DIVISOR)
+            && self.storage.can_overwrite(self.segment_bytes() / CONTROL_RECORD_SPACE_DIVISOR)
     }
 
     /// Returns the state to report when the disk is low on free space: `Short` as long as half a
@@ -88,23 +89,30 @@ impl<S: Storage> Journal<S> {
 
     /// Returns whether segments were released since the last commit. The next commit deletes them.
     pub(crate) fn has_pending_release(&self) -> bool {
-        self.oldest_needed > self.retention_floor
+        self.oldest_needed_segment > self.retention_floor
     }
 
     /// Returns the current end of each needed segment, for the scrubber to verify.
     pub(crate) fn ends(&self) -> impl Iterator<Item = SegmentEnd> {
-        self.first_batches.range(self.oldest_needed..).map(|(&generation, _)| {
-            let next = self.first_batches.get(&generation.next());
-            let last_batch = next.map_or(self.sequence, |first| first - 1);
-            SegmentEnd { generation, last_batch, is_closed: next.is_some(), salt: self.salt }
-        })
+        self.first_sequence_by_segment.range(self.oldest_needed_segment..).map(
+            |(&generation, _)| {
+                let next = self.first_sequence_by_segment.get(&generation.next());
+                let last_batch_sequence = next.map_or(self.sequence, |first| first - 1);
+                SegmentEnd {
+                    generation,
+                    last_batch_sequence,
+                    is_closed: next.is_some(),
+                    salt: self.salt,
+                }
+            },
+        )
     }
 
     /// Notes that a segment is damaged, so that its file is never reused. Returns whether the
     /// segment is still needed.
     pub(crate) fn on_damage(&mut self, generation: Generation) -> bool {
-        self.damaged_through = self.damaged_through.max(Some(generation));
-        generation >= self.oldest_needed
+        self.newest_damaged_segment = self.newest_damaged_segment.max(Some(generation));
+        generation >= self.oldest_needed_segment
     }
 
     /// Replaces all segments with new segments that contain `records`, which must be in the order
@@ -118,7 +126,7 @@ impl<S: Storage> Journal<S> {
         records: &[Record],
         summary: Summary,
     ) -> Result<Self, JournalError> {
-        self.oldest_needed = self.next_segment()?.generation;
+        self.oldest_needed_segment = self.ensure_empty_segment()?.generation;
         let promised = self.promised.take();
         let (journal, _) = self.append(records, || summary)?;
         assert!(journal.promised >= promised, "the new segments have the highest promise");

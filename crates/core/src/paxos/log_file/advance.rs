@@ -16,107 +16,117 @@ use crate::types::{FormatVersion, Slot};
 
 /// A value file that is smaller than the segment size divided by this number is rewritten together
 /// with the next values. Otherwise a few values among many keys would need many small files.
-const SMALL_FILE_DIVISOR: u64 = 4;
+const SMALL_FILE_SEGMENT_DIVISOR: u64 = 4;
 
 /// A move of the log's start that is in progress.
 #[derive(Debug)]
-pub(super) struct Advance {
+pub(super) struct StartMove {
     /// The cut at which the log will begin.
     cut: Cut,
     /// The existing value files that stay. The last step adds the new files.
-    volumes: Vec<ValueFile>,
+    value_files: Vec<ValueFile>,
     /// The ranges of the log that are still to be copied: the mark at which each range begins, and
     /// the slot before which it ends.
-    parts: VecDeque<(Mark, Slot)>,
+    ranges_to_copy: VecDeque<(Mark, Slot)>,
     packer: Packer,
     /// Verifies that no value is missing from the copy, before the originals are deleted.
-    check: ListCheck,
+    completeness_check: ListCheck,
 }
 
 impl<S: Storage> LogFile<S> {
-    /// Returns whether old slots are deleted by an [`Advance`]. That needs format version 7,
+    /// Returns whether old slots are deleted by a [`StartMove`]. That needs format version 7,
     /// because older binaries cannot read value files.
-    pub(super) fn uses_value_files(&self) -> bool {
+    pub(super) fn can_use_value_files(&self) -> bool {
         self.format >= FormatVersion::VOLUMES
     }
 
     /// Returns whether deleting the slots before `cut` is likely to free space: the log may have
     /// writes of keys, or those slots have no values. A log with only values would just be copied.
-    pub(super) fn is_worth_moving(&self, cut: Cut) -> bool {
-        self.last_keys_request > self.cuts.deleted().slot
-            || self.cuts.is_empty_before(cut, &self.gaps)
+    pub(super) fn would_moving_start_free_space(&self, cut: Cut) -> bool {
+        self.last_kv_request_slot > self.cuts.deleted().slot
+            || self.cuts.has_no_values_before(cut, &self.gaps)
     }
 
     /// Returns the next move of the log's start, if one is due. `here` is the end of the log.
     /// Unless `may_copy` is set, only a move that copies no values is planned.
-    pub(super) fn plan_advance(
+    pub(super) fn plan_start_move(
         &self,
         here: Cut,
         retention: Retention,
         may_copy: bool,
-    ) -> Option<Advance> {
+    ) -> Option<StartMove> {
         let old_start = self.cuts.deleted();
-        if !self.uses_value_files()
-            || self.held_after.is_some_and(|held_after| held_after <= old_start.slot)
+        if !self.can_use_value_files()
+            || self.protected_after_slot.is_some_and(|slot| slot <= old_start.slot)
         {
             return None;
         }
         let segment_bytes = self.journal.segment_bytes();
         let volumes = self.cuts.value_files_to_keep(here, segment_bytes, &self.gaps, retention);
-        let volumes = self.without_forgotten_hole(volumes, retention);
+        let volumes = self.without_unfillable_hole(volumes, retention);
         // Never move past the checkpoint. A crash can leave a snapshot whose checkpoint was not
         // written, and a restart then replays from the older checkpoint.
         let last_allowed = self
-            .held_after
-            .map_or(self.checkpoint_slot, |held_after| held_after.min(self.checkpoint_slot));
+            .protected_after_slot
+            .map_or(self.checkpoint_slot, |slot| slot.min(self.checkpoint_slot));
         // Usually a checkpoint applies the retention limits. A nearly full disk may have no space
         // for a checkpoint, so apply them here.
-        let exceeded = self.cuts.exceeded(here, segment_bytes, &self.gaps, retention);
-        if let Some(cut) = exceeded.filter(|cut| self.usage.is_tight && cut.slot <= last_allowed) {
-            let check = ListCheck::starting_at(cut.index.next(), self.gaps.clone());
-            return Some(Advance {
+        let exceeded =
+            self.cuts.newest_cut_past_retention(here, segment_bytes, &self.gaps, retention);
+        if let Some(cut) =
+            exceeded.filter(|cut| self.usage.is_disk_nearly_full && cut.slot <= last_allowed)
+        {
+            let completeness_check = ListCheck::starting_at(cut.index.next(), self.gaps.clone());
+            return Some(StartMove {
                 cut,
-                volumes: Vec::new(),
-                parts: VecDeque::new(),
+                value_files: Vec::new(),
+                ranges_to_copy: VecDeque::new(),
                 packer: self.packer(),
-                check,
+                completeness_check,
             });
         }
         let is_due = |cut: &&Cut| {
             (old_start.slot.next()..=last_allowed).contains(&cut.slot)
-                && here.segment.saturating_sub(cut.segment) >= self.kept_segments()
-                && self.is_worth_moving(**cut)
-                && (may_copy && !self.repairs.has_damaged_log()
-                    || self.cuts.is_empty_before(**cut, &self.gaps))
+                && here.segment.saturating_sub(cut.segment) >= self.kv_write_segments_to_keep()
+                && self.would_moving_start_free_space(**cut)
+                && (may_copy && !self.repairs.has_damaged_segment_or_value_file()
+                    || self.cuts.has_no_values_before(**cut, &self.gaps))
         };
         // Prefer the newest eligible cut for which a copy of the values fits on the disk. If no
         // copy fits, take the oldest cut. A long list is thus copied in several jobs, and each job
         // frees the segments that it has copied.
-        let fits =
-            |cut: &&Cut| self.can_copy_segments(self.segments_with_values(old_start, **cut).len());
+        let fits = |cut: &&Cut| {
+            self.has_space_to_copy_segments(self.segments_with_values(old_start, **cut).len())
+        };
         let due = || self.cuts.all().iter().filter(is_due);
         let cut = due().rfind(fits).or_else(|| due().next()).copied().unwrap_or(old_start);
         if cut == old_start && volumes.len() == self.cuts.start().volumes.len() {
             return None;
         }
         let mut volumes = volumes.to_vec();
-        let mut parts = VecDeque::new();
+        let mut ranges_to_copy = VecDeque::new();
         let mut first = old_start.index.next();
-        if !self.cuts.is_empty_before(cut, &self.gaps) {
+        if !self.cuts.has_no_values_before(cut, &self.gaps) {
             // A retention limit deletes only whole value files. A file that kept getting new values
             // would never be deleted, so do not merge files under a limit on values or age.
             let may_merge = retention.values.is_none() && retention.age_ms.is_none();
             let is_small = |file: &mut ValueFile| {
-                !file.is_hole() && file.bytes < segment_bytes / SMALL_FILE_DIVISOR
+                !file.is_hole() && file.bytes < segment_bytes / SMALL_FILE_SEGMENT_DIVISOR
             };
             if let Some(small) = volumes.pop_if(|last| may_merge && is_small(last)) {
-                parts.push_back((small.mark(), old_start.slot.next()));
+                ranges_to_copy.push_back((small.mark(), old_start.slot.next()));
                 first = small.first;
             }
-            parts.extend(self.segments_with_values(old_start, cut));
+            ranges_to_copy.extend(self.segments_with_values(old_start, cut));
         }
-        let check = ListCheck::starting_at(first, self.gaps.clone());
-        Some(Advance { cut, volumes, parts, packer: self.packer(), check })
+        let completeness_check = ListCheck::starting_at(first, self.gaps.clone());
+        Some(StartMove {
+            cut,
+            value_files: volumes,
+            ranges_to_copy,
+            packer: self.packer(),
+            completeness_check,
+        })
     }
 
     /// Returns one range for each segment between the two cuts that may have values: the mark at
@@ -127,20 +137,20 @@ impl<S: Storage> LogFile<S> {
             Some(Mark { slot, index, position: Position { generation: *generation, offset: 0 } })
         });
         let mut firsts = firsts.filter(|first| first.slot <= through.slot).peekable();
-        let mut parts = Vec::new();
+        let mut ranges_to_copy = Vec::new();
         while let Some(first) = firsts.next() {
             let last = (through.slot.next(), through.index.next());
             let (end, next_index) = firsts.peek().map_or(last, |next| (next.slot, next.index));
             let slot = first.slot.max(after.slot.next());
             if slot < end && first.index < next_index {
-                parts.push((Mark { slot, ..first }, end));
+                ranges_to_copy.push((Mark { slot, ..first }, end));
             }
         }
-        parts
+        ranges_to_copy
     }
 }
 
-impl Advance {
+impl StartMove {
     /// Copies the values of one segment or, as the last step, replaces the file `start`. Returns
     /// whether more steps are left.
     pub(super) fn step(
@@ -148,20 +158,20 @@ impl Advance {
         files: &mut impl Files,
         reader: &impl LogReader,
     ) -> Result<bool, StorageError> {
-        let Some((mark, end)) = self.parts.pop_front() else {
+        let Some((mark, end)) = self.ranges_to_copy.pop_front() else {
             // The new start lets the old segments be deleted, so the copy must be complete.
-            if !self.check.ends_at(self.cut.index) {
+            if !self.completeness_check.ends_at(self.cut.index) {
                 let reason = format!("the log lacks values through index {}", self.cut.index);
                 let position = Position { generation: self.cut.segment(), offset: 0 };
                 return Err(StorageError::new(JournalError::damaged(position, reason)));
             }
-            self.volumes.extend(self.packer.finish(files)?);
+            self.value_files.extend(self.packer.finish(files)?);
             files.write_start(&self.start().to_bytes())?;
             return Ok(false);
         };
         let mut packed = Ok(());
         let read = reader.scan_before(mark, end, |entry| {
-            self.check.add(&entry);
+            self.completeness_check.add(&entry);
             packed = self.packer.add(files, &entry);
             packed.is_ok()
         });
@@ -171,6 +181,6 @@ impl Advance {
 
     /// Returns the new start of the log. It is complete only after the last step.
     pub(super) fn start(&self) -> LogStart {
-        LogStart { cut: self.cut, volumes: self.volumes.as_slice().into() }
+        LogStart { cut: self.cut, volumes: self.value_files.as_slice().into() }
     }
 }

@@ -5,7 +5,7 @@
 //! continue to append. Only one job may exist at a time, because each job is planned from the
 //! current set of files.
 
-use super::advance::Advance;
+use super::advance::StartMove;
 use super::value_repair::ValueRepair;
 use super::{Cut, Files, LogFile, LogReader, LogStart, Retention, Saving};
 use crate::paxos::codec::snapshot::Snapshot;
@@ -26,7 +26,7 @@ pub(super) enum Work {
     /// Writes a checkpoint.
     Save(Box<Saving>),
     /// Moves the start of the log to a later cut.
-    Advance(Box<Advance>),
+    StartMove(Box<StartMove>),
     /// Deletes the snapshots and value files that are no longer needed.
     DeleteUnneeded(NeededFiles),
     /// Replaces damaged files, or fills holes in the list.
@@ -57,7 +57,7 @@ pub(super) enum CopyState {
 pub(super) struct NeededFiles {
     cuts: Vec<Cut>,
     /// The numbers of the value files, in ascending order.
-    volumes: Vec<u64>,
+    value_file_numbers: Vec<u64>,
 }
 
 impl<S: Storage> LogFile<S> {
@@ -87,7 +87,7 @@ impl<S: Storage> LogFile<S> {
     pub fn next_chore(&mut self, retention: Retention, now_ms: u64) -> Option<BackgroundJob> {
         // A pending restore has written value files that the log does not list yet. A cleanup job
         // would delete them as unreferenced.
-        if self.pending_restore.is_some() {
+        if self.value_files_for_restore.is_some() {
             return None;
         }
         self.keeps_all_values = retention == Retention::default();
@@ -98,7 +98,7 @@ impl<S: Storage> LogFile<S> {
         self.copy_state = if may_copy { CopyState::Allowed } else { CopyState::Suspended };
         let work = match may_copy.then(|| self.plan_repair()).flatten() {
             Some(work) => work,
-            None => Work::Advance(Box::new(self.plan_advance(
+            None => Work::StartMove(Box::new(self.plan_start_move(
                 self.end_as_cut(now_ms)?,
                 retention,
                 may_copy,
@@ -110,8 +110,11 @@ impl<S: Storage> LogFile<S> {
     /// Returns the next job that only deletes files, if one is due. Unlike other jobs, it may run
     /// immediately after a job has failed.
     pub fn tidy_chore(&mut self) -> Option<BackgroundJob> {
-        let tidy =
-            self.pending_restore.is_none().then(|| self.take_cleanup())?.map(Work::DeleteUnneeded);
+        let tidy = self
+            .value_files_for_restore
+            .is_none()
+            .then(|| self.take_due_cleanup())?
+            .map(Work::DeleteUnneeded);
         tidy.or_else(|| self.plan_quarantine_cleanup()).map(BackgroundJob)
     }
 
@@ -119,14 +122,14 @@ impl<S: Storage> LogFile<S> {
     pub fn finish_chore(&mut self, BackgroundJob(work): BackgroundJob) {
         match work {
             Work::Save(saving) => self.finish_save(*saving),
-            Work::Advance(advance) => self.begin_at(advance.start()),
+            Work::StartMove(advance) => self.begin_at(advance.start()),
             Work::DeleteUnneeded(_) => {}
             Work::ValueRepair(repair) => self.finish_value_repair(*repair),
-            Work::RewriteStart(_) => self.repairs.on_start(),
+            Work::RewriteStart(_) => self.repairs.on_start_file_written(),
             Work::DeleteQuarantined(files) => self.repairs.on_quarantined_deleted(&files),
             Work::DeleteAllQuarantined => self.repairs.on_quarantine_emptied(),
         }
-        self.forget_repaired();
+        self.forget_damage_in_unneeded_files();
     }
 
     /// Reports that a job failed because of damage or a full disk, before any of its changes took
@@ -145,16 +148,16 @@ impl<S: Storage> LogFile<S> {
         self.journal.release_before(start.cut.segment());
         self.skip_used_file_numbers(&start.volumes);
         self.cuts.advance(start);
-        self.repairs.on_start();
+        self.repairs.on_start_file_written();
         self.needs_cleanup = true;
     }
 
     /// If the directory may have unneeded files, returns the files to keep, and clears that flag.
-    pub(super) fn take_cleanup(&mut self) -> Option<NeededFiles> {
+    pub(super) fn take_due_cleanup(&mut self) -> Option<NeededFiles> {
         std::mem::take(&mut self.needs_cleanup).then(|| {
             let mut volumes: Vec<u64> = self.start().volumes.iter().map(|it| it.number).collect();
             volumes.sort_unstable();
-            NeededFiles { cuts: self.cuts.all().to_vec(), volumes }
+            NeededFiles { cuts: self.cuts.all().to_vec(), value_file_numbers: volumes }
         })
     }
 }
@@ -166,7 +169,7 @@ impl BackgroundJob {
         match &self.0 {
             Work::Save(_) => true,
             Work::ValueRepair(repair) => repair.is_checkpoint(),
-            Work::Advance(_)
+            Work::StartMove(_)
             | Work::DeleteUnneeded(_)
             | Work::RewriteStart(_)
             | Work::DeleteAllQuarantined
@@ -186,8 +189,8 @@ impl BackgroundJob {
     ) -> Result<bool, StorageError> {
         match &mut self.0 {
             Work::Save(saving) => saving.step(files),
-            Work::Advance(advance) => advance.step(files, reader),
-            Work::DeleteUnneeded(needed) => needed.delete_others(files).map(|()| false),
+            Work::StartMove(advance) => advance.step(files, reader),
+            Work::DeleteUnneeded(needed) => needed.delete_unneeded_files(files).map(|()| false),
             Work::ValueRepair(repair) => repair.step(files, reader),
             Work::RewriteStart(start) => files.write_start(&start.to_bytes()).map(|()| false),
             Work::DeleteQuarantined(redundant) => redundant
@@ -200,8 +203,8 @@ impl BackgroundJob {
 }
 
 impl NeededFiles {
-    pub(super) fn delete_others(&self, files: &mut impl Files) -> Result<(), StorageError> {
+    pub(super) fn delete_unneeded_files(&self, files: &mut impl Files) -> Result<(), StorageError> {
         files.keep_snapshots(&self.cuts)?;
-        files.keep_volumes(&self.volumes)
+        files.keep_volumes(&self.value_file_numbers)
     }
 }

@@ -126,10 +126,10 @@ pub struct Unreadable;
 /// checkpoint, and each field decodes independently, so a host can use several threads.
 #[doc(hidden)]
 #[derive(Debug)]
-pub struct Field(Content);
+pub struct Field(FieldContent);
 
 #[derive(Debug)]
-enum Content {
+enum FieldContent {
     /// A field of the head, still encoded.
     Head(Bytes),
     /// A decoded piece of the key-value store.
@@ -137,10 +137,10 @@ enum Content {
 }
 
 /// The kind and size of a field, according to its Protobuf tag and length prefix.
-struct Layout {
-    is_piece: bool,
+struct FieldLayout {
+    is_store_piece: bool,
     /// The offset in the field at which its contents begin.
-    contents: usize,
+    contents_offset: usize,
     /// The length of the whole field, including its tag, in bytes.
     length: usize,
 }
@@ -154,7 +154,7 @@ impl Field {
     /// short to tell, or are not a field.
     #[must_use]
     pub fn length(bytes: &[u8]) -> Option<usize> {
-        Some(Layout::of(bytes).ok()??.length)
+        Some(FieldLayout::of(bytes).ok()??.length)
     }
 
     /// Decodes exactly one field.
@@ -162,17 +162,18 @@ impl Field {
     /// # Errors
     /// When `bytes` are not exactly one valid field.
     pub fn decode(bytes: Bytes) -> Result<Self, Unreadable> {
-        let layout =
-            Layout::of(&bytes)?.filter(|layout| layout.length == bytes.len()).ok_or(Unreadable)?;
-        if !layout.is_piece {
-            return Ok(Self(Content::Head(bytes)));
+        let layout = FieldLayout::of(&bytes)?
+            .filter(|layout| layout.length == bytes.len())
+            .ok_or(Unreadable)?;
+        if !layout.is_store_piece {
+            return Ok(Self(FieldContent::Head(bytes)));
         }
-        let piece = Piece::decode(bytes.slice(layout.contents..)).map_err(|_| Unreadable)?;
-        Ok(Self(Content::Keys(piece)))
+        let piece = Piece::decode(bytes.slice(layout.contents_offset..)).map_err(|_| Unreadable)?;
+        Ok(Self(FieldContent::Keys(piece)))
     }
 }
 
-impl Layout {
+impl FieldLayout {
     /// Parses the tag and length at the start of `bytes`. Returns `None` if more bytes are needed.
     fn of(bytes: &[u8]) -> Result<Option<Self>, Unreadable> {
         let mut after = bytes;
@@ -188,9 +189,9 @@ impl Layout {
             | WireType::StartGroup
             | WireType::EndGroup => return Err(Unreadable),
         };
-        let contents = bytes.len() - after.len();
-        let length = contents.checked_add(count).ok_or(Unreadable)?;
-        Ok(Some(Self { is_piece: number == PIECE_FIELD, contents, length }))
+        let contents_offset = bytes.len() - after.len();
+        let length = contents_offset.checked_add(count).ok_or(Unreadable)?;
+        Ok(Some(Self { is_store_piece: number == PIECE_FIELD, contents_offset, length }))
     }
 }
 
@@ -232,7 +233,7 @@ impl Decoder {
     /// When the bytes cannot be decoded. The decoder must not be used after that.
     pub fn add(&mut self, bytes: &[u8]) -> Result<(), Unreadable> {
         self.buffer.extend_from_slice(bytes);
-        self.read_fields(DIGEST_BYTES)
+        self.decode_buffered_fields(DIGEST_BYTES)
     }
 
     /// Adds the next field in decoded form, instead of its bytes. The field is not included in the
@@ -243,9 +244,9 @@ impl Decoder {
     #[doc(hidden)]
     pub fn add_field(&mut self, Field(content): Field) -> Result<(), Unreadable> {
         match (content, &mut self.keys) {
-            (Content::Head(bytes), _) => self.head.extend_from_slice(&bytes),
-            (Content::Keys(piece), Some(keys)) => keys.add(piece).ok_or(Unreadable)?,
-            (Content::Keys(piece), None) => {
+            (FieldContent::Head(bytes), _) => self.head.extend_from_slice(&bytes),
+            (FieldContent::Keys(piece), Some(keys)) => keys.add(piece).ok_or(Unreadable)?,
+            (FieldContent::Keys(piece), None) => {
                 self.keys = Some(Restoring::begin(&piece).ok_or(Unreadable)?);
             }
         }
@@ -267,7 +268,7 @@ impl Decoder {
     /// if the checkpoint is incomplete or invalid.
     #[must_use]
     pub fn finish_checked(mut self) -> Option<Checkpoint> {
-        self.read_fields(0).ok().filter(|()| self.buffer.is_empty())?;
+        self.decode_buffered_fields(0).ok().filter(|()| self.buffer.is_empty())?;
         let head = CheckpointBytes::decode(&self.head[..]).ok()?;
         let store = match (self.keys, &head.log.as_ref()?.store) {
             _ if self.skips_keys => kv::Store::default(),
@@ -287,17 +288,17 @@ impl Decoder {
         let generation = Generation::new(head.generation);
         let slot = Slot::new(head.deleted_slot);
         let index = Index::new(head.deleted_index);
-        let volumes = head.volumes.iter().map(ValueFile::decoded).collect();
+        let volumes = head.volumes.iter().map(ValueFile::from_protobuf).collect();
         let start = LogStart { cut: Cut { slot, index, ..Cut::default() }, volumes };
         Some(Checkpoint { generation, storage, epoch, log, start })
     }
 
     /// Decodes all complete fields in the buffer that end before its last `held_back` bytes.
-    fn read_fields(&mut self, held_back: usize) -> Result<(), Unreadable> {
+    fn decode_buffered_fields(&mut self, held_back: usize) -> Result<(), Unreadable> {
         loop {
             let (available, _) = self.buffer.split_at(self.buffer.len().saturating_sub(held_back));
             let Some(layout) =
-                Layout::of(available)?.filter(|layout| layout.length <= available.len())
+                FieldLayout::of(available)?.filter(|layout| layout.length <= available.len())
             else {
                 return Ok(());
             };
@@ -305,7 +306,7 @@ impl Decoder {
             if !self.skips_digest {
                 self.digest.0.update(&field);
             }
-            if !(layout.is_piece && self.skips_keys) {
+            if !(layout.is_store_piece && self.skips_keys) {
                 self.add_field(Field::decode(field)?)?;
             }
         }

@@ -117,7 +117,7 @@ impl StoredEntry {
         let mut values = Vec::new();
         let mut next = self.first_index;
         let mut time = None;
-        for write in self.writes() {
+        for write in self.appending_commands() {
             if next >= until {
                 break;
             }
@@ -145,10 +145,13 @@ impl StoredEntry {
     pub fn list_only(&self) -> Option<(Self, Index)> {
         let mut batch = BatchBuilder::default();
         let mut count = 0;
-        let moves = |write: &Write<'_>| write.txn_values.is_none() || !planted(Bug::DropTxnValues);
+        let moves = |write: &AppendingCommand<'_>| {
+            write.txn_values.is_none() || !planted(Bug::DropTxnValues)
+        };
         let all = Self { skipped: Vec::new(), batch: self.batch.clone(), ..*self };
-        for write in
-            if planted(Bug::MoveRefusedValues) { &all } else { self }.writes().filter(moves)
+        for write in if planted(Bug::MoveRefusedValues) { &all } else { self }
+            .appending_commands()
+            .filter(moves)
         {
             let values = write.count;
             // Delivery stopped at a command that cannot be decoded, so later commands added
@@ -163,7 +166,7 @@ impl StoredEntry {
     }
 
     /// Returns the commands that added values, in order.
-    fn writes(&self) -> impl Iterator<Item = Write<'_>> {
+    fn appending_commands(&self) -> impl Iterator<Item = AppendingCommand<'_>> {
         (0_u32..).zip(self.batch.encoded()).filter_map(|(position, command)| {
             let txn_values = command.extras().filter(Extras::appends).map(|extras| {
                 let is_else = self.skipped.contains(&(position | THEN_SKIPPED));
@@ -172,13 +175,13 @@ impl StoredEntry {
             let of_branch = txn_values.as_ref().and_then(|values| u64::try_from(values.len()).ok());
             let count = of_branch.unwrap_or_else(|| command.value_count());
             let is_applied = count > 0 && !self.skipped.contains(&position);
-            is_applied.then_some(Write { command, txn_values, count })
+            is_applied.then_some(AppendingCommand { command, txn_values, count })
         })
     }
 }
 
 /// A command that has added values.
-struct Write<'b> {
+struct AppendingCommand<'b> {
     command: Encoded<'b>,
     /// If the command is a transaction, the values that its executed branch has appended.
     txn_values: Option<Vec<Bytes>>,
@@ -186,7 +189,7 @@ struct Write<'b> {
     count: u64,
 }
 
-impl Write<'_> {
+impl AppendingCommand<'_> {
     /// Decodes the command. A transaction becomes a plain write of its appended values, so that no
     /// value file keeps the values of keys. `None` if the command cannot be decoded.
     fn decode(self) -> Option<Command> {

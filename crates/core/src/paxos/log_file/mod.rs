@@ -61,12 +61,12 @@ pub use self::reception::Reception;
 use self::repairs::Repairs;
 pub use self::repairs::{Condition, Supply};
 pub use self::retention::{Cut, Files, Retention};
-use self::retention::{Cuts, KEY_SEGMENTS_MAX};
+use self::retention::{Cuts, KV_WRITE_AGE_SEGMENTS_MAX};
 pub use self::save::{Saving, WrongMemory};
 pub use self::scan::LogReader;
 pub use self::schedule::CheckpointSchedule;
 pub use self::search::{FoundCommand, Search};
-use self::space::Usage;
+use self::space::DiskUsage;
 pub use self::start::LogStart;
 #[doc(hidden)]
 pub use self::stream::StateStream;
@@ -145,20 +145,20 @@ pub struct LogFile<S> {
     /// The last slot that the checkpoint on disk covers.
     checkpoint_slot: Slot,
     /// Counts the slots that were replayed after the checkpoint when the log was opened.
-    replayed: CheckpointSchedule,
+    replayed_schedule: CheckpointSchedule,
     /// An upper bound for the last slot that has a request to the key-value store.
-    last_keys_request: Slot,
+    last_kv_request_slot: Slot,
     /// How long the log keeps old key-value writes at most, measured in the number of newer
     /// segments.
-    key_segments: u64,
+    kv_write_age_segments_max: u64,
     /// If set, the slots after this slot must not be deleted, because another learner is fetching
     /// them.
-    held_after: Option<Slot>,
+    protected_after_slot: Option<Slot>,
     /// The number of the next value file. A number is never reused while a reader may still refer
     /// to it.
-    next_value_file: u64,
+    next_value_file_number: u64,
     /// The value files for the next [`LogFile::restore`]. Set only while that call is expected.
-    pending_restore: Option<Vec<ValueFile>>,
+    value_files_for_restore: Option<Vec<ValueFile>>,
     /// Whether the directory may have snapshots or value files that are no longer needed.
     needs_cleanup: bool,
     /// The last slot that was found in the segments when the log was opened.
@@ -167,7 +167,7 @@ pub struct LogFile<S> {
     copy_state: CopyState,
     /// Whether the host last passed a [`Retention`] without any limit, so that no value is deleted.
     keeps_all_values: bool,
-    usage: Usage,
+    usage: DiskUsage,
 }
 
 impl<S: Storage> LogFile<S> {
@@ -187,13 +187,20 @@ impl<S: Storage> LogFile<S> {
         let checkpoint_slot = checkpoint.as_ref().map_or(Slot::ZERO, |saved| saved.log.slot());
         let mut state = checkpoint.map(|checkpoint| (checkpoint.epoch, checkpoint.log));
         let mut marks: Vec<Mark> = Vec::new();
-        let mut replayed = CheckpointSchedule::after(checkpoint_slot);
+        let mut replayed_schedule = CheckpointSchedule::after(checkpoint_slot);
         let mut last_entry = None;
         let (journal, recovery) = Journal::open(storage, from, |position, record| {
             if let Record::Entry { slot, .. } = &record {
                 last_entry = Some(*slot);
             }
-            replay(storage_id, &mut state, &mut marks, &mut replayed, position, record)
+            replay_record(
+                storage_id,
+                &mut state,
+                &mut marks,
+                &mut replayed_schedule,
+                position,
+                record,
+            )
         })?;
         let slot = state.as_ref().map_or(Slot::ZERO, |(_, log)| log.slot());
         // The segments before the checkpoint were not replayed. Give each segment a mark at its
@@ -219,7 +226,7 @@ impl<S: Storage> LogFile<S> {
             repairs: Repairs::default(),
             copy_state: CopyState::Allowed,
             keeps_all_values: false,
-            usage: Usage::default(),
+            usage: DiskUsage::default(),
             journal,
             storage: storage_id,
             epoch: state.as_ref().map(|(epoch, _)| epoch.clone()),
@@ -229,12 +236,12 @@ impl<S: Storage> LogFile<S> {
             gaps: state.as_ref().map_or_else(Gaps::default, |(_, log)| log.gaps().clone()),
             cuts: Cuts::default(),
             checkpoint_slot,
-            replayed,
-            last_keys_request: if has_requests { slot } else { Slot::ZERO },
-            key_segments: KEY_SEGMENTS_MAX,
-            held_after: None,
-            next_value_file: 1,
-            pending_restore: None,
+            replayed_schedule,
+            last_kv_request_slot: if has_requests { slot } else { Slot::ZERO },
+            kv_write_age_segments_max: KV_WRITE_AGE_SEGMENTS_MAX,
+            protected_after_slot: None,
+            next_value_file_number: 1,
+            value_files_for_restore: None,
             needs_cleanup: true,
         };
         Ok((store.with_start(Some(start)), Kept { state, marks, recovery }))
@@ -271,15 +278,15 @@ impl<S: Storage> LogFile<S> {
     /// Sets how long the log keeps old key-value writes at most, measured in the number of newer
     /// segments. The simulator uses a small number.
     #[must_use]
-    pub fn with_key_segments(self, key_segments: u64) -> Self {
-        Self { key_segments, ..self }
+    pub fn with_key_segments(self, kv_write_age_segments_max: u64) -> Self {
+        Self { kv_write_age_segments_max, ..self }
     }
 
     /// Prevents the deletion of the slots after `slot`, which another learner is fetching. If the
     /// log begins at that slot, the snapshot and the value files are kept too. `None` ends the
     /// hold.
     pub const fn hold(&mut self, slot: Option<Slot>) {
-        self.held_after = slot;
+        self.protected_after_slot = slot;
     }
 
     /// Makes the epoch durable. Call this before the first delivery, and before appending a seal
@@ -311,7 +318,7 @@ impl<S: Storage> LogFile<S> {
             self.index = delivered.last_index;
             self.gaps.extend(delivered.gap());
             if delivered.deliveries.iter().any(|delivery| delivery.outcome.is_of_keys()) {
-                self.last_keys_request = delivered.slot;
+                self.last_kv_request_slot = delivered.slot;
             }
             records.push(Record::Entry {
                 slot: delivered.slot,
@@ -358,7 +365,7 @@ impl<S: Storage> LogFile<S> {
     /// replayed slots; otherwise a learner that restarts often would never write a checkpoint.
     #[must_use]
     pub fn schedule(&self) -> CheckpointSchedule {
-        self.replayed.clone()
+        self.replayed_schedule.clone()
     }
 
     /// Returns where the log begins.
@@ -370,20 +377,20 @@ impl<S: Storage> LogFile<S> {
     /// Returns a packer that writes new value files, with numbers that are not in use.
     #[must_use]
     pub fn packer(&self) -> Packer {
-        Packer::new(self.next_value_file, self.journal.segment_bytes())
+        Packer::new(self.next_value_file_number, self.journal.segment_bytes())
     }
 
     /// Announces a [`LogFile::restore`] that will keep these value files. No background job is
     /// planned until then, because it would delete them as unreferenced.
     pub fn expect_restore(&mut self, volumes: Vec<ValueFile>) {
         self.skip_used_file_numbers(&volumes);
-        self.pending_restore = Some(volumes);
+        self.value_files_for_restore = Some(volumes);
     }
 
     /// Raises the number for the next value file above the numbers of `volumes`.
     fn skip_used_file_numbers(&mut self, volumes: &[ValueFile]) {
-        self.next_value_file =
-            volumes.iter().map(|file| file.number + 1).fold(self.next_value_file, u64::max);
+        self.next_value_file_number =
+            volumes.iter().map(|file| file.number + 1).fold(self.next_value_file_number, u64::max);
     }
 
     /// Returns the end of the log, as a cut. `None` if nothing was written yet.
@@ -429,11 +436,11 @@ impl<S: Storage> LogFile<S> {
 
 /// Applies one record of the journal to `state`, and adds a mark for each batch of entries. The
 /// error says why the record cannot belong to this log.
-fn replay(
+fn replay_record(
     storage: StorageId,
     state: &mut Option<(Epoch, StateMachine)>,
     marks: &mut Vec<Mark>,
-    replayed: &mut CheckpointSchedule,
+    replayed_schedule: &mut CheckpointSchedule,
     position: Position,
     record: Record,
 ) -> Result<(), String> {
@@ -466,7 +473,7 @@ fn replay(
                 return Err(format!("slot {slot} does not follow slot {}", log.slot()));
             }
             let delivered = log.deliver(slot, ballot, batch).map_err(|error| error.to_string())?;
-            replayed.on_delivered(&delivered);
+            replayed_schedule.on_delivered(&delivered);
             Ok(())
         }
         Record::Format { .. } => Ok(()),

@@ -18,7 +18,7 @@ use crate::types::{FormatVersion, Slot, StorageId};
 
 /// Each directory numbers its value files from its own starting number, a multiple of this
 /// constant. The constant is also the count of possible starting numbers.
-const FILE_NUMBER_SPACING: u64 = 100_000;
+const VALUE_FILE_NUMBERS_PER_DIRECTORY: u64 = 100_000;
 
 /// The operations on a learner's directory that are needed to open it, in addition to [`Files`].
 #[expect(clippy::missing_errors_doc, reason = "each fails when the disk returns an error")]
@@ -113,7 +113,7 @@ impl<S: Storage> LogFile<S> {
         let has_lost_checkpoint = damaged.contains(&FileId::Checkpoint);
         let opened =
             Self::open(storage, segments(directory)?, checkpoint).and_then(|(log, kept)| {
-                Ok((log.with_files(start, &files, has_lost_checkpoint)?, kept))
+                Ok((log.apply_start_and_check_segments(start, &files, has_lost_checkpoint)?, kept))
             });
         let mut opened = match opened {
             Ok((mut log, kept)) => {
@@ -133,9 +133,10 @@ impl<S: Storage> LogFile<S> {
         // Number the value files from a base that depends on the directory. Each batch contains the
         // number of its file, so a file that was copied from another directory fails at its first
         // read.
-        let first_number =
-            (storage.0.as_u64_pair().1 % FILE_NUMBER_SPACING) * FILE_NUMBER_SPACING + 1;
-        opened.log.next_value_file = opened.log.next_value_file.max(first_number);
+        let first_number = (storage.0.as_u64_pair().1 % VALUE_FILE_NUMBERS_PER_DIRECTORY)
+            * VALUE_FILE_NUMBERS_PER_DIRECTORY
+            + 1;
+        opened.log.next_value_file_number = opened.log.next_value_file_number.max(first_number);
         opened.log.report_missing_files(&directory.inventory()?);
         Ok(opened)
     }
@@ -152,7 +153,7 @@ impl<S: Storage> LogFile<S> {
 
     /// Applies the stored start and the snapshots, and checks that the segments have all slots from
     /// the start to the recovered state. An error means that the segments are damaged or missing.
-    fn with_files(
+    fn apply_start_and_check_segments(
         mut self,
         start: Option<LogStart>,
         files: &Inventory,
@@ -212,7 +213,7 @@ impl<S: Storage> LogFile<S> {
         // learner begins empty.
         let files = directory.inventory()?;
         let state = checkpoint.filter(|saved| {
-            (saved.log.format() >= FormatVersion::REPAIRS || files.has_salt(reader))
+            (saved.log.format() >= FormatVersion::REPAIRS || files.has_salted_segment(reader))
                 && start.as_ref().is_none_or(|start| start.cut.slot <= saved.log.slot())
         });
         directory.set_aside(if state.is_some() {
@@ -236,7 +237,7 @@ impl<S: Storage> LogFile<S> {
         log.index = state.index();
         log.format = state.format();
         log.gaps = state.gaps().clone();
-        log.replayed = super::CheckpointSchedule::after(state.slot());
+        log.replayed_schedule = super::CheckpointSchedule::after(state.slot());
         log = log.with_start(Some(saved_start)).with_start(start);
         log.quarantine_unreferenced(directory, &files)?;
         let old = log.start().clone();
@@ -244,7 +245,7 @@ impl<S: Storage> LogFile<S> {
         let hole = hole.map(|hole| log.packer().numbered_hole(hole));
         log.expect_restore(old.volumes.iter().copied().chain(hole).collect());
         log = log.keep_epoch(epoch.clone()).map_err(StorageError::new)?;
-        if let Err(error) = log.begin_after(directory, &state.snapshot(), now_ms) {
+        if let Err(error) = log.restart_log_at_snapshot(directory, &state.snapshot(), now_ms) {
             // Delete the new segment. On a full disk, each failed attempt would otherwise add one
             // more segment to the quarantine.
             return log.journal.discard().and(Err(error));
@@ -292,7 +293,7 @@ impl<S: Storage> LogFile<S> {
 impl Inventory {
     /// Returns whether any segment, quarantined or not, has a salt. That proves that format version
     /// 8 is in force, even if the checkpoint is older.
-    fn has_salt(&self, reader: &impl LogReader) -> bool {
+    fn has_salted_segment(&self, reader: &impl LogReader) -> bool {
         let aside = self.aside.range(..ValueFile::generation_of(0)).copied().map(FileId::Aside);
         let segments = aside.chain(self.segments.iter().copied().map(FileId::Log));
         let mut found = segments.rev().filter_map(|file| file.salvage(reader, None).ok());

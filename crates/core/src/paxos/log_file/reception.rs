@@ -16,49 +16,58 @@ use crate::types::Slot;
 
 /// If the receiver's current key-value store is no larger than this, the receiver loads the
 /// incoming store while it arrives, and holds both in memory.
-const OWN_KEYS_BYTES_MAX: u64 = 16 << 20;
+const OWN_KEYS_BYTES_MAX_FOR_DIRECT_LOAD: u64 = 16 << 20;
 
 /// The receiving end of a transfer. Call [`Reception::add`] with each part in order, and then
 /// [`Reception::check`].
 #[derive(Debug)]
 pub struct Reception {
     /// Buffers the first bytes of the transfer, until they are enough to compute `layout`.
-    head: Vec<u8>,
+    header_bytes: Vec<u8>,
     /// The offsets of the value files and of the snapshot, once they are known.
     layout: Option<Transfer>,
     /// The number of bytes that have arrived.
-    received: u64,
+    received_bytes: u64,
     /// The decoder of the snapshot. `None` once the transfer has turned out to be damaged.
-    snapshot: Option<Decoder>,
-    loads_keys: bool,
+    snapshot_decoder: Option<Decoder>,
+    loads_keys_on_arrival: bool,
 }
 
 impl Reception {
     /// Begins a reception for a learner whose own keys, with their history, take `keys_bytes`.
     #[must_use]
     pub fn beside(keys_bytes: u64) -> Self {
-        let loads_keys = keys_bytes <= OWN_KEYS_BYTES_MAX;
-        let snapshot = Some(if loads_keys { Decoder::default() } else { Decoder::without_keys() });
-        Self { head: Vec::new(), layout: None, received: 0, snapshot, loads_keys }
+        let loads_keys_on_arrival = keys_bytes <= OWN_KEYS_BYTES_MAX_FOR_DIRECT_LOAD;
+        let snapshot_decoder =
+            Some(if loads_keys_on_arrival { Decoder::default() } else { Decoder::without_keys() });
+        Self {
+            header_bytes: Vec::new(),
+            layout: None,
+            received_bytes: 0,
+            snapshot_decoder,
+            loads_keys_on_arrival,
+        }
     }
 
     /// Processes the next part of the transfer. Returns whether the caller must store the part on
     /// disk.
     pub fn add(&mut self, part: &[u8]) -> bool {
-        let offset = self.received;
-        self.received += length_of(part);
+        let offset = self.received_bytes;
+        self.received_bytes += length_of(part);
         if let Some(layout) = &self.layout {
-            let is_loaded = self.loads_keys && offset >= layout.snapshot_at;
-            self.decode(offset, part);
+            let is_loaded = self.loads_keys_on_arrival && offset >= layout.snapshot_offset;
+            self.decode_snapshot_bytes(offset, part);
             return !is_loaded;
         }
-        if self.snapshot.is_some() {
-            self.head.extend_from_slice(part);
+        if self.snapshot_decoder.is_some() {
+            self.header_bytes.extend_from_slice(part);
         }
-        if self.head.len() >= LogStart::length_of(&self.head).unwrap_or(HEADER_BYTES) {
-            let head = Bytes::from(std::mem::take(&mut self.head));
-            self.layout = Transfer::read_layout(&reader_of(&head));
-            self.decode(0, &head);
+        if self.header_bytes.len()
+            >= LogStart::length_of(&self.header_bytes).unwrap_or(HEADER_BYTES)
+        {
+            let header_bytes = Bytes::from(std::mem::take(&mut self.header_bytes));
+            self.layout = Transfer::read_layout(&reader_of(&header_bytes));
+            self.decode_snapshot_bytes(0, &header_bytes);
         }
         true
     }
@@ -66,7 +75,7 @@ impl Reception {
     /// Returns the number of bytes that have arrived.
     #[must_use]
     pub const fn bytes(&self) -> u64 {
-        self.received
+        self.received_bytes
     }
 
     /// Verifies the transfer after its last part, like [`Transfer::check`], but reads back only the
@@ -74,19 +83,19 @@ impl Reception {
     /// store, becomes a hole.
     #[must_use]
     pub fn check(self, slot: Slot, read: &impl ReadAt, dropped: &Range<u64>) -> Option<Transfer> {
-        let state = self.snapshot?.finish()?;
+        let state = self.snapshot_decoder?.finish()?;
         let mut transfer = self.layout?.with_holes_in(dropped).verify(slot, &state.log, read)?;
-        transfer.loaded = self.loads_keys.then(|| Box::new(state));
+        transfer.loaded_state = self.loads_keys_on_arrival.then(|| Box::new(state));
         Some(transfer)
     }
 
     /// Passes to the decoder those of `bytes` that belong to the snapshot. `bytes` begin at
     /// `offset` in the transfer.
-    fn decode(&mut self, offset: u64, bytes: &[u8]) {
-        self.snapshot = self.snapshot.take().and_then(|mut snapshot| {
-            let before = self.layout.as_ref()?.snapshot_at.saturating_sub(offset);
+    fn decode_snapshot_bytes(&mut self, offset: u64, bytes: &[u8]) {
+        self.snapshot_decoder = self.snapshot_decoder.take().and_then(|mut snapshot_decoder| {
+            let before = self.layout.as_ref()?.snapshot_offset.saturating_sub(offset);
             let inside = usize::try_from(before).ok().and_then(|before| bytes.get(before..));
-            snapshot.add(inside.unwrap_or_default()).ok().map(|()| snapshot)
+            snapshot_decoder.add(inside.unwrap_or_default()).ok().map(|()| snapshot_decoder)
         });
     }
 }

@@ -18,7 +18,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
 
 use super::background_job::Work;
-use super::value_repair::{FinalWrite, RepairFindings, RepairSource, Span, ValueRepair, overlaps};
+use super::value_repair::{
+    FinalWrite, QuarantinedRange, RepairFindings, RepairSource, ValueRepair, overlaps,
+};
 use super::{Cut, Files, LogFile, LogStart, Retention, StoredEntry, ValueFile};
 use crate::paxos::codec::record::Record;
 use crate::paxos::codec::snapshot::Snapshot;
@@ -33,7 +35,7 @@ pub(super) struct Repairs {
     /// The damaged files that the log needs and has not replaced yet.
     damaged: BTreeSet<FileId>,
     /// Whether a file that a restart reads was found damaged since the last checkpoint.
-    is_at_risk: bool,
+    is_restart_at_risk: bool,
     /// Whether a restart needs the file `start`, because it is newer than the start in the
     /// checkpoint.
     pub(super) needs_start_file: bool,
@@ -42,18 +44,18 @@ pub(super) struct Repairs {
     quarantined: BTreeMap<Generation, Option<Vec<RangeInclusive<Slot>>>>,
     /// The quarantined files that were read and showed no damage, each with the range that it
     /// covers.
-    intact: BTreeMap<Generation, Span>,
+    intact_quarantined: BTreeMap<Generation, QuarantinedRange>,
     /// The quarantined files that are due to be read again, because a read error may have been
     /// temporary.
-    rereads: BTreeSet<Generation>,
+    files_to_reread: BTreeSet<Generation>,
     /// The salt of the file that a repair read last.
     salt: Option<Salt>,
     /// Slots that were recovered from quarantined files, for the learner to deliver.
-    slots: Vec<StoredEntry>,
+    salvaged_slots: Vec<StoredEntry>,
     /// Values from another learner, with which the next job fills holes.
-    fetched: Vec<StoredEntry>,
+    fetched_entries: Vec<StoredEntry>,
     /// All other learners have deleted the values through this index.
-    forgotten: Index,
+    deleted_by_others_through: Index,
     /// Whether the learner has reported [`Supply::CaughtUp`]. Until then, a quarantined segment may
     /// have the only copy of a slot.
     has_caught_up: bool,
@@ -100,19 +102,19 @@ pub enum Supply {
 
 impl Repairs {
     /// Returns whether a segment or a value file is damaged.
-    pub(super) fn has_damaged_log(&self) -> bool {
+    pub(super) fn has_damaged_segment_or_value_file(&self) -> bool {
         self.damaged.iter().any(|file| matches!(file, FileId::Log(_)))
     }
 
     /// Records that a new checkpoint is durable.
-    pub(super) fn on_checkpoint(&mut self) {
+    pub(super) fn on_checkpoint_written(&mut self) {
         self.damaged.remove(&FileId::Checkpoint);
-        self.is_at_risk = false;
+        self.is_restart_at_risk = false;
         self.needs_start_file = false;
     }
 
     /// Records that the file `start` was written.
-    pub(super) fn on_start(&mut self) {
+    pub(super) fn on_start_file_written(&mut self) {
         self.damaged.remove(&FileId::Start);
         self.needs_start_file = true;
     }
@@ -120,23 +122,23 @@ impl Repairs {
     /// Records that all quarantined files were deleted.
     pub(super) fn on_quarantine_emptied(&mut self) {
         self.quarantined.clear();
-        self.intact.clear();
-        self.rereads.clear();
+        self.intact_quarantined.clear();
+        self.files_to_reread.clear();
     }
 
     /// Records that these quarantined files were deleted.
     pub(super) fn on_quarantined_deleted(&mut self, files: &[Generation]) {
         for file in files {
             self.quarantined.remove(file);
-            self.intact.remove(file);
-            self.rereads.remove(file);
+            self.intact_quarantined.remove(file);
+            self.files_to_reread.remove(file);
         }
     }
 
     /// Returns the highest index in the intact quarantined files. `None` if their journal had no
     /// salt, because format version 8 may then not be in force.
     pub(super) fn last_quarantined_index(&self) -> Option<Index> {
-        self.intact
+        self.intact_quarantined
             .values()
             .map(|span| span.indices.end().previous())
             .max()
@@ -180,7 +182,7 @@ impl<S: Storage> LogFile<S> {
             return false;
         }
         self.repairs.damage_count += 1;
-        self.repairs.is_at_risk |= match file {
+        self.repairs.is_restart_at_risk |= match file {
             FileId::Log(file) => {
                 ValueFile::number_of(file).is_none() && self.journal.on_damage(file)
             }
@@ -194,14 +196,17 @@ impl<S: Storage> LogFile<S> {
     pub fn supply(&mut self, supply: Supply) {
         match supply {
             // This may overwrite entries that no job has used yet. The learner requests them again.
-            Supply::Values(entries) => self.repairs.fetched = entries,
-            Supply::Forgotten(index) => self.repairs.forgotten = index,
+            Supply::Values(entries) => self.repairs.fetched_entries = entries,
+            Supply::Forgotten(index) => self.repairs.deleted_by_others_through = index,
             Supply::Stuck => {
-                let Repairs { quarantined, intact, .. } = &self.repairs;
-                let may_help =
-                    |span: &Span| span.slot == self.slot.next() || self.touches_hole(span);
-                let files = quarantined.keys().filter(|file| intact.get(file).is_none_or(may_help));
-                self.repairs.rereads = files.copied().collect();
+                let Repairs { quarantined, intact_quarantined, .. } = &self.repairs;
+                let may_help = |span: &QuarantinedRange| {
+                    span.slot_after_last == self.slot.next() || self.overlaps_any_hole(span)
+                };
+                let files = quarantined
+                    .keys()
+                    .filter(|file| intact_quarantined.get(file).is_none_or(may_help));
+                self.repairs.files_to_reread = files.copied().collect();
             }
             Supply::CaughtUp => self.repairs.has_caught_up = true,
         }
@@ -210,10 +215,11 @@ impl<S: Storage> LogFile<S> {
     /// Returns the health of the files. The host passes it on to the learner.
     #[must_use]
     pub fn condition(&self) -> Condition {
-        let Repairs { damaged, is_at_risk, quarantined, damage_count, .. } = &self.repairs;
+        let Repairs { damaged, is_restart_at_risk: is_at_risk, quarantined, damage_count, .. } =
+            &self.repairs;
         // During a transfer from another learner, readers switch to the received value files before
         // the snapshot is written. So report the holes among the received files.
-        let volumes = self.pending_restore.as_deref().unwrap_or(&self.start().volumes);
+        let volumes = self.value_files_for_restore.as_deref().unwrap_or(&self.start().volumes);
         Condition {
             damaged: damaged.iter().copied().collect(),
             repaired: damage_count.saturating_sub(u64::try_from(damaged.len()).unwrap_or(u64::MAX)),
@@ -222,10 +228,10 @@ impl<S: Storage> LogFile<S> {
                 .filter(|it| it.is_hole())
                 .map(|hole| hole.first..=hole.last)
                 .collect(),
-            needs_others: self.pending_restore.is_none()
+            needs_others: self.value_files_for_restore.is_none()
                 && quarantined.values().all(Option::is_some),
             is_at_risk: *is_at_risk
-                || self.pending_restore.is_some() && self.start().holes().count() > 0,
+                || self.value_files_for_restore.is_some() && self.start().holes().count() > 0,
             has_aside: !quarantined.is_empty(),
             awaits_epoch: self.epoch.as_ref().is_some_and(|epoch| !epoch.has_members()),
         }
@@ -241,13 +247,14 @@ impl<S: Storage> LogFile<S> {
     /// Returns the slots that a job has recovered from quarantined files. The learner must deliver
     /// them.
     pub fn take_salvaged(&mut self) -> Vec<StoredEntry> {
-        std::mem::take(&mut self.repairs.slots)
+        std::mem::take(&mut self.repairs.salvaged_slots)
     }
 
     /// Returns whether [`LogFile::settle`] has something to write.
     #[must_use]
     pub fn is_unsettled(&self) -> bool {
-        self.epoch.is_some() && (self.journal.has_pending_release() || self.is_tail_damaged())
+        self.epoch.is_some()
+            && (self.journal.has_pending_release() || self.is_last_segment_damaged())
     }
 
     /// Does the work that would otherwise wait for the next append: deletes released segments, and
@@ -263,7 +270,7 @@ impl<S: Storage> LogFile<S> {
         // Only a commit with a record deletes segments or fills a new one. Repeating the current
         // epoch changes nothing else.
         let record = Record::Epoch { epoch, active: true };
-        if self.is_tail_damaged() && self.journal.has_next_segment() {
+        if self.is_last_segment_damaged() && self.journal.has_next_segment() {
             self.journal.begin_segment()?;
         } else if !self.journal.has_pending_release() || !self.journal.has_space_for(&record) {
             return Ok(self);
@@ -275,7 +282,7 @@ impl<S: Storage> LogFile<S> {
     /// stays `false` for that repair until [`LogFile::settle`] has begun a new segment, because the
     /// repaired log must begin after the damage.
     pub(super) fn needs_checkpoint_for_repair(&self) -> bool {
-        self.repairs.is_at_risk || self.needs_new_start() && !self.is_tail_damaged()
+        self.repairs.is_restart_at_risk || self.needs_new_start() && !self.is_last_segment_damaged()
     }
 
     /// Plans the repair that makes the log begin at a new snapshot of `log`. `None` if no new start
@@ -283,12 +290,13 @@ impl<S: Storage> LogFile<S> {
     pub(super) fn plan_new_start(&self, log: &Snapshot, now_ms: u64) -> Option<ValueRepair> {
         let is_undamaged =
             |segment: &Generation| Some(*segment) > self.repairs.newest_damaged_segment();
-        let segment =
-            self.replay_from(log).filter(|first| self.needs_new_start() && is_undamaged(first))?;
+        let segment = self
+            .first_segment_to_replay(log)
+            .filter(|first| self.needs_new_start() && is_undamaged(first))?;
         let old = self.deleted();
         // The time is part of the file name, which must differ from that of the damaged snapshot.
         let cut = Cut::of(log, segment, now_ms.max(old.at_ms + 1));
-        let fits = self.can_copy_segments(self.segment_files(cut).count());
+        let fits = self.has_space_to_copy_segments(self.segments_with_index_ranges(cut).count());
         // Without space for all copies, only quarantine the segments; later jobs copy them one by
         // one. The segment at the new cut stays in use, so its values are always copied now.
         let source = |(file, indices)| {
@@ -298,7 +306,8 @@ impl<S: Storage> LogFile<S> {
                 RepairSource::Deferred(file)
             }
         };
-        let mut repair = self.new_repair(self.segment_files(cut).map(source).collect());
+        let mut repair =
+            self.new_repair(self.segments_with_index_ranges(cut).map(source).collect());
         let hole = ValueFile::hole(old.slot, old.index, cut.index, now_ms, &self.gaps);
         repair.volumes.extend(hole.map(|hole| repair.packer.numbered_hole(hole)));
         let final_write = FinalWrite::Snapshot(Box::new((log.clone(), self.summary())));
@@ -318,7 +327,7 @@ impl<S: Storage> LogFile<S> {
                 FileId::Snapshot(cut) if cut != self.deleted() => {
                     self.cuts.remove(cut);
                     self.needs_cleanup = true;
-                    return self.take_cleanup().map(Work::DeleteUnneeded);
+                    return self.take_due_cleanup().map(Work::DeleteUnneeded);
                 }
                 FileId::Log(file)
                     if self.allows_holes() && ValueFile::number_of(file).is_some() =>
@@ -328,7 +337,7 @@ impl<S: Storage> LogFile<S> {
                 FileId::Log(_) | FileId::Aside(_) | FileId::Snapshot(_) | FileId::Checkpoint => {}
             }
         }
-        if let Some(source) = self.next_source() {
+        if let Some(source) = self.take_next_repair_source() {
             return Some(Work::ValueRepair(Box::new(self.new_repair([source].into()))));
         }
         // Delete the quarantined files only when the log is complete again. Until then, they may
@@ -343,11 +352,13 @@ impl<S: Storage> LogFile<S> {
     /// has. One file always stays, and is deleted with the rest of the quarantine when the repair
     /// ends.
     pub(super) fn plan_quarantine_cleanup(&self) -> Option<Work> {
-        let Repairs { damaged, quarantined, intact, .. } = &self.repairs;
-        let is_redundant = |span: &Span| {
-            (span.slot <= self.slot || planted(Bug::DropAsideEarly)) && !self.touches_hole(span)
+        let Repairs { damaged, quarantined, intact_quarantined, .. } = &self.repairs;
+        let is_redundant = |span: &QuarantinedRange| {
+            (span.slot_after_last <= self.slot || planted(Bug::DropAsideEarly))
+                && !self.overlaps_any_hole(span)
         };
-        let redundant = intact.iter().filter(|(_, span)| is_redundant(span)).map(|(file, _)| *file);
+        let redundant =
+            intact_quarantined.iter().filter(|(_, span)| is_redundant(span)).map(|(file, _)| *file);
         let redundant: Vec<Generation> =
             redundant.take(quarantined.len().saturating_sub(1)).collect();
         (damaged.is_empty() && !redundant.is_empty() && !planted(Bug::CopyWholeList))
@@ -355,31 +366,42 @@ impl<S: Storage> LogFile<S> {
     }
 
     /// Returns whether a file with this span may have values that are missing from the log.
-    fn touches_hole(&self, span: &Span) -> bool {
+    fn overlaps_any_hole(&self, span: &QuarantinedRange) -> bool {
         self.start().holes().any(|hole| overlaps(hole, &span.indices))
     }
 
     /// Applies the result of a repair job whose last step has succeeded.
     pub(super) fn finish_value_repair(&mut self, repair: ValueRepair) {
         let start = repair.start();
-        let RepairFindings { kept, read, deferred, intact, slots } = repair.found;
+        let RepairFindings {
+            replaced_and_quarantined,
+            read_with_later_slots,
+            quarantined_unread,
+            intact_quarantined,
+            slots,
+        } = repair.findings;
         self.skip_used_file_numbers(&start.volumes);
         match repair.final_write {
             FinalWrite::Saving(saving) => self.finish_save(*saving),
-            FinalWrite::Start if repair.has_changed => self.begin_at(start),
+            FinalWrite::Start if repair.have_value_files_changed => self.begin_at(start),
             FinalWrite::Start | FinalWrite::Snapshot(_) => {}
         }
-        self.repairs.intact.retain(|file, _| !kept.contains(file));
-        let kept = kept.into_iter().map(|file| (file, Vec::new()));
-        self.repairs.quarantined.extend(kept.chain(read).map(|(file, runs)| (file, Some(runs))));
-        self.repairs.intact.extend(intact);
-        self.register_quarantined(deferred);
-        self.repairs.slots.extend(slots);
+        self.repairs.intact_quarantined.retain(|file, _| !replaced_and_quarantined.contains(file));
+        let replaced_and_quarantined =
+            replaced_and_quarantined.into_iter().map(|file| (file, Vec::new()));
+        self.repairs.quarantined.extend(
+            replaced_and_quarantined
+                .chain(read_with_later_slots)
+                .map(|(file, runs)| (file, Some(runs))),
+        );
+        self.repairs.intact_quarantined.extend(intact_quarantined);
+        self.register_quarantined(quarantined_unread);
+        self.repairs.salvaged_slots.extend(slots);
         self.repairs.salt = repair.salt;
     }
 
     /// Forgets the damage in files that the log does not need any more.
-    pub(super) fn forget_repaired(&mut self) {
+    pub(super) fn forget_damage_in_unneeded_files(&mut self) {
         if !self.repairs.damaged.is_empty() {
             let needed: BTreeSet<FileId> = self.checks().iter().map(Check::file).collect();
             self.repairs
@@ -398,7 +420,7 @@ impl<S: Storage> LogFile<S> {
         let volumes = self.start().volumes.iter().filter(|value_file| !value_file.is_hole());
         let own = volumes
             .map(|value_file| (value_file.generation(), value_file.first..=value_file.last))
-            .chain(self.segment_files(start.cut));
+            .chain(self.segments_with_index_ranges(start.cut));
         let helps = |(file, indices): &(Generation, _)| {
             *file != start.cut.segment() && start.holes().any(|hole| overlaps(hole, indices))
         };
@@ -406,7 +428,7 @@ impl<S: Storage> LogFile<S> {
         helping.iter().try_for_each(|file| files.keep_aside(*file))?;
         // The holes and the next slot change, so all quarantined files must be read again.
         self.repairs.quarantined.values_mut().for_each(|runs| *runs = None);
-        self.repairs.intact.clear();
+        self.repairs.intact_quarantined.clear();
         self.register_quarantined(helping);
         Ok(())
     }
@@ -414,22 +436,23 @@ impl<S: Storage> LogFile<S> {
     /// Registers these files as quarantined and not yet read.
     pub(super) fn register_quarantined(&mut self, files: impl IntoIterator<Item = Generation>) {
         for file in files {
-            self.next_value_file =
-                self.next_value_file.max(ValueFile::number_of(file).map_or(0, |number| number + 1));
+            self.next_value_file_number = self
+                .next_value_file_number
+                .max(ValueFile::number_of(file).map_or(0, |number| number + 1));
             self.repairs.quarantined.insert(file, None);
-            self.repairs.intact.remove(&file);
+            self.repairs.intact_quarantined.remove(&file);
         }
     }
 
     /// Returns `volumes` without a leading hole that can never be filled, because all other
     /// learners have deleted its values. A learner without a retention limit keeps the hole.
-    pub(super) fn without_forgotten_hole<'a>(
+    pub(super) fn without_unfillable_hole<'a>(
         &self,
         volumes: &'a [ValueFile],
         retention: Retention,
     ) -> &'a [ValueFile] {
         let is_forgotten = |value_file: &ValueFile| {
-            value_file.is_hole() && value_file.last <= self.repairs.forgotten
+            value_file.is_hole() && value_file.last <= self.repairs.deleted_by_others_through
         };
         match volumes {
             [first, rest @ ..] if is_forgotten(first) && retention != Retention::default() => rest,
@@ -450,7 +473,7 @@ impl<S: Storage> LogFile<S> {
     }
 
     /// Returns whether the segment to which the log appends is damaged.
-    fn is_tail_damaged(&self) -> bool {
+    fn is_last_segment_damaged(&self) -> bool {
         self.journal
             .segments()
             .last()
@@ -459,7 +482,10 @@ impl<S: Storage> LogFile<S> {
 
     /// Returns the segments that have values before `cut`, each with the indices that it should
     /// contain.
-    fn segment_files(&self, cut: Cut) -> impl Iterator<Item = (Generation, RangeInclusive<Index>)> {
+    fn segments_with_index_ranges(
+        &self,
+        cut: Cut,
+    ) -> impl Iterator<Item = (Generation, RangeInclusive<Index>)> {
         let parts = self.segments_with_values(self.deleted(), cut);
         let lasts: Vec<Index> = parts
             .iter()
@@ -481,15 +507,15 @@ impl<S: Storage> LogFile<S> {
             repair.volumes.iter_mut().find(|value_file| value_file.generation() == file)?;
         repair.sources.push_back(RepairSource::Replaced(file, value_file.first..=value_file.last));
         *value_file = repair.packer.numbered_hole(*value_file);
-        Some(ValueRepair { has_changed: true, ..repair })
+        Some(ValueRepair { have_value_files_changed: true, ..repair })
     }
 
     /// Returns the next source for a repair, in this order: values from another learner, a
     /// quarantined file that is unread or has the log's next slot, and a file that is due to be
     /// read again.
-    fn next_source(&mut self) -> Option<RepairSource> {
-        if !self.repairs.fetched.is_empty() {
-            return Some(RepairSource::Fetched(std::mem::take(&mut self.repairs.fetched)));
+    fn take_next_repair_source(&mut self) -> Option<RepairSource> {
+        if !self.repairs.fetched_entries.is_empty() {
+            return Some(RepairSource::Fetched(std::mem::take(&mut self.repairs.fetched_entries)));
         }
         // A learner delivers nothing until it knows the members of its epoch, so recovered slots
         // would be of no use yet.
@@ -500,7 +526,7 @@ impl<S: Storage> LogFile<S> {
         let mut quarantined = self.repairs.quarantined.iter();
         let next =
             quarantined.find(|(_, runs)| runs.as_ref().is_none_or(has_next)).map(|(file, _)| *file);
-        next.or_else(|| self.repairs.rereads.pop_first()).map(RepairSource::Quarantined)
+        next.or_else(|| self.repairs.files_to_reread.pop_first()).map(RepairSource::Quarantined)
     }
 
     /// Creates a repair job that reads `sources` and keeps the log's current cut.
@@ -511,7 +537,7 @@ impl<S: Storage> LogFile<S> {
         ValueRepair {
             cut: self.deleted(),
             volumes: self.start().volumes.to_vec(),
-            has_changed: false,
+            have_value_files_changed: false,
             sources,
             final_write: FinalWrite::Start,
             packer: self.packer(),
@@ -519,7 +545,7 @@ impl<S: Storage> LogFile<S> {
             salt: self.repairs.salt.filter(|_| is_quarantined).or(self.journal.salt()),
             epoch: self.epoch.as_ref().map(Epoch::id),
             next_slot: self.slot.next(),
-            found: RepairFindings::default(),
+            findings: RepairFindings::default(),
         }
     }
 }

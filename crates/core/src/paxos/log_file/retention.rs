@@ -16,14 +16,14 @@ const CUTS_MAX: usize = 12;
 
 /// A learner makes a new cut each time its log has grown by a retention limit divided by this
 /// number. So the log exceeds the limit by at most that fraction.
-const CUTS_PER_LIMIT: u64 = 8;
+const CUTS_PER_RETENTION_LIMIT: u64 = 8;
 
 /// How long the log keeps commands that add no value to the list, measured in the number of newer
 /// segments. That is 1 GiB with the default segment size.
 ///
 /// A snapshot has the whole effect of such commands, for example of writes of keys. They are kept
 /// for a while only so that a learner that was briefly away can catch up without a snapshot.
-pub(super) const KEY_SEGMENTS_MAX: u64 = 64;
+pub(super) const KV_WRITE_AGE_SEGMENTS_MAX: u64 = 64;
 
 /// The limits on how much of the list a learner keeps. The learner deletes whatever exceeds any one
 /// of them. Without any limit, it keeps all values.
@@ -174,7 +174,7 @@ impl Cuts {
     }
 
     /// Returns how many segments were begun between the newest cut and `here`, the end of the log.
-    pub(super) fn segments_since_last(&self, here: Cut) -> u64 {
+    pub(super) fn segments_since_last_cut(&self, here: Cut) -> u64 {
         here.segment.saturating_sub(self.last().segment)
     }
 
@@ -183,7 +183,7 @@ impl Cuts {
     }
 
     /// Returns whether `retention` needs a new cut at `here`, the end of the log.
-    pub(super) fn is_due(
+    pub(super) fn is_cut_due(
         &self,
         here: Cut,
         segment_bytes: u64,
@@ -195,7 +195,7 @@ impl Cuts {
             return false;
         }
         let has_grown = |limit: Option<u64>, by: u64| {
-            limit.is_some_and(|limit| by >= (limit / CUTS_PER_LIMIT).max(1))
+            limit.is_some_and(|limit| by >= (limit / CUTS_PER_RETENTION_LIMIT).max(1))
         };
         // Only whole segments are deleted, so the limits on values and bytes need at most one cut
         // for each segment.
@@ -227,30 +227,30 @@ impl Cuts {
 
     /// Returns the newest cut such that a retention limit allows deleting all slots before it.
     /// `None` if there is no such cut after the log's start.
-    pub(super) fn exceeded(
+    pub(super) fn newest_cut_past_retention(
         &self,
         here: Cut,
         segment_bytes: u64,
         gaps: &Gaps,
         retention: Retention,
     ) -> Option<Cut> {
-        self.newest(|cut| {
+        self.newest_cut_matching(|cut| {
             let bytes = here.segment.saturating_sub(cut.segment).saturating_mul(segment_bytes);
             let values = gaps.values_between(cut.index, here.index);
             retention.is_exceeded(values, bytes, here.at_ms.saturating_sub(cut.at_ms))
         })
     }
 
-    /// Returns the newest cut that is at least [`KEY_SEGMENTS_MAX`] old, and before which the log
-    /// has no values. `None` if there is no such cut after the log's start.
-    pub(super) fn newest_without_values(&self, here: Cut, gaps: &Gaps) -> Option<Cut> {
-        self.newest(|cut| {
-            here.segment.saturating_sub(cut.segment) >= KEY_SEGMENTS_MAX
-                && self.is_empty_before(cut, gaps)
+    /// Returns the newest cut that is at least [`KV_WRITE_AGE_SEGMENTS_MAX`] old, and before which
+    /// the log has no values. `None` if there is no such cut after the log's start.
+    pub(super) fn newest_old_cut_without_values(&self, here: Cut, gaps: &Gaps) -> Option<Cut> {
+        self.newest_cut_matching(|cut| {
+            here.segment.saturating_sub(cut.segment) >= KV_WRITE_AGE_SEGMENTS_MAX
+                && self.has_no_values_before(cut, gaps)
         })
     }
 
-    fn newest(&self, is_wanted: impl Fn(Cut) -> bool) -> Option<Cut> {
+    fn newest_cut_matching(&self, is_wanted: impl Fn(Cut) -> bool) -> Option<Cut> {
         let newest = self.all.iter().copied().rev().find(|cut| is_wanted(*cut));
         newest.filter(|cut| cut.slot > self.deleted().slot)
     }
@@ -278,7 +278,7 @@ impl Cuts {
     }
 
     /// Returns whether the slots between the log's start and `cut` have added no value.
-    pub(super) fn is_empty_before(&self, cut: Cut, gaps: &Gaps) -> bool {
+    pub(super) fn has_no_values_before(&self, cut: Cut, gaps: &Gaps) -> bool {
         gaps.values_between(self.deleted().index, cut.index) == 0
     }
 
@@ -354,10 +354,11 @@ mod tests {
         let (mut cuts, mut most) = (Cuts::default(), 0);
         let (segment, gaps) = whole();
         for here in (1..=last).map(cut) {
-            if cuts.is_due(here, segment, &gaps, retention) {
+            if cuts.is_cut_due(here, segment, &gaps, retention) {
                 cuts.add(here);
             }
-            if let Some(exceeded) = cuts.exceeded(here, segment, &gaps, retention) {
+            if let Some(exceeded) = cuts.newest_cut_past_retention(here, segment, &gaps, retention)
+            {
                 cuts.delete_before(exceeded);
             }
             most = most.max(here.index.beyond(cuts.deleted().index));
@@ -392,11 +393,11 @@ mod tests {
         let mut cuts = Cuts::default();
         cuts.add(Cut { at_ms: 1_000_000, ..cut(100) });
         for here in (101..=1_000).map(cut) {
-            if cuts.is_due(here, segment, &gaps, age) {
+            if cuts.is_cut_due(here, segment, &gaps, age) {
                 cuts.add(here);
             }
         }
-        assert_eq!(cuts.exceeded(cut(1_000), segment, &gaps, age), Some(cut(101)));
+        assert_eq!(cuts.newest_cut_past_retention(cut(1_000), segment, &gaps, age), Some(cut(101)));
     }
 
     #[test]
@@ -415,9 +416,12 @@ mod tests {
         let here = Cut { index: Index::new(9_000), ..cut(200) };
         let gap = Gap { from: Index::new(150), until: Index::new(8_950) };
         let gaps = Gaps::restore([gap]).unwrap();
-        assert_eq!(cuts.exceeded(here, SEGMENT, &gaps, values(101)), None);
-        assert_eq!(cuts.exceeded(here, SEGMENT, &gaps, values(100)), Some(cut(100)));
-        assert!(!cuts.is_due(here, SEGMENT, &gaps, values(8_000)));
+        assert_eq!(cuts.newest_cut_past_retention(here, SEGMENT, &gaps, values(101)), None);
+        assert_eq!(
+            cuts.newest_cut_past_retention(here, SEGMENT, &gaps, values(100)),
+            Some(cut(100))
+        );
+        assert!(!cuts.is_cut_due(here, SEGMENT, &gaps, values(8_000)));
     }
 
     #[test]
@@ -430,14 +434,17 @@ mod tests {
             Cut { index, ..cut(number) }
         };
         for here in (1..=20_000).map(here) {
-            if cuts.segments_since_last(here) >= KEY_SEGMENTS_MAX {
+            if cuts.segments_since_last_cut(here) >= KV_WRITE_AGE_SEGMENTS_MAX {
                 cuts.add(here);
             }
-            if let Some(empty) = cuts.newest_without_values(here, &gaps) {
+            if let Some(empty) = cuts.newest_old_cut_without_values(here, &gaps) {
                 cuts.delete_before(empty);
             }
             let kept = here.segment - cuts.deleted().segment;
-            assert!(here.index > Index::ZERO || kept <= 2 * KEY_SEGMENTS_MAX + 1, "{here:?}");
+            assert!(
+                here.index > Index::ZERO || kept <= 2 * KV_WRITE_AGE_SEGMENTS_MAX + 1,
+                "{here:?}"
+            );
         }
         assert_eq!(cuts.deleted().index, Index::ZERO);
         assert!(cuts.deleted().slot > Slot::new(3_500));
@@ -449,10 +456,10 @@ mod tests {
         let (mut cuts, retention) = (cuts, values(100_000));
         let (segment, gaps) = whole();
         for here in (1_001..100_000).map(cut) {
-            if cuts.is_due(here, segment, &gaps, values(100)) {
+            if cuts.is_cut_due(here, segment, &gaps, values(100)) {
                 cuts.add(here);
             }
-            assert_eq!(cuts.exceeded(here, segment, &gaps, retention), None);
+            assert_eq!(cuts.newest_cut_past_retention(here, segment, &gaps, retention), None);
             assert!(cuts.all().len() <= CUTS_MAX);
         }
         let slots: Vec<u64> = cuts.all().iter().map(|cut| cut.slot.get()).collect();

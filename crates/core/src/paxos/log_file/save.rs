@@ -5,7 +5,7 @@
 //! step.
 
 use super::checkpoint::Encoder;
-use super::retention::{Cuts, KEY_SEGMENTS_MAX};
+use super::retention::{Cuts, KV_WRITE_AGE_SEGMENTS_MAX};
 use super::{Cut, Files, LogFile, LogStart, Retention, ValueFile, first_entry};
 use crate::kv::Store;
 use crate::paxos::codec::record::{Record, Summary};
@@ -23,13 +23,13 @@ pub struct Saving {
     /// The key-value store, until the first step has verified its checksum. A store that was
     /// corrupted in memory must not replace a good checkpoint.
     unverified_keys: Option<Store>,
-    bytes: Encoder,
+    encoder: Encoder,
     /// The cuts and the start that the log will have once the checkpoint is durable.
     cuts: Cuts,
     /// The new cut at which the checkpoint is also stored as a snapshot, if there is one.
     cut: Option<Cut>,
     /// If the checkpoint deletes slots, the oldest segment that is still needed afterwards.
-    needed: Option<Generation>,
+    oldest_needed_segment: Option<Generation>,
 }
 
 /// The error for a key-value store that was corrupted in memory. The learner must load it from disk
@@ -41,19 +41,19 @@ pub struct WrongMemory;
 
 impl Saving {
     /// Prepares a checkpoint of `log` that is also the snapshot at the log's new `start`.
-    pub(super) fn as_start(log: &Snapshot, summary: Summary, start: LogStart) -> Self {
+    pub(super) fn for_new_start(log: &Snapshot, summary: Summary, start: LogStart) -> Self {
         let cut = start.cut;
         let mut cuts = Cuts::default();
         cuts.begin_at(start);
-        let bytes = encoder(summary, cut.segment(), log, &cuts);
+        let encoder = checkpoint_encoder(summary, cut.segment(), log, &cuts);
         let unverified_keys = Some(log.store.clone());
         Self {
             slot: cut.slot,
             unverified_keys,
-            bytes,
+            encoder,
             cuts,
             cut: Some(cut),
-            needed: Some(cut.segment()),
+            oldest_needed_segment: Some(cut.segment()),
         }
     }
 
@@ -65,7 +65,7 @@ impl Saving {
             }
             return files.begin_checkpoint().map(|()| true);
         }
-        match self.bytes.next() {
+        match self.encoder.next() {
             Some(bytes) => files.add_to_checkpoint(&bytes).map(|()| true),
             None => files.finish_checkpoint(self.cut).map(|()| false),
         }
@@ -80,7 +80,7 @@ impl<S: Storage> LogFile<S> {
         self.end_as_cut(now_ms).is_some_and(|here| {
             self.needs_checkpoint_for_repair()
                 || self.needs_cut(here, retention)
-                || self.exceeded(&self.cuts, here, retention).is_some()
+                || self.cut_to_delete_before(&self.cuts, here, retention).is_some()
         })
     }
 
@@ -134,76 +134,85 @@ impl<S: Storage> LogFile<S> {
             return Ok(Some(saving));
         }
         self.finish_save(saving);
-        self.take_cleanup().map_or(Ok(()), |needed| needed.delete_others(files))?;
+        self.take_due_cleanup().map_or(Ok(()), |needed| needed.delete_unneeded_files(files))?;
         Ok(None)
     }
 
     /// Plans a checkpoint of `log`: whether it becomes a cut, and which slots it deletes. `None` if
     /// some slots of `log` are not durable yet.
     pub(super) fn plan_save(&self, log: &Snapshot, keep: Retention, now_ms: u64) -> Option<Saving> {
-        let generation = self.replay_from(log)?;
+        let generation = self.first_segment_to_replay(log)?;
         let here = Cut::of(log, generation, now_ms);
         let mut cuts = self.cuts.clone();
         // If enough key-value writes have accumulated, also keep this checkpoint as a snapshot, so
         // that they can be deleted later. They never trigger a checkpoint by themselves, because
         // the checkpoint could be far larger than the space that it frees.
-        let is_for_keys = self.uses_value_files()
-            && cuts.segments_since_last(here) >= self.kept_segments().max(1)
+        let is_for_keys = self.can_use_value_files()
+            && cuts.segments_since_last_cut(here) >= self.kv_write_segments_to_keep().max(1)
             && here.slot > cuts.last().slot
-            && self.is_worth_moving(here);
+            && self.would_moving_start_free_space(here);
         let cut = Some(here).filter(|_| is_for_keys || self.needs_cut(here, keep));
         if let Some(cut) = cut {
             cuts.add(cut);
         }
-        let exceeded = self.exceeded(&cuts, here, keep);
+        let exceeded = self.cut_to_delete_before(&cuts, here, keep);
         if let Some(cut) = exceeded {
             cuts.delete_before(cut);
         }
-        let needed = exceeded
+        let oldest_needed_segment = exceeded
             .map(|cut| if planted(Bug::DeleteNeeded) { generation.next() } else { cut.segment() });
-        let bytes = encoder(self.summary(), generation, log, &cuts);
+        let encoder = checkpoint_encoder(self.summary(), generation, log, &cuts);
         Some(Saving {
             slot: here.slot,
             unverified_keys: Some(log.store.clone()),
-            bytes,
+            encoder,
             cuts,
             cut,
-            needed,
+            oldest_needed_segment,
         })
     }
 
     /// Applies a checkpoint that has become durable.
-    pub(super) fn finish_save(&mut self, Saving { slot, cuts, cut, needed, .. }: Saving) {
+    pub(super) fn finish_save(
+        &mut self,
+        Saving { slot, cuts, cut, oldest_needed_segment, .. }: Saving,
+    ) {
         self.checkpoint_slot = slot;
         self.cuts = cuts;
-        self.repairs.on_checkpoint();
+        self.repairs.on_checkpoint_written();
         // Release the segments only now, because a restart from the old checkpoint needed them.
-        if let Some(needed) = needed {
-            self.journal.release_before(needed);
+        if let Some(oldest_needed_segment) = oldest_needed_segment {
+            self.journal.release_before(oldest_needed_segment);
         }
-        self.needs_cleanup |= cut.is_some() || needed.is_some();
+        self.needs_cleanup |= cut.is_some() || oldest_needed_segment.is_some();
     }
 
     /// Returns whether a new cut is required at `here`, the end of the log.
     fn needs_cut(&self, here: Cut, retention: Retention) -> bool {
-        let is_empty = !self.uses_value_files()
-            && self.cuts.segments_since_last(here) >= KEY_SEGMENTS_MAX
+        let is_empty = !self.can_use_value_files()
+            && self.cuts.segments_since_last_cut(here) >= KV_WRITE_AGE_SEGMENTS_MAX
             && here.slot > self.cuts.last().slot
-            && self.cuts.is_empty_before(here, &self.gaps);
+            && self.cuts.has_no_values_before(here, &self.gaps);
         self.may_delete_slots()
             && (is_empty
                 || self.needs_cut_for_space(here)
-                || self.cuts.is_due(here, self.journal.segment_bytes(), &self.gaps, retention))
+                || self.cuts.is_cut_due(here, self.journal.segment_bytes(), &self.gaps, retention))
     }
 
     /// Returns the cut before which a checkpoint at `here`, the end of the log, may delete all
     /// slots and values. `None` if there is no such cut, or another learner is still fetching those
     /// slots.
-    fn exceeded(&self, cuts: &Cuts, here: Cut, retention: Retention) -> Option<Cut> {
-        let exceeded = cuts.exceeded(here, self.journal.segment_bytes(), &self.gaps, retention);
-        let empty =
-            cuts.newest_without_values(here, &self.gaps).filter(|_| !self.uses_value_files());
-        let is_free = |cut: &Cut| self.held_after.is_none_or(|held_after| cut.slot <= held_after);
+    fn cut_to_delete_before(&self, cuts: &Cuts, here: Cut, retention: Retention) -> Option<Cut> {
+        let exceeded = cuts.newest_cut_past_retention(
+            here,
+            self.journal.segment_bytes(),
+            &self.gaps,
+            retention,
+        );
+        let empty = cuts
+            .newest_old_cut_without_values(here, &self.gaps)
+            .filter(|_| !self.can_use_value_files());
+        let is_free = |cut: &Cut| self.protected_after_slot.is_none_or(|slot| cut.slot <= slot);
         exceeded.max(empty).filter(|cut| self.may_delete_slots() && is_free(cut))
     }
 
@@ -232,7 +241,7 @@ impl<S: Storage> LogFile<S> {
         self.slot = log.slot();
         self.index = log.index();
         self.gaps = log.gaps();
-        self.begin_after(files, log, now_ms).map_err(|source| {
+        self.restart_log_at_snapshot(files, log, now_ms).map_err(|source| {
             let generation = self.end_as_cut(now_ms).unwrap_or_default().segment();
             let position = Position { generation, offset: 0 };
             JournalError::Storage { act: "keep a snapshot", position, source }
@@ -243,24 +252,26 @@ impl<S: Storage> LogFile<S> {
     /// Writes `log` as the checkpoint and as the snapshot at which the log now begins, in its
     /// newest segment. The value files before the snapshot are those of
     /// [`LogFile::expect_restore`].
-    pub(super) fn begin_after(
+    pub(super) fn restart_log_at_snapshot(
         &mut self,
         files: &mut impl Files,
         log: &Snapshot,
         now_ms: u64,
     ) -> Result<(), StorageError> {
         let cut = self.end_as_cut(now_ms).unwrap_or_default();
-        let start =
-            LogStart { cut, volumes: self.pending_restore.take().unwrap_or_default().into() };
+        let start = LogStart {
+            cut,
+            volumes: self.value_files_for_restore.take().unwrap_or_default().into(),
+        };
         self.quarantine_sources_for_holes(files, &start)?;
         // The snapshot takes effect when the checkpoint is replaced. A crash before that leaves the
         // old state.
-        let mut saving = Saving::as_start(log, self.summary(), start);
+        let mut saving = Saving::for_new_start(log, self.summary(), start);
         while saving.step(files)? {}
         self.finish_save(saving);
-        self.held_after = None;
-        self.forget_repaired();
-        self.take_cleanup().map_or(Ok(()), |needed| needed.delete_others(files))
+        self.protected_after_slot = None;
+        self.forget_damage_in_unneeded_files();
+        self.take_due_cleanup().map_or(Ok(()), |needed| needed.delete_unneeded_files(files))
     }
 
     /// Returns whether this learner may delete slots. That needs format version 4, in which all
@@ -272,7 +283,7 @@ impl<S: Storage> LogFile<S> {
     /// Returns the segment from which a restart must replay after a checkpoint of `log`. It is no
     /// later than the segment with the next entry. `None` if some slots of `log` are not durable
     /// yet.
-    pub(super) fn replay_from(&self, log: &Snapshot) -> Option<Generation> {
+    pub(super) fn first_segment_to_replay(&self, log: &Snapshot) -> Option<Generation> {
         if log.slot() > self.slot {
             return None;
         }
@@ -285,7 +296,12 @@ impl<S: Storage> LogFile<S> {
 
 /// Creates the encoder for a checkpoint of `log`, after which a restart replays from the segment
 /// `generation`.
-fn encoder(log_summary: Summary, generation: Generation, log: &Snapshot, cuts: &Cuts) -> Encoder {
+fn checkpoint_encoder(
+    log_summary: Summary,
+    generation: Generation,
+    log: &Snapshot,
+    cuts: &Cuts,
+) -> Encoder {
     let mut summary = bytes::BytesMut::new();
     Record::Summary(log_summary).encode(&mut summary);
     let LogStart { cut: Cut { slot, index, .. }, volumes } = cuts.start();
@@ -296,7 +312,7 @@ fn encoder(log_summary: Summary, generation: Generation, log: &Snapshot, cuts: &
         log: Some(log.log.clone()),
         deleted_slot: slot.get(),
         deleted_index: index.get(),
-        volumes: volumes.map(ValueFile::encoded).collect(),
+        volumes: volumes.map(ValueFile::encode_as_protobuf).collect(),
         keys_sum: None,
     };
     Encoder::new(head, log)

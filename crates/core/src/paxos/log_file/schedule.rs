@@ -11,11 +11,11 @@ use crate::types::planted::{Bug, planted};
 
 /// Once the slots with key-value requests since the last checkpoint reach this size, the next
 /// checkpoint need not wait for the usual number of slots. A restart replays such requests slowly.
-const REPLAY_BYTES_MAX: u64 = 48 << 20;
+const KV_REPLAY_BYTES_MAX: u64 = 48 << 20;
 
 /// The fixed cost of replaying one request to the keys, as the number of checkpoint bytes that load
 /// in the same time.
-const REQUEST_COST_BYTES: u64 = 512;
+const KV_REQUEST_REPLAY_COST_BYTES: u64 = 512;
 
 /// Counts what was delivered since the last checkpoint, and decides when the next checkpoint
 /// begins.
@@ -23,19 +23,19 @@ const REQUEST_COST_BYTES: u64 = 512;
 pub struct CheckpointSchedule {
     /// The last slot that the last checkpoint covers.
     slot: Slot,
-    /// The bytes of all slots since the last checkpoint, plus [`REQUEST_COST_BYTES`] for each
-    /// request.
-    bytes: u64,
-    /// The part of `bytes` from slots with requests to the keys.
-    request_bytes: u64,
+    /// The bytes of all slots since the last checkpoint, plus [`KV_REQUEST_REPLAY_COST_BYTES`] for
+    /// each request.
+    bytes_since_checkpoint: u64,
+    /// The part of `bytes_since_checkpoint` from slots with requests to the keys.
+    kv_request_bytes: u64,
     /// How many checkpoints were handed to the log writer.
-    begun: u64,
+    checkpoints_begun: u64,
     /// How many checkpoints the log writer has finished.
-    written: u64,
+    checkpoints_written: u64,
     /// Whether the log writer needs a checkpoint, for example to delete old slots.
-    is_wanted: bool,
+    is_checkpoint_requested: bool,
     /// This learner raises its byte thresholds by this many eighths; see [`Self::stagger`].
-    stagger_eighths: u64,
+    threshold_increase_eighths: u64,
 }
 
 impl CheckpointSchedule {
@@ -50,7 +50,7 @@ impl CheckpointSchedule {
     /// checkpoints at the same time.
     #[doc(hidden)]
     pub fn stagger(&mut self, place: usize) {
-        self.stagger_eighths = u64::try_from(place % 3).unwrap_or(0);
+        self.threshold_increase_eighths = u64::try_from(place % 3).unwrap_or(0);
     }
 
     /// Counts a delivered slot.
@@ -58,10 +58,10 @@ impl CheckpointSchedule {
         let count = |number: usize| u64::try_from(number).unwrap_or(u64::MAX);
         let requests =
             delivered.deliveries.iter().filter(|delivery| delivery.outcome.is_of_keys()).count();
-        let bytes = count(delivered.batch.len()) + count(requests) * REQUEST_COST_BYTES;
-        self.bytes += bytes;
+        let bytes = count(delivered.batch.len()) + count(requests) * KV_REQUEST_REPLAY_COST_BYTES;
+        self.bytes_since_checkpoint += bytes;
         if requests > 0 {
-            self.request_bytes += bytes;
+            self.kv_request_bytes += bytes;
         }
     }
 
@@ -70,10 +70,13 @@ impl CheckpointSchedule {
     ///
     /// # Panics
     /// When the writer has finished more checkpoints than have begun.
-    pub fn on_written(&mut self, written: u64, is_wanted: bool) {
-        assert!(written <= self.begun, "only a checkpoint that has begun is written");
-        self.written = written;
-        self.is_wanted = is_wanted;
+    pub fn on_written(&mut self, checkpoints_written: u64, is_checkpoint_requested: bool) {
+        assert!(
+            checkpoints_written <= self.checkpoints_begun,
+            "only a checkpoint that has begun is written"
+        );
+        self.checkpoints_written = checkpoints_written;
+        self.is_checkpoint_requested = is_checkpoint_requested;
     }
 
     /// Decides whether a checkpoint is due at `slot`, and if so records that it has begun. The
@@ -82,25 +85,34 @@ impl CheckpointSchedule {
     /// `every` is the usual number of slots between checkpoints, and `keys_bytes` is the size of
     /// the keys with their history.
     pub fn begins(&mut self, slot: Slot, every: u64, keys_bytes: u64) -> bool {
-        let staggered = |bytes: u64| bytes.saturating_add(bytes / 8 * self.stagger_eighths);
-        let is_replay_long =
-            slot.beyond(self.slot) >= every || self.request_bytes >= staggered(REPLAY_BYTES_MAX);
-        let is_due = self.is_wanted && !planted(Bug::SkipWantedCheckpoint)
-            || is_replay_long && self.bytes >= staggered(keys_bytes);
+        let staggered =
+            |bytes: u64| bytes.saturating_add(bytes / 8 * self.threshold_increase_eighths);
+        let is_replay_long = slot.beyond(self.slot) >= every
+            || self.kv_request_bytes >= staggered(KV_REPLAY_BYTES_MAX);
+        let is_due = self.is_checkpoint_requested && !planted(Bug::SkipWantedCheckpoint)
+            || is_replay_long && self.bytes_since_checkpoint >= staggered(keys_bytes);
         // Do not begin a checkpoint while another is being written. It would only wait, and
         // meanwhile keep overwritten values in memory.
-        if !is_due || self.written < self.begun && !planted(Bug::OverlapCheckpoints) {
+        if !is_due
+            || self.checkpoints_written < self.checkpoints_begun
+                && !planted(Bug::OverlapCheckpoints)
+        {
             return false;
         }
-        self.begun += 1;
+        self.checkpoints_begun += 1;
         self.count_from(slot);
         true
     }
 
     /// Restarts the counts, because a checkpoint or a snapshot covers everything through `slot`.
     pub fn count_from(&mut self, slot: Slot) {
-        let Self { begun, written, stagger_eighths, .. } = *self;
-        *self = Self { begun, written, stagger_eighths, ..Self::after(slot) };
+        let Self { checkpoints_begun, checkpoints_written, threshold_increase_eighths, .. } = *self;
+        *self = Self {
+            checkpoints_begun,
+            checkpoints_written,
+            threshold_increase_eighths,
+            ..Self::after(slot)
+        };
     }
 }
 
@@ -112,9 +124,12 @@ mod tests {
     fn three_learners_begin_a_large_checkpoint_one_after_the_other() {
         let begins_at = |place| {
             (0..2000).find(|mib| {
-                let (bytes, request_bytes) = (mib << 20, mib << 20);
-                let mut schedule =
-                    CheckpointSchedule { bytes, request_bytes, ..Default::default() };
+                let (bytes, kv_request_bytes) = (mib << 20, mib << 20);
+                let mut schedule = CheckpointSchedule {
+                    bytes_since_checkpoint: bytes,
+                    kv_request_bytes,
+                    ..Default::default()
+                };
                 schedule.stagger(place);
                 schedule.begins(Slot::FIRST, 10_000, 800 << 20)
             })
@@ -136,9 +151,10 @@ mod tests {
     #[test]
     fn with_many_keys_the_bytes_decide_and_not_the_slots() {
         let bytes = 256 << 20;
-        let mut checkpoints = CheckpointSchedule { bytes, ..CheckpointSchedule::default() };
+        let mut checkpoints =
+            CheckpointSchedule { bytes_since_checkpoint: bytes, ..CheckpointSchedule::default() };
         assert!(!checkpoints.begins(Slot::FIRST, 10, bytes), "values are replayed quickly");
-        checkpoints.request_bytes = bytes;
+        checkpoints.kv_request_bytes = bytes;
         assert!(!checkpoints.begins(Slot::new(99), 10, bytes + 1));
         assert!(checkpoints.begins(Slot::FIRST, 10, bytes));
     }

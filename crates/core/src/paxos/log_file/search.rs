@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::value_file::ENTRY_BYTES;
+use super::value_file::ENTRY_OVERHEAD_BYTES;
 use super::{LogReader, Mark, StoredEntry};
 use crate::paxos::journal::JournalError;
 use crate::paxos::state_machine::Outcome;
@@ -48,7 +48,7 @@ impl Search {
         let mut add = |entry: &StoredEntry| {
             let is_wanted = (from..=last).contains(&entry.first_index);
             if let Some((entry, _)) = is_wanted.then(|| entry.list_only()).flatten() {
-                bytes += entry.batch.len() + ENTRY_BYTES;
+                bytes += entry.batch.len() + ENTRY_OVERHEAD_BYTES;
                 if bytes <= bytes_max || entries.is_empty() {
                     entries.push(entry);
                 }
@@ -102,7 +102,7 @@ impl Search {
         let mut found = None;
         // Consuming `tail` frees its entries before the scan of the disk, which may take long.
         for entry in self.tail.into_iter().rev() {
-            found = find_in(&entry, request).or(found);
+            found = find_command_in_entry(&entry, request).or(found);
             if is_applied(found) {
                 return Ok(found);
             }
@@ -113,7 +113,7 @@ impl Search {
             }
             if mark.slot < end {
                 let read = reader.scan_before(mark, end, |entry| {
-                    found = find_in(&entry, request).or(found);
+                    found = find_command_in_entry(&entry, request).or(found);
                     !is_applied(found)
                 });
                 match read {
@@ -132,7 +132,7 @@ fn is_applied(found: Option<FoundCommand>) -> bool {
 }
 
 /// Returns the command with this request id, if `entry` contains it.
-fn find_in(entry: &StoredEntry, request: CommandId) -> Option<FoundCommand> {
+fn find_command_in_entry(entry: &StoredEntry, request: CommandId) -> Option<FoundCommand> {
     let found = |outcome| FoundCommand { outcome, slot: entry.slot, ballot: entry.ballot };
     let values = entry.values();
     let mut indices =

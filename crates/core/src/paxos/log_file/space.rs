@@ -14,40 +14,40 @@ use crate::types::Epoch;
 use crate::types::planted::{Bug, planted};
 
 /// An upper bound for the size of an entry without its batch and its list of skipped commands.
-const ENTRY_BYTES: usize = 128;
+const ENTRY_OVERHEAD_BYTES_MAX: usize = 128;
 
 /// A backlog of entries is written in parts of about this many bytes. Each part has one checksum,
 /// so a reader of one entry must read the whole part.
-const PART_BYTES: u64 = 2 << 20;
+const BACKLOG_PART_BYTES: u64 = 2 << 20;
 
 /// Parts of a backlog are small enough that this many fit into a segment. A part that spans
 /// segments would reserve twice its size, and use up the space for a checkpoint.
-const PARTS_PER_SEGMENT: u64 = 4;
+const BACKLOG_PARTS_PER_SEGMENT_MIN: u64 = 4;
 
 /// A learner keeps free disk space for this many more segments, so that writes that are already in
 /// flight can still be stored.
-const RESERVED_SEGMENTS: u64 = 2;
+const SEGMENTS_RESERVED_FOR_WRITES: u64 = 2;
 
 /// A repair copies segments before it deletes the originals. It needs free disk space for at most
 /// this many copies at a time.
-const REPAIR_SEGMENTS: u64 = 4;
+const SEGMENTS_COPIED_BY_REPAIR_MAX: u64 = 4;
 
 /// When space is tight, a new cut is due once the log has grown by the size of a checkpoint divided
 /// by this number.
-const TIGHT_CUT_DIVISOR: u64 = 4;
+const LOW_SPACE_CUT_SPACING_DIVISOR: u64 = 4;
 
 /// Aim for this many snapshots on a disk that the list fills. Between two snapshots, the log must
 /// also grow by this many times the size of a checkpoint, so that snapshots take only a small share
 /// of the disk.
-const LIST_CUTS: u64 = 10;
+const TARGET_CUTS_ON_FULL_DISK: u64 = 10;
 
 /// The disk usage at the last call of [`LogFile::space`]. The options are `None` before the first
 /// call.
 #[derive(Debug, Default)]
-pub(super) struct Usage {
+pub(super) struct DiskUsage {
     /// The size of the state that a lagging learner receives if the slots that it needs are
     /// deleted: the key-value store plus the value files.
-    transfer_bytes: Option<u64>,
+    state_transfer_bytes: Option<u64>,
     /// The size of the keys with their history, which is about the size of a checkpoint.
     keys_bytes: u64,
     free_bytes: Option<u64>,
@@ -55,7 +55,7 @@ pub(super) struct Usage {
     capacity_bytes: Option<u64>,
     /// Whether the free space is less than twice the space that a checkpoint and a copy of old
     /// values need.
-    pub(super) is_tight: bool,
+    pub(super) is_disk_nearly_full: bool,
 }
 
 impl<S: Storage> LogFile<S> {
@@ -64,20 +64,21 @@ impl<S: Storage> LogFile<S> {
     /// and for one move of values into value files.
     pub fn space(&mut self, free_bytes: u64, keys_bytes: u64) -> Space {
         let volumes: u64 = self.start().volumes.iter().map(|value_file| value_file.bytes).sum();
-        self.usage = Usage {
-            transfer_bytes: Some(keys_bytes + volumes),
+        self.usage = DiskUsage {
+            state_transfer_bytes: Some(keys_bytes + volumes),
             keys_bytes,
             capacity_bytes: free_bytes.checked_add(self.bytes_in_use()),
             free_bytes: Some(free_bytes),
-            is_tight: false,
+            is_disk_nearly_full: false,
         };
         let here = self
             .end_as_cut(0)
-            .filter(|here| self.uses_value_files() && self.is_worth_moving(*here));
+            .filter(|here| self.can_use_value_files() && self.would_moving_start_free_space(*here));
         let moved = here.map_or(0, |here| self.segments_with_values(self.deleted(), here).len());
-        let moved = u64::try_from(moved).unwrap_or(u64::MAX).min(self.kept_segments());
-        let reserve = keys_bytes + (moved + RESERVED_SEGMENTS) * self.journal.segment_bytes();
-        self.usage.is_tight = free_bytes < 2 * reserve;
+        let moved = u64::try_from(moved).unwrap_or(u64::MAX).min(self.kv_write_segments_to_keep());
+        let reserve =
+            keys_bytes + (moved + SEGMENTS_RESERVED_FOR_WRITES) * self.journal.segment_bytes();
+        self.usage.is_disk_nearly_full = free_bytes < 2 * reserve;
         if free_bytes < reserve { self.journal.space_in_reserve() } else { Space::Enough }
     }
 
@@ -86,20 +87,22 @@ impl<S: Storage> LogFile<S> {
     #[doc(hidden)]
     #[must_use]
     pub fn repair_lacks_bytes(&self) -> u64 {
-        let files = (REPAIR_SEGMENTS + RESERVED_SEGMENTS) * self.journal.segment_bytes();
+        let files = (SEGMENTS_COPIED_BY_REPAIR_MAX + SEGMENTS_RESERVED_FOR_WRITES)
+            * self.journal.segment_bytes();
         self.usage.free_bytes.map_or(0, |free| (self.usage.keys_bytes + files).saturating_sub(free))
     }
 
     /// Returns whether a copy of this many `bytes`, together with a checkpoint, takes at most half
     /// of the free space.
-    pub(super) fn can_copy(&self, bytes: u64) -> bool {
+    pub(super) fn has_space_to_copy(&self, bytes: u64) -> bool {
         self.usage
             .free_bytes
             .is_none_or(|free| bytes.saturating_add(self.usage.keys_bytes) <= free / 2)
     }
 
-    pub(super) fn can_copy_segments(&self, count: usize) -> bool {
-        u64::try_from(count).is_ok_and(|count| self.can_copy(count * self.journal.segment_bytes()))
+    pub(super) fn has_space_to_copy_segments(&self, count: usize) -> bool {
+        u64::try_from(count)
+            .is_ok_and(|count| self.has_space_to_copy(count * self.journal.segment_bytes()))
     }
 
     /// Appends as many entries of `backlog` as the disk has space for, and removes them from
@@ -113,12 +116,13 @@ impl<S: Storage> LogFile<S> {
         mut self,
         backlog: &mut Vec<Entry>,
     ) -> Result<(Self, Vec<Mark>), JournalError> {
-        let enough = PART_BYTES.min(self.journal.segment_bytes() / PARTS_PER_SEGMENT);
+        let enough =
+            BACKLOG_PART_BYTES.min(self.journal.segment_bytes() / BACKLOG_PARTS_PER_SEGMENT_MIN);
         let mut marks = Vec::new();
         let mut written = 0;
         let mut bytes = 0;
         let ends_part = |entry: &Entry| {
-            bytes += bytes_of(entry);
+            bytes += entry_bytes_upper_bound(entry);
             let is_enough = bytes >= enough && !planted(Bug::WriteBacklogAtOnce);
             if is_enough {
                 bytes = 0;
@@ -141,7 +145,7 @@ impl<S: Storage> LogFile<S> {
     /// Returns whether the disk has space for `entries`. If not, the host must keep them and try
     /// again later.
     pub fn has_space_for(&mut self, entries: &[Entry]) -> bool {
-        self.journal.has_space_for_commands(entries.iter().map(bytes_of).sum())
+        self.journal.has_space_for_commands(entries.iter().map(entry_bytes_upper_bound).sum())
     }
 
     /// Returns whether the disk has space for the record that [`LogFile::keep_epoch`] writes.
@@ -157,11 +161,13 @@ impl<S: Storage> LogFile<S> {
     /// Returns for how many segments old key-value writes are kept. They let a lagging learner
     /// catch up without a transfer of the whole state, so keeping more bytes than that transfer has
     /// would be pointless.
-    pub(super) fn kept_segments(&self) -> u64 {
-        match self.usage.transfer_bytes {
-            _ if self.usage.is_tight => 0,
-            Some(bytes) => (bytes / self.journal.segment_bytes()).max(1).min(self.key_segments),
-            None => self.key_segments,
+    pub(super) fn kv_write_segments_to_keep(&self) -> u64 {
+        match self.usage.state_transfer_bytes {
+            _ if self.usage.is_disk_nearly_full => 0,
+            Some(bytes) => {
+                (bytes / self.journal.segment_bytes()).max(1).min(self.kv_write_age_segments_max)
+            }
+            None => self.kv_write_age_segments_max,
         }
     }
 
@@ -169,26 +175,28 @@ impl<S: Storage> LogFile<S> {
     /// Slots can be deleted only before a cut. So the cut allows deleting old key-value writes, or
     /// lets a newly configured retention limit free space at once.
     pub(super) fn needs_cut_for_space(&self, here: Cut) -> bool {
-        let Usage { keys_bytes, is_tight, capacity_bytes, .. } = self.usage;
+        let DiskUsage { keys_bytes, is_disk_nearly_full, capacity_bytes, .. } = self.usage;
         // The number of bytes by which the log must have grown since the last cut.
-        let growth_bytes_min = match (self.is_worth_moving(here), is_tight) {
-            (true, true) => keys_bytes / TIGHT_CUT_DIVISOR,
+        let growth_bytes_min = match (self.would_moving_start_free_space(here), is_disk_nearly_full)
+        {
+            (true, true) => keys_bytes / LOW_SPACE_CUT_SPACING_DIVISOR,
             // There is no hurry: a regular checkpoint will make the cut.
             (true, false) => return false,
-            (false, true) => keys_bytes * LIST_CUTS,
+            (false, true) => keys_bytes * TARGET_CUTS_ON_FULL_DISK,
             (false, false) => capacity_bytes
-                .map_or(u64::MAX, |capacity| capacity / LIST_CUTS)
-                .max(keys_bytes * LIST_CUTS),
+                .map_or(u64::MAX, |capacity| capacity / TARGET_CUTS_ON_FULL_DISK)
+                .max(keys_bytes * TARGET_CUTS_ON_FULL_DISK),
         };
-        self.uses_value_files()
+        self.can_use_value_files()
             && here.slot > self.cuts.last().slot
-            && self.cuts.segments_since_last(here)
+            && self.cuts.segments_since_last_cut(here)
                 >= (growth_bytes_min / self.journal.segment_bytes()).max(1)
     }
 }
 
 /// Returns an upper bound for the size of an entry on disk.
-fn bytes_of(Entry { delivered, .. }: &Entry) -> u64 {
-    let bytes = ENTRY_BYTES + delivered.batch.len() + size_of_val(&delivered.skipped[..]);
+fn entry_bytes_upper_bound(Entry { delivered, .. }: &Entry) -> u64 {
+    let bytes =
+        ENTRY_OVERHEAD_BYTES_MAX + delivered.batch.len() + size_of_val(&delivered.skipped[..]);
     u64::try_from(bytes).unwrap_or(u64::MAX)
 }

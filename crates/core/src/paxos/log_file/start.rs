@@ -9,14 +9,14 @@
 //! | 0 | 8 | magic number: `PXSTART1` |
 //! | 8 | 4 | length of the body, little-endian |
 //! | 12 | 4 | CRC-32C of the body, little-endian |
-//! | 16 | | body: the Protobuf message `StartBytes` |
+//! | 16 | | body: the Protobuf message `LogStartBytes` |
 
 use std::sync::Arc;
 
 use prost::Message as _;
 
 use super::{Cut, Mark, ValueFile};
-use crate::paxos::codec::snapshot::StartBytes;
+use crate::paxos::codec::snapshot::LogStartBytes;
 use crate::types::{Index, Slot};
 
 /// The first bytes of an encoded start. No checkpoint begins with them, so a receiver can tell
@@ -77,10 +77,10 @@ impl LogStart {
 
     /// Encodes the start for [`Files::write_start`](super::Files::write_start).
     pub(super) fn to_bytes(&self) -> Vec<u8> {
-        let body = StartBytes {
+        let body = LogStartBytes {
             slot: self.cut.slot.get(),
             index: self.cut.index.get(),
-            volumes: self.volumes.iter().map(ValueFile::encoded).collect(),
+            volumes: self.volumes.iter().map(ValueFile::encode_as_protobuf).collect(),
         }
         .encode_to_vec();
         let length = u32::try_from(body.len()).expect("a list of files is far below 4 GiB");
@@ -103,9 +103,9 @@ impl LogStart {
         if Self::length_of(header)? != bytes.len() || !header.ends_with(&crc) {
             return None;
         }
-        let StartBytes { slot, index, volumes } = StartBytes::decode(body).ok()?;
+        let LogStartBytes { slot, index, volumes } = LogStartBytes::decode(body).ok()?;
         let cut = Cut { slot: Slot::new(slot), index: Index::new(index), ..Cut::default() };
-        Some(Self { cut, volumes: volumes.iter().map(ValueFile::decoded).collect() })
+        Some(Self { cut, volumes: volumes.iter().map(ValueFile::from_protobuf).collect() })
     }
 }
 

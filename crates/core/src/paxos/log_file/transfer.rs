@@ -20,7 +20,7 @@ use crate::paxos::state_machine::{ListCheck, StateMachine};
 use crate::types::{Epoch, FormatVersion, Index, Slot};
 
 /// The size of each read of a snapshot, in bytes.
-const READ_BYTES: usize = 1 << 20;
+const SNAPSHOT_READ_BYTES: usize = 1 << 20;
 
 /// Where the sender finds a part of a transfer.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -82,9 +82,9 @@ pub struct Transfer {
     /// The sender's value files, each with the offset in the transfer at which it begins.
     volumes: Vec<(u64, ValueFile)>,
     /// The offset at which the snapshot begins.
-    pub(super) snapshot_at: u64,
+    pub(super) snapshot_offset: u64,
     /// The state in the snapshot, if it was loaded while it arrived.
-    pub(super) loaded: Option<Box<Checkpoint>>,
+    pub(super) loaded_state: Option<Box<Checkpoint>>,
 }
 
 /// One item of the list in a transfer: an entry with values, or a hole.
@@ -109,7 +109,8 @@ impl Unpacked {
     /// The value files are verified, but not kept. Returns `None` if the transfer is damaged.
     pub(in crate::paxos) fn in_memory(slot: Slot, transfer: &Bytes) -> Option<Self> {
         let read = reader_of(transfer);
-        let checkpoint = Transfer::check(slot, &read)?.snapshot(Decoder::default(), &read).ok()?;
+        let checkpoint =
+            Transfer::check(slot, &read)?.decode_snapshot(Decoder::default(), &read).ok()?;
         Some(Self::of(checkpoint, &[]))
     }
 
@@ -125,7 +126,7 @@ impl Transfer {
     #[must_use]
     pub fn check(slot: Slot, read: &impl ReadAt) -> Option<Self> {
         let transfer = Self::read_layout(read)?;
-        let log = transfer.snapshot(Decoder::without_keys(), read).ok()?.log;
+        let log = transfer.decode_snapshot(Decoder::without_keys(), read).ok()?.log;
         transfer.verify(slot, &log, read)
     }
 
@@ -141,7 +142,7 @@ impl Transfer {
     /// match the list in that state.
     pub(super) fn verify(self, slot: Slot, log: &StateMachine, read: &impl ReadAt) -> Option<Self> {
         let mut values = ListCheck::before(log);
-        let checked = self.visit(read, |item| {
+        let checked = self.visit_list_items(read, |item| {
             match item {
                 ListItem::Entry(entry) => values.add(entry),
                 ListItem::Hole(hole) => values.skip(hole.first, hole.last),
@@ -155,12 +156,13 @@ impl Transfer {
     /// Reads the offsets of the value files and of the snapshot, without verifying their contents.
     /// `None` if the encoded start is damaged or cannot be read.
     pub(super) fn read_layout(read: &impl ReadAt) -> Option<Self> {
-        let mut transfer = Self { volumes: Vec::new(), snapshot_at: 0, loaded: None };
+        let mut transfer = Self { volumes: Vec::new(), snapshot_offset: 0, loaded_state: None };
         if let Some(length) = LogStart::length_of(&read(0, HEADER_BYTES).ok()?) {
-            transfer.snapshot_at = u64::try_from(length).ok()?;
+            transfer.snapshot_offset = u64::try_from(length).ok()?;
             for value_file in LogStart::decode(&read(0, length).ok()?)?.volumes.iter() {
-                transfer.volumes.push((transfer.snapshot_at, *value_file));
-                transfer.snapshot_at = transfer.snapshot_at.checked_add(value_file.bytes)?;
+                transfer.volumes.push((transfer.snapshot_offset, *value_file));
+                transfer.snapshot_offset =
+                    transfer.snapshot_offset.checked_add(value_file.bytes)?;
             }
         }
         Some(transfer)
@@ -172,13 +174,17 @@ impl Transfer {
     }
 
     /// Decodes the snapshot with the decoder `state`, unless it was loaded while it arrived.
-    fn snapshot(&self, mut state: Decoder, read: &impl ReadAt) -> Result<Checkpoint, StorageError> {
-        if let Some(loaded) = self.loaded.as_deref() {
-            return Ok(loaded.clone());
+    fn decode_snapshot(
+        &self,
+        mut state: Decoder,
+        read: &impl ReadAt,
+    ) -> Result<Checkpoint, StorageError> {
+        if let Some(loaded_state) = self.loaded_state.as_deref() {
+            return Ok(loaded_state.clone());
         }
-        let mut offset = self.snapshot_at;
+        let mut offset = self.snapshot_offset;
         loop {
-            let bytes = read(offset, READ_BYTES)?;
+            let bytes = read(offset, SNAPSHOT_READ_BYTES)?;
             if bytes.is_empty() {
                 return state.finish().ok_or_else(|| StorageError::new(super::Unreadable));
             }
@@ -188,7 +194,7 @@ impl Transfer {
     }
 
     /// Passes the entries of all value files, and the holes between them, to `visit`, in order.
-    fn visit(
+    fn visit_list_items(
         &self,
         read: &impl ReadAt,
         mut visit: impl FnMut(ListItem<'_>) -> Result<(), StorageError>,
@@ -220,7 +226,7 @@ impl<S: Storage> LogFile<S> {
     /// learner's old files.
     #[doc(hidden)]
     pub fn needless_bytes(&self, read: &impl ReadAt) -> Option<Range<u64>> {
-        let Transfer { volumes, snapshot_at, .. } = Transfer::read_layout(read)?;
+        let Transfer { volumes, snapshot_offset, .. } = Transfer::read_layout(read)?;
         // Holes need format version 8. That version is also in force if the quarantined files have
         // salted batches, which only version 8 and later write.
         let in_log = (self.format >= FormatVersion::REPAIRS).then_some(self.index);
@@ -232,7 +238,7 @@ impl<S: Storage> LogFile<S> {
             })
         };
         let ((from, _), (at, last)) = known().next().zip(known().next_back())?;
-        (!self.can_copy(snapshot_at)).then_some(*from..at + last.bytes)
+        (!self.has_space_to_copy(snapshot_offset)).then_some(*from..at + last.bytes)
     }
 
     /// Loads the state in `transfer`, and writes its values into new value files. None of this
@@ -250,12 +256,12 @@ impl<S: Storage> LogFile<S> {
         read: &impl ReadAt,
     ) -> Result<Unpacked, StorageError> {
         let mut packer = self.packer();
-        transfer.visit(read, |item| match item {
+        transfer.visit_list_items(read, |item| match item {
             ListItem::Entry(entry) => packer.add(files, entry),
-            ListItem::Hole(hole) => packer.skip(files, Some(hole)),
+            ListItem::Hole(hole) => packer.add_hole(files, Some(hole)),
         })?;
         let mut volumes = packer.finish(files)?;
-        let state = transfer.snapshot(Decoder::default(), read)?;
+        let state = transfer.decode_snapshot(Decoder::default(), read)?;
         let deleted =
             volumes.first().map_or(state.log.index(), |value_file| value_file.first.previous());
         // The sender may have deleted values that this learner keeps. They become a hole, which

@@ -20,14 +20,14 @@ const VALUE_FILE_BIT: u64 = 1 << 63;
 
 /// A batch ends once its entries have this many bytes. Batches are small because a reader of one
 /// value must read the whole batch.
-const BATCH_BYTES: usize = 64 << 10;
+const TARGET_BATCH_BYTES: usize = 64 << 10;
 
 /// A full value file has at least this many batches, so that one bad sector does not destroy all of
 /// it.
-const BATCHES_MIN: usize = 4;
+const BATCHES_PER_FILE_MIN: usize = 4;
 
 /// The approximate size of an entry without its commands, in bytes.
-pub(super) const ENTRY_BYTES: usize = 64;
+pub(super) const ENTRY_OVERHEAD_BYTES: usize = 64;
 
 /// Describes a value file, which holds old values of the list, or a hole in place of such a file. A
 /// value file has at least one value, and never changes.
@@ -103,7 +103,7 @@ impl ValueFile {
         })
     }
 
-    pub(super) fn encoded(&self) -> ValueFileBytes {
+    pub(super) fn encode_as_protobuf(&self) -> ValueFileBytes {
         let Self { number, slot, first, last, bytes, at_ms } = *self;
         ValueFileBytes {
             number,
@@ -115,7 +115,7 @@ impl ValueFile {
         }
     }
 
-    pub(super) fn decoded(stored: &ValueFileBytes) -> Self {
+    pub(super) fn from_protobuf(stored: &ValueFileBytes) -> Self {
         let ValueFileBytes { number, slot, first, last, bytes, at_ms } = *stored;
         let slot = Slot::new(slot);
         let first = Index::new(first);
@@ -130,14 +130,14 @@ impl ValueFile {
 #[derive(Debug)]
 pub struct Packer {
     /// The size at which a value file is full.
-    volume_bytes: usize,
+    target_file_bytes: usize,
     next_number: u64,
     /// The value files that were written, and the holes between them.
-    written: Vec<ValueFile>,
+    written_files: Vec<ValueFile>,
     /// The value file that is being filled.
-    open: Option<ValueFile>,
+    open_file: Option<ValueFile>,
     /// The encoded, complete batches of the open file.
-    bytes: Vec<u8>,
+    open_file_bytes: Vec<u8>,
     /// The entries for the next batch of the open file.
     batch: Vec<Record>,
     /// The approximate size of `batch`, in bytes.
@@ -145,13 +145,13 @@ pub struct Packer {
 }
 
 impl Packer {
-    pub(super) fn new(next_number: u64, volume_bytes: u64) -> Self {
+    pub(super) fn new(next_number: u64, target_file_bytes: u64) -> Self {
         Self {
-            volume_bytes: usize::try_from(volume_bytes).unwrap_or(usize::MAX),
+            target_file_bytes: usize::try_from(target_file_bytes).unwrap_or(usize::MAX),
             next_number,
-            written: Vec::new(),
-            open: None,
-            bytes: Vec::new(),
+            written_files: Vec::new(),
+            open_file: None,
+            open_file_bytes: Vec::new(),
             batch: Vec::new(),
             batch_bytes: 0,
         }
@@ -163,20 +163,21 @@ impl Packer {
     /// # Errors
     /// When the disk returns an error.
     pub fn add(&mut self, files: &mut impl Files, entry: &StoredEntry) -> Result<(), StorageError> {
-        if self.fill(entry) { self.write_open_file(files) } else { Ok(()) }
+        if self.buffer_entry(entry) { self.write_open_file(files) } else { Ok(()) }
     }
 
     /// Adds the values of `entry` in memory only. Returns whether the value file is now full, in
-    /// which case the caller must call [`Packer::take`].
-    pub(super) fn fill(&mut self, entry: &StoredEntry) -> bool {
+    /// which case the caller must call [`Packer::take_open_file`].
+    pub(super) fn buffer_entry(&mut self, entry: &StoredEntry) -> bool {
         let Some((entry, last)) = entry.list_only() else { return false };
         let StoredEntry { slot, first_index: first, at_ms, .. } = entry;
         let new = ValueFile { number: self.next_number, slot, first, last, bytes: 0, at_ms };
-        self.open = Some(ValueFile { last, at_ms, ..self.open.unwrap_or(new) });
-        self.batch_bytes += entry.batch.len() + ENTRY_BYTES;
+        self.open_file = Some(ValueFile { last, at_ms, ..self.open_file.unwrap_or(new) });
+        self.batch_bytes += entry.batch.len() + ENTRY_OVERHEAD_BYTES;
         self.batch.push(entry.into_record());
-        let is_full = self.bytes.len() + self.batch_bytes >= self.volume_bytes;
-        if self.batch_bytes >= BATCH_BYTES.min(self.volume_bytes / BATCHES_MIN) {
+        let is_full = self.open_file_bytes.len() + self.batch_bytes >= self.target_file_bytes;
+        if self.batch_bytes >= TARGET_BATCH_BYTES.min(self.target_file_bytes / BATCHES_PER_FILE_MIN)
+        {
             self.end_batch();
         }
         is_full
@@ -184,15 +185,16 @@ impl Packer {
 
     /// Ends the value file that is being filled, and returns it with its bytes. `None` if it has no
     /// values.
-    pub(super) fn take(&mut self) -> Option<(ValueFile, Vec<u8>)> {
+    pub(super) fn take_open_file(&mut self) -> Option<(ValueFile, Vec<u8>)> {
         self.end_batch();
-        let value_file = ValueFile { bytes: length_of(&self.bytes), ..self.open.take()? };
+        let value_file =
+            ValueFile { bytes: length_of(&self.open_file_bytes), ..self.open_file.take()? };
         self.next_number += 1;
-        Some((value_file, std::mem::take(&mut self.bytes)))
+        Some((value_file, std::mem::take(&mut self.open_file_bytes)))
     }
 
     /// Ends the current value file and adds `hole` after it. Does nothing for `None`.
-    pub(super) fn skip(
+    pub(super) fn add_hole(
         &mut self,
         files: &mut impl Files,
         hole: Option<ValueFile>,
@@ -200,7 +202,7 @@ impl Packer {
         let Some(hole) = hole else { return Ok(()) };
         self.write_open_file(files)?;
         let hole = self.numbered_hole(hole);
-        self.written.push(hole);
+        self.written_files.push(hole);
         Ok(())
     }
 
@@ -216,21 +218,21 @@ impl Packer {
     /// When the disk returns an error.
     pub fn finish(&mut self, files: &mut impl Files) -> Result<Vec<ValueFile>, StorageError> {
         self.write_open_file(files)?;
-        Ok(std::mem::take(&mut self.written))
+        Ok(std::mem::take(&mut self.written_files))
     }
 
     fn end_batch(&mut self) {
-        if let Some(value_file) = self.open.filter(|_| !self.batch.is_empty()) {
-            self.bytes.extend_from_slice(&batch_of(value_file.generation(), &self.batch));
+        if let Some(value_file) = self.open_file.filter(|_| !self.batch.is_empty()) {
+            self.open_file_bytes.extend_from_slice(&batch_of(value_file.generation(), &self.batch));
             self.batch.clear();
             self.batch_bytes = 0;
         }
     }
 
     fn write_open_file(&mut self, files: &mut impl Files) -> Result<(), StorageError> {
-        let Some((value_file, bytes)) = self.take() else { return Ok(()) };
+        let Some((value_file, bytes)) = self.take_open_file() else { return Ok(()) };
         files.write_volume(value_file.number, &bytes)?;
-        self.written.push(value_file);
+        self.written_files.push(value_file);
         Ok(())
     }
 }

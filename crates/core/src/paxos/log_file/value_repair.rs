@@ -55,7 +55,7 @@ pub(super) struct ValueRepair {
     /// The value files and holes that the log will have, updated as holes are filled.
     pub(super) volumes: Vec<ValueFile>,
     /// Whether `volumes` differ from those of the log.
-    pub(super) has_changed: bool,
+    pub(super) have_value_files_changed: bool,
     pub(super) sources: VecDeque<RepairSource>,
     pub(super) final_write: FinalWrite,
     pub(super) packer: Packer,
@@ -66,21 +66,21 @@ pub(super) struct ValueRepair {
     pub(super) epoch: Option<EpochId>,
     /// The slot after the log's last durable slot.
     pub(super) next_slot: Slot,
-    pub(super) found: RepairFindings,
+    pub(super) findings: RepairFindings,
 }
 
 /// The findings of a repair about its sources, for the log to record when the job finishes.
 #[derive(Debug, Default)]
 pub(super) struct RepairFindings {
     /// The replaced files that were quarantined, because some of their values are still missing.
-    pub(super) kept: Vec<Generation>,
+    pub(super) replaced_and_quarantined: Vec<Generation>,
     /// The quarantined files that were read, each with the ranges of its slots that do not directly
     /// continue the log yet.
-    pub(super) read: Vec<(Generation, Vec<RangeInclusive<Slot>>)>,
+    pub(super) read_with_later_slots: Vec<(Generation, Vec<RangeInclusive<Slot>>)>,
     /// The replaced files that were quarantined without being read.
-    pub(super) deferred: Vec<Generation>,
+    pub(super) quarantined_unread: Vec<Generation>,
     /// The quarantined files that were read and showed no damage.
-    pub(super) intact: Vec<(Generation, Span)>,
+    pub(super) intact_quarantined: Vec<(Generation, QuarantinedRange)>,
     /// Recovered slots that directly continue the log, for the learner to deliver.
     pub(super) slots: Vec<StoredEntry>,
 }
@@ -91,17 +91,20 @@ pub(super) struct RepairFindings {
 /// The margin is needed because a lost end can look like the real end of a file. The file is kept
 /// until the log has the neighbouring data too.
 #[derive(Debug)]
-pub(super) struct Span {
+pub(super) struct QuarantinedRange {
     pub(super) indices: RangeInclusive<Index>,
     /// The slot after the last slot that was read from the file.
-    pub(super) slot: Slot,
+    pub(super) slot_after_last: Slot,
 }
 
-impl Span {
+impl QuarantinedRange {
     fn of(entries: &[StoredEntry]) -> Option<Self> {
         let (first, last) = entries.first().zip(entries.last())?;
         let after = last.list_only().map_or(last.first_index, |(_, index)| index.next());
-        Some(Self { indices: first.first_index.previous()..=after, slot: last.slot.next() })
+        Some(Self {
+            indices: first.first_index.previous()..=after,
+            slot_after_last: last.slot.next(),
+        })
     }
 }
 
@@ -128,12 +131,12 @@ impl ValueRepair {
         }
         let start = self.start();
         match &mut self.final_write {
-            FinalWrite::Start if self.has_changed => {
+            FinalWrite::Start if self.have_value_files_changed => {
                 files.write_start(&start.to_bytes()).map(|()| false)
             }
             FinalWrite::Start => Ok(false),
             FinalWrite::Snapshot(state) => {
-                self.final_write = FinalWrite::Saving(Box::new(Saving::as_start(
+                self.final_write = FinalWrite::Saving(Box::new(Saving::for_new_start(
                     &state.0,
                     state.1.clone(),
                     start,
@@ -154,7 +157,7 @@ impl ValueRepair {
         match source {
             RepairSource::Replaced(..) if planted(Bug::DeleteBeforeRepair) => {}
             RepairSource::Replaced(file, indices) => {
-                let entries = self.entries_of(FileId::Log(file), reader)?;
+                let entries = self.salvage_entries(FileId::Log(file), reader)?;
                 self.fill_holes(files, &entries)?;
                 if self
                     .volumes
@@ -162,15 +165,15 @@ impl ValueRepair {
                     .any(|value_file| value_file.is_hole() && overlaps(value_file, &indices))
                 {
                     files.keep_aside(file)?;
-                    self.found.kept.push(file);
+                    self.findings.replaced_and_quarantined.push(file);
                 }
             }
             RepairSource::Deferred(file) => {
                 files.keep_aside(file)?;
-                self.found.deferred.push(file);
+                self.findings.quarantined_unread.push(file);
             }
             RepairSource::Quarantined(file) => {
-                let mut entries = self.entries_of(FileId::Aside(file), reader)?;
+                let mut entries = self.salvage_entries(FileId::Aside(file), reader)?;
                 self.fill_holes(files, &entries)?;
                 // The entries of a value file omit the writes of keys, so they must never be
                 // delivered as slots.
@@ -185,7 +188,7 @@ impl ValueRepair {
     }
 
     /// Returns the intact entries of a file, or none if the file belongs to another cluster.
-    fn entries_of(
+    fn salvage_entries(
         &mut self,
         file: FileId,
         reader: &impl LogReader,
@@ -204,7 +207,9 @@ impl ValueRepair {
         if let FileId::Aside(file) = file
             && !found.has_gaps
         {
-            self.found.intact.extend(Span::of(&entries).map(|span| (file, span)));
+            self.findings
+                .intact_quarantined
+                .extend(QuarantinedRange::of(&entries).map(|span| (file, span)));
         }
         Ok(entries)
     }
@@ -216,12 +221,12 @@ impl ValueRepair {
         for run in entries.chunk_by(|one, next| one.slot.next() == next.slot) {
             let (Some(first), Some(last)) = (run.first(), run.last()) else { continue };
             if first.slot == self.next_slot {
-                self.found.slots = run.to_vec();
+                self.findings.slots = run.to_vec();
             } else {
                 later.push(first.slot..=last.slot);
             }
         }
-        self.found.read.push((file, later));
+        self.findings.read_with_later_slots.push((file, later));
     }
 
     /// Writes each of the `entries` that belongs in a hole into a new value file. The entries must
@@ -237,7 +242,7 @@ impl ValueRepair {
             } else {
                 None
             };
-            self.has_changed |= filled.is_some();
+            self.have_value_files_changed |= filled.is_some();
             self.volumes.extend(filled.unwrap_or_else(|| vec![value_file]));
         }
         Ok(())
@@ -263,7 +268,7 @@ impl ValueRepair {
             };
             let before =
                 ValueFile::hole(slot, index, entry.first_index.previous(), entry.at_ms, &self.gaps);
-            self.packer.skip(files, before)?;
+            self.packer.add_hole(files, before)?;
             self.packer.add(files, &entry)?;
             slot = entry.slot;
             index = last;
@@ -271,7 +276,8 @@ impl ValueRepair {
         if index < hole.first {
             return Ok(None);
         }
-        self.packer.skip(files, ValueFile::hole(slot, index, hole.last, hole.at_ms, &self.gaps))?;
+        self.packer
+            .add_hole(files, ValueFile::hole(slot, index, hole.last, hole.at_ms, &self.gaps))?;
         self.packer.finish(files).map(Some)
     }
 }

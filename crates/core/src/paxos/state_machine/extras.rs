@@ -4,7 +4,7 @@
 //! Extras let a caller store a change of state and its event together. So the transaction changes
 //! both the key-value store and the list, or neither.
 
-use super::receipts::Reused;
+use super::receipts::KeyReusedBy;
 use super::{Outcome, StateMachine};
 use crate::kv::{Changes, Extras, Receipt, Refusal, Request, RequestResult, TxnResult};
 use crate::types::planted::{Bug, planted};
@@ -79,9 +79,9 @@ impl StateMachine {
 
     /// If the idempotency key of `request` was first used for a different transaction, returns the
     /// receipt of that transaction.
-    pub(super) fn first_receipt(&self, request: Option<&Request>) -> Option<RequestResult> {
+    pub(super) fn receipt_of_reused_key(&self, request: Option<&Request>) -> Option<RequestResult> {
         let Request::WithExtras(extras, _) = request? else { return None };
-        let Reused(first) = self.receipts.known_outcome(extras.once?)?.err()?;
+        let KeyReusedBy(first) = self.receipts.known_outcome(extras.once?)?.err()?;
         (!planted(Bug::HideFirstOutcome)).then(|| RequestResult::WithReceipt(first.into(), None))
     }
 
@@ -89,7 +89,7 @@ impl StateMachine {
     /// Only these values count towards the expiry of sessions. The reason is the copy of the state
     /// machine that answers lease renewals: it cannot evaluate transactions, but must evict the
     /// same sessions.
-    pub(super) fn plain_value_count(&self) -> Index {
+    pub(super) fn non_txn_value_count(&self) -> Index {
         Index::new(self.count() - self.txn_values)
     }
 

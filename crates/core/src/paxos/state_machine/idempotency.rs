@@ -13,7 +13,7 @@ use super::Outcome;
 /// The first write with an idempotency key: the digest of its values, and their first and last
 /// index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::paxos) struct KeyUse {
+pub(in crate::paxos) struct IdempotencyKeyUse {
     pub(in crate::paxos) digest: ValueDigest,
     pub(in crate::paxos) first: Index,
     pub(in crate::paxos) last: Index,
@@ -22,15 +22,17 @@ pub(in crate::paxos) struct KeyUse {
 /// The idempotency keys of the most recent writes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct IdempotencyKeys {
-    used: BTreeMap<IdempotencyKey, KeyUse>,
+    used: BTreeMap<IdempotencyKey, IdempotencyKeyUse>,
     /// The keys in the order of their use, each with the number of values in the list at that time.
-    order: VecDeque<(Index, IdempotencyKey)>,
+    keys_by_age: VecDeque<(Index, IdempotencyKey)>,
 }
 
 impl IdempotencyKeys {
     /// Returns the keys, oldest first, each with the number of values in the list at its use.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (IdempotencyKey, &KeyUse, Index)> {
-        self.order.iter().filter_map(|(values, key)| Some((*key, self.used.get(key)?, *values)))
+    pub(super) fn iter(&self) -> impl Iterator<Item = (IdempotencyKey, &IdempotencyKeyUse, Index)> {
+        self.keys_by_age
+            .iter()
+            .filter_map(|(values, key)| Some((*key, self.used.get(key)?, *values)))
     }
 
     /// Returns the outcome for a write whose `key` was used before: a repetition if `digest`
@@ -49,19 +51,19 @@ impl IdempotencyKeys {
 
     /// Records the first use of `key`. `values` is the number of values in the list after that
     /// write.
-    pub(super) fn insert(&mut self, key: IdempotencyKey, used: KeyUse, values: Index) {
+    pub(super) fn insert(&mut self, key: IdempotencyKey, used: IdempotencyKeyUse, values: Index) {
         self.used.insert(key, used);
-        self.order.push_back((values, key));
+        self.keys_by_age.push_back((values, key));
     }
 
     /// Forgets the keys that were used at least `idempotency_window` values ago. `values` is the
     /// current number of values.
     pub(super) fn evict(&mut self, values: Index, limits: LogLimits) {
-        while let Some(&(at, key)) = self.order.front() {
+        while let Some(&(at, key)) = self.keys_by_age.front() {
             if values.beyond(at) < limits.idempotency_window {
                 break;
             }
-            self.order.pop_front();
+            self.keys_by_age.pop_front();
             self.used.remove(&key);
         }
     }

@@ -21,20 +21,20 @@ const REVISIONS_PER_MS: u64 = 50;
 /// The rate for a cluster whose revision is already at [`Jump::SHORT_END`] or above. The third
 /// release of paxosd always uses this rate, and a new jump must exceed any jump that it has made
 /// from the same backup.
-const LONG_REVISIONS_PER_MS: u64 = 1_000;
+const REVISIONS_PER_MS_ABOVE_SHORT_END: u64 = 1_000;
 
 /// The start of the year 2020, in milliseconds since 1970. The first jump covers the time since
 /// then, and each later jump the time since the previous one. So no millisecond is counted twice.
-const CLOCK_MS_MIN: u64 = 1_577_836_800_000;
+const PLAUSIBLE_CLOCK_MS_MIN: u64 = 1_577_836_800_000;
 
 /// The start of the year 2160. A later clock reading is treated as wrong, so that all jumps
 /// together stay below 2^52.
-const CLOCK_MS_MAX: u64 = 5_995_814_400_000;
+const PLAUSIBLE_CLOCK_MS_MAX: u64 = 5_995_814_400_000;
 
 /// If the leader's clock is implausible, the jump uses an arbitrary elapsed time below this many
 /// milliseconds. The resulting revision differs from those of earlier restores, but need not be
 /// higher.
-const WRONG_CLOCK_MS: u64 = 3_600_000;
+const FALLBACK_ELAPSED_MS_MAX: u64 = 3_600_000;
 
 /// The source of the session id that marks a command as a jump ("jump" in ASCII). It differs from
 /// all format versions, from which other control commands derive their session ids.
@@ -47,7 +47,7 @@ pub struct Jump {
     pub(super) from: Revision,
     /// The time up to which earlier jumps have already skipped revisions, in milliseconds
     /// since 1970. This jump skips revisions only for the time since then.
-    pub(super) counted_ms: u64,
+    pub(super) covered_until_ms: u64,
 }
 
 impl Jump {
@@ -56,9 +56,9 @@ impl Jump {
     pub const SHORT_END: Revision = Revision::new(100_000_000_000_000);
 
     /// Creates the jump from the revision `from`, if earlier jumps have covered the time until
-    /// `counted_ms`.
-    pub(super) fn after(from: Revision, counted_ms: u64) -> Self {
-        Self { from, counted_ms: counted_ms.max(CLOCK_MS_MIN) }
+    /// `covered_until_ms`.
+    pub(super) fn after(from: Revision, covered_until_ms: u64) -> Self {
+        Self { from, covered_until_ms: covered_until_ms.max(PLAUSIBLE_CLOCK_MS_MIN) }
     }
 
     /// Encodes the jump in the ballot that a restored epoch records for its last restored slot. No
@@ -66,7 +66,7 @@ impl Jump {
     /// unchanged.
     #[must_use]
     pub const fn in_ballot(self, ballot: Ballot) -> Ballot {
-        Ballot { round: self.counted_ms, incarnation: Incarnation(self.from.get()), ..ballot }
+        Ballot { round: self.covered_until_ms, incarnation: Incarnation(self.from.get()), ..ballot }
     }
 
     /// Returns the jump with which `epoch` begins, and the slot for it. Only the first epoch of a
@@ -75,8 +75,8 @@ impl Jump {
     pub fn of(epoch: &Epoch) -> Option<(Slot, Self)> {
         let first = epoch.succession.filter(|succession| succession.number == 1)?;
         let Ballot { round, incarnation, .. } = first.ballot;
-        let jump = Self { from: Revision::new(incarnation.0), counted_ms: round };
-        (round >= CLOCK_MS_MIN).then_some((first.seal.next(), jump))
+        let jump = Self { from: Revision::new(incarnation.0), covered_until_ms: round };
+        (round >= PLAUSIBLE_CLOCK_MS_MIN).then_some((first.seal.next(), jump))
     }
 
     /// Returns the slot of the jump, which a linearizable read in `epoch` must wait for even if no
@@ -90,12 +90,14 @@ impl Jump {
     /// The revision after the jump, if the leader's clock shows `clock_ms`.
     #[must_use]
     pub fn revision_at(self, clock_ms: u64) -> Revision {
-        let passed_ms = match self.counted_at(clock_ms) - self.counted_ms {
-            0 => clock_ms % WRONG_CLOCK_MS,
+        let passed_ms = match self.covered_until_ms_after(clock_ms) - self.covered_until_ms {
+            0 => clock_ms % FALLBACK_ELAPSED_MS_MAX,
             passed_ms => passed_ms,
         };
         let is_short = self.from < Self::SHORT_END;
-        self.from.plus(passed_ms * if is_short { REVISIONS_PER_MS } else { LONG_REVISIONS_PER_MS })
+        self.from.plus(
+            passed_ms * if is_short { REVISIONS_PER_MS } else { REVISIONS_PER_MS_ABOVE_SHORT_END },
+        )
     }
 
     /// Returns the index at which a restored list can continue, or `None` if the clock is wrong.
@@ -103,12 +105,12 @@ impl Jump {
     #[doc(hidden)]
     #[must_use]
     pub fn index_at(clock_ms: u64) -> Option<u64> {
-        let is_plausible = CLOCK_MS_MIN < clock_ms && clock_ms < CLOCK_MS_MAX;
-        is_plausible.then(|| (clock_ms - CLOCK_MS_MIN) * REVISIONS_PER_MS)
+        let is_plausible = PLAUSIBLE_CLOCK_MS_MIN < clock_ms && clock_ms < PLAUSIBLE_CLOCK_MS_MAX;
+        is_plausible.then(|| (clock_ms - PLAUSIBLE_CLOCK_MS_MIN) * REVISIONS_PER_MS)
     }
 
     /// Returns the seconds from the start of 2020 to `clock_ms`, or `None` if the clock is wrong.
-    pub(super) fn seconds_at(clock_ms: u64) -> Option<u64> {
+    pub(super) fn seconds_since_2020(clock_ms: u64) -> Option<u64> {
         Some(Self::index_at(clock_ms)? / REVISIONS_PER_MS / 1000)
     }
 
@@ -123,7 +125,7 @@ impl Jump {
     #[must_use]
     pub fn batch(self, leader: NodeId, clock_ms: u64) -> Batch {
         let session = SessionId::by_hand(JUMP_SESSION_SEED);
-        let sequence = self.counted_at(clock_ms);
+        let sequence = self.covered_until_ms_after(clock_ms);
         let request = Request::Skip(self.revision_at(clock_ms)).to_bytes();
         Batch::of(&[Command {
             id: CommandId { session, sequence: Sequence(sequence) },
@@ -135,14 +137,18 @@ impl Jump {
 
     /// If `id` belongs to a jump command, returns the time up to which that jump has skipped
     /// revisions, in milliseconds since 1970.
-    pub(super) fn counted_by(id: CommandId) -> Option<u64> {
+    pub(super) fn covered_until_ms_of_command(id: CommandId) -> Option<u64> {
         (id.session == SessionId::by_hand(JUMP_SESSION_SEED)).then_some(id.sequence.0)
     }
 
-    /// Returns the new value of `counted_ms` after this jump is made at `clock_ms`. An implausible
-    /// clock leaves the value unchanged.
-    fn counted_at(self, clock_ms: u64) -> u64 {
-        if clock_ms < CLOCK_MS_MAX { clock_ms.max(self.counted_ms) } else { self.counted_ms }
+    /// Returns the new value of `covered_until_ms` after this jump is made at `clock_ms`. An
+    /// implausible clock leaves the value unchanged.
+    fn covered_until_ms_after(self, clock_ms: u64) -> u64 {
+        if clock_ms < PLAUSIBLE_CLOCK_MS_MAX {
+            clock_ms.max(self.covered_until_ms)
+        } else {
+            self.covered_until_ms
+        }
     }
 }
 
@@ -186,7 +192,7 @@ mod tests {
         let mut backup = StateMachine::new(LIMITS);
         // Build the jump that the third release proposed. The command holds the revision, not the
         // rate.
-        let long = Revision::new(1_000_000_001 + (NOW_MS - CLOCK_MS_MIN) * 1_000);
+        let long = Revision::new(1_000_000_001 + (NOW_MS - PLAUSIBLE_CLOCK_MS_MIN) * 1_000);
         let mut jump = backup.jump().batch(node(1), NOW_MS).commands().next().unwrap().unwrap();
         jump.operation = Operation::Keys { request: Request::Skip(long).to_bytes() };
         backup.deliver(slot(1), ballot(5, 1), Batch::of(&[jump])).unwrap();
@@ -211,12 +217,12 @@ mod tests {
     #[test]
     fn a_wrong_clock_still_gives_other_revisions_and_does_not_use_them_up() {
         let backup = restored(&StateMachine::new(LIMITS), NOW_MS);
-        for wrong in [5_000, NOW_MS - DAY_MS, CLOCK_MS_MAX, u64::MAX - 1] {
+        for wrong in [5_000, NOW_MS - DAY_MS, PLAUSIBLE_CLOCK_MS_MAX, u64::MAX - 1] {
             let [one, other] = [wrong, wrong + 1].map(|clock_ms| restored(&backup, clock_ms));
             assert_ne!(revision(&one), revision(&other));
             let jumped = revision(&one) - revision(&backup);
             assert!((1_000_000_000..1_200_000_000).contains(&jumped), "{wrong}: {jumped}");
-            assert_eq!(one.jump().counted_ms, NOW_MS);
+            assert_eq!(one.jump().covered_until_ms, NOW_MS);
         }
     }
 

@@ -34,20 +34,20 @@ use crate::types::{
 
 pub(super) use self::extras::THEN_SKIPPED;
 pub use self::gaps::{Gap, Gaps};
+pub(super) use self::idempotency::IdempotencyKeyUse;
 use self::idempotency::IdempotencyKeys;
-pub(super) use self::idempotency::KeyUse;
 pub use self::jump::Jump;
 use self::list::List;
 pub use self::list::ListCheck;
 pub use self::outcome::Outcome;
 use self::receipts::Receipts;
 use self::sessions::Sessions;
-pub(super) use self::sessions::{Session, Touch};
+pub(super) use self::sessions::{LastUse, Session};
 #[doc(hidden)]
 pub use self::term::Term;
 
 use super::codec::command::DecodeError;
-use super::codec::snapshot::{self, LogBytes, Snapshot, StoreBytes};
+use super::codec::snapshot::{self, Snapshot, StateMachineBytes, StoreBytes};
 use crate::kv::{Changes, Limits, REVISIONS_SKIPPED, Refusal, Request, RequestResult, Store};
 
 /// The outcome of one delivered command.
@@ -366,7 +366,7 @@ impl StateMachine {
                 skipped.push(position);
                 continue;
             }
-            self.record_file(&command.operation);
+            self.record_config_file(&command.operation);
             if let Operation::RecordFile { .. } = command.operation {
                 skipped.push(position);
                 continue;
@@ -392,7 +392,7 @@ impl StateMachine {
                 deliveries.extend(delivery);
                 continue;
             }
-            let outcome = self.apply(slot, &command, pass);
+            let outcome = self.apply_session_command(slot, &command, pass);
             if self.index() == before {
                 skipped.push(position);
             }
@@ -404,7 +404,7 @@ impl StateMachine {
             });
         }
         self.slot = slot;
-        self.evict();
+        self.evict_expired();
         let last_index = self.index();
         let format = self.format;
         Ok(Delivered {
@@ -443,22 +443,26 @@ impl StateMachine {
     /// The complete state, for a checkpoint.
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
-        let key = |(key, used, plain_value_count)| {
-            snapshot::key(key, used, self.values_at(used).beyond(plain_value_count))
+        let key = |(key, used, non_txn_value_count)| {
+            snapshot::encode_idempotency_key(
+                key,
+                used,
+                self.value_count_at_key_use(used).beyond(non_txn_value_count),
+            )
         };
-        let log = LogBytes {
+        let log = StateMachineBytes {
             slot: self.slot.get(),
             index: self.list.index.get(),
             hash: Bytes::copy_from_slice(&self.list.hash.to_le_bytes()),
             sessions: self
                 .sessions
                 .iter()
-                .map(|(id, session)| snapshot::session(*id, session))
+                .map(|(id, session)| snapshot::encode_session(*id, session))
                 .collect(),
             keys: self.idempotency.iter().map(key).collect(),
-            touches: self.sessions.touches(),
+            total_use_count: self.sessions.total_use_count(),
             format: if self.format == FormatVersion::FIRST { 0 } else { self.format.get() },
-            gaps: self.list.gaps.iter().map(snapshot::gap).collect(),
+            gaps: self.list.gaps.iter().map(snapshot::encode_gap).collect(),
             store: (self.store != Store::default()).then(StoreBytes::default),
             requests: self.requests,
             jumped_ms: self.jumped_ms,
@@ -487,9 +491,10 @@ impl StateMachine {
         log.slot = Slot::new(snapshot.slot);
         log.list.index = Index::new(snapshot.index);
         log.list.hash = u128::from_le_bytes(snapshot.hash.as_ref().try_into().ok()?);
-        log.list.gaps = Gaps::restore(snapshot.gaps.iter().map(snapshot::read_gap))?;
+        log.list.gaps = Gaps::restore(snapshot.gaps.iter().map(snapshot::decode_gap))?;
         let sessions = snapshot.sessions.into_iter().filter(|_| !planted(Bug::ForgetSessions));
-        log.sessions = Sessions::restore(snapshot.touches, sessions.map(snapshot::read_session))?;
+        log.sessions =
+            Sessions::restore(snapshot.total_use_count, sessions.map(snapshot::decode_session))?;
         log.requests = snapshot.requests;
         log.jumped_ms = snapshot.jumped_ms;
         log.file = snapshot.file.map(|mut bytes| take_file_record(&mut bytes)).transpose().ok()?;
@@ -497,9 +502,10 @@ impl StateMachine {
             log.keys_hash = u128::from_le_bytes(snapshot.keys_hash.as_ref().try_into().ok()?);
         }
         for stored in snapshot.keys.iter().filter(|_| !planted(Bug::ForgetKeys)) {
-            let (key, used) = snapshot::read_key(stored)?;
-            let plain_value_count = log.values_at(&used).get().checked_sub(stored.txn_values)?;
-            log.idempotency.insert(key, used, Index::new(plain_value_count));
+            let (key, used) = snapshot::decode_idempotency_key(stored)?;
+            let non_txn_value_count =
+                log.value_count_at_key_use(&used).get().checked_sub(stored.txn_values)?;
+            log.idempotency.insert(key, used, Index::new(non_txn_value_count));
         }
         log.txn_values = Some(snapshot.txn_values).filter(|count| *count <= log.count())?;
         log.receipts = Receipts::restore(&snapshot.receipts)?;
@@ -536,13 +542,13 @@ impl StateMachine {
     /// key-value requests. It is not real time, so all learners evict at the same point.
     ///
     /// A gap adds nothing, and a transaction adds one, even if it appends values. The list's
-    /// idempotency keys expire by [`Self::plain_value_count`] alone.
-    fn age(&self) -> Index {
-        self.plain_value_count().plus(self.requests)
+    /// idempotency keys expire by [`Self::non_txn_value_count`] alone.
+    fn logical_time(&self) -> Index {
+        self.non_txn_value_count().plus(self.requests)
     }
 
     /// Returns how many values the list had just after an idempotency key was used.
-    fn values_at(&self, used: &KeyUse) -> Index {
+    fn value_count_at_key_use(&self, used: &IdempotencyKeyUse) -> Index {
         Index::new(self.list.gaps.values_through(used.last))
     }
 
@@ -559,15 +565,17 @@ impl StateMachine {
             let answer = answer.map(Box::new);
             Some(Delivery { id: command.id, origin: command.origin, outcome, answer })
         };
-        let request =
-            Request::decode(request.clone()).ok().filter(|decoded| self.is_in_force(decoded));
+        let request = Request::decode(request.clone())
+            .ok()
+            .filter(|decoded| self.is_allowed_by_format_version(decoded));
         if let Some(request) = &request
             && !request.has_session()
         {
             // Requests from learners and leaders have no session. They are idempotent, so a
             // duplicate changes nothing.
             self.apply_to_store(request, changes).ok();
-            self.jumped_ms = Jump::counted_by(command.id).unwrap_or(self.jumped_ms);
+            self.jumped_ms =
+                Jump::covered_until_ms_of_command(command.id).unwrap_or(self.jumped_ms);
             return None;
         }
         let repeats = |known: &Outcome| known.is_of_keys() && planted(Bug::RepeatRequest);
@@ -580,7 +588,7 @@ impl StateMachine {
                     .receipt(command.id)
                     .map(|receipt| self.rebuild_result(txn, receipt)),
                 (Outcome::Keys { before, .. }, Some(request)) => self.store.recall(request, before),
-                (Outcome::KeyReused, request) => self.first_receipt(request.as_ref()),
+                (Outcome::KeyReused, request) => self.receipt_of_reused_key(request.as_ref()),
                 _ => None,
             };
             return deliver(outcome, answer);
@@ -588,7 +596,9 @@ impl StateMachine {
         self.requests += 1;
         let before = self.store.revision();
         let applied = match &request {
-            Some(_) if !self.admits(pass) => Err(Outcome::KeysRefused(Refusal::NotAdmitted)),
+            Some(_) if !self.are_credentials_valid(pass) => {
+                Err(Outcome::KeysRefused(Refusal::NotAdmitted))
+            }
             Some(whole @ Request::WithExtras(extras, txn)) => whole
                 .check()
                 .map_err(Outcome::KeysRefused)
@@ -604,9 +614,9 @@ impl StateMachine {
             Ok(_) => Outcome::Keys { before, after: self.store.revision() },
             Err(outcome) => *outcome,
         };
-        self.sessions.settle(command.id, outcome, self.age());
+        self.sessions.record_outcome(command.id, outcome, self.logical_time());
         if matches!(outcome, Outcome::KeyReused) {
-            return deliver(outcome, self.first_receipt(request.as_ref()));
+            return deliver(outcome, self.receipt_of_reused_key(request.as_ref()));
         }
         deliver(outcome, applied.ok())
     }
@@ -631,7 +641,7 @@ impl StateMachine {
 
     /// Returns whether the format version that introduced `request` is in force. Until then, an
     /// older binary may refuse the request as malformed, so this binary must refuse it too.
-    fn is_in_force(&self, request: &Request) -> bool {
+    fn is_allowed_by_format_version(&self, request: &Request) -> bool {
         if let Request::Users(edit) = request {
             return self.format >= edit.format();
         }
@@ -660,7 +670,7 @@ impl StateMachine {
     /// Returns whether the caller's credentials (`pass`) are valid now. Check this only for a new
     /// command. A duplicate keeps its first outcome, or its gateway would resend a write that was
     /// already applied.
-    fn admits(&self, pass: Option<Pass>) -> bool {
+    fn are_credentials_valid(&self, pass: Option<Pass>) -> bool {
         self.store.admits(pass) || planted(Bug::ApplyOldVersion)
     }
 
@@ -689,7 +699,7 @@ impl StateMachine {
     /// A `RecordFile` is valid only as the direct successor of the current record, because a
     /// deposed leader's record can be chosen after a newer one. A seal needs no such check, because
     /// it waits for all earlier slots.
-    fn record_file(&mut self, operation: &Operation) {
+    fn record_config_file(&mut self, operation: &Operation) {
         if let Operation::Seal { epoch } = operation
             && let Some(listing) = epoch.file()
         {
@@ -703,23 +713,30 @@ impl StateMachine {
 
     /// Applies a command that opens a session, appends to the list or cancels, unless it was
     /// delivered before. Returns its outcome.
-    fn apply(&mut self, slot: Slot, command: &Command, pass: Option<Pass>) -> Outcome {
+    fn apply_session_command(
+        &mut self,
+        slot: Slot,
+        command: &Command,
+        pass: Option<Pass>,
+    ) -> Outcome {
         if command.operation == Operation::Open {
-            self.sessions.open(slot, command, self.age());
+            self.sessions.open(slot, command, self.logical_time());
             return Outcome::Opened;
         }
         if planted(Bug::ApplyForEvicted) {
-            self.sessions.open(slot, command, self.age());
+            self.sessions.open(slot, command, self.logical_time());
         }
         if let Some(outcome) = self.sessions.known_outcome(command) {
             return outcome;
         }
         let outcome = match &command.operation {
             Operation::Open => Outcome::Opened,
-            Operation::Write { .. } if !self.admits(pass) => {
+            Operation::Write { .. } if !self.are_credentials_valid(pass) => {
                 Outcome::KeysRefused(Refusal::NotAdmitted)
             }
-            Operation::Write { key, values } => self.write(command.id, *key, values),
+            Operation::Write { key, values } => {
+                self.append_unless_repeated(command.id, *key, values)
+            }
             Operation::Cancel { target } => self.sessions.cancel(*target),
             // `deliver` handles or unwraps these operations before it gets here.
             Operation::RaiseFormat { .. }
@@ -729,12 +746,12 @@ impl StateMachine {
             | Operation::Keys { .. }
             | Operation::WithPass { .. } => Outcome::Refused,
         };
-        self.sessions.settle(command.id, outcome, self.age());
+        self.sessions.record_outcome(command.id, outcome, self.logical_time());
         outcome
     }
 
     /// Appends `values` to the list, unless the idempotency `key` was used before.
-    fn write(
+    fn append_unless_repeated(
         &mut self,
         command: CommandId,
         key: Option<IdempotencyKey>,
@@ -749,14 +766,18 @@ impl StateMachine {
             return outcome;
         }
         let (first, last) = self.list.append(command, values);
-        self.idempotency.insert(key, KeyUse { digest, first, last }, self.plain_value_count());
+        self.idempotency.insert(
+            key,
+            IdempotencyKeyUse { digest, first, last },
+            self.non_txn_value_count(),
+        );
         Outcome::Applied { first, last }
     }
 
     /// Forgets expired sessions, idempotency keys and receipts. Runs after each slot.
-    fn evict(&mut self) {
-        self.sessions.evict(self.age(), self.limits);
-        self.idempotency.evict(self.plain_value_count(), self.limits);
+    fn evict_expired(&mut self) {
+        self.sessions.evict(self.logical_time(), self.limits);
+        self.idempotency.evict(self.non_txn_value_count(), self.limits);
         self.receipts.evict(self.limits);
     }
 }

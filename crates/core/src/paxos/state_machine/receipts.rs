@@ -20,12 +20,13 @@ const STORED_RECEIPT_BYTES: usize = 16 + 4 * 8 + 1;
 /// the table.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Receipts {
-    /// The receipts, oldest first, and therefore sorted by [`StoredReceipt::age`].
+    /// The receipts, oldest first, and therefore sorted by [`StoredReceipt::logical_time`].
     stored: VecDeque<StoredReceipt>,
-    /// The [`StoredReceipt::age`] of each key, with which its receipt is found by binary search.
-    ages: BTreeMap<IdempotencyKey, u64>,
+    /// The [`StoredReceipt::logical_time`] of each key, with which its receipt is found by binary
+    /// search.
+    applied_at_by_key: BTreeMap<IdempotencyKey, u64>,
     /// The table's logical clock: the number of transactions since the table was last empty.
-    age: u64,
+    logical_time: u64,
 }
 
 /// A receipt in its compact form, with its idempotency key.
@@ -35,60 +36,69 @@ struct StoredReceipt {
     /// The digest of the transaction, which distinguishes a retry from a reuse of the key.
     digest: u64,
     /// The value of the table's logical clock when the transaction was applied.
-    age: u64,
+    logical_time: u64,
     /// The revision before the transaction.
     before: Revision,
     /// The last index of the list after the transaction.
     last_index: Index,
     succeeded: bool,
     /// Whether the transaction created a revision.
-    has_written: bool,
+    has_created_revision: bool,
 }
 
 /// The idempotency key was already used for a different transaction, which had this receipt.
 #[derive(Debug)]
-pub(super) struct Reused(pub(super) Receipt);
+pub(super) struct KeyReusedBy(pub(super) Receipt);
 
 impl Receipts {
     /// Returns the receipt of the first transaction with this idempotency key, or `None` if the key
     /// is unknown. The receipt is an error if that transaction was a different one.
-    pub(super) fn known_outcome(&self, once: Once) -> Option<Result<Receipt, Reused>> {
-        let age = self.ages.get(&once.key).filter(|_| !planted(Bug::IgnoreTxnKey))?;
-        let StoredReceipt { digest, before, last_index, succeeded, has_written, .. } =
-            self.stored_at(*age);
-        let after = before.plus(has_written.into());
+    pub(super) fn known_outcome(&self, once: Once) -> Option<Result<Receipt, KeyReusedBy>> {
+        let logical_time =
+            self.applied_at_by_key.get(&once.key).filter(|_| !planted(Bug::IgnoreTxnKey))?;
+        let StoredReceipt { digest, before, last_index, succeeded, has_created_revision, .. } =
+            self.receipt_at_time(*logical_time);
+        let after = before.plus(has_created_revision.into());
         let first = Receipt { succeeded, before, after, last_index, is_repeat: true };
         let is_same = digest == once.digest || planted(Bug::KeyForAnyTxn);
-        Some(if is_same { Ok(first) } else { Err(Reused(first)) })
+        Some(if is_same { Ok(first) } else { Err(KeyReusedBy(first)) })
     }
 
     /// Advances the logical clock for an applied transaction, with or without an idempotency key.
     /// The clock stands still while the table is empty.
     pub(super) fn advance_clock(&mut self) {
-        self.age += u64::from(!self.stored.is_empty());
+        self.logical_time += u64::from(!self.stored.is_empty());
     }
 
     /// Stores the receipt of the transaction for which the clock was last advanced.
     pub(super) fn insert(&mut self, Once { key, digest }: Once, receipt: Receipt) {
         let Receipt { succeeded, before, after, last_index, .. } = receipt;
         assert!(after.beyond(before) <= 1, "a transaction writes at most one revision");
-        let age = self.age;
-        let has_written = after > before;
-        self.push(StoredReceipt { key, digest, age, before, last_index, succeeded, has_written })
-            .expect("a transaction is counted before it is remembered");
+        let logical_time = self.logical_time;
+        let has_created_revision = after > before;
+        self.push(StoredReceipt {
+            key,
+            digest,
+            logical_time,
+            before,
+            last_index,
+            succeeded,
+            has_created_revision,
+        })
+        .expect("a transaction is counted before it is remembered");
     }
 
     /// Forgets the keys that were used at least `idempotency_window` transactions ago.
     pub(super) fn evict(&mut self, limits: LogLimits) {
         while let Some(oldest) = self.stored.front() {
-            if self.age - oldest.age < limits.idempotency_window {
+            if self.logical_time - oldest.logical_time < limits.idempotency_window {
                 return;
             }
-            self.ages.remove(&oldest.key);
+            self.applied_at_by_key.remove(&oldest.key);
             self.stored.pop_front();
         }
         // Reset the clock, because a snapshot stores nothing for an empty table.
-        self.age = 0;
+        self.logical_time = 0;
     }
 
     /// How many keys are remembered.
@@ -107,14 +117,15 @@ impl Receipts {
             return Bytes::new();
         }
         let mut out = BytesMut::with_capacity(8 + self.bytes());
-        out.put_u64_le(self.age);
+        out.put_u64_le(self.logical_time);
         for stored in &self.stored {
             out.put_u128_le(stored.key.0);
-            for number in [stored.digest, stored.age, stored.before.get(), stored.last_index.get()]
+            for number in
+                [stored.digest, stored.logical_time, stored.before.get(), stored.last_index.get()]
             {
                 out.put_u64_le(number);
             }
-            out.put_u8(u8::from(stored.succeeded) | u8::from(stored.has_written) << 1);
+            out.put_u8(u8::from(stored.succeeded) | u8::from(stored.has_created_revision) << 1);
         }
         out.freeze()
     }
@@ -124,41 +135,41 @@ impl Receipts {
         if bytes.is_empty() || planted(Bug::ForgetReceipts) {
             return Some(Self::default());
         }
-        let mut table = Self { age: bytes.try_get_u64_le().ok()?, ..Self::default() };
+        let mut table = Self { logical_time: bytes.try_get_u64_le().ok()?, ..Self::default() };
         let (records, []) = bytes.as_chunks::<STORED_RECEIPT_BYTES>() else { return None };
         for mut record in records.iter().map(|chunk| &chunk[..]) {
             let key = IdempotencyKey(record.get_u128_le());
-            let [digest, age, before, last_index] = [(); 4].map(|()| record.get_u64_le());
+            let [digest, logical_time, before, last_index] = [(); 4].map(|()| record.get_u64_le());
             let before = Revision::new(before);
             let last_index = Index::new(last_index);
             let flags = record.get_u8();
             let succeeded = flags & 1 != 0;
-            let has_written = flags & 2 != 0;
+            let has_created_revision = flags & 2 != 0;
             table.push(StoredReceipt {
                 key,
                 digest,
-                age,
+                logical_time,
                 before,
                 last_index,
                 succeeded,
-                has_written,
+                has_created_revision,
             })?;
         }
         Some(table)
     }
 
-    fn stored_at(&self, age: u64) -> StoredReceipt {
-        let position = self.stored.binary_search_by_key(&age, |it| it.age).ok();
+    fn receipt_at_time(&self, logical_time: u64) -> StoredReceipt {
+        let position = self.stored.binary_search_by_key(&logical_time, |it| it.logical_time).ok();
         *position.and_then(|position| self.stored.get(position)).expect("each key has its receipt")
     }
 
     /// Appends a receipt. Returns `None` if it is not newer than all others, or is ahead of the
     /// clock.
     fn push(&mut self, stored: StoredReceipt) -> Option<()> {
-        let is_newest =
-            stored.age <= self.age && self.stored.back().is_none_or(|last| last.age < stored.age);
+        let is_newest = stored.logical_time <= self.logical_time
+            && self.stored.back().is_none_or(|last| last.logical_time < stored.logical_time);
         is_newest.then(|| {
-            self.ages.insert(stored.key, stored.age);
+            self.applied_at_by_key.insert(stored.key, stored.logical_time);
             self.stored.push_back(stored);
         })
     }

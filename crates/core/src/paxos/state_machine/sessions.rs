@@ -15,7 +15,7 @@ use super::Outcome;
 
 /// The last use of a session, which decides when the session is evicted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub(in crate::paxos) struct Touch {
+pub(in crate::paxos) struct LastUse {
     /// The position among the uses of all sessions. It orders uses that have the same `age`.
     pub(in crate::paxos) number: u64,
     /// The state machine's logical time at that use.
@@ -29,15 +29,15 @@ pub(in crate::paxos) struct Session {
     pub(in crate::paxos) origin: NodeId,
     /// The slot that opened the session.
     pub(in crate::paxos) opened: Slot,
-    pub(in crate::paxos) touched: Touch,
+    pub(in crate::paxos) last_use: LastUse,
     /// Whether a command of this session was delivered, besides the opening one. That proves that
     /// the gateway was still running after the session opened.
     pub(in crate::paxos) is_used: bool,
     /// The gateway has the outcomes of all commands below this number, so they are forgotten here.
     pub(in crate::paxos) lowest_open: Sequence,
     /// The outcomes of the delivered or cancelled commands from `lowest_open` on.
-    pub(in crate::paxos) settled: BTreeMap<Sequence, Outcome>,
-    /// The receipts of those commands in `settled` that are transactions with extras.
+    pub(in crate::paxos) outcomes: BTreeMap<Sequence, Outcome>,
+    /// The receipts of those commands in `outcomes` that are transactions with extras.
     pub(in crate::paxos) receipts: BTreeMap<Sequence, Receipt>,
 }
 
@@ -49,25 +49,25 @@ pub(in crate::paxos) struct Session {
 pub(super) struct Sessions {
     open: BTreeMap<SessionId, Session>,
     /// The sessions in the order of their last use. The first one is evicted first.
-    recency: BTreeSet<(Touch, SessionId)>,
+    by_last_use: BTreeSet<(LastUse, SessionId)>,
     /// The number of uses of all sessions so far.
-    touches: u64,
+    total_use_count: u64,
 }
 
 impl Sessions {
-    /// Restores the sessions of a snapshot. `touches` is the total number of their uses. Returns
-    /// `None` if any session could not be decoded.
+    /// Restores the sessions of a snapshot. `total_use_count` is the total number of their uses.
+    /// Returns `None` if any session could not be decoded.
     pub(super) fn restore(
-        touches: u64,
+        total_use_count: u64,
         sessions: impl Iterator<Item = Option<(SessionId, Session)>>,
     ) -> Option<Self> {
-        let mut restored = Self { touches, ..Self::default() };
+        let mut restored = Self { total_use_count, ..Self::default() };
         for session in sessions {
             let (id, mut session) = session?;
             if planted(Bug::ForgetRecency) {
-                session.touched = Touch::default();
+                session.last_use = LastUse::default();
             }
-            restored.recency.insert((session.touched, id));
+            restored.by_last_use.insert((session.last_use, id));
             restored.open.insert(id, session);
         }
         Some(restored)
@@ -79,8 +79,8 @@ impl Sessions {
     }
 
     /// The number of uses of all sessions so far.
-    pub(super) const fn touches(&self) -> u64 {
-        self.touches
+    pub(super) const fn total_use_count(&self) -> u64 {
+        self.total_use_count
     }
 
     /// Opens the session of `command`. If it is already open, only marks it as used recently.
@@ -89,24 +89,24 @@ impl Sessions {
         self.open.entry(id).or_insert_with(|| Session {
             origin: command.origin,
             opened: slot,
-            touched: Touch::default(),
+            last_use: LastUse::default(),
             is_used: false,
             lowest_open: command.lowest_open,
-            settled: BTreeMap::new(),
+            outcomes: BTreeMap::new(),
             receipts: BTreeMap::new(),
         });
-        self.touch(id, age);
+        self.mark_as_used(id, age);
     }
 
     /// Returns the outcome of a command that must not be applied, because its session is not open
     /// or because it was delivered before.
     ///
     /// Returns `None` for a new command, after dropping the outcomes that its gateway no longer
-    /// needs. The caller must then apply the command, and call [`Self::settle`].
+    /// needs. The caller must then apply the command, and call [`Self::record_outcome`].
     pub(super) fn known_outcome(&mut self, command: &Command) -> Option<Outcome> {
         let CommandId { session: id, sequence } = command.id;
         let Some(session) = self.open.get_mut(&id) else { return Some(Outcome::Refused) };
-        if let Some(&outcome) = session.settled.get(&sequence) {
+        if let Some(&outcome) = session.outcomes.get(&sequence) {
             return Some(outcome);
         }
         if sequence < session.lowest_open {
@@ -119,8 +119,8 @@ impl Sessions {
         // Never raise `lowest_open` above this command's own number, or its outcome would be
         // dropped at once.
         session.lowest_open = session.lowest_open.max(command.lowest_open.min(sequence));
-        if session.settled.keys().next().is_some_and(|first| *first < session.lowest_open) {
-            session.settled = session.settled.split_off(&session.lowest_open);
+        if session.outcomes.keys().next().is_some_and(|first| *first < session.lowest_open) {
+            session.outcomes = session.outcomes.split_off(&session.lowest_open);
             if !session.receipts.is_empty() {
                 session.receipts = session.receipts.split_off(&session.lowest_open);
             }
@@ -129,11 +129,11 @@ impl Sessions {
     }
 
     /// Remembers the outcome of a new command.
-    pub(super) fn settle(&mut self, command: CommandId, outcome: Outcome, age: Index) {
-        self.touch(command.session, age);
+    pub(super) fn record_outcome(&mut self, command: CommandId, outcome: Outcome, age: Index) {
+        self.mark_as_used(command.session, age);
         if let Some(session) = self.open.get_mut(&command.session) {
             session.is_used = true;
-            session.settled.insert(command.sequence, outcome);
+            session.outcomes.insert(command.sequence, outcome);
         }
     }
 
@@ -143,7 +143,7 @@ impl Sessions {
         session.receipts.insert(command.sequence, receipt);
     }
 
-    /// The receipt of a settled command, if it has one.
+    /// The receipt of a delivered command, if it has one.
     pub(super) fn receipt(&self, command: CommandId) -> Option<Receipt> {
         self.open.get(&command.session)?.receipts.get(&command.sequence).copied()
     }
@@ -154,7 +154,7 @@ impl Sessions {
         let Some(session) = self.open.get_mut(&target.session) else {
             return Outcome::TargetForgotten;
         };
-        match session.settled.get(&target.sequence) {
+        match session.outcomes.get(&target.sequence) {
             Some(&(Outcome::Applied { first, last } | Outcome::Repeated { first, last })) => {
                 Outcome::TargetApplied { first, last }
             }
@@ -165,7 +165,7 @@ impl Sessions {
                 // Record an outcome now, so that the target is treated as a duplicate if it is
                 // chosen later.
                 if !planted(Bug::ForgetCancel) {
-                    session.settled.insert(target.sequence, Outcome::NotApplied);
+                    session.outcomes.insert(target.sequence, Outcome::NotApplied);
                 }
                 Outcome::TargetNotApplied
             }
@@ -176,8 +176,8 @@ impl Sessions {
     /// any of its sessions since it started.
     pub(super) fn look_up(&self, command: CommandId) -> Outcome {
         let mut newest = None;
-        for (_, session) in self.sessions_of_run(command) {
-            if let Some(&outcome) = session.settled.get(&command.sequence) {
+        for (_, session) in self.sessions_of_same_gateway_run(command) {
+            if let Some(&outcome) = session.outcomes.get(&command.sequence) {
                 return outcome;
             }
             newest = newest.or(Some(session));
@@ -193,7 +193,7 @@ impl Sessions {
     /// command must name.
     pub(super) fn orphan(&self, command: CommandId) -> Option<CommandId> {
         let life = command.session.life();
-        let (&id, newest) = self.sessions_of_run(command).next()?;
+        let (&id, newest) = self.sessions_of_same_gateway_run(command).next()?;
         // A command that opens a session may be chosen long after its gateway stopped. So an open
         // session does not prove that the gateway has restarted. Only a later session that was also
         // used proves it.
@@ -208,32 +208,35 @@ impl Sessions {
     }
 
     /// Returns the sessions from the same run of the gateway as `command`, newest first.
-    fn sessions_of_run(&self, command: CommandId) -> impl Iterator<Item = (&SessionId, &Session)> {
+    fn sessions_of_same_gateway_run(
+        &self,
+        command: CommandId,
+    ) -> impl Iterator<Item = (&SessionId, &Session)> {
         let life = command.session.life();
         self.open.range(life..=life.last()).rev()
     }
 
     /// Marks a session as the most recently used one.
-    fn touch(&mut self, id: SessionId, age: Index) {
+    fn mark_as_used(&mut self, id: SessionId, age: Index) {
         if let Some(session) = self.open.get_mut(&id) {
-            self.recency.remove(&(session.touched, id));
-            self.touches += 1;
-            session.touched = Touch { number: self.touches, age };
-            self.recency.insert((session.touched, id));
+            self.by_last_use.remove(&(session.last_use, id));
+            self.total_use_count += 1;
+            session.last_use = LastUse { number: self.total_use_count, age };
+            self.by_last_use.insert((session.last_use, id));
         }
     }
 
     /// Evicts the sessions that have been unused for too long, and the least recently used ones
     /// beyond `sessions_max`.
     pub(super) fn evict(&mut self, age: Index, limits: LogLimits) {
-        while let Some(&(touched, id)) = self.recency.first() {
-            let is_expired = age.beyond(touched.age) > limits.session_window;
+        while let Some(&(last_use, id)) = self.by_last_use.first() {
+            let is_expired = age.beyond(last_use.age) > limits.session_window;
             let is_over_limit =
                 u64::try_from(self.open.len()).is_ok_and(|n| n > limits.sessions_max);
             if !is_expired && !is_over_limit {
                 break;
             }
-            self.recency.pop_first();
+            self.by_last_use.pop_first();
             self.open.remove(&id);
         }
     }

@@ -17,7 +17,7 @@ use crate::types::{
 const TERM_SESSION_SEED: u128 = 0x7465_726d << 96;
 
 /// A restore raises the term by at least this much, even if the leader's clock is wrong.
-const RESTORE_TERMS_MIN: u64 = 1000;
+const TERM_INCREASE_ON_RESTORE_MIN: u64 = 1000;
 
 /// A term, and the point at which it began.
 #[doc(hidden)]
@@ -43,7 +43,7 @@ impl Term {
     #[must_use]
     pub fn batch(leader: NodeId, epoch: &Epoch, clock_ms: u64) -> Batch {
         let first_slot = Self::first_slot_after_restore(epoch);
-        let lowest = first_slot.and(Jump::seconds_at(clock_ms)).unwrap_or(0);
+        let lowest = first_slot.and(Jump::seconds_since_2020(clock_ms)).unwrap_or(0);
         Batch::of(&[Command {
             id: CommandId {
                 session: SessionId::by_hand(TERM_SESSION_SEED),
@@ -100,7 +100,7 @@ impl StateMachine {
         // had later terms, so skip ahead.
         let is_of_backup = self.term.slot.get() < command.lowest_open.0;
         let number = if is_of_backup && !planted(Bug::RepeatTerms) {
-            self.term.number.saturating_add(RESTORE_TERMS_MIN).max(command.id.sequence.0)
+            self.term.number.saturating_add(TERM_INCREASE_ON_RESTORE_MIN).max(command.id.sequence.0)
         } else {
             self.term.number.saturating_add(1)
         };

@@ -759,7 +759,7 @@ fn the_keys_get_a_quota_only_with_format_version_7() {
     let mut log = StateMachine::new(LIMITS);
     log.raise_format(FormatVersion::MANY_KEYS);
     assert_eq!(log.store().quota(), None);
-    assert!(!log.is_in_force(&Request::Expire(Revision::FIRST)));
+    assert!(!log.is_allowed_by_format_version(&Request::Expire(Revision::FIRST)));
     log.raise_format(FormatVersion::JUMPS);
     assert_eq!(log.store().quota(), Some(crate::kv::Quota::NEW));
 }

@@ -5,7 +5,7 @@
 //! value as their role.
 
 /// The bits of a kind that name the receiver's role.
-pub(super) const RECEIVER: u8 = 0xf0;
+pub(super) const RECEIVER_ROLE_MASK: u8 = 0xf0;
 
 pub(super) const ACCEPTOR: u8 = 0x10;
 pub(super) const IDENTIFY: u8 = 0x11;

@@ -48,12 +48,12 @@ pub const FORMAT_VERSION: u8 = 1;
 const HEADER_BYTES: usize = 16;
 
 /// The flag of a frame that contains an epoch.
-const EPOCH_PRESENT: u8 = 1;
+const EPOCH_PRESENT_FLAG: u8 = 1;
 
 /// The flag of a frame whose epoch is not the cluster's first epoch.
-const LATER_EPOCH: u8 = 2;
+const LATER_EPOCH_FLAG: u8 = 2;
 
-/// The size of the number and digest that follow the fixed header if [`LATER_EPOCH`] is set.
+/// The size of the number and digest that follow the fixed header if [`LATER_EPOCH_FLAG`] is set.
 const LATER_EPOCH_BYTES: usize = 16;
 
 /// Why bytes are not a valid message.
@@ -106,7 +106,7 @@ impl From<TryGetError> for WireError {
 /// When a value or the body reaches 4 GiB, which the limits in the configuration prevent.
 #[must_use]
 pub fn encode(envelope: &Envelope) -> Bytes {
-    Writer { envelope, has_payload: true }.write()
+    Writer { envelope, writes_payload: true }.write()
 }
 
 /// Decodes a frame. Its values share the frame's memory, and keep all of it allocated.
@@ -127,19 +127,19 @@ fn decode_parts(mut frame: Bytes, shared: Bytes) -> Result<Envelope, WireError> 
     let kind = frame.try_get_u8()?;
     let from = node(u32::from(frame.try_get_u8()?))?;
     let flags = frame.try_get_u8()?;
-    if flags & !(EPOCH_PRESENT | LATER_EPOCH) != 0 || flags == LATER_EPOCH {
+    if flags & !(EPOCH_PRESENT_FLAG | LATER_EPOCH_FLAG) != 0 || flags == LATER_EPOCH_FLAG {
         return Err(WireError::Flags(flags));
     }
     let founded = EpochDigest(frame.try_get_u64_le()?);
     let body_length = frame.try_get_u32_le()?;
-    let epoch = if flags & LATER_EPOCH != 0 {
+    let epoch = if flags & LATER_EPOCH_FLAG != 0 {
         let number = frame.try_get_u64_le()?;
         if number < 2 {
             return Err(WireError::Flags(flags));
         }
         Some(EpochId { founded, number, digest: EpochDigest(frame.try_get_u64_le()?) })
     } else {
-        (flags & EPOCH_PRESENT != 0).then_some(EpochId::first(founded))
+        (flags & EPOCH_PRESENT_FLAG != 0).then_some(EpochId::first(founded))
     };
     let body = take(&mut frame, body_length)?;
     let payload = match (frame.len(), shared.len()) {
@@ -148,13 +148,13 @@ fn decode_parts(mut frame: Bytes, shared: Bytes) -> Result<Envelope, WireError> 
         (rest, _) => return Err(WireError::Trailing(rest)),
     };
     let mut reader = Reader { kind, body, payload };
-    let message = match kind & kind::RECEIVER {
-        kind::ACCEPTOR => Message::Acceptor(reader.for_acceptor()?),
-        kind::PRE_VOTE => Message::Witness(reader.for_pre_vote_responder()?),
-        kind::PROPOSER => Message::Proposer(reader.for_proposer()?),
-        kind::LEARNER => Message::Learner(reader.for_learner()?),
-        kind::GATEWAY => Message::Gateway(reader.for_gateway()?),
-        kind::RELAY => Message::Relay(reader.for_relay()?),
+    let message = match kind & kind::RECEIVER_ROLE_MASK {
+        kind::ACCEPTOR => Message::Acceptor(reader.decode_for_acceptor()?),
+        kind::PRE_VOTE => Message::Witness(reader.decode_for_pre_vote_responder()?),
+        kind::PROPOSER => Message::Proposer(reader.decode_for_proposer()?),
+        kind::LEARNER => Message::Learner(reader.decode_for_learner()?),
+        kind::GATEWAY => Message::Gateway(reader.decode_for_gateway()?),
+        kind::RELAY => Message::Relay(reader.decode_for_relay()?),
         _ => return Err(WireError::Kind(kind)),
     };
     match reader.payload.len() {

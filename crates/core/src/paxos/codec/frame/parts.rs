@@ -4,11 +4,11 @@
 use bytes::Bytes;
 
 use super::writer::Writer;
-use super::{HEADER_BYTES, LATER_EPOCH, LATER_EPOCH_BYTES, WireError, decode_parts};
+use super::{HEADER_BYTES, LATER_EPOCH_BYTES, LATER_EPOCH_FLAG, WireError, decode_parts};
 use crate::paxos::message::{Envelope, Message, ToAcceptor, ToLearner, ToProposer};
 
 /// A payload below this size is cheaper to copy than to share.
-const SHARED_BYTES_MIN: usize = 1 << 10;
+const SHARED_PAYLOAD_BYTES_MIN: usize = 1 << 10;
 
 /// An encoded frame in two buffers, which are sent one after the other.
 #[doc(hidden)]
@@ -25,9 +25,9 @@ impl Parts {
     /// instead of copying it.
     #[must_use]
     pub fn of(envelope: &Envelope) -> Self {
-        let shared =
-            shareable_value(&envelope.message).filter(|value| value.len() >= SHARED_BYTES_MIN);
-        let head = Writer { envelope, has_payload: shared.is_none() }.write();
+        let shared = shareable_value(&envelope.message)
+            .filter(|value| value.len() >= SHARED_PAYLOAD_BYTES_MIN);
+        let head = Writer { envelope, writes_payload: shared.is_none() }.write();
         Self { head, shared: shared.cloned().unwrap_or_default() }
     }
 
@@ -108,7 +108,7 @@ fn shareable_value(message: &Message) -> Option<&Bytes> {
 fn payload_offset(frame: &[u8]) -> Option<usize> {
     let [_, _, _, flags, _, _, _, _, _, _, _, _, length @ ..] =
         *frame.first_chunk::<HEADER_BYTES>()?;
-    let epoch = if flags & LATER_EPOCH == 0 { 0 } else { LATER_EPOCH_BYTES };
+    let epoch = if flags & LATER_EPOCH_FLAG == 0 { 0 } else { LATER_EPOCH_BYTES };
     usize::try_from(u32::from_le_bytes(length)).ok()?.checked_add(HEADER_BYTES + epoch)
 }
 
@@ -123,7 +123,7 @@ mod tests {
     #[test]
     fn the_parts_are_the_same_frame_and_share_a_long_value() {
         let epochs = [None, Some(epoch().id()), Some(successor(&epoch(), &[4, 5, 6], 9).id())];
-        for length in [1, SHARED_BYTES_MIN - 1, SHARED_BYTES_MIN, 100_000] {
+        for length in [1, SHARED_PAYLOAD_BYTES_MIN - 1, SHARED_PAYLOAD_BYTES_MIN, 100_000] {
             let value = Bytes::from(vec![7; length]);
             for (message, epoch) in messages(&value).into_iter().zip(epochs) {
                 let envelope = Envelope::new(node(1), epoch, message);
@@ -134,7 +134,7 @@ mod tests {
                 let decoded = parts.decode().unwrap();
                 let is_shared =
                     shareable_value(&decoded.message).unwrap().as_ptr() == value.as_ptr();
-                assert_eq!((decoded, is_shared), (envelope, length >= SHARED_BYTES_MIN));
+                assert_eq!((decoded, is_shared), (envelope, length >= SHARED_PAYLOAD_BYTES_MIN));
             }
         }
     }

@@ -30,17 +30,20 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    fn body<B: prost::Message + Default>(&self) -> Result<B, WireError> {
+    fn decode_body<B: prost::Message + Default>(&self) -> Result<B, WireError> {
         B::decode(self.body.as_ref()).map_err(|error| WireError::Body { kind: self.kind, error })
     }
 
     /// Takes the whole payload as a batch.
-    fn batch(&mut self) -> Batch {
+    fn take_batch(&mut self) -> Batch {
         Batch::from_bytes(mem::take(&mut self.payload))
     }
 
     /// Converts a list of accepted proposals, and takes the batch of each from the payload.
-    fn accepted(&mut self, list: Vec<body::Accepted>) -> Result<Vec<Accepted>, WireError> {
+    fn take_accepted_list(
+        &mut self,
+        list: Vec<body::Accepted>,
+    ) -> Result<Vec<Accepted>, WireError> {
         let mut accepted = Vec::with_capacity(list.len());
         for body::Accepted { slot, ballot, length } in list {
             accepted.push(Accepted {
@@ -53,7 +56,10 @@ impl Reader {
     }
 
     /// Converts a list of submissions, and takes the command of each from the payload.
-    fn submissions(&mut self, list: Vec<body::Submission>) -> Result<Vec<Submission>, WireError> {
+    fn take_submissions(
+        &mut self,
+        list: Vec<body::Submission>,
+    ) -> Result<Vec<Submission>, WireError> {
         let mut submissions = Vec::with_capacity(list.len());
         for body::Submission { name, length } in list {
             submissions.push(Submission {
@@ -65,7 +71,7 @@ impl Reader {
     }
 
     /// Converts a list of notices, and takes the key-value result of each from the payload.
-    fn notices(&mut self, list: Vec<body::Notice>) -> Result<Vec<Notice>, WireError> {
+    fn take_notices(&mut self, list: Vec<body::Notice>) -> Result<Vec<Notice>, WireError> {
         let mut notices = Vec::with_capacity(list.len());
         for notice in list {
             let keys = take(&mut self.payload, notice.keys)?;
@@ -75,7 +81,7 @@ impl Reader {
     }
 
     /// Converts a list of pages, and takes the body of each from the payload.
-    fn pages(&mut self, list: Vec<body::PageBody>) -> Result<Vec<ReadPage>, WireError> {
+    fn take_pages(&mut self, list: Vec<body::PageBody>) -> Result<Vec<ReadPage>, WireError> {
         let mut pages = Vec::with_capacity(list.len());
         for body::PageBody { number, length } in list {
             let body = length.map(|length| take(&mut self.payload, length)).transpose()?;
@@ -84,47 +90,47 @@ impl Reader {
         Ok(pages)
     }
 
-    pub(super) fn for_acceptor(&mut self) -> Result<ToAcceptor, WireError> {
+    pub(super) fn decode_for_acceptor(&mut self) -> Result<ToAcceptor, WireError> {
         Ok(match self.kind {
             kind::IDENTIFY => {
-                let body::NonceRequest { nonce } = self.body()?;
+                let body::NonceRequest { nonce } = self.decode_body()?;
                 ToAcceptor::Identify { nonce }
             }
             kind::BEGUN => {
-                let body::EpochBody { epoch } = self.body()?;
+                let body::EpochBody { epoch } = self.decode_body()?;
                 ToAcceptor::Begun { epoch: required(epoch, "epoch")? }
             }
             kind::FORM => {
-                let body::EpochBody { epoch } = self.body()?;
+                let body::EpochBody { epoch } = self.decode_body()?;
                 ToAcceptor::Form { epoch: required(epoch, "epoch")? }
             }
             kind::PREPARE => {
-                let body::Prepare { ballot, from_slot } = self.body()?;
+                let body::Prepare { ballot, from_slot } = self.decode_body()?;
                 ToAcceptor::Prepare {
                     ballot: required(ballot, "ballot")?,
                     from_slot: Slot::new(from_slot),
                 }
             }
             kind::ACCEPT => {
-                let body::Accept { ballot, slot, first_unchosen, learner } = self.body()?;
+                let body::Accept { ballot, slot, first_unchosen, learner } = self.decode_body()?;
                 ToAcceptor::Accept {
                     ballot: required(ballot, "ballot")?,
                     slot: Slot::new(slot),
                     first_unchosen: Slot::new(first_unchosen),
                     learner: learner.map(node).transpose()?.map(LearnerId),
-                    batch: self.batch(),
+                    batch: self.take_batch(),
                 }
             }
             kind::HIGHEST_VOTE => {
-                let body::NonceRequest { nonce } = self.body()?;
+                let body::NonceRequest { nonce } = self.decode_body()?;
                 ToAcceptor::HighestVote { nonce }
             }
             kind::FETCH => {
-                let body::Fetch { from_slot } = self.body()?;
+                let body::Fetch { from_slot } = self.decode_body()?;
                 ToAcceptor::Fetch { from_slot: Slot::new(from_slot) }
             }
             kind::DURABLE => {
-                let body::Durable { learner, storage, slot, format } = self.body()?;
+                let body::Durable { learner, storage, slot, format } = self.decode_body()?;
                 ToAcceptor::Durable {
                     learner: LearnerId(node(learner)?),
                     storage: StorageId(required_uuid(storage, "storage")?),
@@ -133,7 +139,7 @@ impl Reader {
                 }
             }
             kind::REMEMBERED => {
-                let body::Remembered { ballot, slot } = self.body()?;
+                let body::Remembered { ballot, slot } = self.decode_body()?;
                 ToAcceptor::Remembered {
                     ballot: required(ballot, "ballot")?,
                     slot: Slot::new(slot),
@@ -143,8 +149,8 @@ impl Reader {
         })
     }
 
-    pub(super) fn for_relay(&mut self) -> Result<ToRelay, WireError> {
-        let body = self.body::<body::Relay>();
+    pub(super) fn decode_for_relay(&mut self) -> Result<ToRelay, WireError> {
+        let body = self.decode_body::<body::Relay>();
         Ok(match self.kind {
             kind::SEEK => body.map(|_| ToRelay::Seek)?,
             kind::OFFER => ToRelay::Offer { leader: node(body?.to)? },
@@ -158,7 +164,7 @@ impl Reader {
                 // Refuse a relay frame inside a relay frame. Unbounded nesting could overflow the
                 // stack.
                 if let Some(&inner) =
-                    frame.get(1).filter(|&byte| byte & kind::RECEIVER == kind::RELAY)
+                    frame.get(1).filter(|&byte| byte & kind::RECEIVER_ROLE_MASK == kind::RELAY)
                 {
                     return Err(WireError::Kind(inner));
                 }
@@ -168,42 +174,44 @@ impl Reader {
         })
     }
 
-    pub(super) fn for_pre_vote_responder(&mut self) -> Result<ToPreVoteResponder, WireError> {
+    pub(super) fn decode_for_pre_vote_responder(
+        &mut self,
+    ) -> Result<ToPreVoteResponder, WireError> {
         Ok(match self.kind {
-            kind::PRE_VOTE_HEARTBEAT => {
-                ToPreVoteResponder::Heartbeat { ballot: self.body::<body::Leader>()?.ballot()? }
-            }
+            kind::PRE_VOTE_HEARTBEAT => ToPreVoteResponder::Heartbeat {
+                ballot: self.decode_body::<body::Leader>()?.ballot()?,
+            },
             kind::IS_LEADER_ALIVE => {
-                let body::NonceRequest { nonce } = self.body()?;
+                let body::NonceRequest { nonce } = self.decode_body()?;
                 ToPreVoteResponder::IsLeaderAlive { nonce }
             }
             kind::PRE_VOTE_RESIGN => {
-                ToPreVoteResponder::Resign { ballot: self.body::<body::Leader>()?.ballot()? }
+                ToPreVoteResponder::Resign { ballot: self.decode_body::<body::Leader>()?.ballot()? }
             }
             other => return Err(WireError::Kind(other)),
         })
     }
 
-    pub(super) fn for_proposer(&mut self) -> Result<ToProposer, WireError> {
+    pub(super) fn decode_for_proposer(&mut self) -> Result<ToProposer, WireError> {
         Ok(match self.kind {
             kind::PROPOSER_IDENTITY => {
-                ToProposer::Identity(self.body::<body::Identity>()?.try_into()?)
+                ToProposer::Identity(self.decode_body::<body::Identity>()?.try_into()?)
             }
             kind::PROMISE => {
-                let body: body::Promise = self.body()?;
+                let body: body::Promise = self.decode_body()?;
                 ToProposer::Promise {
                     acceptor: AcceptorId(node(body.acceptor)?),
                     ballot: required(body.ballot, "ballot")?,
                     from_slot: Slot::new(body.from_slot),
-                    accepted: self.accepted(body.accepted)?,
+                    accepted: self.take_accepted_list(body.accepted)?,
                     next_slot: body.next_slot.map(Slot::new),
                     trimmed_slot: Slot::new(body.trimmed_slot),
                     led: convert_all(body.led)?,
                 }
             }
-            kind::PROPOSER_VOTE => ToProposer::Vote(self.body::<body::Vote>()?.try_into()?),
+            kind::PROPOSER_VOTE => ToProposer::Vote(self.decode_body::<body::Vote>()?.try_into()?),
             kind::NACK => {
-                let body::Nack { acceptor, ballot, slot, refusal } = self.body()?;
+                let body::Nack { acceptor, ballot, slot, refusal } = self.decode_body()?;
                 ToProposer::Nack {
                     acceptor: AcceptorId(node(acceptor)?),
                     ballot: required(ballot, "ballot")?,
@@ -212,7 +220,8 @@ impl Reader {
                 }
             }
             kind::LEADER_ALIVE => {
-                let body::LeaderAlive { acceptor, nonce, leader_heard, promised } = self.body()?;
+                let body::LeaderAlive { acceptor, nonce, leader_heard, promised } =
+                    self.decode_body()?;
                 ToProposer::LeaderAlive {
                     acceptor: AcceptorId(node(acceptor)?),
                     nonce,
@@ -221,7 +230,7 @@ impl Reader {
                 }
             }
             kind::HEARTBEAT_ACK => {
-                let body::HeartbeatAck { acceptor, ballot, pressure } = self.body()?;
+                let body::HeartbeatAck { acceptor, ballot, pressure } = self.decode_body()?;
                 ToProposer::HeartbeatAck {
                     acceptor: AcceptorId(node(acceptor)?),
                     ballot: required(ballot, "ballot")?,
@@ -229,44 +238,44 @@ impl Reader {
                 }
             }
             kind::PROPOSER_HEARTBEAT => {
-                ToProposer::Heartbeat { ballot: self.body::<body::Leader>()?.ballot()? }
+                ToProposer::Heartbeat { ballot: self.decode_body::<body::Leader>()?.ballot()? }
             }
             kind::PROPOSER_RESIGN => {
-                ToProposer::Resign { ballot: self.body::<body::Leader>()?.ballot()? }
+                ToProposer::Resign { ballot: self.decode_body::<body::Leader>()?.ballot()? }
             }
             kind::SUBMIT => {
-                let body::Submit { session, number, commands } = self.body()?;
+                let body::Submit { session, number, commands } = self.decode_body()?;
                 ToProposer::Submit {
                     session: SessionId(required_uuid(session, "session")?),
                     number,
-                    commands: self.submissions(commands)?,
+                    commands: self.take_submissions(commands)?,
                 }
             }
             kind::RESOLVE_SLOTS => {
-                let body::ResolveSlots { from_slot, through } = self.body()?;
+                let body::ResolveSlots { from_slot, through } = self.decode_body()?;
                 ToProposer::ResolveSlots {
                     from_slot: Slot::new(from_slot),
                     through: Slot::new(through),
                 }
             }
-            kind::DELIVERED => self.delivered()?,
+            kind::DELIVERED => self.decode_delivered()?,
             kind::STORED => {
-                let body::Stored { learner, nonce } = self.body()?;
+                let body::Stored { learner, nonce } = self.decode_body()?;
                 ToProposer::Stored { learner: LearnerId(node(learner)?), nonce }
             }
             kind::PROPOSER_ASK_EPOCH => {
-                self.body::<()>()?;
+                self.decode_body::<()>()?;
                 ToProposer::AskEpoch
             }
-            kind::JOINS => self.body::<()>().map(|()| ToProposer::Joins)?,
-            kind::SPACE => ToProposer::Space(self.body::<SpaceBody>()?.into()),
-            kind::PROPOSER_EPOCH => ToProposer::Epoch(self.epoch()?),
+            kind::JOINS => self.decode_body::<()>().map(|()| ToProposer::Joins)?,
+            kind::SPACE => ToProposer::Space(self.decode_body::<SpaceBody>()?.into()),
+            kind::PROPOSER_EPOCH => ToProposer::Epoch(self.decode_optional_epoch()?),
             other => return Err(WireError::Kind(other)),
         })
     }
 
-    fn delivered(&self) -> Result<ToProposer, WireError> {
-        let body::Delivered { learner, slot, format, quota, file } = self.body()?;
+    fn decode_delivered(&self) -> Result<ToProposer, WireError> {
+        let body::Delivered { learner, slot, format, quota, file } = self.decode_body()?;
         let file = file.map(|mut file| take_file_record(&mut file)).transpose();
         Ok(ToProposer::Delivered {
             learner: LearnerId(node(learner)?),
@@ -279,51 +288,51 @@ impl Reader {
     }
 
     /// Decodes a body that has an optional epoch.
-    fn epoch(&self) -> Result<Option<Epoch>, WireError> {
-        self.body::<body::EpochBody>()?.epoch.map(TryInto::try_into).transpose()
+    fn decode_optional_epoch(&self) -> Result<Option<Epoch>, WireError> {
+        self.decode_body::<body::EpochBody>()?.epoch.map(TryInto::try_into).transpose()
     }
 
-    fn proposal(&mut self) -> Result<Accepted, WireError> {
-        let body::Proposed { slot, ballot } = self.body()?;
+    fn take_proposal(&mut self) -> Result<Accepted, WireError> {
+        let body::Proposed { slot, ballot } = self.decode_body()?;
         Ok(Accepted {
             slot: Slot::new(slot),
             ballot: required(ballot, "ballot")?,
-            batch: self.batch(),
+            batch: self.take_batch(),
         })
     }
 
-    pub(super) fn for_learner(&mut self) -> Result<ToLearner, WireError> {
+    pub(super) fn decode_for_learner(&mut self) -> Result<ToLearner, WireError> {
         Ok(match self.kind {
-            kind::LEARNER_VOTE => ToLearner::Vote(self.body::<body::Vote>()?.try_into()?),
-            kind::PROPOSED => ToLearner::Proposed(self.proposal()?),
-            kind::CHOSEN => ToLearner::Chosen(self.proposal()?),
+            kind::LEARNER_VOTE => ToLearner::Vote(self.decode_body::<body::Vote>()?.try_into()?),
+            kind::PROPOSED => ToLearner::Proposed(self.take_proposal()?),
+            kind::CHOSEN => ToLearner::Chosen(self.take_proposal()?),
             kind::LEARNER_HEARTBEAT => {
-                let body::LearnerHeartbeat { ballot, first_unchosen } = self.body()?;
+                let body::LearnerHeartbeat { ballot, first_unchosen } = self.decode_body()?;
                 ToLearner::Heartbeat {
                     ballot: required(ballot, "ballot")?,
                     first_unchosen: Slot::new(first_unchosen),
                 }
             }
             kind::VOTES => {
-                let body: body::Votes = self.body()?;
+                let body: body::Votes = self.decode_body()?;
                 ToLearner::Votes {
                     acceptor: AcceptorId(node(body.acceptor)?),
                     from_slot: Slot::new(body.from_slot),
-                    votes: self.accepted(body.accepted)?,
+                    votes: self.take_accepted_list(body.accepted)?,
                     next_slot: body.next_slot.map(Slot::new),
                     trimmed_slot: Slot::new(body.trimmed_slot),
                 }
             }
             kind::HIGHEST_VOTE_REPLY => {
-                let body::HighestVoteReply { acceptor, nonce, slot } = self.body()?;
+                let body::HighestVoteReply { acceptor, nonce, slot } = self.decode_body()?;
                 let acceptor = AcceptorId(node(acceptor)?);
                 ToLearner::HighestVote { acceptor, nonce, slot: Slot::new(slot) }
             }
             kind::LEARNER_IDENTITY => {
-                ToLearner::Identity(self.body::<body::Identity>()?.try_into()?)
+                ToLearner::Identity(self.decode_body::<body::Identity>()?.try_into()?)
             }
             kind::FETCH_ENTRIES => {
-                let body::FetchEntries { learner, from_slot, part } = self.body()?;
+                let body::FetchEntries { learner, from_slot, part } = self.decode_body()?;
                 ToLearner::FetchEntries {
                     learner: LearnerId(node(learner)?),
                     from_slot: Slot::new(from_slot),
@@ -331,7 +340,7 @@ impl Reader {
                 }
             }
             kind::SNAPSHOT => {
-                let body::Snapshot { learner, part, length } = self.body()?;
+                let body::Snapshot { learner, part, length } = self.decode_body()?;
                 ToLearner::Snapshot {
                     learner: LearnerId(node(learner)?),
                     part: part.ok_or(WireError::Missing("part"))?.into(),
@@ -340,15 +349,15 @@ impl Reader {
                 }
             }
             kind::ENTRIES => {
-                let body::Entries { learner, accepted, delivered_slot } = self.body()?;
+                let body::Entries { learner, accepted, delivered_slot } = self.decode_body()?;
                 ToLearner::Entries {
                     learner: LearnerId(node(learner)?),
-                    entries: self.accepted(accepted)?,
+                    entries: self.take_accepted_list(accepted)?,
                     delivered_slot: Slot::new(delivered_slot),
                 }
             }
             kind::CHECKPOINT => {
-                let body::Checkpoint { learner, index, hash, requests } = self.body()?;
+                let body::Checkpoint { learner, index, hash, requests } = self.decode_body()?;
                 ToLearner::Checkpoint {
                     learner: LearnerId(node(learner)?),
                     index: Index::new(index),
@@ -357,33 +366,33 @@ impl Reader {
                 }
             }
             kind::QUESTIONS => {
-                let body::Questions { gateway, questions } = self.body()?;
+                let body::Questions { gateway, questions } = self.decode_body()?;
                 ToLearner::Questions {
                     gateway: node(gateway)?,
                     questions: questions.into_iter().map(Into::into).collect(),
                 }
             }
-            kind::AWAIT_STORED => self.body::<body::AwaitStored>()?.message()?,
+            kind::AWAIT_STORED => self.decode_body::<body::AwaitStored>()?.into_message()?,
             kind::LEARNER_ASK_EPOCH => {
-                self.body::<()>()?;
+                self.decode_body::<()>()?;
                 ToLearner::AskEpoch
             }
-            kind::REPAIR => ToLearner::Repair(self.body::<RepairBody>()?.try_into()?),
-            kind::LEARNER_EPOCH => ToLearner::Epoch(self.epoch()?),
+            kind::REPAIR => ToLearner::Repair(self.decode_body::<RepairBody>()?.try_into()?),
+            kind::LEARNER_EPOCH => ToLearner::Epoch(self.decode_optional_epoch()?),
             other => return Err(WireError::Kind(other)),
         })
     }
 
-    pub(super) fn for_gateway(&mut self) -> Result<ToGateway, WireError> {
+    pub(super) fn decode_for_gateway(&mut self) -> Result<ToGateway, WireError> {
         Ok(match self.kind {
             kind::NOTICES => {
-                let body::Notices { learner, notices } = self.body()?;
+                let body::Notices { learner, notices } = self.decode_body()?;
                 let learner = LearnerId(node(learner)?);
-                let notices = self.notices(notices)?;
+                let notices = self.take_notices(notices)?;
                 ToGateway::Notices { learner, notices }
             }
             kind::REFUSED => {
-                let body: body::Returned = self.body()?;
+                let body: body::ReturnedCommands = self.decode_body()?;
                 ToGateway::Refused {
                     proposer: ProposerId(node(body.proposer)?),
                     number: body.number,
@@ -392,7 +401,7 @@ impl Reader {
                 }
             }
             kind::ABANDONED => {
-                let body: body::Returned = self.body()?;
+                let body: body::ReturnedCommands = self.decode_body()?;
                 ToGateway::Abandoned {
                     proposer: ProposerId(node(body.proposer)?),
                     number: body.number,
@@ -400,10 +409,15 @@ impl Reader {
                     ids: convert_all(body.names)?,
                 }
             }
-            kind::LEADING => ToGateway::Leading { ballot: self.body::<body::Leader>()?.ballot()? },
+            kind::LEADING => {
+                ToGateway::Leading { ballot: self.decode_body::<body::Leader>()?.ballot()? }
+            }
             kind::PAGES => {
-                let body::Pages { learner, pages } = self.body()?;
-                ToGateway::Pages { learner: LearnerId(node(learner)?), pages: self.pages(pages)? }
+                let body::Pages { learner, pages } = self.decode_body()?;
+                ToGateway::Pages {
+                    learner: LearnerId(node(learner)?),
+                    pages: self.take_pages(pages)?,
+                }
             }
             other => return Err(WireError::Kind(other)),
         })

@@ -11,7 +11,9 @@ use crate::types::{FormatVersion, Slot};
 
 use super::body::{self, length, node_number};
 use super::repair::{RepairBody, SpaceBody};
-use super::{EPOCH_PRESENT, FORMAT_VERSION, HEADER_BYTES, LATER_EPOCH, LATER_EPOCH_BYTES, kind};
+use super::{
+    EPOCH_PRESENT_FLAG, FORMAT_VERSION, HEADER_BYTES, LATER_EPOCH_BYTES, LATER_EPOCH_FLAG, kind,
+};
 
 /// Writes the frame of one envelope.
 #[derive(Clone, Copy)]
@@ -19,32 +21,32 @@ pub(super) struct Writer<'a> {
     pub(super) envelope: &'a Envelope,
     /// Whether to write the payload. If not, the frame ends after its body, and the caller sends
     /// the payload from its own buffer.
-    pub(super) has_payload: bool,
+    pub(super) writes_payload: bool,
 }
 
 impl Writer<'_> {
     pub(super) fn write(self) -> Bytes {
         match &self.envelope.message {
-            Message::Acceptor(message) => self.for_acceptor(message),
-            Message::Witness(message) => self.for_pre_vote_responder(message),
-            Message::Proposer(message) => self.for_proposer(message),
-            Message::Learner(message) => self.for_learner(message),
-            Message::Gateway(message) => self.for_gateway(message),
-            Message::Relay(message) => self.for_relay(message),
+            Message::Acceptor(message) => self.encode_for_acceptor(message),
+            Message::Witness(message) => self.encode_for_pre_vote_responder(message),
+            Message::Proposer(message) => self.encode_for_proposer(message),
+            Message::Learner(message) => self.encode_for_learner(message),
+            Message::Gateway(message) => self.encode_for_gateway(message),
+            Message::Relay(message) => self.encode_for_relay(message),
         }
     }
 
     /// Encodes a frame without a payload.
-    fn frame(self, kind: u8, body: &impl prost::Message) -> Bytes {
-        self.frame_with(kind, body, [])
+    fn encode(self, kind: u8, body: &impl prost::Message) -> Bytes {
+        self.encode_with_payload(kind, body, [])
     }
 
     /// Encodes a frame with these values as its payload.
-    fn frame_with<'v, V>(self, kind: u8, body: &impl prost::Message, values: V) -> Bytes
+    fn encode_with_payload<'v, V>(self, kind: u8, body: &impl prost::Message, values: V) -> Bytes
     where
         V: IntoIterator<Item = &'v Bytes, IntoIter: Clone>,
     {
-        let values = values.into_iter().filter(|_| self.has_payload);
+        let values = values.into_iter().filter(|_| self.writes_payload);
         let body_bytes = body.encoded_len();
         let payload_bytes = values.clone().map(Bytes::len).sum::<usize>();
         let epoch = self.envelope.epoch;
@@ -54,7 +56,7 @@ impl Writer<'_> {
         out.put_u8(FORMAT_VERSION);
         out.put_u8(kind);
         out.put_u8(self.envelope.from.get());
-        out.put_u8(epoch.map_or(0, |_| EPOCH_PRESENT) | later.map_or(0, |_| LATER_EPOCH));
+        out.put_u8(epoch.map_or(0, |_| EPOCH_PRESENT_FLAG) | later.map_or(0, |_| LATER_EPOCH_FLAG));
         out.put_u64_le(epoch.map_or(0, |epoch| epoch.founded.0));
         out.put_u32_le(length(body_bytes));
         if let Some(epoch) = later {
@@ -68,20 +70,20 @@ impl Writer<'_> {
         out.freeze()
     }
 
-    fn for_acceptor(self, message: &ToAcceptor) -> Bytes {
+    fn encode_for_acceptor(self, message: &ToAcceptor) -> Bytes {
         match message {
             ToAcceptor::Identify { nonce } => {
-                self.frame(kind::IDENTIFY, &body::NonceRequest { nonce: *nonce })
+                self.encode(kind::IDENTIFY, &body::NonceRequest { nonce: *nonce })
             }
             ToAcceptor::Begun { epoch } => {
-                self.frame(kind::BEGUN, &body::EpochBody { epoch: Some(epoch.into()) })
+                self.encode(kind::BEGUN, &body::EpochBody { epoch: Some(epoch.into()) })
             }
             ToAcceptor::Form { epoch } => {
-                self.frame(kind::FORM, &body::EpochBody { epoch: Some(epoch.into()) })
+                self.encode(kind::FORM, &body::EpochBody { epoch: Some(epoch.into()) })
             }
             ToAcceptor::Prepare { ballot, from_slot } => {
                 let ballot = Some(ballot.into());
-                self.frame(kind::PREPARE, &body::Prepare { ballot, from_slot: from_slot.get() })
+                self.encode(kind::PREPARE, &body::Prepare { ballot, from_slot: from_slot.get() })
             }
             ToAcceptor::Accept { ballot, slot, first_unchosen, learner, batch } => {
                 let body = body::Accept {
@@ -90,13 +92,13 @@ impl Writer<'_> {
                     first_unchosen: first_unchosen.get(),
                     learner: learner.map(|learner| node_number(learner.node())),
                 };
-                self.frame_with(kind::ACCEPT, &body, [batch.bytes()])
+                self.encode_with_payload(kind::ACCEPT, &body, [batch.bytes()])
             }
             ToAcceptor::HighestVote { nonce } => {
-                self.frame(kind::HIGHEST_VOTE, &body::NonceRequest { nonce: *nonce })
+                self.encode(kind::HIGHEST_VOTE, &body::NonceRequest { nonce: *nonce })
             }
             ToAcceptor::Fetch { from_slot } => {
-                self.frame(kind::FETCH, &body::Fetch { from_slot: from_slot.get() })
+                self.encode(kind::FETCH, &body::Fetch { from_slot: from_slot.get() })
             }
             ToAcceptor::Durable { learner, storage, slot, format } => {
                 let body = body::Durable {
@@ -105,49 +107,49 @@ impl Writer<'_> {
                     slot: slot.get(),
                     format: format.get(),
                 };
-                self.frame(kind::DURABLE, &body)
+                self.encode(kind::DURABLE, &body)
             }
             ToAcceptor::Remembered { ballot, slot } => {
                 let body = body::Remembered { ballot: Some(ballot.into()), slot: slot.get() };
-                self.frame(kind::REMEMBERED, &body)
+                self.encode(kind::REMEMBERED, &body)
             }
         }
     }
 
-    fn for_relay(self, message: &ToRelay) -> Bytes {
+    fn encode_for_relay(self, message: &ToRelay) -> Bytes {
         let to = |node| body::Relay { to: node_number(node), ..body::Relay::default() };
         match *message {
-            ToRelay::Seek => self.frame(kind::SEEK, &body::Relay::default()),
-            ToRelay::Offer { leader } => self.frame(kind::OFFER, &to(leader)),
+            ToRelay::Seek => self.encode(kind::SEEK, &body::Relay::default()),
+            ToRelay::Offer { leader } => self.encode(kind::OFFER, &to(leader)),
             ToRelay::Route { node, leader } => {
-                self.frame(kind::ROUTE, &body::Relay { node: node_number(node), ..to(leader) })
+                self.encode(kind::ROUTE, &body::Relay { node: node_number(node), ..to(leader) })
             }
             ToRelay::Carry { to: receiver, ref envelope } => {
                 let frame = super::encode(envelope);
                 let body = body::Relay { length: length(frame.len()), ..to(receiver) };
-                self.frame_with(kind::CARRY, &body, [&frame])
+                self.encode_with_payload(kind::CARRY, &body, [&frame])
             }
         }
     }
 
-    fn for_pre_vote_responder(self, message: &ToPreVoteResponder) -> Bytes {
+    fn encode_for_pre_vote_responder(self, message: &ToPreVoteResponder) -> Bytes {
         match message {
             ToPreVoteResponder::Heartbeat { ballot } => {
-                self.frame(kind::PRE_VOTE_HEARTBEAT, &body::Leader::from(ballot))
+                self.encode(kind::PRE_VOTE_HEARTBEAT, &body::Leader::from(ballot))
             }
             ToPreVoteResponder::IsLeaderAlive { nonce } => {
-                self.frame(kind::IS_LEADER_ALIVE, &body::NonceRequest { nonce: *nonce })
+                self.encode(kind::IS_LEADER_ALIVE, &body::NonceRequest { nonce: *nonce })
             }
             ToPreVoteResponder::Resign { ballot } => {
-                self.frame(kind::PRE_VOTE_RESIGN, &body::Leader::from(ballot))
+                self.encode(kind::PRE_VOTE_RESIGN, &body::Leader::from(ballot))
             }
         }
     }
 
-    fn for_proposer(self, message: &ToProposer) -> Bytes {
+    fn encode_for_proposer(self, message: &ToProposer) -> Bytes {
         match message {
             ToProposer::Identity(identity) => {
-                self.frame(kind::PROPOSER_IDENTITY, &body::Identity::from(identity))
+                self.encode(kind::PROPOSER_IDENTITY, &body::Identity::from(identity))
             }
             ToProposer::Promise {
                 acceptor,
@@ -167,9 +169,10 @@ impl Writer<'_> {
                     trimmed_slot: trimmed_slot.get(),
                     led: led.iter().map(Into::into).collect(),
                 };
-                self.frame_with(kind::PROMISE, &body, accepted.iter().map(|a| a.batch.bytes()))
+                let batches = accepted.iter().map(|proposal| proposal.batch.bytes());
+                self.encode_with_payload(kind::PROMISE, &body, batches)
             }
-            ToProposer::Vote(vote) => self.frame(kind::PROPOSER_VOTE, &body::Vote::from(vote)),
+            ToProposer::Vote(vote) => self.encode(kind::PROPOSER_VOTE, &body::Vote::from(vote)),
             ToProposer::Nack { acceptor, ballot, slot, refusal } => {
                 let body = body::Nack {
                     acceptor: node_number(acceptor.node()),
@@ -177,7 +180,7 @@ impl Writer<'_> {
                     slot: slot.map(Slot::get),
                     refusal: Some(refusal.into()),
                 };
-                self.frame(kind::NACK, &body)
+                self.encode(kind::NACK, &body)
             }
             ToProposer::LeaderAlive { acceptor, nonce, led, promised } => {
                 let body = body::LeaderAlive {
@@ -186,7 +189,7 @@ impl Writer<'_> {
                     leader_heard: *led,
                     promised: promised.as_ref().map(Into::into),
                 };
-                self.frame(kind::LEADER_ALIVE, &body)
+                self.encode(kind::LEADER_ALIVE, &body)
             }
             ToProposer::HeartbeatAck { acceptor, ballot, pressure } => {
                 let body = body::HeartbeatAck {
@@ -194,13 +197,13 @@ impl Writer<'_> {
                     ballot: Some(ballot.into()),
                     pressure: Some(pressure.into()),
                 };
-                self.frame(kind::HEARTBEAT_ACK, &body)
+                self.encode(kind::HEARTBEAT_ACK, &body)
             }
             ToProposer::Heartbeat { ballot } => {
-                self.frame(kind::PROPOSER_HEARTBEAT, &body::Leader::from(ballot))
+                self.encode(kind::PROPOSER_HEARTBEAT, &body::Leader::from(ballot))
             }
             ToProposer::Resign { ballot } => {
-                self.frame(kind::PROPOSER_RESIGN, &body::Leader::from(ballot))
+                self.encode(kind::PROPOSER_RESIGN, &body::Leader::from(ballot))
             }
             ToProposer::Submit { session, number, commands } => {
                 let body = body::Submit {
@@ -208,12 +211,12 @@ impl Writer<'_> {
                     number: *number,
                     commands: commands.iter().map(Into::into).collect(),
                 };
-                self.frame_with(kind::SUBMIT, &body, commands.iter().map(|s| &s.command))
+                self.encode_with_payload(kind::SUBMIT, &body, commands.iter().map(|s| &s.command))
             }
             ToProposer::ResolveSlots { from_slot, through } => {
                 let body =
                     body::ResolveSlots { from_slot: from_slot.get(), through: through.get() };
-                self.frame(kind::RESOLVE_SLOTS, &body)
+                self.encode(kind::RESOLVE_SLOTS, &body)
             }
             ToProposer::Delivered { learner, slot, format, quota, file } => {
                 let body = body::Delivered {
@@ -226,38 +229,38 @@ impl Writer<'_> {
                     }),
                     file: file.map(file_record_bytes),
                 };
-                self.frame(kind::DELIVERED, &body)
+                self.encode(kind::DELIVERED, &body)
             }
             ToProposer::Stored { learner, nonce } => {
                 let body = body::Stored { learner: node_number(learner.node()), nonce: *nonce };
-                self.frame(kind::STORED, &body)
+                self.encode(kind::STORED, &body)
             }
-            ToProposer::Space(space) => self.frame(kind::SPACE, &SpaceBody::from(*space)),
-            ToProposer::Joins => self.frame(kind::JOINS, &()),
-            ToProposer::AskEpoch => self.frame(kind::PROPOSER_ASK_EPOCH, &()),
+            ToProposer::Space(space) => self.encode(kind::SPACE, &SpaceBody::from(*space)),
+            ToProposer::Joins => self.encode(kind::JOINS, &()),
+            ToProposer::AskEpoch => self.encode(kind::PROPOSER_ASK_EPOCH, &()),
             ToProposer::Epoch(epoch) => {
                 let body = body::EpochBody { epoch: epoch.as_ref().map(Into::into) };
-                self.frame(kind::PROPOSER_EPOCH, &body)
+                self.encode(kind::PROPOSER_EPOCH, &body)
             }
         }
     }
 
-    fn proposal(self, kind: u8, Accepted { slot, ballot, batch }: &Accepted) -> Bytes {
+    fn encode_proposal(self, kind: u8, Accepted { slot, ballot, batch }: &Accepted) -> Bytes {
         let body = body::Proposed { slot: slot.get(), ballot: Some(ballot.into()) };
-        self.frame_with(kind, &body, [batch.bytes()])
+        self.encode_with_payload(kind, &body, [batch.bytes()])
     }
 
-    fn for_learner(self, message: &ToLearner) -> Bytes {
+    fn encode_for_learner(self, message: &ToLearner) -> Bytes {
         match message {
-            ToLearner::Vote(vote) => self.frame(kind::LEARNER_VOTE, &body::Vote::from(vote)),
-            ToLearner::Proposed(accepted) => self.proposal(kind::PROPOSED, accepted),
-            ToLearner::Chosen(accepted) => self.proposal(kind::CHOSEN, accepted),
+            ToLearner::Vote(vote) => self.encode(kind::LEARNER_VOTE, &body::Vote::from(vote)),
+            ToLearner::Proposed(accepted) => self.encode_proposal(kind::PROPOSED, accepted),
+            ToLearner::Chosen(accepted) => self.encode_proposal(kind::CHOSEN, accepted),
             ToLearner::Heartbeat { ballot, first_unchosen } => {
                 let body = body::LearnerHeartbeat {
                     ballot: Some(ballot.into()),
                     first_unchosen: first_unchosen.get(),
                 };
-                self.frame(kind::LEARNER_HEARTBEAT, &body)
+                self.encode(kind::LEARNER_HEARTBEAT, &body)
             }
             ToLearner::Votes { acceptor, from_slot, votes, next_slot, trimmed_slot } => {
                 let body = body::Votes {
@@ -267,7 +270,7 @@ impl Writer<'_> {
                     next_slot: next_slot.map(Slot::get),
                     trimmed_slot: trimmed_slot.get(),
                 };
-                self.frame_with(kind::VOTES, &body, votes.iter().map(|a| a.batch.bytes()))
+                self.encode_with_payload(kind::VOTES, &body, votes.iter().map(|a| a.batch.bytes()))
             }
             ToLearner::HighestVote { acceptor, nonce, slot } => {
                 let body = body::HighestVoteReply {
@@ -275,10 +278,10 @@ impl Writer<'_> {
                     nonce: *nonce,
                     slot: slot.get(),
                 };
-                self.frame(kind::HIGHEST_VOTE_REPLY, &body)
+                self.encode(kind::HIGHEST_VOTE_REPLY, &body)
             }
             ToLearner::Identity(identity) => {
-                self.frame(kind::LEARNER_IDENTITY, &body::Identity::from(identity))
+                self.encode(kind::LEARNER_IDENTITY, &body::Identity::from(identity))
             }
             ToLearner::FetchEntries { learner, from_slot, part } => {
                 let body = body::FetchEntries {
@@ -286,7 +289,7 @@ impl Writer<'_> {
                     from_slot: from_slot.get(),
                     part: part.map(Into::into),
                 };
-                self.frame(kind::FETCH_ENTRIES, &body)
+                self.encode(kind::FETCH_ENTRIES, &body)
             }
             ToLearner::Snapshot { learner, part, length, bytes } => {
                 let body = body::Snapshot {
@@ -294,7 +297,7 @@ impl Writer<'_> {
                     part: Some((*part).into()),
                     length: *length,
                 };
-                self.frame_with(kind::SNAPSHOT, &body, [bytes])
+                self.encode_with_payload(kind::SNAPSHOT, &body, [bytes])
             }
             ToLearner::Entries { learner, entries, delivered_slot } => {
                 let body = body::Entries {
@@ -302,7 +305,11 @@ impl Writer<'_> {
                     accepted: body::accepted_list(entries),
                     delivered_slot: delivered_slot.get(),
                 };
-                self.frame_with(kind::ENTRIES, &body, entries.iter().map(|a| a.batch.bytes()))
+                self.encode_with_payload(
+                    kind::ENTRIES,
+                    &body,
+                    entries.iter().map(|a| a.batch.bytes()),
+                )
             }
             ToLearner::Checkpoint { learner, index, requests, hash } => {
                 let body = body::Checkpoint {
@@ -311,50 +318,58 @@ impl Writer<'_> {
                     hash: Some((*hash).into()),
                     requests: *requests,
                 };
-                self.frame(kind::CHECKPOINT, &body)
+                self.encode(kind::CHECKPOINT, &body)
             }
             ToLearner::AwaitStored { nonce, slot, leaving } => {
                 let body = body::AwaitStored::of(*nonce, *slot, leaving);
-                self.frame(kind::AWAIT_STORED, &body)
+                self.encode(kind::AWAIT_STORED, &body)
             }
-            ToLearner::Repair(repair) => self.frame(kind::REPAIR, &RepairBody::from(repair)),
-            ToLearner::AskEpoch => self.frame(kind::LEARNER_ASK_EPOCH, &()),
+            ToLearner::Repair(repair) => self.encode(kind::REPAIR, &RepairBody::from(repair)),
+            ToLearner::AskEpoch => self.encode(kind::LEARNER_ASK_EPOCH, &()),
             ToLearner::Epoch(epoch) => {
                 let body = body::EpochBody { epoch: epoch.as_ref().map(Into::into) };
-                self.frame(kind::LEARNER_EPOCH, &body)
+                self.encode(kind::LEARNER_EPOCH, &body)
             }
             ToLearner::Questions { gateway, questions } => {
                 let body = body::Questions {
                     gateway: node_number(*gateway),
                     questions: questions.iter().map(Into::into).collect(),
                 };
-                self.frame(kind::QUESTIONS, &body)
+                self.encode(kind::QUESTIONS, &body)
             }
         }
     }
 
-    fn for_gateway(self, message: &ToGateway) -> Bytes {
+    fn encode_for_gateway(self, message: &ToGateway) -> Bytes {
         match message {
             ToGateway::Notices { learner, notices } => {
                 let body = body::Notices {
                     learner: node_number(learner.node()),
                     notices: notices.iter().map(Into::into).collect(),
                 };
-                self.frame_with(kind::NOTICES, &body, notices.iter().map(|it| &it.keys))
+                self.encode_with_payload(kind::NOTICES, &body, notices.iter().map(|it| &it.keys))
             }
-            ToGateway::Refused { proposer, number, ids, reason } => {
-                self.frame(kind::REFUSED, &body::Returned::of(*proposer, *number, ids, reason))
+            ToGateway::Refused { proposer, number, ids, reason } => self.encode(
+                kind::REFUSED,
+                &body::ReturnedCommands::of(*proposer, *number, ids, reason),
+            ),
+            ToGateway::Abandoned { proposer, number, ids, reason } => self.encode(
+                kind::ABANDONED,
+                &body::ReturnedCommands::of(*proposer, *number, ids, reason),
+            ),
+            ToGateway::Leading { ballot } => {
+                self.encode(kind::LEADING, &body::Leader::from(ballot))
             }
-            ToGateway::Abandoned { proposer, number, ids, reason } => {
-                self.frame(kind::ABANDONED, &body::Returned::of(*proposer, *number, ids, reason))
-            }
-            ToGateway::Leading { ballot } => self.frame(kind::LEADING, &body::Leader::from(ballot)),
             ToGateway::Pages { learner, pages } => {
                 let body = body::Pages {
                     learner: node_number(learner.node()),
                     pages: pages.iter().map(Into::into).collect(),
                 };
-                self.frame_with(kind::PAGES, &body, pages.iter().filter_map(|it| it.body.as_ref()))
+                self.encode_with_payload(
+                    kind::PAGES,
+                    &body,
+                    pages.iter().filter_map(|it| it.body.as_ref()),
+                )
             }
         }
     }

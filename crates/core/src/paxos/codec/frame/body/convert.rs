@@ -6,9 +6,9 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use super::{
-    Accepted, Ballot, CommandId, Epoch, Identity, JournalFull, JournalPressure, Leader, Led,
-    Member, NoQuorum, NotLeader, Notice, Outcome, Refusal, RejectReason, Returned, SnapshotPart,
-    Span, Submission, Succession, Uint128, Vote, message,
+    Accepted, Ballot, CommandId, Epoch, Identity, JournalFull, JournalPressure, Leader,
+    LeaderBallotInSlot, Member, NoQuorum, NotLeader, Notice, Outcome, Refusal, RejectReason,
+    ReturnedCommands, SnapshotPart, Span, Submission, Succession, Uint128, Vote, message,
 };
 use crate::kv;
 use crate::paxos::codec::frame::WireError;
@@ -83,11 +83,11 @@ pub(in crate::paxos::codec::frame) fn accepted_list(list: &[message::Accepted]) 
         .collect()
 }
 
-fn learners(numbers: &[u32]) -> Result<BTreeSet<LearnerId>, WireError> {
+fn learners_from_wire(numbers: &[u32]) -> Result<BTreeSet<LearnerId>, WireError> {
     numbers.iter().map(|number| Ok(LearnerId(node(*number)?))).collect()
 }
 
-fn learner_numbers(learners: &BTreeSet<LearnerId>) -> Vec<u32> {
+fn learners_to_wire(learners: &BTreeSet<LearnerId>) -> Vec<u32> {
     learners.iter().map(|learner| node_number(learner.node())).collect()
 }
 
@@ -157,7 +157,7 @@ impl From<&types::Epoch> for Epoch {
         Self {
             cluster: epoch.cluster.clone(),
             acceptors: epoch.acceptors.iter().map(member).collect(),
-            learners: learner_numbers(&epoch.learners),
+            learners: learners_to_wire(&epoch.learners),
             idempotency_window,
             session_window,
             sessions_max,
@@ -194,16 +194,16 @@ impl TryFrom<Succession> for types::Succession {
     }
 }
 
-impl From<&(Slot, types::Ballot)> for Led {
+impl From<&(Slot, types::Ballot)> for LeaderBallotInSlot {
     fn from((slot, ballot): &(Slot, types::Ballot)) -> Self {
         Self { slot: slot.get(), ballot: Some(ballot.into()) }
     }
 }
 
-impl TryFrom<Led> for (Slot, types::Ballot) {
+impl TryFrom<LeaderBallotInSlot> for (Slot, types::Ballot) {
     type Error = WireError;
 
-    fn try_from(led: Led) -> Result<Self, WireError> {
+    fn try_from(led: LeaderBallotInSlot) -> Result<Self, WireError> {
         Ok((Slot::new(led.slot), required(led.ballot, "ballot")?))
     }
 }
@@ -227,7 +227,7 @@ impl TryFrom<Epoch> for types::Epoch {
             cluster: epoch.cluster,
             machines: epoch.machines.map(table).transpose()?,
             acceptors: epoch.acceptors.into_iter().map(member).collect::<Result<_, _>>()?,
-            learners: learners(&epoch.learners)?,
+            learners: learners_from_wire(&epoch.learners)?,
             limits: LogLimits {
                 idempotency_window: epoch.idempotency_window,
                 session_window: epoch.session_window,
@@ -335,7 +335,7 @@ impl TryFrom<Refusal> for message::Refusal {
 
 impl From<&message::JournalPressure> for JournalPressure {
     fn from(pressure: &message::JournalPressure) -> Self {
-        Self { full: pressure.full, lagging: learner_numbers(&pressure.lagging) }
+        Self { full: pressure.full, lagging: learners_to_wire(&pressure.lagging) }
     }
 }
 
@@ -343,7 +343,7 @@ impl TryFrom<JournalPressure> for message::JournalPressure {
     type Error = WireError;
 
     fn try_from(pressure: JournalPressure) -> Result<Self, WireError> {
-        Ok(Self { full: pressure.full, lagging: learners(&pressure.lagging)? })
+        Ok(Self { full: pressure.full, lagging: learners_from_wire(&pressure.lagging)? })
     }
 }
 
@@ -352,11 +352,11 @@ impl Span {
         Self { first: first.get(), last: last.get() }
     }
 
-    fn between(before: Revision, after: Revision) -> Self {
+    fn of_revisions(before: Revision, after: Revision) -> Self {
         Self { first: before.get(), last: after.get() }
     }
 
-    fn ends(self) -> (Index, Index) {
+    fn to_indices(self) -> (Index, Index) {
         (Index::new(self.first), Index::new(self.last))
     }
 }
@@ -373,11 +373,11 @@ impl Outcome {
             }
             state_machine::Outcome::KeyReused => Self::KeyReused(()),
             state_machine::Outcome::Keys { before, after } => {
-                Self::Keys(Span::between(before, after))
+                Self::Keys(Span::of_revisions(before, after))
             }
             state_machine::Outcome::KeysRefused(refusal) => Self::KeysRefused(refusal.number()),
             state_machine::Outcome::TargetKeys { before, after } => {
-                Self::TargetKeys(Span::between(before, after))
+                Self::TargetKeys(Span::of_revisions(before, after))
             }
             state_machine::Outcome::NotApplied => Self::NotApplied(()),
             state_machine::Outcome::Refused => Self::Refused(()),
@@ -410,18 +410,18 @@ impl TryFrom<Outcome> for state_machine::Outcome {
             }
             Outcome::Opened(()) => Self::Opened,
             Outcome::Applied(span) => {
-                let (first, last) = span.ends();
+                let (first, last) = span.to_indices();
                 Self::Applied { first, last }
             }
             Outcome::Repeated(span) => {
-                let (first, last) = span.ends();
+                let (first, last) = span.to_indices();
                 Self::Repeated { first, last }
             }
             Outcome::KeyReused(()) => Self::KeyReused,
             Outcome::NotApplied(()) => Self::NotApplied,
             Outcome::Refused(()) => Self::Refused,
             Outcome::TargetApplied(span) => {
-                let (first, last) = span.ends();
+                let (first, last) = span.to_indices();
                 Self::TargetApplied { first, last }
             }
             Outcome::TargetNotApplied(()) => Self::TargetNotApplied,
@@ -482,17 +482,19 @@ impl super::AwaitStored {
         slot: Slot,
         leaving: &BTreeSet<LearnerId>,
     ) -> Self {
-        Self { nonce, slot: slot.get(), leaving: learner_numbers(leaving) }
+        Self { nonce, slot: slot.get(), leaving: learners_to_wire(leaving) }
     }
 
-    pub(in crate::paxos::codec::frame) fn message(self) -> Result<message::ToLearner, WireError> {
+    pub(in crate::paxos::codec::frame) fn into_message(
+        self,
+    ) -> Result<message::ToLearner, WireError> {
         let slot = Slot::new(self.slot);
-        let leaving = learners(&self.leaving)?;
+        let leaving = learners_from_wire(&self.leaving)?;
         Ok(message::ToLearner::AwaitStored { nonce: self.nonce, slot, leaving })
     }
 }
 
-impl Returned {
+impl ReturnedCommands {
     /// Creates the body for the commands with these ids, which `proposer` returns to their gateway.
     pub(in crate::paxos::codec::frame) fn of(
         proposer: ProposerId,
@@ -537,7 +539,7 @@ impl From<&message::RejectReason> for RejectReason {
             | message::RejectReason::NoSpace => Self::Busy(()),
             message::RejectReason::OldPrograms => Self::OldPrograms(()),
             message::RejectReason::JournalFull { lagging } => {
-                Self::JournalFull(JournalFull { lagging: learner_numbers(lagging) })
+                Self::JournalFull(JournalFull { lagging: learners_to_wire(lagging) })
             }
         }
     }
@@ -562,7 +564,7 @@ impl TryFrom<RejectReason> for message::RejectReason {
             RejectReason::Busy(()) => Self::Busy,
             RejectReason::OldPrograms(()) => Self::OldPrograms,
             RejectReason::JournalFull(JournalFull { lagging }) => {
-                Self::JournalFull { lagging: learners(&lagging)? }
+                Self::JournalFull { lagging: learners_from_wire(&lagging)? }
             }
         })
     }

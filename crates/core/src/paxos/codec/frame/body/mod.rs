@@ -205,12 +205,12 @@ pub(super) struct Promise {
     #[prost(uint64, tag = "6")]
     pub(super) trimmed_slot: u64,
     #[prost(message, repeated, tag = "7")]
-    pub(super) led: Vec<Led>,
+    pub(super) led: Vec<LeaderBallotInSlot>,
 }
 
 /// The highest ballot of a leader that an acceptor accepted in a slot.
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(super) struct Led {
+pub(super) struct LeaderBallotInSlot {
     #[prost(uint64, tag = "1")]
     slot: u64,
     #[prost(message, optional, tag = "2")]
@@ -601,7 +601,7 @@ pub(super) struct Relay {
 
 /// Commands that a proposer returns to their gateway, because it refused or abandoned them.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Returned {
+pub(super) struct ReturnedCommands {
     #[prost(uint32, tag = "1")]
     pub(super) proposer: u32,
     #[prost(uint64, tag = "2")]

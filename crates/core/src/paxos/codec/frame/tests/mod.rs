@@ -264,9 +264,12 @@ fn a_carried_frame_cannot_carry_another_one() {
 #[test]
 fn an_older_program_reads_the_refusal_of_a_large_command_as_busy() {
     let proposer = ProposerId(NodeId::new(1).unwrap());
-    let body = body::Returned::of(proposer, 1, &[], &RejectReason::TooLarge);
+    let body = body::ReturnedCommands::of(proposer, 1, &[], &RejectReason::TooLarge);
     assert_eq!(body.reason(), Ok(RejectReason::TooLarge));
-    assert_eq!(body::Returned { is_too_large: false, ..body }.reason(), Ok(RejectReason::Busy));
+    assert_eq!(
+        body::ReturnedCommands { is_too_large: false, ..body }.reason(),
+        Ok(RejectReason::Busy)
+    );
 }
 
 #[test]
