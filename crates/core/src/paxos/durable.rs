@@ -23,7 +23,7 @@ const EPOCH_BYTES_MAX: usize = 4 << 10;
 /// segments.
 const RESERVED_SEGMENTS: u64 = 2;
 
-/// A journal may exceed its size limit by the limit divided by this number. Within that margin,
+/// A journal may exceed its size limit by `limit / OVERFLOW_DIVISOR` bytes. Within that margin,
 /// commands that add no data are still allowed.
 const OVERFLOW_DIVISOR: u64 = 4;
 
@@ -95,8 +95,8 @@ impl<S: Storage> Durable<S> {
                 reply.with((companion, request.from, self.acceptor.epoch()))
             })
             .collect();
-        // Do this even if nothing new was trimmed: promises alone can fill segments, and the
-        // summary of a later segment replaces them.
+        // Release old segments even if nothing new was trimmed: promises alone can fill segments,
+        // and the summary of a later segment supersedes them.
         self.journal.release_votes(self.acceptor.trimmed_slot());
         let acceptor = &self.acceptor;
         let (mut journal, replies) = self.journal.commit(pending, || acceptor.summary())?;
@@ -104,8 +104,8 @@ impl<S: Storage> Durable<S> {
         let epoch_replies = replies
             .into_iter()
             .map(|((companion, from, epoch), mut reply)| {
-                // A later request of this turn may have begun a new epoch. Its votes must not be
-                // added to a reply that was made in the previous one.
+                // A later request in the same call may have begun a new epoch. That epoch's votes
+                // must not be added to a reply that was made in the previous epoch.
                 if epoch == acceptor.epoch() {
                     self.recalls.add_trimmed_votes(from, &mut reply, acceptor, &journal);
                 }
@@ -115,7 +115,8 @@ impl<S: Storage> Durable<S> {
         Ok((Self { journal, ..self }, epoch_replies))
     }
 
-    /// Changes the size of pages and the accept window from the next turn on.
+    /// Changes the size of a page of votes, and how many slots ahead the acceptor accepts. The next
+    /// [`Durable::turn`] uses the new limits.
     pub fn set_limits(&mut self, page_bytes: usize, accept_window_slots: u64) {
         self.acceptor.set_limits(page_bytes, accept_window_slots);
     }
@@ -126,8 +127,8 @@ impl<S: Storage> Durable<S> {
         &self.acceptor
     }
 
-    /// Returns the state that the pre-vote responder must have before the replies of a turn are
-    /// sent. The journal is reported as full from `journal_bytes_max` on.
+    /// Returns the state to pass to the pre-vote responder before the replies of [`Durable::turn`]
+    /// are sent. The journal is reported as full once it has `journal_bytes_max` bytes.
     #[must_use]
     pub fn voter(&self, journal_bytes_max: u64) -> Voter {
         self.acceptor.voter(self.journal_bytes(), journal_bytes_max)
@@ -139,13 +140,13 @@ impl<S: Storage> Durable<S> {
         self.journal.bytes_in_use()
     }
 
-    /// Notifies the acceptor that its host has quarantined a damaged journal. The acceptor then
-    /// asks to be readmitted, and takes no part in forming a new cluster.
+    /// Notifies the acceptor that a damaged journal has been quarantined. The acceptor then asks to
+    /// be readmitted, and takes no part in forming a new cluster.
     pub const fn after_damage(&mut self) {
         self.acceptor.after_damage();
     }
 
-    /// Returns one integrity check for each segment. The host may run the checks on any thread.
+    /// Returns one integrity check for each segment. The caller may run the checks on any thread.
     #[must_use]
     pub fn checks(&self) -> Vec<Check> {
         self.journal.ends().map(|end| Check(Expected::Segment(end))).collect()

@@ -45,8 +45,8 @@ pub enum Event {
     },
     /// This proposer asks the acceptors whether there is a leader.
     Asks,
-    /// This proposer starts phase 1. A quorum has said that there is no leader, or a higher ballot
-    /// has replaced the one of this proposer.
+    /// This proposer starts phase 1, either because a quorum has reported no leader, or because a
+    /// higher ballot has superseded its own.
     Prepares {
         /// The new ballot.
         ballot: Ballot,

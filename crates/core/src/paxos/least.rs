@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
-/// A node is considered far away from this round-trip time on. For nearer nodes, sending extra
-/// messages to save a round trip costs more than it gains.
+/// A node whose round-trip time is at least this long is considered far away. For nearer nodes,
+/// sending extra messages to save a round trip costs more than it gains.
 pub(super) const FAR_ROUND_TRIP: Duration = Duration::from_millis(1);
 
-/// The number of samples in a group. The minimum covers the last complete group and the current
-/// one, so at least this many samples and fewer than twice as many.
+/// The number of samples in a group. The minimum is taken over the last complete group and the
+/// current, incomplete one.
 const GROUP_SAMPLES: u8 = 16;
 
 /// The minimum of the most recent duration samples.

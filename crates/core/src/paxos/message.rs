@@ -48,7 +48,7 @@ pub enum Message {
     Learner(ToLearner),
     /// To a gateway.
     Gateway(ToGateway),
-    /// To the [relay logic](super::detours) of any node.
+    /// To the [relay logic](super::relays) of any node.
     Relay(ToRelay),
 }
 
@@ -286,9 +286,10 @@ pub enum ToProposer {
         next_slot: Option<Slot>,
         /// The acceptor has trimmed the slots through this one. They are all chosen.
         trimmed_slot: Slot,
-        /// The slots of this page in which a vote for a manual ballot (`POST /accept`) has replaced
-        /// a vote for a leader. Each is listed with the highest leader's ballot that the acceptor
-        /// accepted there. A new leader needs these ballots to recognize a void seal.
+        /// The slots of this page in which a vote for a manual ballot (`POST /accept`) has
+        /// overwritten a vote for a real leader, each with the highest ballot of such a leader. A
+        /// new leader needs these ballots to tell whether an earlier proposal to end the epoch (a
+        /// seal) can no longer be chosen.
         led: Vec<(Slot, Ballot)>,
     },
     /// Phase 2b (PMS §2.2).
@@ -362,10 +363,10 @@ pub enum ToProposer {
         slot: Slot,
         /// The format version in force at `slot`. Learners of the first release do not send it.
         format: Option<FormatVersion>,
-        /// The quota of the key-value store at `slot`. Absent before format version 7.
+        /// The quota of the key-value store at `slot`. `None` before format version 7.
         quota: Option<Quota>,
-        /// The last record of the configuration file through `slot`. Absent before format version
-        /// 8.
+        /// The version of the configuration file that the log last recorded, up to and including
+        /// `slot`. `None` before format version 8.
         file: Option<FileRecord>,
     },
     /// The reply to [`ToLearner::AwaitStored`]: the learner has the requested slots on disk.
@@ -391,14 +392,14 @@ pub enum ToProposer {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 #[non_exhaustive]
 pub enum Space {
-    /// Any command.
+    /// There is space for any command.
     #[default]
     Enough,
-    /// Only commands that add no data, such as deletions and renewals.
+    /// There is space only for commands that add no data, such as deletions and lease renewals.
     Short,
-    /// No command, because the journal of an acceptor is far beyond its limit.
+    /// No command can be stored, because the acceptor's journal is far beyond its size limit.
     JournalFull,
-    /// No command, because the disk is full.
+    /// No command can be stored, because the disk is full.
     Exhausted,
 }
 
@@ -408,12 +409,13 @@ pub enum Space {
 pub enum Repair {
     /// Asks for the receiver's hash of its state after this slot.
     AskHash(Slot),
-    /// The reply to `AskHash`. The hash covers the list of values, and both the changes and the
-    /// contents of the key-value store.
+    /// The reply to `AskHash`: the slot, and the hash after it. The hash is computed over the list
+    /// of values, and over both the changes and the contents of the key-value store.
     Hash(Slot, u128),
     /// Asks for the values of the list from the first index through the second.
     FetchValues(Index, Index),
-    /// The reply to `FetchValues`: the first of the requested values that the sender can read.
+    /// The reply to `FetchValues`, with an initial part of the requested values that the sender can
+    /// read.
     Values {
         /// The first index that was asked for.
         from: Index,
@@ -522,9 +524,9 @@ pub enum ToLearner {
         /// The contents of this part.
         bytes: Bytes,
     },
-    /// Delivered slots from another learner.
+    /// The reply to `FetchEntries`: delivered slots from another learner.
     Entries {
-        /// The reply to `FetchEntries`: delivered slots from another learner.
+        /// The learner that sends the slots.
         learner: LearnerId,
         /// The slots in order, without a gap, from the requested one on.
         entries: Vec<Accepted>,
@@ -539,7 +541,7 @@ pub enum ToLearner {
         index: Index,
         /// How many requests to the key-value store had been delivered at that point.
         requests: u64,
-        /// The hash of everything through that index and those requests.
+        /// The hash of the state after the values up to `index` and the first `requests` requests.
         hash: u128,
     },
     /// Asks the learner to reply with `Stored` as soon as it has every slot through `slot` on disk.
@@ -651,8 +653,8 @@ impl Message {
         };
         let has_succession = |epoch: &Epoch| epoch.succession.is_some();
         match self {
-            // An older binary would drop the epoch's file listing or table of machines, and compute
-            // a different digest.
+            // An older binary would drop the epoch's record of the configuration file or its table
+            // of machines, and so compute a different digest for the epoch.
             Self::Acceptor(ToAcceptor::Begun { epoch })
             | Self::Proposer(
                 ToProposer::Epoch(Some(epoch))
@@ -733,7 +735,7 @@ pub struct SnapshotPart {
 pub struct Reading {
     /// Whether the read must see every write that was confirmed before it began.
     pub linearizable: bool,
-    /// Wait until this index is delivered.
+    /// The read waits until the value with this index is delivered.
     pub after: Index,
     /// The first index to read. If absent, read the newest values.
     pub from: Option<Index>,

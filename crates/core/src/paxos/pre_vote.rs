@@ -23,8 +23,8 @@ pub(super) const UNASKED: u64 = 0;
 
 /// The state of an acceptor that its pre-vote responder needs.
 ///
-/// The host updates it after each turn, before the replies are sent. Otherwise a proposer could act
-/// on a promise that the responder does not know.
+/// The responder must get a new copy after each journal sync, before the acceptor's replies are
+/// sent. Otherwise a proposer could act on a promise that the responder does not know.
 #[derive(Debug, Clone, Default)]
 pub struct Voter {
     /// The epoch that the acceptor is in.

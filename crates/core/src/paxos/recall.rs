@@ -18,8 +18,8 @@ use crate::types::{Batch, NodeId, Slot};
 /// delays the acceptor's votes, and another learner may send the slot in the meantime.
 const REQUESTS_BEFORE_READ: u32 = 4;
 
-/// The number of segments that are searched for one page. A later vote in the same slot is usually
-/// close to the first one, so the search need not go further.
+/// At most this many journal segments are searched for one page of votes. A later vote in the same
+/// slot is usually close to the first one, so the search need not go further.
 const SEGMENTS_READ_MAX: usize = 2;
 
 /// The bytes that each vote adds to the size of a page, besides its batch.

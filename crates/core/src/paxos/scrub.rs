@@ -18,7 +18,7 @@ pub enum FileId {
     /// A damaged segment or value file in quarantine. It is kept until its contents are safe
     /// elsewhere.
     Aside(Generation),
-    /// The snapshot at a cut, which is a slot at which a learner's log can begin.
+    /// The snapshot of the state at a *cut*: a slot before which a learner may delete its log.
     Snapshot(Cut),
     /// The checkpoint.
     Checkpoint,
@@ -33,14 +33,14 @@ pub struct Check(pub(super) Expected);
 /// What a file must contain to pass its check.
 #[derive(Debug, Clone)]
 pub(super) enum Expected {
-    /// A segment of full size, whose batches are intact up to this end.
+    /// The file must be a segment of full size, whose batches are intact up to this position.
     Segment(SegmentEnd),
-    /// A complete value file.
+    /// The file must be a complete value file.
     Volume(ValueFile),
-    /// A checkpoint or a snapshot with a correct checksum.
+    /// The file must be a checkpoint or a snapshot with a correct checksum.
     State(FileId),
-    /// The file `start`, with this start of the log or a later one. With `None`, the file may be
-    /// missing, because the checkpoint records the start too.
+    /// The file `start` must record that the log begins here or later. With `None`, the file may be
+    /// missing, because the checkpoint records the same information.
     Start(Option<LogStart>),
 }
 

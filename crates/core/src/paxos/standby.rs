@@ -21,7 +21,8 @@ use crate::types::{AcceptorId, Backoff, Instant, StorageId};
 /// The first wait before unreadable files are read again.
 const FIRST_REREAD_DELAY: Duration = Duration::from_millis(500);
 
-/// The standby identity, as the host stores it.
+/// An acceptor's second storage identity, which it uses to ask for readmission while it cannot read
+/// its journal. This value is stored on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Standby {
     /// The storage id of the standby.
@@ -30,15 +31,15 @@ pub struct Standby {
     pub own_epoch: u64,
 }
 
-/// A change of identity, which the host must make durable before it passes the requests of a turn
-/// to the acceptor.
+/// The decision between an acceptor's original identity and its standby. It must be on disk before
+/// the acceptor handles the requests that led to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Switch {
     /// Quarantine the journal, and continue as the standby with an empty journal.
     Adopt,
-    /// Keep the original identity, and store this number as [`Standby::own_epoch`]. If the journal
-    /// becomes unreadable again, a late announcement of an earlier epoch must not make the host
-    /// give it up.
+    /// Keep the original identity, and store this epoch number as [`Standby::own_epoch`]. If the
+    /// journal becomes unreadable again, a late announcement of an earlier epoch must not cause a
+    /// switch to the standby.
     Stay(u64),
 }
 

@@ -72,11 +72,9 @@ impl KnownTerms {
         Some((body.try_get_u64_le().ok()?, Revision::new(body.try_get_u64_le().ok()?)))
     }
 
-    /// Records an announcement. `serves_reads` says whether its sender is the learner that serves
-    /// this node's reads.
-    ///
-    /// A learner that stopped just before the term has the term's first revision too. So that
-    /// revision is assigned to the new term only if the learner that serves the reads announces it.
+    /// The term's first revision is ambiguous: a learner that stopped just before the term is at
+    /// that revision too. So it is assigned to the new term only if the learner that serves the
+    /// reads announces it.
     pub fn hear(&mut self, (term, revision): (u64, Revision), serves_reads: bool) {
         let includes_first = serves_reads || planted(Bug::BorrowTerm);
         let from = if includes_first { revision } else { revision.next() };

@@ -10,7 +10,8 @@ use std::time::Duration;
 use crate::types::Instant;
 use crate::types::planted::{Bug, planted};
 
-/// The window is sized so that its backlog takes this much longer than a single small write.
+/// The window is sized so that a write behind a full window waits about this much longer than a
+/// small write on an idle link.
 const BACKLOG_TARGET: Duration = Duration::from_secs(1);
 
 /// The largest window. The queues of the links hold little more than this.
@@ -39,14 +40,16 @@ const GROWTH_MAX: usize = 4;
 /// twice, so this suffices for links of 2 Mbit/s.
 const TIME_PER_BYTE: Duration = Duration::from_micros(8);
 
-/// The longest timeout without a measurement. It leaves a caller time for two more attempts.
+/// The longest reply timeout while the throughput is unmeasured. It leaves a caller time for two
+/// more attempts.
 const TIMEOUT_MAX: Duration = Duration::from_secs(2);
 
-/// The longest timeout behind a measured backlog or a large write. A retry would only queue behind
-/// the same bytes.
+/// The longest reply timeout when a measured backlog or a large write is in flight. An earlier
+/// retry would only queue behind the same bytes.
 const BACKLOG_TIMEOUT_MAX: Duration = Duration::from_secs(10);
 
-/// The upper limit of the latency estimate. Callers time out at little more than twice this.
+/// The upper limit of the latency estimate. Callers time out after little more than twice this
+/// time.
 const LATENCY_MAX: Duration = Duration::from_secs(2);
 
 /// One write can raise the latency estimate to at most twice its value plus this step. So a single
@@ -84,8 +87,9 @@ struct Measurement {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Share {
     bytes: usize,
-    /// The bytes in flight up to and including this write, and the time from which they are
-    /// measured. `None` after an outage, which makes the measurement meaningless.
+    /// The bytes that were in flight when this write was sent, including its own, and the time from
+    /// which their transfer is timed. `None` after an outage, which makes the measurement
+    /// meaningless.
     backlog: Option<(usize, Instant)>,
     /// Whether the window was at [`BYTES_MIN`] when the write was sent.
     is_in_smallest_window: bool,

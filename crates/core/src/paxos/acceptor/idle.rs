@@ -18,8 +18,9 @@ pub struct IdleAcceptor {
 }
 
 impl IdleAcceptor {
-    /// Copies the state of `acceptor`. Call this after a sync, and before any reply of that turn is
-    /// sent. Otherwise a read could miss a write that is already confirmed.
+    /// Copies the state of `acceptor`. Call this after a journal sync, and before the replies that
+    /// waited for that sync are sent. Otherwise a read could miss a write that is already
+    /// confirmed.
     #[must_use]
     pub fn of(acceptor: &Acceptor) -> Self {
         let votes_in = match acceptor.standing() {

@@ -167,8 +167,9 @@ impl Acceptor {
         self.confirm_epoch(epoch)
     }
 
-    /// Enters an epoch, and keeps the promise. If the epoch begins after a seal or a restore, all
-    /// earlier slots are chosen and the learners have them, so they are treated as trimmed.
+    /// Enters an epoch, and keeps the promise. If the epoch follows another epoch or a restored
+    /// backup, all earlier slots are chosen and the learners have them, so they are treated as
+    /// trimmed.
     pub(super) fn join(&mut self, membership: Membership, active: bool) {
         let is_first_epoch = membership.epoch().number() == 1;
         let seal = if is_first_epoch && planted(Bug::ForgetBackup) {

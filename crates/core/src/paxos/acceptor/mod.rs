@@ -6,8 +6,9 @@
 //! only after its record is on disk. Votes are *trimmed* (forgotten) once a majority of the
 //! learners has their slots on disk.
 //!
-//! `member` decides in which epoch the acceptor votes, and `answer` turns a reply into messages.
-//! `idle` serves reads while no other request waits. `repair` deals with a damaged journal.
+//! `member` decides in which epoch the acceptor votes, and `epoch_reply` turns a reply into
+//! messages. `idle` serves reads while no other request waits. `repair` deals with a damaged
+//! journal.
 
 mod epoch_reply;
 mod idle;
@@ -162,7 +163,8 @@ pub struct Acceptor {
     /// The latest vote in each slot above `trimmed`.
     votes: BTreeMap<Slot, Accepted>,
     /// For each slot whose vote is for a manual ballot (`POST /accept`), the last leader's ballot
-    /// that was accepted there before. A new leader needs it to recognize a void seal.
+    /// that was accepted there before. A new leader needs it to tell whether an earlier proposal to
+    /// end the epoch can no longer be chosen.
     replaced_ballots: BTreeMap<Slot, Ballot>,
     highest_voted: Slot,
     /// The last trimmed slot. Every slot through it is chosen.
@@ -261,8 +263,8 @@ impl Acceptor {
         self.membership.as_ref().map(Membership::id)
     }
 
-    /// Returns the state that the pre-vote responder needs after each turn. `journal_bytes` is the
-    /// size of the journal, and `journal_bytes_max` its limit.
+    /// Returns the state that the pre-vote responder needs after each journal sync. `journal_bytes`
+    /// is the size of the journal, and `journal_bytes_max` its limit.
     #[must_use]
     pub(super) fn voter(&self, journal_bytes: u64, journal_bytes_max: u64) -> Voter {
         let full = journal_bytes >= journal_bytes_max;
@@ -323,8 +325,8 @@ impl Acceptor {
             }
             ToAcceptor::Form { epoch } => self.on_form(epoch),
             ToAcceptor::Begun { epoch } => self.on_begun(epoch),
-            // Do not ask for the epoch here. The sender would follow the epoch with another
-            // reminder, and an acceptor that cannot join would loop forever.
+            // Do not ask for the sender's epoch here. The sender would send another `Remembered`
+            // after its epoch, so an acceptor that cannot join would loop forever.
             ToAcceptor::Remembered { .. } if !self.is_voter_in(request.epoch) => {
                 Pending::in_order(Reply::OtherEpoch)
             }
@@ -437,7 +439,7 @@ impl Acceptor {
         match joined.relation(Some(new)) {
             Relation::Same => self.active |= active,
             Relation::Newer => self.join(membership, active),
-            // The summary of the segment names a later epoch already.
+            // The segment's summary has already put the acceptor in a later epoch.
             Relation::Older => {}
             Relation::Foreign => {
                 return Err(format!("it belongs to epoch {new}, and not to epoch {old}"));

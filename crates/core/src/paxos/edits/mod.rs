@@ -36,7 +36,7 @@ const REPORTED_NODES_MAX: usize = 20;
 /// leader should make.
 #[derive(Debug, Clone)]
 pub struct Edits {
-    /// The members that the file listed when no edit was last pending.
+    /// The members that the file listed before the pending edit.
     before: Members,
     /// The members that the file lists now.
     now: Members,

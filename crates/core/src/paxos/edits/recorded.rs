@@ -23,8 +23,9 @@ pub struct KnownFile {
     /// The proposers, acceptors and learners that the file lists.
     pub(in crate::paxos) listed: Listing,
     pub(in crate::paxos) record: Option<FileRecord>,
-    /// The file at the proposer's start, if it listed other proposers. While the log has no record,
-    /// those proposers must confirm an edit in place of the recorded ones.
+    /// The file at the proposer's start, if its proposers differ from those of the current file.
+    /// Until the log has recorded a file, these earlier proposers are the ones that must confirm an
+    /// edit.
     pub(in crate::paxos) first: Option<Listing>,
 }
 
@@ -93,8 +94,8 @@ impl KnownFile {
         let own_report = self.report();
         let disagrees =
             |node: &NodeId| *node != self.me && reports.get(node) != Some(&own_report.as_str());
-        // Unless the record differs from the file, only an edit that a running proposer has
-        // observed can apply.
+        // If the log has recorded no file, or the same file, only an edit that a running proposer
+        // has observed can apply.
         let Some(recorded) = self.recorded(&present).filter(|listing| *listing != self.listed)
         else {
             // Skip the listed proposers: the edit waits for them anyway, and older binaries publish
@@ -127,9 +128,9 @@ impl KnownFile {
         Some(seen_plan.filter(|plan| plan.is_ready() && !full_plan.is_ready()).unwrap_or(full_plan))
     }
 
-    /// Returns the listing to record, if a command that changes the members from `present` to
-    /// `next` contradicts a pending edit. The command is newer and wins, so that part of the edit
-    /// is recorded as applied.
+    /// Returns the listing to record if an operator's command, which changes the members from
+    /// `present` to `next`, contradicts a pending edit of the file. The command is newer and wins,
+    /// so that part of the edit is recorded as applied.
     pub(in crate::paxos) fn overruled(&self, present: &Members, next: &Members) -> Option<Listing> {
         let recorded = self.record?.listing;
         let mut listing = recorded;
@@ -214,8 +215,8 @@ impl FilePlan {
     }
 }
 
-/// Returns the proposers of the file `before` for which `disagrees` holds. Returns none if they are
-/// a minority, which means that a majority has confirmed the edit.
+/// Returns the proposers of the file `before` for which `disagrees` holds. Returns an empty set if
+/// they are a minority, which means that a majority has confirmed the edit.
 fn unconfirmed(
     before: Listing,
     present: &Members,
@@ -226,9 +227,9 @@ fn unconfirmed(
     if 2 * disagreeing.len() < proposers.len() { BTreeSet::new() } else { disagreeing }
 }
 
-/// Returns the proposers of which a majority must confirm an edit: the recorded ones, running or
-/// not. A proposer is excluded once a command has removed its machine's acceptor and learner,
-/// because an operator has decided that.
+/// Returns the proposers of which a majority must confirm an edit: those in the `recorded` file,
+/// running or not. A proposer is excluded once an operator's command has removed its machine's
+/// acceptor and learner.
 fn confirming_proposers(recorded: Listing, present: &Members) -> BTreeSet<NodeId> {
     let is_removed = |id: u8, role| {
         NodeId::new(id.into())

@@ -58,7 +58,7 @@ pub enum Input {
     Detour(Option<NodeId>),
 }
 
-/// What the gateway's host must do.
+/// An action that the caller of the gateway must carry out.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
     /// Send this message.

@@ -54,7 +54,8 @@ enum Purpose {
     /// The caller was told that the outcome is unknown. The command is not sent again, but stays
     /// open until a notice or its cancellation settles the outcome.
     Unknown,
-    /// The command cancels another one whose outcome is unknown, to settle that outcome.
+    /// The command cancels another command whose outcome is unknown, in order to settle that
+    /// outcome.
     Resolve {
         /// The command to cancel.
         unknown: Sequence,
@@ -131,13 +132,15 @@ pub struct Gateway {
     held: BTreeSet<Sequence>,
     /// Flow control for the writes that were sent and have no outcome yet.
     window: Window,
-    /// When a write last failed while it waited for the window, and the backlog's duration then.
+    /// When a write last failed while it waited for the window, and how long the writes in flight
+    /// were taking at that time.
     overload: Option<(Instant, Duration)>,
     /// The next timeout of each command.
     timers: BTreeSet<(Instant, Sequence)>,
     /// The latest refusal that is not specific to one command. Callers get it when they time out.
     last_reason: Option<RejectReason>,
-    /// The backoff for opening a session. It grows with each session that is replaced unopened.
+    /// The backoff for opening a session. It grows each time an attempt gets no reply and a new
+    /// session id is tried.
     open_backoff: Backoff<5>,
     silence: Silence,
 }
@@ -465,8 +468,8 @@ impl Gateway {
                     }
                 }
             }
-            // The probe id is no command. With it, a proposer reports the highest message number
-            // that it has seen from this gateway.
+            // This special id names no command. With it, a proposer reports the highest message
+            // number that it has seen from this gateway.
             ToGateway::Abandoned { number, ids, .. } if ids == [self.session.probe()] => {
                 self.on_dropped_message(now, number, out);
             }
@@ -485,7 +488,7 @@ impl Gateway {
                     self.on_leading(ballot);
                 }
             }
-            // The host passes replies to reads to their callers.
+            // Replies to reads are passed to their callers outside this state machine.
             ToGateway::Pages { .. } => {}
         }
     }
@@ -547,8 +550,9 @@ impl Gateway {
         let Some(request) = request.filter(|request| request.session == id.session) else {
             return false;
         };
-        // The command keeps its share of the window, because it will soon be sent again. A full set
-        // of attempts is frozen: it is incomplete, so it must never become empty.
+        // The command keeps its share of the window, because it will soon be sent again. Once the
+        // set has `ATTEMPTS_MAX` attempts, later ones are not tracked, so it must never become
+        // empty.
         if request.outstanding.len() < ATTEMPTS_MAX {
             request.outstanding.remove(&(proposer, number));
         }
@@ -583,7 +587,8 @@ impl Gateway {
             }
             Outcome::Forgotten => {
                 // Learners forget an outcome only after this gateway has reported having it. If the
-                // command is still open here, the gateway must have gone back in time.
+                // command is still open here, the gateway's virtual machine must have been reverted
+                // to a snapshot.
                 self.on_rollback(now, out);
                 return false;
             }

@@ -18,8 +18,8 @@ const CUT_OFF_TIMEOUTS: u32 = 3;
 /// The minimum time without a leader after which a gateway is cut off.
 const SILENCE_MIN: Duration = Duration::from_millis(1_500);
 
-/// An outage is long from this duration on. Clients of etcd expect their calls to wait through a
-/// shorter one.
+/// After this long without a leader, calls fail instead of waiting. Clients of etcd expect their
+/// calls to wait through a shorter outage.
 const LONG_OUTAGE: Duration = Duration::from_secs(5);
 
 /// A gateway is cut off after this many periodic checks without a leader. Counting checks instead
@@ -43,7 +43,8 @@ pub(super) struct Silence {
     has_seen_leader: bool,
     /// The leader that this node reaches through a relay, if any.
     relayed_leader: Option<NodeId>,
-    /// Why there is no leader, as a proposer has reported since the last sign of one.
+    /// The reason why there is no leader, if a proposer has reported one since a leader was last
+    /// heard.
     pub(super) reason: Option<RejectReason>,
     /// Writes that were refused. Their callers get their results at the next flush.
     refused: Vec<CommandId>,
@@ -120,8 +121,9 @@ impl Gateway {
 
     /// Counts one more check without a leader, if a check is due.
     ///
-    /// From halfway to being cut off, also sends an empty `Submit` to each reachable proposer. A
-    /// proposer that does not lead refuses it with a reason, which refused callers then get.
+    /// Once half of [`CUT_OFF_CHECKS`] have passed, also sends an empty `Submit` to each reachable
+    /// proposer. A proposer that does not lead refuses it with a reason, which is then passed on to
+    /// the callers of refused writes.
     pub(super) fn check_silence(&mut self, now: Instant, out: &mut Vec<Effect>) {
         if self.silence.check_at.is_none_or(|at| now < at) {
             return;

@@ -49,7 +49,8 @@ struct Round {
     hashes: BTreeMap<LearnerId, u128>,
 }
 
-/// The result of a round that has found a different state, and no majority for this learner's.
+/// The result of an audit round in which another learner had a different state, and no majority
+/// agreed with this learner.
 #[derive(Debug, Clone, Copy)]
 struct Dispute {
     /// A learner whose hash differs.
@@ -164,7 +165,7 @@ impl Audit {
 }
 
 impl Dispute {
-    /// Tells the host what to do about the dispute.
+    /// Reports the dispute, and queues the repair actions that it calls for.
     fn report(self, repair: &mut Repairs, out: &mut Vec<Effect>) {
         let Self { learner, index, is_new, is_outvoted } = self;
         if is_new {

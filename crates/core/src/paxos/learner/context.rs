@@ -13,10 +13,11 @@ pub(super) struct Context {
     pub(super) config: LearnerConfig,
     pub(super) peers: Peers,
     pub(super) disk: Disk,
-    /// Whether the host stores the parts of an incoming snapshot, and installs it.
+    /// Whether the parts of an incoming snapshot are stored on disk and installed by the learner's
+    /// caller, instead of being collected in memory.
     pub(super) keeps_parts_on_disk: bool,
-    /// The size limit for each part when the current state is sent to another learner. `None` if
-    /// the host cannot send the current state.
+    /// The size limit for each part when the current state is sent to another learner. `None`
+    /// unless `Learner::offer_current_state` has enabled that.
     pub(super) state_part_bytes_max: Option<usize>,
 }
 
@@ -41,7 +42,7 @@ pub(super) struct Disk {
     pub(super) deleted_index: Index,
     /// Which files are damaged, and which values are missing.
     pub(super) condition: Condition,
-    /// Whether the host has paused the learner, because it has no space for more slots.
+    /// Whether the learner is paused, because its disk has no space for more slots.
     pub(super) is_paused: bool,
 }
 

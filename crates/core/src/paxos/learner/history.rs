@@ -17,8 +17,8 @@ use super::context::Context;
 use super::replica::Replica;
 use super::ticks::Ticks;
 
-/// The retention time is divided into this many intervals, with at most one mark in each. This sets
-/// the precision with which the age of a revision is known.
+/// The newest revision is sampled at most this many times within the retention time. This sets the
+/// precision with which the age of a revision is known.
 const MARKS_PER_RETENTION: u32 = 64;
 
 /// The minimum time between two compactions that are caused by the number of revisions.
@@ -72,7 +72,8 @@ impl History {
         ticks: &mut Ticks,
         out: &mut Vec<Effect>,
     ) {
-        // This comes first, because revisions also age while there is no leader.
+        // Sample the revision before checking for a leader, because revisions also age while there
+        // is none.
         let Some(expired) = self.expired(now, keys) else { return };
         let Some(leader) = leader else { return };
         if now < self.propose_at {
@@ -91,8 +92,8 @@ impl History {
         }
     }
 
-    /// Adds a mark if one is due, and returns the revision before which the history has expired, by
-    /// age or by count. Returns `None` if compacting would drop nothing.
+    /// Samples the newest revision if that is due. Returns the revision before which the history
+    /// has expired, by age or by count, or `None` if compacting would drop nothing.
     fn expired(&mut self, now: Instant, keys: &Store) -> Option<Revision> {
         let retention = Duration::from_millis(keys.quota()?.history_ms);
         let needs_new_mark = |&(at, last): &(Instant, _)| {
@@ -112,7 +113,8 @@ impl History {
             keys.revision().get().checked_sub(self.revisions_max).filter(|_| is_count_due);
         let old =
             by_age.max(by_count.filter(|_| !planted(Bug::KeepAllRevisions)).map(Revision::new))?;
-        // The store always keeps a reserve of recent history, however old it is.
+        // Propose only if something would be dropped. The store always keeps some of its newest
+        // history, however old that is.
         (old > keys.compacted() && keys.reserved_from() > keys.compacted()).then_some(old)
     }
 }

@@ -34,15 +34,15 @@ impl Learner {
         }
     }
 
-    /// Makes the host responsible for storing the parts of a snapshot ([`Effect::KeepPart`]) and
-    /// for installing it. A host with many keys needs this, because a snapshot may not fit into
-    /// memory beside the current state.
+    /// Makes the caller responsible for storing the parts of an incoming snapshot
+    /// ([`Effect::KeepPart`]) and for installing it. With many keys this is necessary, because a
+    /// snapshot may not fit into memory beside the current state.
     pub const fn keep_parts_on_disk(&mut self) {
         self.common.context.keeps_parts_on_disk = true;
     }
 
     /// Allows the learner to send its current state to other learners, in parts of at most
-    /// `part_bytes_max` bytes. From now on, the host must call [`Learner::lend_stream`] for each
+    /// `part_bytes_max` bytes. From now on, call [`Learner::lend_stream`] for each
     /// [`Effect::SendSnapshot`].
     #[doc(hidden)]
     pub const fn offer_current_state(&mut self, part_bytes_max: usize) {
@@ -84,14 +84,14 @@ impl Learner {
         disk.condition = condition;
     }
 
-    /// Stops or resumes taking slots from other nodes. The host pauses the learner while the disk
-    /// is full and too many delivered slots are waiting to be written.
+    /// Stops or resumes taking slots from other nodes. Pause the learner while the disk is full and
+    /// too many delivered slots are waiting to be written.
     pub const fn pause(&mut self, is_paused: bool) {
         self.common.context.disk.is_paused = is_paused;
     }
 
-    /// Delivers slots that the host has recovered from the learner's own damaged files. `entries`
-    /// must be in the order of their slots.
+    /// Delivers slots that were recovered from the learner's own damaged files. `entries` must be
+    /// in the order of their slots.
     pub fn on_salvaged(&mut self, now: Instant, entries: Vec<StoredEntry>, out: &mut Vec<Effect>) {
         let Some(sender_slot) = entries.last().map(|entry| entry.slot) else { return };
         let accepted = |StoredEntry { slot, ballot, batch, .. }| Accepted { slot, ballot, batch };
@@ -104,7 +104,7 @@ impl Learner {
         }
     }
 
-    /// Takes the repair actions that the host must carry out. Call this after [`Learner::flush`].
+    /// Takes the repair actions that the caller must carry out. Call this after [`Learner::flush`].
     pub fn take_duties(&mut self) -> Vec<RepairAction> {
         self.common.repair.take_actions()
     }
@@ -126,8 +126,8 @@ impl Learner {
         }
     }
 
-    /// Declines a snapshot that the host cannot use now. The learner ignores snapshots from the
-    /// same sender for a while, and then accepts them again.
+    /// Declines a snapshot that cannot be used now. The learner ignores snapshots from the same
+    /// sender for a while, and then accepts them again.
     pub fn put_off_arrived(&mut self, now: Instant, arrived: Arrived) {
         self.common.download.shun(now, arrived.from, self.common.context.settings().resend);
     }
@@ -160,10 +160,11 @@ impl Learner {
 
     // Sending the current state to another learner.
 
-    /// Lends the host the stream that contains `part` of the current state, for the learner `to`.
-    /// Returns `None` if there is no such stream to lend, as for a part of a snapshot on disk.
-    /// `log` says where the log begins, and where the values after that point are. Give the stream
-    /// back with [`Learner::return_stream`].
+    /// Lends the caller the stream from which to read `part` of the current state, for the learner
+    /// `to`. Give the stream back with [`Learner::return_stream`].
+    ///
+    /// Returns `None` if there is no such stream, for example because `part` belongs to a snapshot
+    /// on disk. `log` says where the log begins, and where the values after that point are.
     #[doc(hidden)]
     pub fn lend_stream(
         &mut self,

@@ -55,8 +55,8 @@ pub struct LearnerSettings {
     /// The *report interval*: how often to report to the other nodes which slots are delivered and
     /// durable.
     pub report: Duration,
-    /// The distance between two comparisons of the learners' state hashes before format version 8,
-    /// in values and requests to the keys.
+    /// How many values and key-value requests are delivered between two comparisons of the
+    /// learners' state hashes. Used only before format version 8.
     pub checkpoint_indices: u64,
     /// How many bytes to fetch from another learner without a pause. If more is missing, the
     /// learner pauses between pages.
@@ -76,7 +76,7 @@ impl LearnerSettings {
     }
 }
 
-/// An event that the host passes to [`Learner::step`](super::Learner::step).
+/// An input for [`Learner::step`](super::Learner::step).
 #[derive(Debug, Clone)]
 pub enum Input {
     /// A message has arrived.
@@ -112,7 +112,7 @@ pub enum Input {
     Forget(ReadToken),
 }
 
-/// An action that the learner's host must carry out. The order of effects matters.
+/// An action that the caller of the learner must carry out. The order of effects matters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
     /// Send this message.
@@ -165,14 +165,14 @@ pub enum Effect {
     Restore(Box<Snapshot>),
     /// The next slot needs a newer binary, so the process must stop.
     Unreadable(UnreadableSlot),
-    /// This learner's state differs from another learner's. The host must stop serving reads.
+    /// This learner's state differs from another learner's. Stop serving reads.
     Diverged {
         /// The other learner.
         learner: LearnerId,
         /// The index at which their states differ.
         index: Index,
     },
-    /// The learner was restored from a backup with which its cluster did not begin. The host must
+    /// The learner was restored from a backup, but its cluster did not begin with that backup. Do
     /// not serve reads.
     Foreign,
 }

@@ -204,7 +204,8 @@ impl Learner {
             Input::Read(token) => common.reads.enqueue(token),
             Input::Forget(token) => common.reads.forget(token),
         }
-        // Many kinds of message can reveal a missing slot, so the start of a lag is detected here.
+        // Many kinds of message can reveal a missing slot, so this one place detects that the
+        // learner has fallen behind.
         if !was_lagging && self.is_lagging() {
             self.common.catch_up.on_lag(now, self.common.context.settings());
         }

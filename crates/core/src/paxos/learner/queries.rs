@@ -65,7 +65,8 @@ impl Learner {
         }
     }
 
-    /// Returns how many learners have a lower id. Hosts use this to stagger their checkpoints.
+    /// Returns how many learners have a lower id. This rank is used to stagger the learners'
+    /// checkpoints.
     #[doc(hidden)]
     #[must_use]
     pub fn place(&self) -> usize {
@@ -92,8 +93,8 @@ impl Learner {
         self.common.reads.has_caught_up()
     }
 
-    /// Whether the learner [has caught up](Self::has_caught_up), and the slots that this took are
-    /// durable. Until then, the host must record on disk that the learner is catching up.
+    /// Whether the learner [has caught up](Self::has_caught_up), and the slots that it needed for
+    /// that are durable. Until then, a marker on disk must record that the learner is catching up.
     #[must_use]
     pub fn has_stored_catch_up(&self) -> bool {
         self.common.has_stored_catch_up()
@@ -146,8 +147,9 @@ impl Learner {
     // Transfers between learners.
 
     /// Locates a page of about `bytes_max` bytes that begins at `from_slot`, for
-    /// [`Effect::SendEntries`](super::Effect::SendEntries). `tail` holds the entries that the host
-    /// keeps in memory, oldest first. Returns `None` if the slot is neither there nor on disk.
+    /// [`Effect::SendEntries`](super::Effect::SendEntries). `tail` holds the newest entries, which
+    /// the caller keeps in memory, oldest first. Returns `None` if the slot is neither there nor on
+    /// disk.
     #[must_use]
     pub fn find_entries(
         &self,
@@ -173,25 +175,25 @@ impl Learner {
         ToLearner::Snapshot { learner: self.common.context.me(), part, length, bytes }
     }
 
-    /// Returns the slot after which the host must keep the log, because other learners are still
-    /// fetching it. Returns `None` if no learner needs the log kept.
+    /// Returns a slot such that the log after it must not be deleted, because other learners are
+    /// still fetching it. Returns `None` if no learner needs the log kept.
     #[must_use]
     pub fn held_slot(&self, now: Instant) -> Option<Slot> {
         self.state.member()?.uploads().held_slot(now)
     }
 
-    /// Whether to [put off](Self::put_off_arrived) an intact `transfer`, because its sender has
-    /// lost values that the acceptors still have. The acceptors may have the last copy, and would
-    /// trim it once this learner reported the snapshot as durable.
+    /// Whether to [decline](Self::put_off_arrived) the intact snapshot in `transfer`, because its
+    /// sender has lost values that the acceptors still have. The acceptors may have the last copy,
+    /// and would trim it once this learner reported the snapshot as durable.
     #[must_use]
     pub fn prefers_acceptors_to(&self, transfer: &Transfer) -> bool {
         !self.common.catch_up.is_next_trimmed(self.state.delivered_slot())
             && transfer.has_hole_after(self.state.delivered_index())
     }
 
-    /// Whether this learner certainly does not have the value at `index`. Only then may the host
-    /// send an empty reply to a request for values, because such a reply allows this learner to be
-    /// removed from the cluster. A failed read is no proof that the value is gone.
+    /// Whether this learner certainly does not have the value at `index`. Only then may a request
+    /// for values get an empty reply, because such a reply allows this learner to be removed from
+    /// the cluster. A failed read is no proof that the value is gone.
     #[doc(hidden)]
     #[must_use]
     pub fn lacks_value(&self, index: Index) -> bool {

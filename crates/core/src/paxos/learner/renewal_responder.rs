@@ -28,8 +28,8 @@ pub struct RenewalResponder {
     membership: Membership,
     window_slots: u64,
     votes: Votes,
-    /// The copy of the state. `None` once the responder has reached a slot that it cannot follow: a
-    /// seal, or a slot that needs a newer binary.
+    /// The copy of the state. `None` once the responder has reached a slot that it cannot follow,
+    /// because the slot ends the epoch or needs a newer binary.
     log: Option<StateMachine>,
 }
 
@@ -86,7 +86,8 @@ impl RenewalResponder {
             && let Some(Chosen { ballot, batch }) =
                 self.votes.take_chosen(slot, self.membership.quorum())
         {
-            // Stop at a seal, because this epoch's votes above it are void.
+            // Stop at a slot that ends the epoch, because this epoch's votes in later slots are
+            // void.
             let delivered = log
                 .deliver(slot, ballot, batch)
                 .ok()

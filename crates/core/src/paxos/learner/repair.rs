@@ -25,17 +25,16 @@ const GATHERED_BYTES_MAX: usize = 16 << 20;
 /// The learner waits at most this many resend intervals for values, or for the log to store them.
 const WAIT_FACTOR_MAX: u32 = 8;
 
-/// Limits the queue of repair actions, so that a host that never takes them does not run out of
-/// memory.
+/// The maximum number of queued repair actions. It bounds their memory if they are never taken.
 const ACTIONS_MAX: usize = 256;
 
-/// A repair action: something that the host must do so that damage gets repaired.
+/// An action that the task which runs the learner must carry out, so that damage gets repaired.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RepairAction {
     /// Read the values from the first index through the second, and send them to this learner in a
     /// [`Repair::Values`].
     SendValues(LearnerId, Index, Index),
-    /// Pass these values or this information on to the log.
+    /// Pass these recovered values, or this notification, to the writer of the log files.
     Supply(Supply),
     /// Check the memory and all files now, because another learner has received damaged bytes from
     /// this one, or has a different state.
@@ -45,7 +44,8 @@ pub enum RepairAction {
     BeginAgain,
 }
 
-/// The search for lost values, and the repair actions that the host has not taken yet.
+/// Fetches the values that this learner has lost, and queues the repair actions that have not been
+/// carried out yet.
 #[derive(Debug, Default)]
 pub(super) struct Repairs {
     actions: Vec<RepairAction>,
@@ -54,7 +54,7 @@ pub(super) struct Repairs {
     /// When to read the quarantined files again. `None` unless there are such files, and the log is
     /// missing something that they might contain.
     rereads: Option<Rereads>,
-    /// The last request for values, until a reply to it brings values.
+    /// The last request for values. Cleared when its reply arrives with values.
     request: Option<ValuesRequest>,
     /// The earliest time for the next request.
     next_request_at: Instant,
@@ -63,13 +63,14 @@ pub(super) struct Repairs {
     /// The timeout for a reply, in resend intervals. Each request raises it, and each timely reply
     /// lowers it.
     wait_factor: u32,
-    /// Counts the turns, so that each learner is asked for each hole in rotation.
+    /// The position in the round-robin over all pairs of a learner and a range of lost values.
     turn: usize,
     /// Fetched values that were not passed to the log yet.
     gathered: Vec<StoredEntry>,
     /// The index through which each other learner has deleted its values.
     deleted_elsewhere: BTreeMap<LearnerId, Index>,
-    /// The learners that have replied that they cannot fill a hole, with the hole's first index.
+    /// Each learner that has replied that it does not have a range of lost values, with the first
+    /// index of that range.
     empty_replies: BTreeSet<(LearnerId, Index)>,
 }
 
@@ -82,7 +83,7 @@ struct ValuesRequest {
 }
 
 impl Repairs {
-    /// Queues a repair action for the host.
+    /// Queues a repair action for `Learner::take_duties`.
     pub(super) fn queue_action(&mut self, action: RepairAction) {
         self.actions.push(action);
     }
@@ -96,7 +97,8 @@ impl Repairs {
         self.actions.truncate(ACTIONS_MAX);
     }
 
-    /// Tells the log, once, that it has every write that was confirmed before it was opened.
+    /// Notifies the log's writer that the log now has every write that was confirmed before the log
+    /// was opened. Only the first call has an effect.
     pub(super) fn on_caught_up(&mut self) {
         if !std::mem::replace(&mut self.has_reported_caught_up, true) {
             self.actions.push(RepairAction::Supply(Supply::CaughtUp));
@@ -105,14 +107,16 @@ impl Repairs {
 
     /// Whether `learner` may have values that this learner has lost.
     pub(super) fn needs(&self, condition: &Condition, learner: LearnerId) -> bool {
-        // A damaged log file turns into a hole only when it is repaired, so count it in advance.
+        // The values in a damaged log file are listed as lost only once the file is repaired, so
+        // assume already that some are.
         let has_damaged_log = condition.damaged.iter().any(|file| matches!(file, FileId::Log(_)));
         let may_fill =
             |hole: &RangeInclusive<Index>| !self.empty_replies.contains(&(learner, *hole.start()));
         (has_damaged_log || condition.holes.iter().any(may_fill)) && !planted(Bug::StoredWithHoles)
     }
 
-    /// Handles a report of the log's `holes`. `before` are those of the previous report.
+    /// Handles a new report of the log's `holes`, which are the index ranges of lost values.
+    /// `before` holds the holes of the previous report.
     pub(super) fn on_holes(
         &mut self,
         before: &[RangeInclusive<Index>],
@@ -126,7 +130,7 @@ impl Repairs {
     }
 
     /// Handles a long message that began to arrive at `began_at`, and is still incomplete. If it
-    /// may be the reply, the next request is postponed `until` then.
+    /// may be the awaited reply, the next request is postponed to `until`.
     pub(super) fn on_arriving(&mut self, began_at: Instant, until: Instant) {
         if self.request.is_some()
             && began_at <= self.reply_expected_until
@@ -136,7 +140,7 @@ impl Repairs {
         }
     }
 
-    /// Asks the next learner for the values of the next hole, unless a reply may still arrive.
+    /// Asks the next learner for the next range of lost values, unless a reply may still arrive.
     pub(super) fn tick(
         &mut self,
         now: Instant,
@@ -177,7 +181,8 @@ impl Repairs {
         out: &mut Vec<Effect>,
     ) {
         let Some((_, reached)) = entries.last().and_then(StoredEntry::list_only) else {
-            // That learner does not have the values, so it need not stay in the cluster for them.
+            // That learner does not have the values, so its removal from the cluster need not wait
+            // for them.
             self.empty_replies.insert((learner, first));
             self.wait_factor = 0;
             return;

@@ -52,7 +52,7 @@ impl ReportTimer {
     }
 }
 
-/// What a member has last reported, and the replies that it still owes to leaders.
+/// The progress that a learner has last reported, and the replies that it still owes to leaders.
 #[derive(Debug)]
 pub(super) struct Reports {
     /// The number of report intervals until the reports are repeated even without progress.

@@ -25,8 +25,9 @@ use super::Effect;
 /// How long after its last tick a learner proposes the next one.
 const PERIOD: Duration = Duration::from_millis(200);
 
-/// All waits are this much longer while the leases are *quiet*, which means that none is about to
-/// begin or to expire. A single tick can still advance the time by the entire wait.
+/// The wait for the next tick is this much longer while no lease is about to begin or to expire
+/// (the leases are *quiet*). No time is lost, because a single tick can advance the leases' clock
+/// by the entire wait.
 const QUIET_EXTRA_WAIT: Duration = Duration::from_millis(600);
 
 /// The minimum time for which the other learners wait for a tick before they take over. Each adds a
@@ -36,14 +37,16 @@ const TAKEOVER_TIMEOUT: Duration = Duration::from_millis(500);
 /// The maximum random delay before a takeover, in milliseconds.
 const TAKEOVER_JITTER_MS: u64 = 200;
 
-/// A tick that is ready to be sent, except for the clock reading, which only the host can add.
+/// A tick (a clock reading that lets leases expire) that is ready to be sent. The learner reads no
+/// clock, so the caller adds the reading with [`DueTick::read_at`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DueTick {
     leader: ProposerId,
     learner: NodeId,
     /// The sequence number of the command in this learner's session.
     number: u64,
-    /// How many ticks have counted so far. This tick counts only if that is still so.
+    /// How many ticks the log has applied so far. This tick is ignored if another one is applied
+    /// before it.
     after: u64,
     clock: u64,
 }
@@ -88,13 +91,13 @@ pub(super) struct Ticks {
     proposed: u64,
     /// When this learner last proposed a tick.
     proposed_at: Instant,
-    /// How many ticks had counted when `due` was set.
+    /// How many ticks the log had applied when the next tick was last scheduled.
     counted: u64,
     /// When to propose the next tick. `None` while there are no leases.
     due: Option<Instant>,
     /// Whether `due` includes [`QUIET_EXTRA_WAIT`].
     has_extended_wait: bool,
-    /// How many ticks this learner has proposed since the last one that counted.
+    /// How many ticks this learner has proposed since the log last applied one.
     attempts: u32,
     /// Whether some learner may run an older binary, which does not know [`QUIET_EXTRA_WAIT`]. It
     /// would take over during the longer wait, and the time since the last tick would be lost.
@@ -127,8 +130,8 @@ impl Ticks {
         self.due
     }
 
-    /// Reschedules the next tick if a tick has counted, or if the leases are no longer quiet. Call
-    /// this after each change to the keys.
+    /// Reschedules the next tick if the log has applied a tick, or if a lease is now about to begin
+    /// or to expire. Call this after each change to the keys.
     pub(super) fn on_keys_changed(&mut self, now: Instant, keys: &Store) {
         if !keys.has_leases() {
             self.due = None;
@@ -139,8 +142,9 @@ impl Ticks {
             || !self.has_older_peers && keys.has_quiet_leases() || planted(Bug::TickSlowlyAlways);
         if needs_schedule || self.has_extended_wait && !is_quiet() {
             let is_mine = keys.last_tick().is_some_and(|last| last.clock == self.clock);
-            // After a retry, the reading that has counted may be older than `proposed_at`. A longer
-            // wait could then exceed what one tick may advance, and lose time.
+            // After a retry, the applied tick may be an earlier attempt, with a reading from before
+            // `proposed_at`. An extended wait could then exceed the time that one tick may add, and
+            // the rest would be lost.
             let was_repeated = std::mem::take(&mut self.attempts) > 1 && is_mine;
             self.counted = keys.ticks();
             self.has_extended_wait = is_quiet() && !was_repeated;
@@ -186,8 +190,8 @@ impl Ticks {
         submission(me.node(), leader, self.clock, self.proposed, request)
     }
 
-    /// Records that a tick is proposed now, and schedules a retry with a new reading in case it
-    /// does not count.
+    /// Records that a tick is proposed now, and schedules a retry with a new reading in case the
+    /// tick is not applied.
     fn record_proposal(&mut self, now: Instant) {
         self.proposed += 1;
         self.attempts = self.attempts.saturating_add(1);
@@ -196,7 +200,8 @@ impl Ticks {
         self.due = Some(self.takeover_at(now));
     }
 
-    /// Draws the time at which to propose a tick if no tick counts until then.
+    /// Returns a randomized time at which to propose a tick, unless another tick is applied before
+    /// then.
     fn takeover_at(&mut self, now: Instant) -> Instant {
         now + TAKEOVER_TIMEOUT
             + Duration::from_millis(self.rng.next_u64() % (TAKEOVER_JITTER_MS + 1))

@@ -33,7 +33,7 @@ pub enum Inquiry {
     NotFound,
     /// The sessions settle the outcome.
     Decided(Verdict),
-    /// The host must search the log for the command.
+    /// The caller must search the log for the command.
     NeedsSearch(Undecided),
 }
 
@@ -74,9 +74,9 @@ impl Undecided {
         match self.orphan {
             // The sessions refuse a forgotten command, so it cannot be applied later.
             None if is_log_complete => Verdict::of(Outcome::NotApplied),
-            // The command may have been applied in an earlier session of its gateway that is
-            // evicted by now, and a cancellation would not notice that. So cancel it only if the
-            // search has covered the entire log, or if its session is the gateway's first.
+            // Cancel the command only if the search has covered the entire log, or if the command's
+            // session is its gateway's first. Otherwise it may have been applied in an earlier
+            // session that is evicted by now, which a cancellation would not notice.
             Some(target) if is_log_complete || target.session == target.session.life() => {
                 Verdict { cancel: Some(target), ..Verdict::of(Outcome::Pending) }
             }

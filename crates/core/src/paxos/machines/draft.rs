@@ -117,8 +117,8 @@ impl Draft {
         Ok(())
     }
 
-    /// Adds an entry that neither votes nor is dialled yet, with an unused number, name and node
-    /// ids.
+    /// Adds an entry for a machine that has not started yet, with an unused number, name and node
+    /// ids. The machine does not vote, and no other machine connects to it yet.
     fn add(&mut self, new: &NewMachine) -> Result<(), CallRefusal> {
         let table = &mut self.table;
         // The new machine copies its ports from the machine that it replaces, or else from the
@@ -206,7 +206,8 @@ impl Draft {
                 });
             }
         }
-        // The remaining deletions wait for the first new machine, if there is one.
+        // If the edit adds machines, the remaining deleted ones are removed when the first new
+        // machine is promoted. Otherwise they are removed now.
         match self.table.entries.get_mut(old_count) {
             Some(new) => new.replaces.extend(leaving),
             None => self.remove(is_deleted),

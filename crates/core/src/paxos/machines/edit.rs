@@ -25,15 +25,15 @@ pub enum VoidLine {
     /// The line conflicts with another machine. Holds the names of both.
     #[error("{0} has the name, the ids or the address of {1}")]
     Clash(String, String),
-    /// The line brings back a removed machine, while the edit deletes one that a call has added.
-    /// This suggests an old file. Holds the names of both machines.
+    /// The line brings back a removed machine, while the same edit deletes a machine that was added
+    /// through the API. This suggests an old file. Holds the names of both machines.
     #[error("{0} has left, and would push out the newer {1}")]
     Older(String, String),
     /// The line changes the node ids of a machine, which are permanent.
     #[error("{0} has other ids than in the table")]
     OtherIds(String),
-    /// The line has the number of a removed machine that a call had added. Such numbers are never
-    /// reused.
+    /// The line has the number of a machine that was added through the API and later removed. Such
+    /// numbers are never reused.
     #[error("{0} was added by a call and has left, so it cannot return")]
     Called(String),
 }
@@ -53,7 +53,8 @@ pub(super) fn add_file_changes(
 ) {
     let is_new = |line: &Machine| line.number > table.last_number;
     let has_new = file.lines.iter().any(is_new);
-    // If the new machine of a replacement is taken out again, the deletion is withdrawn too.
+    // If the file no longer lists the new machine of a pending replacement, the old machine's
+    // pending deletion is withdrawn too.
     if !has_new && before.iter().any(is_new) {
         edit.retain(|_, line| line.is_some());
     }
@@ -92,7 +93,8 @@ pub(super) fn moves(
 ) -> Option<Vec<Machine>> {
     let named = |name: &str| machines.iter().rfind(|machine| machine.etcd_name() == name);
     let is_listed = |machine: &Machine| list.iter().any(|(name, _)| name == machine.etcd_name());
-    // An unknown name stands at the address of a machine whose own name is listed as well.
+    // Detect a shift: the list gives an unknown name to the address of a known machine, and lists
+    // that machine's own name too.
     let renames = |(name, address): &NamedAddress| {
         named(name).is_none()
             && machines.iter().any(|machine| machine.address.is(address) && is_listed(machine))
@@ -140,8 +142,9 @@ fn line_error(line: &Machine, edit: &FileEdit, table: &Table) -> Option<VoidLine
     let name = line.name.clone();
     let was_removed = table.has_removed(line.number);
     let conflicts = |Entry { machine, .. }: &&Entry| match edit.get(&machine.number) {
-        // The edit deletes this machine, so a new line may take its place. But a removed machine
-        // may not: that is an old file, which lists the predecessor and not its successor.
+        // The edit deletes this machine, so a new line may take its place. But the line of an
+        // already removed machine may not. It comes from an old file, which lists the predecessor
+        // instead of its successor.
         Some(None) => was_removed && machine.clashes_with(line) && !planted(Bug::OldLineEvicts),
         Some(Some(moved)) => moved.clashes_with(line),
         None => machine.clashes_with(line),

@@ -16,8 +16,8 @@ use crate::types::{Epoch, EpochId};
 pub struct Life {
     /// The newest known epoch of the machine's own cluster.
     epoch: Option<Epoch>,
-    /// Whether the machine was a member of some epoch of this cluster. Without a table, only that
-    /// distinguishes a removed machine from one that is still joining.
+    /// Whether the machine was a member of some epoch of this cluster. If the epoch has no table of
+    /// machines, only this flag distinguishes a removed machine from one that is still joining.
     was_member: bool,
     /// The epoch of the last authenticated peer whose table lists this machine's address.
     listed_in: Option<EpochId>,

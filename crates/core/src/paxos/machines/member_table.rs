@@ -28,8 +28,8 @@ pub struct LocalMemberTable {
     epoch: Epoch,
     table: SealedTable,
     notes: Notes,
-    /// The current file and its invalid line, if the file was refused. A later epoch may make it
-    /// valid.
+    /// The current configuration file and its invalid line, if the file was refused. A later epoch
+    /// may make the file valid.
     refused_file: Option<(File, VoidLine)>,
 }
 
@@ -39,8 +39,8 @@ pub struct Notes {
     /// The local machine. It is stored separately, because it still needs its ports after its
     /// removal from the table.
     own: Machine,
-    /// The last file that was accepted. Only a difference from it is an edit, so a file may lag
-    /// behind the table forever.
+    /// The machines in the last configuration file that was accepted. Only a difference from this
+    /// list counts as an edit, so an unchanged file may lag behind the table forever.
     file: Vec<Machine>,
     /// The changes of the file or flags that the table does not have yet.
     edit: FileEdit,
@@ -130,8 +130,8 @@ impl LocalMemberTable {
         let before = std::mem::replace(&mut self.table, table);
         self.drop_superseded_lines(&before);
         self.update_former_addresses(&dialled);
-        // Use the table's old address only if this machine has missed the change that assigned it.
-        // Otherwise the local state is more recent.
+        // Copy a moving machine's old address from the table only if this machine has missed the
+        // change that stored it there. Otherwise the local state is more recent.
         self.copy_former_addresses(|new| {
             before.numbered(new.machine.number).is_none_or(|old| {
                 old.former != new.former && Some(&old.machine.address) != new.former.as_ref()
@@ -183,8 +183,8 @@ impl LocalMemberTable {
         }
     }
 
-    /// Returns the machines that are moving, with their new addresses. The host must probe these,
-    /// and report success with [`LocalMemberTable::on_arrived`].
+    /// Returns the machines that are moving, with their new addresses. The caller must probe these
+    /// addresses, and report success with [`LocalMemberTable::on_arrived`].
     pub fn moving(&self) -> impl Iterator<Item = &Machine> {
         self.notes.former.keys().filter_map(|number| self.desired_line(*number))
     }
@@ -205,7 +205,8 @@ impl LocalMemberTable {
         let refused_lines = self.refused_file.iter().flat_map(|(file, _)| &file.lines);
         let started =
             entries.clone().filter(|entry| entry.has_started || planted(Bug::DialBeforeStart));
-        // This machine may have been offline when a machine that its file lists has started.
+        // Include an unstarted machine if the local file lists it. It may have started while this
+        // machine was offline.
         let unstarted = entries.filter(|entry| !entry.has_started).map(|entry| &entry.machine);
         let unstarted = unstarted.filter(|machine| {
             file.iter().chain(refused_lines.clone()).any(|line| line == *machine)
@@ -254,8 +255,8 @@ impl LocalMemberTable {
         report(self.epoch.number(), self.edit())
     }
 
-    /// Returns the other machines that have not reported this epoch or a later one. The host must
-    /// send it to them, because they may know no running machine that they could ask.
+    /// Returns the other machines that have not reported this epoch or a later one. The caller must
+    /// send them the epoch, because they may know no running machine that they could ask.
     #[must_use]
     pub fn sleepers(&self, reports: &Reports<'_>) -> Vec<Machine> {
         let epoch_of = |machine: &Machine| {
@@ -268,7 +269,8 @@ impl LocalMemberTable {
         if planted(Bug::LeaveSleeperAlone) { Vec::new() } else { machines }
     }
 
-    /// Returns the voting machines that do not report `edit`. Returns none if they are a minority.
+    /// Returns the voting machines that do not report `edit`. Returns an empty list if they are a
+    /// minority.
     #[must_use]
     pub fn unconfirmed_by(&self, edit: &FileEdit, reports: &Reports<'_>) -> Vec<&Machine> {
         let machines = self.table.entries.iter().map(|it| &it.machine);

@@ -185,8 +185,8 @@ fn report(epoch: u64, lines: &FileEdit) -> String {
     format!("{epoch} {:016x}", xxh3_64(&json))
 }
 
-/// Returns the voting `machines` whose report differs from `wanted`. Returns none if they are a
-/// minority, which means that a majority has confirmed.
+/// Returns the voting `machines` whose report differs from `wanted`. Returns an empty list if they
+/// are a minority, which means that a majority has confirmed.
 fn unconfirmed<'m>(
     epoch: &Epoch,
     machines: impl Iterator<Item = &'m Machine>,

@@ -17,7 +17,7 @@ pub enum Directory {
     Empty,
     /// The machine has begun to join, and has no data.
     Joining,
-    /// The data is gone, but a stored table that lists other machines remains.
+    /// The data is gone, but the directory still has a member table that lists other machines.
     Wiped,
     /// The directory has a restored snapshot, from which several machines form a cluster.
     Restored,
@@ -57,11 +57,12 @@ pub enum Intent {
 /// Which machines the operator lists besides this one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum List {
-    /// No other machine.
+    /// The operator lists no other machine.
     Alone,
-    /// Other machines, none of which is known to be new to the data directory.
+    /// The operator lists other machines. The data directory either has a record of all of them, or
+    /// has none to compare with.
     Others,
-    /// Other machines, some of which the data directory has no record of.
+    /// The operator lists other machines, and the data directory has no record of some of them.
     Strangers,
 }
 
@@ -159,9 +160,9 @@ impl Start {
         }
     }
 
-    /// Decides for a machine without data. Traces of a cluster in the directory override the intent
-    /// "new". Several machines form a cluster only if all are empty, so a wiped machine is
-    /// dangerous only if it is listed alone.
+    /// Decides for a machine without data. Traces of an earlier cluster in the directory override
+    /// `Intent::New`. A wiped machine could form a second cluster only if it is listed alone,
+    /// because several machines form a cluster only if all of them are empty.
     fn without_data(directory: Directory, order: Order, peers: Peers) -> Self {
         let must_join = directory == Directory::Joining && !planted(Bug::ForgetJoining)
             || directory == Directory::Wiped && order.list == List::Alone;
@@ -177,8 +178,9 @@ impl Start {
 }
 
 /// Returns whether the member `own` is told to use an `address` that its data directory records for
-/// one of the `others`. That suggests a mix-up of directories. It is legitimate only if `list`
-/// moves the other member, or omits it and has `own` at that address.
+/// one of the `others`. That suggests a mix-up of directories. Returns `false` if `list` explains
+/// it: either it gives the other member a new address, or it omits that member and has `own` at
+/// `address`.
 #[must_use]
 pub fn is_address_of_another(
     (own, others): (&NamedAddress, &[NamedAddress]),

@@ -15,8 +15,8 @@ use crate::types::{
 pub struct ProposerConfig {
     /// The proposer's id.
     pub me: ProposerId,
-    /// A random number that the host draws at each start. It keeps this process's ballots apart
-    /// from those before a restart, and must not be 0.
+    /// A random number that must be drawn anew at each start, and must not be 0. It distinguishes
+    /// this process's ballots from those before a restart.
     pub incarnation: Incarnation,
     /// The cluster's name.
     pub cluster: String,

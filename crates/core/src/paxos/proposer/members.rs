@@ -41,9 +41,9 @@ pub struct ChangeMembers {
     pub epoch: u64,
     /// The members of the next epoch.
     pub members: Members,
-    /// The acceptors in `members` that vote now, but have a new directory. They must reply before
-    /// the change proceeds, like new acceptors. The other acceptors may keep their directories
-    /// without replying.
+    /// The acceptors in `members` that are already members, but have a new data directory. Like new
+    /// acceptors, they must reply before the change proceeds. The other acceptors need not reply,
+    /// and are assumed to keep their directories.
     pub renewed: BTreeSet<AcceptorId>,
 }
 
@@ -75,15 +75,15 @@ pub enum ChangeRefusal {
 pub struct ChangeStatus {
     /// The members of the next epoch.
     pub members: Members,
-    /// The next acceptors that have not replied in the current round.
+    /// The acceptors of the next epoch that have not replied in the current round of requests.
     pub silent: BTreeSet<AcceptorId>,
-    /// The next learners that do not have everything on disk yet.
+    /// The learners of the next epoch that do not have all slots on disk yet.
     pub behind: BTreeSet<LearnerId>,
     /// Whether the leader has given the change up. If so, no other change is under way.
     pub is_over: bool,
 }
 
-/// What a proposer remembers of earlier changes of the members. It outlives a leadership.
+/// What a proposer remembers of earlier changes of the members, even after it has stopped leading.
 #[derive(Debug, Default)]
 pub(crate) struct ChangeHistory {
     /// The last change that this proposer gave up, until another change or epoch begins.

@@ -72,7 +72,7 @@ pub enum Input {
     /// The configuration file sets this quota for the key-value store.
     Quota(NamedQuota),
     /// Shut down. A leader first finishes its slots in flight and hands over. [`Effect::Left`]
-    /// reports the end.
+    /// follows when the shutdown is complete.
     Leave,
 }
 
@@ -217,8 +217,8 @@ impl Proposer {
     }
 
     /// Begins to apply the edit of the configuration file that `plan` describes. If the members
-    /// change, the seal that ends the epoch records the file. Otherwise the record gets a slot of
-    /// its own, and the epoch continues.
+    /// change, the new file is recorded in the command that ends the epoch (the seal). Otherwise it
+    /// is recorded in a slot of its own, and the epoch continues.
     ///
     /// # Errors
     /// If the edit cannot be applied now. Nothing has changed then.

@@ -97,9 +97,10 @@ impl Proposer {
         self.shared.cluster.known_membership().map(Membership::epoch)
     }
 
-    /// Returns this proposer's configuration file together with the log's record of the file.
-    /// Returns `None` until the epoch is known and [`Proposer::set_file`] was called, and once a
-    /// table of machines has replaced the record.
+    /// Returns this proposer's configuration file, together with the version of the file that the
+    /// log last recorded. Returns `None` until the epoch is known and [`Proposer::set_file`] was
+    /// called. Also returns `None` once the epoch has a table of machines, which supersedes the
+    /// recorded file.
     #[must_use]
     pub fn file(&self) -> Option<KnownFile> {
         self.shared.known_file()

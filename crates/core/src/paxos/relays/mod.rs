@@ -35,7 +35,8 @@ pub use self::RelayRouter as Detours;
 /// A leader's route through a relay expires this many election timeouts after the last `Route`.
 const ROUTE_LIFETIME_TIMEOUTS: u32 = 3;
 
-/// A long incoming message excuses missing heartbeats for at most this many election timeouts.
+/// While a long message is arriving, the search for a relay is postponed for at most this many
+/// election timeouts after the last heartbeat.
 const LONG_MESSAGE_TIMEOUTS: u32 = 10;
 
 /// Messages to send over links, each with the node at the other end.

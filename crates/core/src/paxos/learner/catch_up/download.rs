@@ -25,8 +25,8 @@ use crate::types::{Instant, LearnerId, Slot};
 /// How many times a part is requested before the learner turns to another sender.
 const REQUESTS_MAX: u32 = 5;
 
-/// Each MiB that has arrived earns the sender one more request, up to this many, because another
-/// sender would have to start from the beginning.
+/// A part may be requested once more for each MiB that has already arrived, up to this many extra
+/// times. Another sender would have to start from the beginning.
 const EXTRA_REQUESTS_MAX: u64 = 40;
 
 /// After a snapshot that was damaged or unusable, its sender's snapshots are ignored for this many
@@ -38,7 +38,8 @@ const SHUNNED_RESENDS: u32 = 10;
 pub struct Arrived {
     /// The learner that sent the snapshot.
     pub from: LearnerId,
-    /// The last slot in the snapshot, according to its sender. The host must verify this.
+    /// The last slot in the snapshot, according to its sender. Verify this before installing the
+    /// snapshot.
     pub slot: Slot,
 }
 
@@ -61,7 +62,7 @@ struct PartialSnapshot {
     offset: u64,
     /// How many times the next part was requested.
     requests: u32,
-    /// The bytes that have arrived. Empty if the host stores the parts.
+    /// The bytes that have arrived. Empty if the parts are stored on disk instead.
     bytes: Vec<u8>,
 }
 
@@ -75,7 +76,7 @@ impl Download {
         (u64::from(partial.requests) < requests_max).then_some(partial.from)
     }
 
-    /// Ends the download if it is complete, so that the host can install it.
+    /// Ends the download if it is complete, and returns the snapshot to install.
     pub(crate) fn take_arrived(&mut self) -> Option<Arrived> {
         let complete = self.partial.take_if(|partial| partial.is_complete())?;
         Some(Arrived { from: complete.from, slot: complete.slot })
@@ -176,7 +177,7 @@ impl Download {
     }
 
     /// Ends a complete download whose parts are in memory, and decodes it. Returns `None` if it is
-    /// damaged, or if the host stores the parts. The host calls `take_arrived` in that case.
+    /// damaged, or if its parts are on disk. `take_arrived` handles the latter case.
     pub(super) fn take_unpacked(&mut self) -> Option<Unpacked> {
         let complete = self.partial.take_if(|partial| !partial.bytes.is_empty())?;
         Unpacked::in_memory(complete.slot, &complete.bytes.into())

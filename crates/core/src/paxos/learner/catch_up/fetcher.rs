@@ -57,7 +57,8 @@ impl<'a> Fetcher<'a> {
         }
     }
 
-    /// Requests more slots after a page of votes that has helped, and was not the last page.
+    /// Requests more slots, after a page of votes that let the learner deliver slots and was not
+    /// the last page.
     pub(crate) fn continue_after_votes(
         &mut self,
         now: Instant,
@@ -70,8 +71,8 @@ impl<'a> Fetcher<'a> {
         }
     }
 
-    /// Requests the next page from the sender of a page of entries that has helped, unless the
-    /// sender has no more, or the plan calls for a pause.
+    /// Requests the next page from the same learner, after a page of entries that delivered slots.
+    /// Does nothing if that learner has no more, or if a pause is due.
     pub(crate) fn continue_after_entries(
         &mut self,
         now: Instant,
@@ -97,7 +98,7 @@ impl<'a> Fetcher<'a> {
             return None;
         }
         if self.download.shuns(now, self.context, from) {
-            // The host could not use this sender's last snapshot, or has no space for any.
+            // This sender's last snapshot was unusable, or the disk has no space for any snapshot.
             return None;
         }
         if !self.download.is_receiving(&reply) && !self.begin_download(now, &reply, out) {

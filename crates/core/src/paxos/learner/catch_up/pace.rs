@@ -9,8 +9,8 @@ use std::time::Duration;
 use crate::paxos::learner::LearnerSettings;
 use crate::types::Instant;
 
-/// After each page of a long lag, the learner pauses for this many times as long as the page took.
-/// This leaves both learners most of their time for new writes.
+/// While much is missing, the learner pauses after each page for this many times as long as the
+/// page took. This leaves both learners most of their time for new writes.
 const PAUSE_FACTOR: u32 = 15;
 
 /// Maximum total length of all pauses while catching up.

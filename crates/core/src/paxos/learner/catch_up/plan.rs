@@ -26,8 +26,8 @@ const FETCHES_PER_ROUND: usize = 4;
 /// learner waits this many resend intervals before it fetches.
 const AWAIT_VOTES_RESENDS: u32 = 2;
 
-/// A learner whose next slot is trimmed is *stranded* after this many resend intervals without
-/// progress.
+/// If the acceptors have trimmed the next slot, and no learner supplies it for this many resend
+/// intervals, the learner is considered *stranded*: it has no source for the slot.
 const STRANDED_RESENDS: u32 = 8;
 
 /// If more slots than this are missing, the learner tries all other sources before it asks the
@@ -55,8 +55,8 @@ pub(crate) struct CatchUp {
     /// previous leader may have died before it announced these slots, and the new one does not send
     /// them, so waiting for them is pointless. Reset to zero when a fetch is due.
     inherited: Slot,
-    /// The first unchosen slot, according to the leader's last heartbeat. `None` if no heartbeat
-    /// has arrived since it was last the acceptors' turn to be asked.
+    /// The first unchosen slot, according to the leader's last heartbeat. Each turn of the
+    /// acceptors in the rotation of sources resets it to `None`.
     first_unchosen: Option<Slot>,
     /// Since when the next slot has been missing.
     stuck_since: Instant,
@@ -72,9 +72,8 @@ pub(crate) struct CatchUp {
     trimmed: Slot,
     /// How many times missing slots were fetched since the last progress.
     attempts: usize,
-    /// How many times it has been the next learner's turn since the start. The learners are asked
-    /// in rotation, whatever they reply. Otherwise two learners that are missing the same slots
-    /// might only ever ask each other.
+    /// The position in the round-robin over the other learners. It advances whatever they reply.
+    /// Otherwise two learners that are missing the same slots might only ever ask each other.
     learners_asked: usize,
     /// The learners that have offered a snapshot since the last progress.
     snapshot_offers: BTreeSet<LearnerId>,
@@ -159,8 +158,8 @@ impl CatchUp {
         }
     }
 
-    /// Handles an epoch that begins after `seal`. Its acceptors have no votes for the slots through
-    /// the seal, so these count as trimmed.
+    /// Handles a new epoch. `seal` is the slot that ended the previous epoch. The new acceptors
+    /// have no votes up to and including that slot, so these slots are treated as trimmed.
     pub(crate) fn on_epoch(&mut self, seal: Slot) {
         self.trimmed = self.trimmed.max(seal);
         self.raise_target(seal);
@@ -302,7 +301,8 @@ impl CatchUp {
     }
 
     /// Returns whether to fetch now, and schedules the next check. Also updates whether the learner
-    /// is stranded. A learner that `awaits_only_votes` waits longer before it fetches.
+    /// is left without a source for its next slot. A learner that `awaits_only_votes` waits longer
+    /// before it fetches.
     pub(super) fn begins_fetch(
         &mut self,
         now: Instant,
@@ -313,8 +313,9 @@ impl CatchUp {
         let LearnerSettings { gap, resend, .. } = *settings;
         let stuck_for = now.since(self.stuck_since);
         let is_arriving = now.since(self.arriving_at) < gap;
-        // An arriving message keeps the learner from becoming stranded. But only progress ends that
-        // state, or a stream of useless pages would hide it.
+        // While a message is arriving, it may still bring the slot, so do not set the flag. But
+        // once the flag is set, only progress clears it. Otherwise a stream of useless pages would
+        // hide the problem.
         self.is_stranded = self.is_next_trimmed(delivered)
             && stuck_for >= resend * STRANDED_RESENDS
             && (self.is_stranded || !is_arriving);
@@ -392,8 +393,8 @@ impl CatchUp {
         is_useful.then_some(Supplier::Acceptors)
     }
 
-    /// Returns the source to ask, outside the rotation, after a page of votes that has helped and
-    /// was not the last. `None` means that the rotation decides.
+    /// Returns the source to ask after a page of votes that let the learner deliver slots, and was
+    /// not the last page. `None` means that the usual rotation of sources decides.
     pub(super) fn supplier_after_votes(
         &mut self,
         now: Instant,
@@ -502,8 +503,8 @@ impl CatchUp {
         }
         self.pages.entries_span = Some((first, now));
         self.pages.has_needed_several = true;
-        // There is no pause after a page without values of the list. Slots that only write keys are
-        // soon deleted, so such a lag is short (ADR 0018).
+        // Do not pause after a page that only wrote keys and appended no values. Such slots are
+        // soon deleted, so a learner is never far behind with them (ADR 0018).
         if progress.after.index == progress.before.index {
             return true;
         }

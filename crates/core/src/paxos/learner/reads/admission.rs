@@ -24,7 +24,7 @@ pub enum ReadKind {
     Linearizable,
     /// The result is whatever the learner has delivered so far.
     Stale,
-    /// A gateway's first attempt at a linearizable or stale read, sent over its link to the
+    /// The read is a gateway's first attempt, linearizable or stale, sent over its link to the
     /// learner. If the learner refuses, the gateway tries other learners too.
     OverLink,
 }

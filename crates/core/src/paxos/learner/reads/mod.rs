@@ -28,9 +28,9 @@ use crate::paxos::state_machine::{Jump, StateMachine};
 use crate::types::planted::{Bug, planted};
 use crate::types::{AcceptorId, Instant, Membership, Slot, Tally};
 
-/// A round that begins within this time after the previous one ended asks only the quorum that
-/// replied then. If that quorum has not replied after the same time, the round asks the other
-/// acceptors too.
+/// Serves as two time limits. If the previous round ended less than this long ago, a new round asks
+/// only the quorum that replied to it. If that quorum does not reply within this time, the round
+/// asks the other acceptors too.
 const LAST_QUORUM_TIMEOUT: Duration = Duration::from_millis(5);
 
 /// One in this many rounds asks all acceptors at once, to find the fastest ones again.
@@ -42,18 +42,18 @@ const OVERLAP_MAX: u32 = 16;
 /// The maximum number of rounds that wait for replies at the same time.
 const ROUNDS_MAX: usize = 32;
 
-/// After more than this many slow rounds in a row, their durations are recorded even though they
-/// may include an acceptor's sync.
+/// The durations of rounds during writes are normally ignored, because they include an acceptor's
+/// disk sync. After more than this many slow rounds in a row, they are recorded anyway.
 const SLOW_ROUNDS: u8 = 16;
 /// A round that takes at least this long is slow.
 const SLOW_ROUND: Duration = FAR_ROUND_TRIP.saturating_mul(10);
 
-/// Identifies a waiting read. The host chooses the number, which must be less than `u64::MAX`.
+/// Identifies a waiting read. The caller chooses the number, which must be less than `u64::MAX`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReadToken(pub u64);
 
-/// The read with which a new learner finds out that it has caught up. A host's counter never
-/// reaches this token.
+/// The token of the read that a new learner makes itself, to find out when it has caught up. The
+/// tokens of other reads never reach this value.
 const OWN_READ: ReadToken = ReadToken(u64::MAX);
 
 /// An acceptor's reply in a round: the highest `slot` that it has voted in or trimmed.
@@ -128,7 +128,7 @@ impl Reads {
         self.caught_up_at.is_some()
     }
 
-    /// Whether the learner has caught up, and needed no slot after `slot` for that.
+    /// Whether the learner had caught up by the time it delivered `slot`.
     #[inline]
     pub(super) fn has_caught_up_by(&self, slot: Slot) -> bool {
         self.caught_up_at.is_some_and(|caught_up_at| caught_up_at <= slot)
@@ -291,8 +291,8 @@ impl Reads {
             // The request was repeated, and each acceptor counts only once.
             return None;
         }
-        // In a restored cluster, a read must also include the jump of the revisions, even if no
-        // acceptor has voted for it yet.
+        // In a cluster that was restored from a backup, a read must also wait for the slot that
+        // makes the revisions jump ahead, even if no acceptor has voted in it yet.
         round.highest = round.highest.max(slot).max(Jump::slot_for_reads(membership.epoch()));
         if !membership.quorum().is_phase1(&round.replied) && !planted(Bug::ReadFromOne) {
             // Only a phase-1 quorum is sure to include a voter for every chosen slot.
@@ -322,9 +322,10 @@ impl Reads {
         overlaps.then(|| last.began_at + time / OVERLAP_MAX)
     }
 
-    /// Records how long a round `took`. While writes are running, acceptors reply only after their
-    /// sync, so such a round must not make a near quorum look far away. It counts anyway if the
-    /// rounds stay slow, because the near acceptor may be gone and the writes may never pause.
+    /// Records how long a round `took`. A round that overlaps writes is normally ignored: acceptors
+    /// then reply only after their disk sync, which would make a near quorum look far away. It is
+    /// recorded anyway if the rounds stay slow, because the near acceptor may be gone and the
+    /// writes may never pause.
     fn record_round_time(&mut self, took: Duration, overlaps_writes: bool) {
         self.slow_rounds = if took >= SLOW_ROUND { self.slow_rounds.saturating_add(1) } else { 0 };
         let stays_slow = self.slow_rounds > SLOW_ROUNDS && !planted(Bug::StayNearBesideWrites);

@@ -9,7 +9,8 @@ use crate::paxos::learner::{Input, ReadToken};
 use crate::types::Index;
 use crate::types::planted::{Bug, planted};
 
-/// The host's queue of waiting reads. `T` is whatever the host needs to respond to one read.
+/// A queue of reads that wait until a learner may serve them. `T` is whatever the owner needs to
+/// respond to one read.
 ///
 /// Pass the inputs that the methods return on to the learner. Call [`on_ready`](Self::on_ready) for
 /// each `Effect::Ready`, and drain [`pop_delivered`](Self::pop_delivered) after slots were

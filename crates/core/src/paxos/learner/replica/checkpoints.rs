@@ -12,13 +12,16 @@ use crate::paxos::message::{Outbound, ToLearner};
 use crate::paxos::state_machine::StateMachine;
 use crate::types::{Index, LearnerId};
 
-/// The maximum number of own checkpoints to keep, and also of early ones from other learners.
+/// The maximum number of this learner's checkpoints to keep. The same limit applies to checkpoints
+/// that other learners have sent ahead of this learner's position.
 const CHECKPOINTS_KEPT: usize = 16;
 
-/// The newest checkpoints, by their [position](StateMachine::position) in the log.
+/// The newest checkpoints (state hashes), by their [position](StateMachine::position): the number
+/// of values and key-value requests that had been delivered.
 #[derive(Debug, Default)]
 pub(super) struct Checkpoints {
-    /// This learner's checkpoints: the index of the list at that position, and the hash.
+    /// This learner's checkpoints. The key counts the delivered values and key-value requests
+    /// together. Each entry holds the number of values alone, and the state hash.
     own: BTreeMap<Index, (Index, u128)>,
     /// The position of the last checkpoint that was sent to the other learners.
     last_sent: Index,
@@ -70,8 +73,8 @@ impl Checkpoints {
         std::mem::take(&mut self.early)
     }
 
-    /// Returns the index of the list at `position`, if this learner has a checkpoint there that
-    /// differs from `hash`.
+    /// Compares `hash` with this learner's checkpoint at `position`. If they differ, returns the
+    /// index of the last value that was delivered at that checkpoint.
     pub(super) fn find_mismatch(&self, position: Index, hash: u128) -> Option<Index> {
         let &(index, own_hash) = self.own.get(&position)?;
         (own_hash != hash).then_some(index)

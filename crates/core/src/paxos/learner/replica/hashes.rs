@@ -29,8 +29,9 @@ impl RecentHashes {
     }
 }
 
-/// Returns the hash that audits compare. The chained hash of the log covers everything that was
-/// written. The sum over the keys covers what the store really contains, for example after a load.
+/// Returns the hash that learners compare in an audit. It combines the chained hash of everything
+/// that was written with a checksum of what the store really contains, which could differ after
+/// loading a file.
 pub(crate) fn hash_of(log: &StateMachine) -> u128 {
     log.hash() ^ u128::from(log.store().sum())
 }

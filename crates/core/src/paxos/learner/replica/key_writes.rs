@@ -17,9 +17,10 @@ const STEPS_MAX: usize = 1 << 14;
 pub(crate) struct KeyWrites {
     /// No slot after this one contains a request to the keys.
     last_request: Slot,
-    /// For each [`STEP_BYTES`] of such slots, the slot that completed them. Oldest first.
+    /// A slot number for every [`STEP_BYTES`] of slots with key-value requests: the slot in which
+    /// that total was reached. Oldest first.
     steps: VecDeque<Slot>,
-    /// The bytes of such slots since the last step.
+    /// The bytes of slots with key-value requests since the last entry of `steps`.
     step_bytes: usize,
 }
 

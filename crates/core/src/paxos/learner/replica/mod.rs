@@ -42,12 +42,13 @@ pub(super) struct Replica {
 #[derive(Debug)]
 #[must_use]
 pub(super) enum Applied {
-    /// The slot was applied, and handed to the host.
+    /// The slot was applied, and the effect that stores it was emitted.
     Done,
-    /// The slot was applied, and is the seal after which `epoch` begins. The caller must handle the
-    /// epoch, and then pass `delivered` to [`hand_to_host`].
+    /// The slot was applied. It ends the current epoch, and begins `epoch`. The caller must handle
+    /// the epoch, and then pass `delivered` to [`hand_to_host`].
     Seal { epoch: Box<Epoch>, delivered: Delivered },
-    /// The slot needs a newer binary. The replica is unusable, and the host was told to stop.
+    /// The slot needs a newer binary. The replica is unusable, and an effect that stops the process
+    /// was emitted.
     Unreadable,
 }
 
@@ -92,8 +93,9 @@ impl Replica {
         self.recent_hashes.get(slot).or_else(current)
     }
 
-    /// Applies `chosen` as the next slot, adds the outcomes of its commands to `notices`, and hands
-    /// the slot to the host. A seal is returned to the caller instead.
+    /// Applies `chosen` as the next slot, adds the outcomes of its commands to `notices`, and emits
+    /// the effect that stores the slot. A slot that ends the epoch is returned to the caller
+    /// instead.
     pub(super) fn apply(
         &mut self,
         now: Instant,
@@ -164,8 +166,9 @@ impl Replica {
         !std::mem::replace(&mut self.has_diverged, true)
     }
 
-    /// Compares the checkpoints that other learners have sent early, and sends them the newest
-    /// checkpoint of this learner. Call this after slots were applied.
+    /// Compares the hashes that other learners sent for positions which this learner had not
+    /// reached yet. Then sends them this learner's newest checkpoint. Call this after slots were
+    /// applied.
     pub(super) fn share_checkpoints(&mut self, context: &Context, out: &mut Vec<Effect>) {
         for (position, (learner, hash)) in self.checkpoints.take_early() {
             self.on_checkpoint(learner, position, hash, out);
@@ -193,7 +196,7 @@ impl Replica {
     }
 }
 
-/// Hands an applied slot to the host, which stores it.
+/// Emits the effects that report an applied slot and have it stored.
 #[inline]
 pub(super) fn hand_to_host(delivered: Delivered, out: &mut Vec<Effect>) {
     let Delivered { slot, ballot, last_index, .. } = delivered;

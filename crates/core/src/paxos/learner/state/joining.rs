@@ -86,7 +86,8 @@ impl Joining {
             out.extend(self.reply_to_ask_epoch(&common.context, from).map(Effect::Send));
         } else if sender_epoch.is_some() && !self.has_heard_of_epoch {
             // The message itself is useless without the epoch. But it shows that the cluster has
-            // formed, and its first writes are waiting for this learner, so do not await the timer.
+            // formed, and its first writes are waiting for this learner. So ask for the epoch now,
+            // without waiting for the timer.
             self.has_heard_of_epoch = true;
             self.ask_for_epoch(&common.context, out);
         }
@@ -124,8 +125,9 @@ impl Joining {
         }
     }
 
-    /// Delivers slots from the learner's own damaged files. A learner that has lost its segments is
-    /// back at the checkpoint of its restore, so these slots can arrive before the epoch is known.
+    /// Delivers slots that were recovered from the learner's own damaged files. A restored learner
+    /// that has lost its segments restarts from its backup, so these slots can arrive before the
+    /// epoch is known.
     ///
     /// This is [`Member::on_entries`] without the votes, snapshots and read rounds of a member.
     pub(crate) fn on_salvaged(
@@ -209,7 +211,8 @@ impl Joining {
         Some(if context.peers.learners.contains(&LearnerId(from)) {
             Outbound::Learner(LearnerId(from), ToLearner::Epoch(epoch))
         } else if epoch.is_none() && self.only_joins {
-            // An older proposer is never sent this message, so it keeps waiting too.
+            // `Joins` is never sent to an older binary. Such a proposer gets no reply, and so forms
+            // no cluster either.
             Outbound::Proposer(ProposerId(from), ToProposer::Joins)
         } else {
             Outbound::Proposer(ProposerId(from), ToProposer::Epoch(epoch))

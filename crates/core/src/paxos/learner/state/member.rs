@@ -130,7 +130,8 @@ impl Member {
 
     /// Creates a renewal responder, or returns `None` if it could confirm no renewal.
     pub(crate) fn renewal_responder(&self, context: &Context) -> Option<RenewalResponder> {
-        // The responder only counts votes, and the slots through the seal do not come from votes.
+        // The responder can only count this epoch's votes. Those exist only for the slots after the
+        // seal, the slot that ended the previous epoch.
         let is_past_seal = self.delivered() >= self.membership.epoch().seal();
         (is_past_seal && self.log().store().has_leases() && !self.is_faulty())
             .then(|| RenewalResponder::new(context, &self.membership, &self.votes, self.log()))
@@ -366,7 +367,8 @@ impl Member {
         }));
     }
 
-    /// Handles the news that `epoch` has begun, from another node or from a delivered seal.
+    /// Handles the news that `epoch` has begun, from another node or from the delivered slot that
+    /// ended the previous epoch.
     fn on_epoch(&mut self, common: &mut Common, now: Instant, epoch: Epoch, out: &mut Vec<Effect>) {
         if self.enter_if_later(common, epoch, out) {
             // The waiting reads must start over with the new acceptors.
@@ -389,8 +391,9 @@ impl Member {
         true
     }
 
-    /// Hands the current epoch to the host, and discards everything that was valid only in the
-    /// previous one. The missing slots through the seal must now come from other learners.
+    /// Emits the effect that stores the current epoch, and discards everything that was valid only
+    /// in the previous one. Any missing slots of earlier epochs must now come from other learners,
+    /// because the new acceptors have no votes for them.
     fn begin_epoch(&mut self, common: &mut Common, out: &mut Vec<Effect>) {
         out.push(Effect::Event(Event::EpochKnown { epoch: self.membership.id() }));
         out.push(Effect::Epoch(self.membership.epoch().clone()));
@@ -468,9 +471,10 @@ impl Member {
         if let Some(succession) = epoch.succession
             && next <= succession.seal
         {
-            // This epoch's acceptors have no votes for these slots. The slots before the seal come
-            // from other learners, and the seal can be rebuilt from the epoch. The first epoch of a
-            // restored cluster is the exception: it follows a backup, and no seal.
+            // These slots belong to earlier epochs, so this epoch's acceptors have no votes for
+            // them. They must come from other learners. Only the last one, the seal that ended the
+            // previous epoch, can be rebuilt from this epoch. The first epoch of a restored cluster
+            // has no such seal, because it follows a backup.
             let is_seal = next == succession.seal && succession.number > 1;
             return is_seal
                 .then(|| Chosen { ballot: succession.ballot, batch: Batch::seal(epoch) });
@@ -484,7 +488,7 @@ impl Member {
     }
 
     /// Delivers `chosen` as the next slot. Returns `false` if this binary cannot read the slot. The
-    /// caller must then deliver nothing more, because the host is about to stop.
+    /// caller must then deliver nothing more, because the process is about to stop.
     fn deliver(
         &mut self,
         common: &mut Common,
@@ -497,8 +501,8 @@ impl Member {
         match self.replica.apply(now, context, chosen, report_timer, notices, out) {
             Applied::Done => {}
             Applied::Seal { epoch, delivered } => {
-                // The host stores the new epoch before its seal, so that a restart with the seal on
-                // disk is in the right epoch.
+                // This slot begins a new epoch. Store the epoch before the slot, so that a learner
+                // that restarts with the slot on disk is in the right epoch.
                 self.on_epoch(common, now, *epoch, out);
                 replica::hand_to_host(delivered, out);
             }
@@ -537,8 +541,9 @@ impl Member {
         let VotesReply { acceptor, votes, next_slot, trimmed_slot } = reply;
         common.catch_up.on_votes(trimmed_slot, next_slot);
         let before = self.delivered();
-        // Keep votes beyond the window too: a page is bounded, and they would be fetched again.
-        // But nothing is delivered after a gap or during a pause, so pages would pile up then.
+        // Keep votes beyond the window too, because a page has a limited size and they would only
+        // be fetched again. The exception is a learner that cannot deliver, because of a gap or a
+        // pause: its pages would pile up.
         let ignores_window = trimmed_slot <= before && !common.context.disk.is_paused;
         let window_end = before.next().plus(common.context.window_slots());
         for accepted in votes {
@@ -569,7 +574,7 @@ impl Member {
     ) {
         common.catch_up.on_entries(reply.sender_slot);
         if common.context.disk.is_paused && reply.from != common.context.me() {
-            // The host has no space for these slots. They are fetched again after the pause.
+            // The disk has no space for these slots. They are fetched again after the pause.
             return;
         }
         let mut progress = PageProgress::before(&reply, self.log());
@@ -609,7 +614,8 @@ impl Member {
         }
     }
 
-    /// Takes the keys out of the state machine, and drops the offers that hold copies of them.
+    /// Takes the keys out of the state machine, and drops the copies of them that were offered to
+    /// other learners.
     pub(crate) fn begin_install(&mut self) -> Store {
         self.uploads.offers_mut().clear();
         self.replica.take_store()
@@ -624,13 +630,15 @@ impl Member {
         Unpacked { epoch, log, start }: Unpacked,
         out: &mut Vec<Effect>,
     ) {
-        // The snapshot may lie beyond seals that this learner will now never deliver.
+        // The snapshot may be from a later epoch. This learner will now never deliver the slot that
+        // began that epoch, so enter it here.
         self.enter_if_later(common, epoch, out);
         let slot = log.slot();
         out.push(Effect::Event(Event::Restores { slot, learner: from }));
         out.push(Effect::Restore(Box::new(log.snapshot())));
         self.replica.replace_log(log);
-        // The old slots do not connect to the snapshot, even while they are still on disk.
+        // There is a gap between the old slots and the snapshot, so treat them as deleted even
+        // while they are still on disk.
         common.context.disk.on_deleted(slot, start.deleted_index());
         if planted(Bug::ReportReceived) {
             common.context.disk.durable = slot;

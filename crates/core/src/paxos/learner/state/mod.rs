@@ -136,7 +136,7 @@ impl Common {
         self.history.deadline().map_or(report_at, |free_at| report_at.min(free_at))
     }
 
-    /// Whether a new learner has caught up, and the slots that this took are durable.
+    /// Whether a new learner has caught up, and the slots that it needed for that are durable.
     #[inline]
     pub(super) fn has_stored_catch_up(&self) -> bool {
         self.reads.has_caught_up_by(self.context.disk.durable)
@@ -147,7 +147,7 @@ impl Common {
         Fetcher::new(&mut self.catch_up, &mut self.download, &self.context, delivered)
     }
 
-    /// Lets the host know, once, that the log on disk has caught up.
+    /// Queues a one-time notification for the log's writer when the log on disk has caught up.
     #[inline]
     fn report_caught_up(&mut self) {
         if self.has_stored_catch_up() {

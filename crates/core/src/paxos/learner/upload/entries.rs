@@ -12,7 +12,7 @@ use crate::types::planted::{Bug, planted};
 /// The bytes that an entry takes in a message, in addition to its batch.
 const ENTRY_BYTES: usize = 64;
 
-/// Where the host finds the entries for `Effect::SendEntries`.
+/// Where to find the entries for `Effect::SendEntries`.
 #[derive(Debug)]
 pub enum EntriesSource {
     /// The entries were in memory. This is the page to send.
@@ -21,7 +21,7 @@ pub enum EntriesSource {
     Disk(DiskEntries),
 }
 
-/// A page of entries that the host must read from disk.
+/// A page of entries that must be read from disk before it can be sent.
 #[derive(Debug, Clone, Copy)]
 pub struct DiskEntries {
     /// The position in the log at which the scan begins, at or before the first requested slot.

@@ -11,18 +11,20 @@ use crate::paxos::message::SnapshotPart;
 use crate::types::planted::{Bug, planted};
 use crate::types::{Instant, LearnerId, Slot};
 
-/// A hold expires after this many resend intervals without progress.
+/// The log is kept for a downloading learner until it has made no progress for this many resend
+/// intervals.
 const HOLD_RESENDS: u32 = 60;
 
-/// A hold is extended by the time that the receiver needs to install what it has received, at this
-/// assumed speed. The receiver sends no requests while it installs.
+/// The assumed speed at which a receiver installs a snapshot. It sends no requests while it
+/// installs, so the log is kept for that much longer.
 const INSTALL_BYTES_PER_SECOND: u64 = 16 << 20;
 
-/// Limits the extension for installing, whatever offset a learner claims to have reached.
+/// The most time that is allowed for installing a snapshot, whatever offset the receiver claims to
+/// have reached.
 const INSTALL_SECONDS_MAX: u64 = 6 * 3600;
 
-/// The hold of each learner that has requested a snapshot. Expired holds stay, so that only
-/// progress beyond them creates a new one.
+/// For each learner that has requested a snapshot, a *hold* that keeps the log from being deleted.
+/// Expired holds stay in the map, so that only further progress renews them.
 #[derive(Debug, Default)]
 pub(super) struct Holds(BTreeMap<LearnerId, Hold>);
 
@@ -44,9 +46,9 @@ struct Progress {
 /// What a learner has requested. The variants are in the order of a transfer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Asked {
-    /// The part of the snapshot that begins at this byte offset.
+    /// The learner has requested the part of the snapshot that begins at this byte offset.
     Part(u64),
-    /// The slots after the snapshot.
+    /// The learner has requested the slots after the snapshot.
     Slots,
 }
 
@@ -58,7 +60,8 @@ impl Holds {
         }
     }
 
-    /// Returns the slot after which the host must keep the log, or `None` if no hold is active.
+    /// Returns a slot such that the log after it must not be deleted, or `None` if no hold is
+    /// active.
     pub(super) fn held_slot(&self, now: Instant) -> Option<Slot> {
         let active = self.0.values().filter(|hold| now < hold.expires_at);
         active.map(|hold| hold.reached.slot).min().filter(|_| !planted(Bug::DeleteFetched))

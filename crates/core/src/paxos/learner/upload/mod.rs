@@ -55,21 +55,23 @@ impl Uploads {
         let empty_page =
             || Effect::Send(Outbound::Learner(to, entries_message(context, Vec::new())));
         if disk.condition.awaits_epoch && !planted(Bug::ShareBackupEarly) {
-            // This learner has a restored backup, but has not stored the first epoch. With a copy,
-            // the others could change the members. After a crash, this learner could then no longer
-            // tell that their cluster began with its backup.
+            // This learner was restored from a backup, and has not stored the first epoch yet. If
+            // the others got a copy now, they could change the members. After a crash, this learner
+            // could then no longer tell that their cluster began with its backup.
             return empty_page();
         }
         let may_copy_state = audit.may_copy_to(to);
         if may_copy_state
             && let Some(part) = self.offers.offer(now, context, epoch, replica, request)
         {
-            // The stream of the current state reads its values from the entire log, so hold it all.
+            // The stream of the current state reads its values from the entire log, so keep all of
+            // the log from being deleted.
             self.holds.hold_part(now, resend, to, SnapshotPart { slot: disk.deleted_slot, ..part });
             return Effect::SendSnapshot { to, part };
         }
-        // Value files may still have the values of deleted slots, but not their writes to the keys.
-        // Sent as slots, their entries would build a different store.
+        // Send a snapshot in place of deleted slots. Value files may still have the values of those
+        // slots, but not their writes to the keys, so entries from them would build a different
+        // store.
         let sends_value_files =
             disk.deleted_index == Index::ZERO && planted(Bug::SendVolumeAsSlots);
         if from_slot <= disk.deleted_slot && !sends_value_files {
@@ -97,8 +99,9 @@ impl Uploads {
 
     /// Drops the offers that have stalled. Call this once per report interval.
     pub(super) fn expire_offers(&mut self, now: Instant, settings: &LearnerSettings) {
-        // Before the first part, the host measures the state, which takes a while if it is large.
-        // The receiver cannot make progress meanwhile, so its hold must not run out.
+        // Before the first part is sent, the size of the state is measured, which takes a while if
+        // it is large. The receiver cannot make progress meanwhile, so keep the log for it that
+        // much longer.
         for learner in self.offers.being_measured() {
             self.holds.prolong(now, learner, settings.report);
         }

@@ -42,9 +42,9 @@ struct Offer {
 
 #[derive(Debug)]
 enum Stage {
-    /// The host has not read any part yet.
+    /// No part has been read yet, so there is no stream, only the copy of the state.
     New(Box<(Epoch, Snapshot)>),
-    /// The host has been reading a part from the stream since this time.
+    /// The stream was lent out at this time, so that a part can be read from it.
     Lent(Instant),
     /// The stream is waiting for the next request.
     Ready(Box<StateStream>),
@@ -96,9 +96,9 @@ impl Offers {
         Some(SnapshotPart { slot: offer.slot, offset })
     }
 
-    /// Lends the host the stream of the state after `slot` that is offered to `learner`. `open`
-    /// creates the stream on first use. Returns `None` if there is no such offer, or if its stream
-    /// is already lent or has failed.
+    /// Lends out the stream that is offered to `learner`, if it contains the state after `slot`.
+    /// `open` creates the stream on first use. Returns `None` if there is no such offer, or if its
+    /// stream is already lent or has failed.
     pub(crate) fn lend_stream(
         &mut self,
         now: Instant,
@@ -124,7 +124,7 @@ impl Offers {
         learner: LearnerId,
         stream: Option<Box<StateStream>>,
     ) {
-        // The offer may have been dropped, replaced or withdrawn while the host was reading.
+        // The offer may have been dropped, replaced or withdrawn while the stream was lent out.
         let Some(offer) = self.0.get_mut(&learner) else { return };
         let Stage::Lent(since) = offer.stage else { return };
         // The time that the sender spent reading does not count as a stall of the receiver.
@@ -148,7 +148,7 @@ impl Offers {
         self.0.clear();
     }
 
-    /// Returns the learners for which the host is still preparing the first part.
+    /// Returns the learners whose first part is still being prepared.
     pub(super) fn being_measured(&self) -> impl Iterator<Item = LearnerId> {
         let is_measured =
             |offer: &Offer| offer.offset == 0 && matches!(offer.stage, Stage::Lent(_));
@@ -175,12 +175,13 @@ fn is_worth_offering(context: &Context, replica: &Replica, from_slot: Slot) -> b
     let least_missing_bytes = if from_slot == Slot::ZERO.next() { state_bytes } else { 0 };
     let missing_bytes = replica.key_writes().bytes_from(from_slot).max(least_missing_bytes);
     let prompt_bytes = context.settings().prompt_bytes;
-    // The state wins even against slots of about its own size, because the receiver would write
-    // several checkpoints while it applied them.
+    // Prefer the state even if the missing slots have about the same size, because the receiver
+    // would write several checkpoints while it applied them.
     let is_cheaper = missing_bytes > prompt_bytes.max(state_bytes / 10 * 9)
         || missing_bytes / 2 > state_bytes.max(prompt_bytes / 8);
-    // If the list has values, slots that still exist are always sent as slots. They must win over
-    // the snapshot of another learner that has deleted those values.
+    // If the log has appended values (`index` is not zero), send the slots as long as they exist.
+    // The receiver must prefer them to the snapshot of another learner that has deleted those
+    // values.
     (from_slot <= deleted || is_cheaper && log.index() == Index::ZERO)
         && replica.key_writes().has_request_after(deleted)
         && context.state_part_bytes_max.is_some()

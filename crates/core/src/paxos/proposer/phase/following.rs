@@ -52,8 +52,8 @@ impl Following {
         Self { ask_at: now + wait }
     }
 
-    /// Waits at least a full timeout, because another proposer is expected to run phase 1 now: the
-    /// successor after a handover, or the leader that has begun a new epoch.
+    /// Waits at least a full timeout, because another proposer is expected to run phase 1 now. That
+    /// is the successor after a handover, or the leader that has begun a new epoch.
     pub(super) fn awaiting_election(shared: &mut Shared, now: Instant) -> Self {
         let timeout = shared.config.settings.timeout;
         Self { ask_at: now + timeout + shared.random.jitter(timeout / 2) }

@@ -28,8 +28,8 @@ use crate::paxos::proposer::{Effect, ProposerConfig, ProposerSettings};
 use crate::types::planted::{Bug, planted};
 use crate::types::{AcceptorId, Epoch, FormatVersion, Instant, LearnerId, Membership, Role};
 
-/// An acceptor that has replied more often than this in one round, and still has no epoch, gets no
-/// further `Form` request until the next round.
+/// Within one round of queries, an acceptor that keeps replying without an epoch is sent `Form` at
+/// most this many times.
 const REPLIES_PER_ROUND_MAX: u32 = 4;
 
 /// A proposer that does not know the epoch yet.
@@ -313,8 +313,8 @@ impl Formation {
 }
 
 /// Returns the learners that must report that they know no epoch before a cluster is formed. A
-/// binary that is too old to understand the query is left out: it cannot know an epoch that a
-/// change of the members has begun.
+/// learner whose binary is too old to understand the query is left out: such a binary cannot know
+/// any epoch after the first.
 fn learners_to_ask(shared: &Shared) -> BTreeSet<LearnerId> {
     let understands_query = |id: &LearnerId| {
         let readable = shared.cluster.readable_format(id.node());

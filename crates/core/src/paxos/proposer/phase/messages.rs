@@ -68,7 +68,8 @@ impl Phase {
         }
     }
 
-    /// Handles a message from the current epoch. The table lists all that each phase reacts to.
+    /// Handles a message from the current epoch. The `match` lists every message that each phase
+    /// reacts to.
     fn on_message_of_epoch(
         &mut self,
         shared: &mut Shared,
@@ -135,8 +136,8 @@ impl Phase {
                 None
             }
 
-            // A promise after the end of phase 1 is useless. It still draws a timeout, like every
-            // promise, because the simulator's known seeds depend on the sequence of draws.
+            // A promise after the end of phase 1 is useless. The unused random timeout keeps the
+            // sequence of random numbers unchanged, on which the simulator's recorded seeds depend.
             (_, Promise { .. }) => {
                 Preparing::draw_timeout(shared);
                 None
@@ -265,8 +266,8 @@ impl Phase {
         if let Self::Forming(formation) = self {
             return formation.on_learner_epoch(shared, LearnerId(from), epoch.as_ref(), out);
         }
-        // Even a leader can hear of its next epoch this way, if a learner has counted the votes for
-        // the seal first.
+        // Even a leader can first hear of the next epoch here. A learner may count the votes for
+        // the seal, which ends the current epoch, before the leader does.
         shared.cluster.later_membership(epoch?).map(Transition::NextEpoch)
     }
 

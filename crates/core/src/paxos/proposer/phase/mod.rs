@@ -123,8 +123,8 @@ impl Phase {
         shared.cluster.on_link_up(node);
         let acceptor = AcceptorId(node);
         if self.acceptors(shared).contains(&acceptor) {
-            // The acceptor may have restarted with an old or empty directory. The reminder goes
-            // first, so that the acceptor finds that out before it replies to anything.
+            // The acceptor may have restarted with an old or empty directory. Remind it of its
+            // earlier votes first, so that it notices the loss before it replies to anything.
             out.extend(shared.high_water.remind(acceptor).map(Effect::Send));
             out.push(Effect::Send(Outbound::Acceptor(acceptor, ToAcceptor::Identify { nonce: 0 })));
         }
@@ -200,7 +200,7 @@ impl Phase {
         }
         match self {
             Self::Leading(leading) => leading.step_call(shared, now, calling),
-            // A leader runs phase 1 again after each seal, and the call continues afterwards.
+            // A leader runs phase 1 again in each new epoch, and the call continues afterwards.
             Self::Preparing(_) => Ok(None),
             Self::Forming(_) | Self::Following(_) | Self::Asking(_) | Self::Left => {
                 Err(CallRefusal::NotLeader)

@@ -85,8 +85,8 @@ impl Preparing {
         timeout * PHASE1_TIMEOUTS + shared.random.jitter(timeout)
     }
 
-    /// Returns how commands are treated during phase 1: they wait for its outcome. Only a leader
-    /// can tell that space is short, or that a format version is out of reach.
+    /// Returns how commands are treated during phase 1: they are queued until it ends. Only a
+    /// leader can tell that disk space is short, or that a format version cannot be put in force.
     pub(super) fn admission(shared: &Shared) -> Admission<'static> {
         let keys = shared.format_support(FormatVersion::KEYS, || true);
         Admission::Queue { shortage: None, keys, proposed: None }
@@ -217,8 +217,8 @@ impl Preparing {
         }
     }
 
-    /// Ends a successful phase 1. Returns what the new leader starts with, and the next epoch if
-    /// the promises show that its seal is chosen already.
+    /// Ends a successful phase 1. Returns what the new leader starts with. Also returns the next
+    /// epoch, if the promises show that the current one has already ended.
     pub(super) fn finish(
         mut self,
         shared: &mut Shared,
@@ -226,8 +226,8 @@ impl Preparing {
         out: &mut Vec<Effect>,
     ) -> (Election, Option<Epoch>) {
         let ballot = self.ballot;
-        // The first slot of a restored cluster makes the revisions jump ahead, unless that slot has
-        // a value already.
+        // In a cluster that was restored from a backup, the first slot holds a command that makes
+        // the revisions jump ahead. Propose that command unless the slot has a value already.
         let jump = Jump::of(shared.cluster.epoch()).filter(|_| !planted(Bug::LeadWithoutJump));
         if let Some((slot, jump)) = jump {
             let batch = jump.batch(shared.config.me.node(), shared.config.clock_ms(now));

@@ -34,7 +34,7 @@ pub(super) struct Promises {
     trimmed_through: Slot,
 }
 
-/// The result of the value rule.
+/// What a new leader concludes from the promises about the slots of earlier leaders.
 #[derive(Debug)]
 pub(super) struct Recovered {
     /// The values that the new leader must propose again, and no-ops for the gaps between them.
@@ -43,9 +43,10 @@ pub(super) struct Recovered {
     pub(super) chosen: Vec<Accepted>,
     /// The first slot for new commands.
     pub(super) next_slot: Slot,
-    /// Whether the slot before `next_slot` holds a seal, so that no new command may follow.
+    /// Whether the slot before `next_slot` holds a seal, which ends the epoch. No new command may
+    /// follow a seal.
     pub(super) is_sealed: bool,
-    /// The next epoch, if its seal is chosen already.
+    /// The next epoch, if the command that ends the current one is already chosen.
     pub(super) next_epoch: Option<Epoch>,
 }
 
@@ -85,17 +86,17 @@ impl Promises {
     }
 
     /// Returns the first slot that no reporting acceptor has trimmed. A leader must propose nothing
-    /// below it, because the votes that the value rule needs may be gone there.
+    /// below it, because the votes that reveal the chosen values may be gone there.
     pub(super) fn first_untrimmed(&self) -> Slot {
         self.trimmed_through.next()
     }
 
-    /// Applies the value rule to the slots from `first` on. Each slot gets the accepted value with
-    /// the highest ballot, or a no-op if there is none. A slot that a full quorum has accepted at
-    /// that ballot is chosen already, and needs no new proposal.
+    /// Determines the value of each slot from `first` on: the accepted value with the highest
+    /// ballot, or a no-op if there is none. A slot that a full quorum has accepted at that ballot
+    /// is chosen already, and needs no new proposal.
     ///
-    /// A seal that may be chosen is proposed again, and nothing above it. A void seal is replaced
-    /// by a no-op.
+    /// A seal (the command that ends the epoch) is proposed again if it may be chosen, and nothing
+    /// is proposed above it. A seal that cannot have been chosen is replaced by a no-op.
     pub(super) fn recover(mut self, first: Slot, quorum: &Quorum) -> Recovered {
         let seal = self.standing_seal(first);
         let last_voted =
@@ -128,10 +129,12 @@ impl Promises {
         Recovered { to_propose, chosen, next_slot, is_sealed: seal.is_some(), next_epoch }
     }
 
-    /// Returns the slot and the epoch of the first seal from `first` on that may be chosen.
+    /// Returns the first seal (a command that ends the epoch) from slot `first` on that may be
+    /// chosen: its slot, and the epoch that it begins.
     ///
-    /// A seal is void if a later leader had something accepted above it. That leader would have
-    /// stopped at the seal, had its own phase 1 not shown that the seal was not chosen.
+    /// A seal cannot have been chosen if a later leader had a value accepted above it. That leader
+    /// would have stopped at the seal unless its own phase 1 had shown that the seal was not
+    /// chosen.
     fn standing_seal(&self, first: Slot) -> Option<(Slot, Epoch)> {
         let first = if planted(Bug::ProposeTrimmedSeal) { Slot::ZERO } else { first };
         self.highest.range(first..).find_map(|(&slot, (accepted, _))| {

@@ -115,8 +115,8 @@ impl Phase {
         }
     }
 
-    /// If this proposer leads, reports the end of its leadership to the host and to the gateways.
-    /// The caller must then set the next phase.
+    /// If this proposer leads, emits the event for the end of its leadership, and notifies the
+    /// gateways. The caller must then set the next phase.
     fn step_down(&self, shared: &mut Shared, now: Instant, cause: StepDown, out: &mut Vec<Effect>) {
         if let Self::Leading(leading) = self {
             leading.on_step_down(shared, now, cause, out);
@@ -149,7 +149,7 @@ impl Phase {
             leading.send_heartbeats(shared, now, out);
         }
         *self = Self::Leading(leading);
-        // Phase 1 may have found a seal that is chosen already. Then this epoch is over.
+        // Phase 1 may have found that the command which ends this epoch is already chosen.
         if let Some(next) = next_epoch.and_then(|epoch| shared.cluster.later_membership(epoch)) {
             self.enter_epoch(shared, now, next, out);
         }

@@ -23,7 +23,7 @@ pub(crate) struct Cluster {
     connected: BTreeSet<NodeId>,
     /// The highest format version that each connected node can read.
     readable_formats: BTreeMap<NodeId, FormatVersion>,
-    /// The current epoch. `None` until the formation has found one.
+    /// The current epoch. `None` until the proposer has found or formed one.
     membership: Option<Membership>,
     announcer: EpochAnnouncer,
 }
@@ -51,7 +51,7 @@ impl Cluster {
         self.connected.contains(&node)
     }
 
-    /// Returns the current epoch, or `None` if the formation has not found one.
+    /// Returns the current epoch, or `None` if the proposer has not found or formed one yet.
     pub(crate) const fn known_membership(&self) -> Option<&Membership> {
         self.membership.as_ref()
     }
@@ -115,7 +115,8 @@ impl Cluster {
         self.announcer.answer(now, interval, membership, membership.relation(epoch), (role, node))
     }
 
-    /// Returns the first slot that the current epoch can decide: the slot after its seal.
+    /// Returns the first slot that the current epoch can decide. It follows the seal, which is the
+    /// slot that ended the previous epoch.
     pub(crate) fn first_slot(&self) -> Slot {
         if planted(Bug::PrepareBelowSeal) {
             return Slot::FIRST;
@@ -133,8 +134,9 @@ impl Cluster {
         self.quorum().is_phase1(tally)
     }
 
-    /// Returns whether the machine of `node` has a vote. Only such a node may lead, or keep the
-    /// format version from rising. Without a table of machines, this is true of every node.
+    /// Returns whether `node` runs on a voting machine. Only such a node may lead, and only its
+    /// binary limits the format version. If the epoch has no table of machines, this is true of
+    /// every node.
     pub(crate) fn is_on_voting_machine(&self, node: NodeId) -> bool {
         let epoch = self.known_membership().map(Membership::epoch);
         let Some(epoch @ Epoch { machines: Some(table), .. }) = epoch else { return true };

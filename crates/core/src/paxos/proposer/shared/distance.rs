@@ -29,12 +29,12 @@ const DEFAULT_WINDOW_SLOTS: usize = 8;
 /// round trip, up to this many slots.
 const WINDOW_SLOTS_MAX: u8 = 32;
 
-/// An acceptor is only far if choosing a slot takes at most this many of its round trips. If it
-/// takes longer, the disks dominate and the distance hardly matters.
+/// An acceptor counts as far away only if the time to choose a slot is at most this many round
+/// trips to that acceptor. If it is longer, the disks dominate and the distance hardly matters.
 const SLOT_ROUND_TRIPS_MAX: u32 = 4;
 
-/// The most that the round trip adds to a timeout. For a longer round trip, the operator must
-/// configure a longer timeout.
+/// A timeout is extended by the measured round trip, but by no more than this. For a longer round
+/// trip, the operator must configure a longer timeout.
 const EXTRA_TIMEOUT_MAX: Duration = Duration::from_secs(1);
 
 /// The measured distance to the acceptors. The default value measures nothing, and treats every
@@ -59,7 +59,7 @@ pub(crate) struct Distance {
 #[derive(Debug, Default)]
 struct Path {
     round_trip: RecentMinimum,
-    /// The round trip of the last probe, until the host has taken it for the metrics.
+    /// The round trip of the last probe, until it is collected for the metrics.
     unreported: Option<Duration>,
     /// The nonce of the probe that awaits its reply, and when that probe was sent.
     pending: Option<(u64, Instant)>,
@@ -111,8 +111,9 @@ impl Distance {
         self.quorum_round_trip.min(EXTRA_TIMEOUT_MAX)
     }
 
-    /// Returns how much later the spare acceptors get a request. If any acceptor is far, all get it
-    /// at once, so that a slot never waits for a far acceptor while a near one is a spare.
+    /// Returns the delay for requests to the spare acceptors, which are those beyond a quorum. The
+    /// delay is zero if any acceptor is far away, so that a slot never waits for a far acceptor
+    /// while a near one is a spare.
     pub(crate) fn spare_delay(&self, settings: &ProposerSettings) -> Duration {
         match settings.spare_delay {
             DEFAULT_SPARE_DELAY if self.is_any_far && !planted(Bug::WaitForFarAcceptor) => {
@@ -237,9 +238,10 @@ impl Distance {
 }
 
 impl Path {
-    /// Adds a sample. If it is unexpectedly slow, the next probe is due at once, so that a real
-    /// change of the distance is confirmed quickly. Each such recheck that was in vain costs one
-    /// period without rechecks, so jitter at most doubles the number of probes.
+    /// Adds a round-trip sample. If it is unexpectedly slow, an extra probe is due at once, so that
+    /// a real change of the distance is confirmed quickly. After a false alarm, extra probes are
+    /// suspended for one `PROBE_PERIOD` for each one that was sent. So jitter at most doubles the
+    /// number of probes.
     fn add_sample(&mut self, now: Instant, elapsed: Duration) {
         let is_unexpected = |known: Duration| {
             elapsed >= FAR_ROUND_TRIP && (known < FAR_ROUND_TRIP || elapsed >= known * 2)

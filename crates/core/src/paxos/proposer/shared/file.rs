@@ -6,7 +6,7 @@ use crate::types::{Listing, Role};
 /// The nodes and the quota that the local configuration file names.
 #[derive(Debug, Default)]
 pub(crate) struct ConfigFile {
-    /// The nodes that the file lists now. `None` until the host has set them.
+    /// The nodes that the file lists now. `None` until `Proposer::set_file` is called.
     listing: Option<Listing>,
     /// The nodes that the file listed at the start, and whether its proposers have changed since.
     initial: Option<(Listing, bool)>,

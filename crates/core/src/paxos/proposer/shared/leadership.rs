@@ -42,7 +42,8 @@ impl Leadership {
         Ballot { round: self.highest_round, proposer: config.me, incarnation: config.incarnation }
     }
 
-    /// Called when this proposer stops leading with `ballot`. Only a planted bug acts on that.
+    /// Called when this proposer stops leading with `ballot`. This does nothing unless the
+    /// simulator has enabled a deliberate bug.
     pub(crate) fn on_stepped_down(&mut self, ballot: Ballot) {
         if planted(Bug::ReuseBallot) {
             self.highest_round = ballot.round.saturating_sub(1);
@@ -81,15 +82,15 @@ impl Leadership {
         self.followed.take_if(|(followed, _)| *followed <= ballot);
     }
 
-    /// Stops following the leader if it runs on `node`. Returns whether it does.
+    /// Stops following the leader if `node` is the leader. Returns `true` in that case.
     pub(crate) fn on_link_down(&mut self, now: Instant, node: NodeId) -> bool {
         let is_lost = self.followed.take_if(|(ballot, _)| ballot.proposer.node() == node).is_some();
         self.lost_at = is_lost.then_some(now).or(self.lost_at);
         is_lost
     }
 
-    /// Records that a pre-vote has succeeded. Returns whether a broken link to the leader caused
-    /// it.
+    /// Records that a pre-vote has succeeded. Returns whether the pre-vote was caused by a broken
+    /// link to the leader.
     pub(crate) const fn on_pre_vote_won(&mut self) -> bool {
         self.lost_at.take().is_some()
     }

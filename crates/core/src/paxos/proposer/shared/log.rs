@@ -52,7 +52,8 @@ impl LogState {
         self.chosen_through = self.chosen_through.max(slot);
     }
 
-    /// Records that a learner has delivered every slot through `slot`, and what is in force there.
+    /// Records a learner's report that it has delivered every slot through `slot`, with the format
+    /// version, quota and configuration file that are in force at that slot.
     pub(crate) fn on_delivered(
         &mut self,
         slot: Slot,

@@ -61,7 +61,7 @@ pub(crate) struct Shared {
     /// By how much the system clock has been adjusted since the start. The timestamps of batches
     /// follow the adjustment, and ballots do not.
     pub(crate) clock_step_ms: i64,
-    /// Whether the host has told this proposer to shut down.
+    /// Whether this proposer has been told to shut down.
     pub(crate) is_leaving: bool,
     pub(crate) random: Random,
     pub(crate) cluster: Cluster,
@@ -113,7 +113,8 @@ impl Shared {
         }
     }
 
-    /// Applies new settings. `renew` is applied to the time of every last reply and heartbeat.
+    /// Applies new settings. `renew` may move the recorded times of the last replies and heartbeats
+    /// forward, so that a shorter timeout does not expire at once.
     pub(crate) fn on_settings(&mut self, settings: ProposerSettings, renew: impl Fn(&mut Instant)) {
         self.voters.renew(&renew);
         self.leadership.renew(&renew);
@@ -127,7 +128,7 @@ impl Shared {
         self.stalls.on_link_down(node);
     }
 
-    /// Makes `membership` the current epoch, and reports it to the host.
+    /// Makes `membership` the current epoch, and emits the effects that report the change.
     pub(crate) fn set_epoch(&mut self, membership: Membership, out: &mut Vec<Effect>) {
         out.push(Effect::Event(Event::EpochKnown { epoch: membership.id() }));
         out.push(Effect::Epoch(membership.epoch().clone()));
@@ -253,9 +254,9 @@ impl Shared {
         if is_expected { FormatSupport::Expected } else { FormatSupport::Unavailable }
     }
 
-    /// Returns this proposer's configuration file together with the log's record of the file.
-    /// Returns `None` without an epoch or a file, and once a table of machines has replaced the
-    /// record.
+    /// Returns this proposer's configuration file, together with the version of the file that the
+    /// log last recorded. Returns `None` if the epoch or the file is not known yet, or if the epoch
+    /// has a table of machines, which supersedes the recorded file.
     pub(crate) fn known_file(&self) -> Option<KnownFile> {
         let membership = self.cluster.known_membership()?;
         if membership.epoch().machines.is_some() {
@@ -291,7 +292,8 @@ impl Shared {
         let acceptor = identity.acceptor;
         let is_behind = their_epoch.is_some_and(|theirs| theirs.number() < membership.id().number);
         if !membership.epoch().acceptors.contains_key(&acceptor) && !is_behind {
-            // The acceptor is no member, and does not take itself for one in an earlier epoch.
+            // The acceptor is not a member, and does not believe that it is one because of an
+            // outdated epoch. So there is nothing to correct.
             return None;
         }
         let is_first_epoch = membership.id().number == 1;

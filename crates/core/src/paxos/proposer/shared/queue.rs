@@ -87,9 +87,9 @@ impl Queue {
         self.len() == 0
     }
 
-    /// Returns whether the queued commands justify a new slot, although `in_flight` slots are in
-    /// flight. That takes `batch_bytes_min` for each slot in flight, a full batch, or a full queue.
-    /// While the `window` holds the writes back, one urgent command is enough.
+    /// Returns whether enough is queued to open another slot while `in_flight` slots are in flight.
+    /// That takes `batch_bytes_min` bytes for each slot in flight, or a full batch, or a full
+    /// queue. While `window` is too full for the next write, one urgent command is enough.
     ///
     /// A slot costs about the same for one command as for forty, and acceptors sync one slot after
     /// the other, so a small second slot mostly waits for their disks. Holding a slot back on a

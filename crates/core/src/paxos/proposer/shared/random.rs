@@ -6,7 +6,8 @@ use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
-/// Draws the waits that keep proposers from acting in step, and the nonces of requests.
+/// Generates the nonces of requests, and the random waits that keep proposers from acting at the
+/// same time.
 #[derive(Debug)]
 pub(crate) struct Random {
     rng: ChaCha8Rng,

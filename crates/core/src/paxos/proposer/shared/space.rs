@@ -33,8 +33,9 @@ impl DiskSpace {
         self.0.values().any(|(space, _)| *space != Space::JournalFull)
     }
 
-    /// Returns whether the members that have reached `level` leave too few acceptors or learners
-    /// for a majority. A member that is down does not make up for a full one.
+    /// Returns whether, without the members whose shortage has reached `level`, too few acceptors
+    /// or too few learners are left for a majority. Disconnected members do not count towards that
+    /// majority.
     pub(crate) fn blocks_majority(&self, now: Instant, level: Space, cluster: &Cluster) -> bool {
         if self.0.is_empty() {
             return false;

@@ -31,8 +31,8 @@ const GROWN_TIMEOUT_LIFETIME: Duration = Duration::from_secs(600);
 /// The stalls that a proposer has noticed, and the election timeout that follows from them.
 #[derive(Debug, Default)]
 pub(crate) struct Stalls {
-    /// For each node whose link has not broken since: the ballot and the time of its last
-    /// heartbeat, or of its last reply to a heartbeat.
+    /// The ballot and the arrival time of the last heartbeat, or reply to a heartbeat, from each
+    /// node. A node's entry is removed when its link breaks.
     heard: BTreeMap<NodeId, (Ballot, Instant)>,
     /// The election timeout that applies until `grown_until`.
     grown_timeout: Duration,

@@ -20,8 +20,9 @@ use crate::paxos::proposer::{Effect, ProposerSettings};
 use crate::types::planted::{Bug, planted};
 use crate::types::{CommandId, NodeId, ProposerId, SessionId};
 
-/// A gateway is notified when its message number is at least this far behind the newest number that
-/// was seen from it. A smaller gap closes by itself, because each retry has a higher number.
+/// A gateway is notified of an outdated message if the message's number is at least this far below
+/// the highest number seen from that gateway. A smaller gap closes by itself, because each retry
+/// has a higher number.
 const NOTIFY_GAP_MIN: u64 = 8;
 
 /// How the current phase treats new commands.
@@ -40,8 +41,8 @@ pub(crate) enum Admission<'a> {
     },
 }
 
-/// The commands that wait for a slot. They stay here if a leader goes straight into another phase
-/// 1.
+/// The commands that wait for a slot. They remain queued if the leader repeats phase 1 without
+/// becoming a follower in between.
 #[derive(Debug)]
 pub(crate) struct Submissions {
     me: ProposerId,
@@ -203,7 +204,8 @@ impl Submissions {
         }
     }
 
-    /// Queues a command that needs no refusal if it does not fit. Returns whether it was queued.
+    /// Queues a command if it fits, and otherwise drops it without notifying its sender. Returns
+    /// whether it was queued.
     pub(crate) fn try_queue(&mut self, submission_id: SubmissionId, command: Bytes) -> bool {
         command.len() <= self.command_bytes_max && self.queue.push(submission_id, command).is_ok()
     }

@@ -83,8 +83,8 @@ impl Leading {
     ) {
         let ballot = self.ballot;
         let quorum = shared.cluster.quorum();
-        // Far from the quorum, forwarding the result would cost too much time, so all learners
-        // count.
+        // If the quorum is far away, all learners count the votes themselves. Waiting for the
+        // leader to forward the result would take too long.
         let counting =
             shared.cluster.counting_learner().filter(|_| !shared.distance.is_quorum_far());
         let first_unchosen = self.pipeline.first_unchosen().min(slot);
@@ -142,14 +142,15 @@ impl Leading {
         }
         let delay = spare_delay(shared);
         if !delay.is_zero() && self.spares.is_front_late(&votes, sent_at, now, delay) {
-            // A spare has been faster for a while, so this slot's voters become the front.
+            // A spare acceptor has been faster for a while. So this slot's voters become the front,
+            // the quorum that gets requests at once.
             self.spares.send_deferred(quorum, out);
             self.spares.choose_front(quorum, |acceptor| votes.contains(acceptor));
         }
         let next_epoch = self.pipeline.on_chosen(now, slot);
         out.push(Effect::Event(Event::Chosen { ballot, slot }));
         shared.log.on_chosen_through(self.pipeline.first_unchosen().previous());
-        // Only a chosen seal ends the leadership.
+        // The leadership ends only if the chosen slot has ended the epoch.
         shared.cluster.later_membership(next_epoch?).map(Transition::NextEpoch)
     }
 
@@ -197,7 +198,8 @@ impl Leading {
     /// earlier leader may have left votes there, for which a learner is waiting.
     fn fill_with_noops(&mut self, through: Slot, slots_max: u64) {
         if self.pipeline.is_sealed() && !planted(Bug::FillAboveSeal) {
-            // The slots above a seal belong to the next epoch.
+            // This leader has proposed to end the epoch, so all further slots belong to the next
+            // one.
             return;
         }
         let limit = self.pipeline.next_slot().plus(slots_max);
@@ -206,8 +208,9 @@ impl Leading {
         }
     }
 
-    /// Sends the deferred requests to the spares if they are due. Sends them at once if an acceptor
-    /// of the front cannot vote, or if the leader is winding down. Then replaces such an acceptor.
+    /// Sends the deferred requests to the spare acceptors if they are due. Sends them early if the
+    /// leader is winding down, or if an acceptor of the front (the quorum that gets requests at
+    /// once) cannot vote. A spare then takes that acceptor's place.
     pub(super) fn send_to_spares(&mut self, shared: &Shared, now: Instant, out: &mut Vec<Effect>) {
         let quorum = shared.cluster.quorum();
         let can_vote = |acceptor: AcceptorId| {

@@ -43,7 +43,7 @@ impl Leading {
         commands: Vec<Submission>,
     ) {
         if shared.log.format() < Some(FormatVersion::KEYS) {
-            // These commands are requests to the keys, which some nodes may be unable to read.
+            // These commands are key-value requests, which some nodes may be unable to read.
             return;
         }
         if self.reason_to_refuse_all(shared, now).is_some() || self.is_winding_down() {
@@ -54,7 +54,8 @@ impl Leading {
             self.pipeline.command_ids().contains(id) || shared.submissions.queue().contains(*id)
         });
         for Submission { id, command } in commands {
-            // Of all ticks that follow the same tick, only the first has any effect.
+            // Each tick (a clock reading) names its predecessor. Of several ticks with the same
+            // predecessor, only the first has any effect.
             let previous_tick = tick_after(&command);
             let is_redundant = self.learner_commands.contains_key(&previous_tick);
             if planted(Bug::TickAtOnce) {

@@ -18,20 +18,21 @@ use crate::types::machines::{Machine, SealedTable, Table};
 use crate::types::planted::{Bug, planted};
 use crate::types::{Ballot, Batch, Epoch, FormatVersion, Instant, Slot};
 
-/// A call that is in progress. The host keeps it, and passes it to `Proposer::poll_call`.
+/// A call that changes the table of machines, while it is in progress. The caller keeps this value,
+/// and passes it to `Proposer::poll_call` until the call has a result.
 #[doc(hidden)]
 #[derive(Debug, Clone)]
 #[doc(alias = "pending change")]
 pub struct Calling {
     call: MemberCall,
     deadline: Instant,
-    /// Whether a leader may have proposed the seal for this call. A retry at the next leader must
-    /// pass this on.
+    /// Whether a leader may already have proposed this call's change. A retry at the next leader
+    /// must pass this on.
     pub has_begun: bool,
     /// The [first table](crate::paxos::machines::first_table), for an epoch that has no table.
     pub first: Option<Table>,
-    /// A fingerprint of the nodes' key, if a party outside the cluster has that key after this
-    /// call.
+    /// A fingerprint of the nodes' shared key, if this call leaves that key in the hands of a party
+    /// outside the cluster.
     pub exposed_key: Option<u32>,
     /// How far the call has come, and under which ballot. A new ballot starts the call over.
     progress: Option<(Ballot, Stage)>,
@@ -42,7 +43,7 @@ pub struct Calling {
 enum Stage {
     /// A quorum must confirm the leader, by voting in this slot or in a later one.
     Confirm(Slot),
-    /// The leader is preparing a seal with this table.
+    /// The leader is preparing to end the epoch, so that the next epoch has this table.
     Seal(SealedTable),
 }
 
@@ -53,7 +54,8 @@ impl Calling {
         Self { call, deadline, has_begun: false, first: None, exposed_key: None, progress: None }
     }
 
-    /// Turns the `outcome` of one step into the result for the host, and applies the deadline.
+    /// Converts the `outcome` of one step into the result of `Proposer::poll_call`. A call that is
+    /// still pending at its deadline times out.
     pub(crate) fn to_poll(
         &self,
         now: Instant,
@@ -66,7 +68,7 @@ impl Calling {
         }
     }
 
-    /// Returns whether `epoch` has the table that this call has begun to seal.
+    /// Returns whether `epoch` has the table of machines that this call has begun to put in force.
     pub(crate) fn is_sealed_in(&self, epoch: &Epoch) -> bool {
         let Some((_, Stage::Seal(table))) = &self.progress else { return false };
         epoch.machines.as_ref() == Some(table)
@@ -118,7 +120,8 @@ impl Leading {
             FormatSupport::Unavailable if epoch.machines.is_none() => {
                 return Err(CallRefusal::Format);
             }
-            // A table proves that the version is in force, and that only the reports lag behind.
+            // The epoch has a table, which proves that the version is in force. The learners'
+            // reports only lag behind, so wait for them.
             FormatSupport::Expected | FormatSupport::Unavailable => return Ok(None),
         }
         let Some(next) = draft_for_call(shared, calling)? else { return Ok(Some(epoch.clone())) };
@@ -192,12 +195,13 @@ fn draft_for_call(shared: &Shared, calling: &Calling) -> Result<Option<Draft>, C
     if next == current {
         return Ok(None);
     }
-    // A table that has a former address proves format version 10, whatever the learners report.
+    // If the table already stores an old address of some machine, format version 10 is in force,
+    // whatever the learners report.
     if current.table.entries.iter().all(|entry| entry.former.is_none()) {
         next.limit_to(shared.log.format());
     }
-    // An edit of the configuration file may still wait for its new machines. The first table takes
-    // that edit over, by marking those machines for automatic promotion.
+    // An edit of the configuration file may still be waiting for its new machines. The cluster's
+    // first table completes that edit, by marking those machines for automatic promotion.
     if let Some(record) = shared.known_file().and_then(|file| file.record) {
         for entry in next.table.entries.iter_mut().filter(|entry| !entry.id.is_from_call()) {
             let acceptor = entry.machine.acceptor();

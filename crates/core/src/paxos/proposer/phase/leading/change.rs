@@ -18,22 +18,23 @@ use crate::types::{
     Quorum, Slot, StorageId, Succession,
 };
 
-/// The duration of the first drain, during which no slot opens. After that time, the leader resumes
-/// writing and tries again later. The duration doubles whenever it was too short, because disks and
-/// links may be slow.
+/// The duration of the first drain, which is a pause in which the leader opens no slot. If the
+/// change is not ready by then, the leader resumes writing, and later tries again with twice the
+/// duration, because disks and links may be slow.
 const DRAIN_MIN: Duration = Duration::from_millis(100);
 
 /// How long new acceptors may take to reply before the change is given up. A change also blocks
 /// other changes for at most this long.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a call waits for the first sign that the machine to promote has caught up.
+/// How long a call that promotes a machine waits for the first reply from that machine's learner.
 const PROMOTED_REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long one attempt at an automatic promotion lasts.
 const PROMOTION_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A change of the members that is on its way to the seal.
+/// A change of the members that is in preparation. It ends with the proposal of a *seal*, the
+/// command that ends the current epoch.
 ///
 /// The leader calls [`Self::advance`] after each round of inputs and carries out the [`Step`] that
 /// it returns. Replies go to [`Self::on_acceptor`] and [`Self::on_stored`]. A change sends nothing
@@ -44,7 +45,7 @@ pub(crate) struct Change {
     members: Members,
     /// The current acceptors that have a new directory. They must reply, like new acceptors.
     renewed: BTreeSet<AcceptorId>,
-    /// The configuration file that the seal records.
+    /// The configuration file to record in the log with this change, if any.
     file: Option<Listing>,
     /// The next table of machines, if it changes.
     table: Option<SealedTable>,
@@ -61,11 +62,12 @@ pub(crate) struct Change {
     round_began_at: Instant,
     /// When the next step is due at the latest, whether or not replies arrive.
     due_at: Instant,
-    /// The next acceptors that have replied in this round, with their directories.
+    /// The acceptors of the next epoch that have replied in this round, with their storage
+    /// identities.
     replied_acceptors: BTreeMap<AcceptorId, StorageId>,
-    /// The next learners that have stored every slot that this round asked for.
+    /// The learners of the next epoch that have stored every slot that this round asked for.
     ready_learners: BTreeSet<LearnerId>,
-    /// The end of the current drain. While this is set, no further slot opens.
+    /// When the current drain (a pause in writing) ends. While this is set, no further slot opens.
     draining_until: Option<Instant>,
     /// The earliest time for the next drain.
     next_drain_at: Instant,
@@ -85,7 +87,8 @@ pub(super) enum Step {
     Wait,
     /// Begin another round of requests.
     Ask,
-    /// Propose the seal, with these acceptors and their directories.
+    /// Propose the seal that ends the epoch. The next epoch has these acceptors and storage
+    /// identities.
     Seal(BTreeMap<AcceptorId, StorageId>),
     /// Drop the change, because too few acceptors have replied in time.
     GiveUp,
@@ -151,14 +154,14 @@ impl Change {
             promoted.filter(|_| !planted(Bug::PromoteBehind)).map(|learner| (learner, false));
     }
 
-    /// Returns whether any other change may replace this one. That is so for an automatic promotion
-    /// that is still waiting for its machine to catch up.
+    /// Returns whether any other change may replace this one. Only an automatic promotion that is
+    /// still waiting for its machine to catch up may be replaced.
     pub(super) const fn is_replaceable(&self) -> bool {
         matches!(self.promoted, Some((_, false))) && self.call_deadline.is_none()
     }
 
-    /// Returns whether other changes must be refused. That ends after a while, because a change
-    /// that waits in vain must not block all others.
+    /// Returns whether other changes must be refused. A change blocks others only for a limited
+    /// time, because it may be waiting for a node that never replies.
     pub(super) fn blocks_others(&self, now: Instant) -> bool {
         now.since(self.began_at) <= REPLY_TIMEOUT && !self.is_replaceable()
     }
@@ -235,8 +238,8 @@ impl Change {
     pub(super) fn advance(&mut self, now: Instant, epoch: &Epoch, is_idle: bool) -> Step {
         let next = self.next_acceptors(epoch).filter(|_| self.are_learners_ready());
         match (self.draining_until, next) {
-            // A round during a drain asks for every slot, so the next learners have all slots
-            // before the seal.
+            // During a drain, the learners are asked to store every slot. So they now have all
+            // slots of this epoch, and the seal can end it.
             (Some(_), Some(acceptors)) if is_idle => Step::Seal(acceptors),
             (Some(until), _) if now < until => Step::Wait,
             (Some(_), _) => self.end_drain(now),
@@ -258,8 +261,8 @@ impl Change {
         }
     }
 
-    /// Begins a drain if that is promising. Callers wait during a drain, so it begins only if the
-    /// last round would have fitted into it.
+    /// Begins a drain (a pause in writing) if it is likely to succeed. Callers wait during a drain,
+    /// so it begins only if the last round of requests took no longer than the drain may last.
     fn try_to_drain(&mut self, now: Instant) -> Step {
         if now < self.next_drain_at {
             self.due_at = self.next_drain_at;
@@ -269,15 +272,15 @@ impl Change {
         if now.since(self.round_began_at) <= drain {
             self.draining_until = Some(now + drain);
         } else if self.round_began_at >= self.next_drain_at {
-            // No pause between drains has delayed this round, so the disks or links really are that
-            // slow.
+            // This round's duration includes no pause between drains, so the disks or links really
+            // are slow.
             self.lengthen_drain();
         }
         Step::Ask
     }
 
-    /// Ends a drain that was too short. Before the next drain, callers get at least as much time as
-    /// that drain may take.
+    /// Ends a drain that was too short. Writes then resume for at least as long as the next drain
+    /// may last.
     fn end_drain(&mut self, now: Instant) -> Step {
         self.draining_until = None;
         self.drain_pauses.grow();
@@ -287,8 +290,8 @@ impl Change {
         Step::Ask
     }
 
-    /// Returns the epoch that follows `current`, given that the leader with `ballot` proposes the
-    /// seal in the slot `seal`.
+    /// Returns the epoch that follows `current`. The leader with `ballot` proposes the command that
+    /// ends `current` in the slot `seal`.
     pub(super) fn into_epoch(
         self,
         current: &Membership,

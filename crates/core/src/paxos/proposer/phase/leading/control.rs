@@ -17,8 +17,8 @@ use crate::types::{
     Sequence, SessionId, Slot,
 };
 
-// The sessions of these commands are derived from a number. `RaiseFormat` uses its version, and
-// these two numbers differ from every version.
+// The numbers from which the session ids of control commands are derived. `RaiseFormat` uses its
+// format version, so these two numbers differ from every version.
 const QUOTA_SESSION: u128 = 0x7369_7a65 << 96;
 const FILE_SESSION: u128 = 0x6669_6c65 << 96;
 
@@ -37,7 +37,7 @@ pub(super) struct ControlCommands {
 }
 
 impl ControlCommands {
-    /// Creates the state of a leader whose predecessors had nothing chosen after `last_slot`.
+    /// Creates the state of a new leader. No earlier leader had a value chosen after `last_slot`.
     pub(super) fn new(last_slot: Slot) -> Self {
         Self {
             format: FormatVersion::default(),
@@ -66,14 +66,15 @@ impl Leading {
         self.propose_control(shared, version.get().into(), Operation::RaiseFormat { version });
     }
 
-    /// Proposes the command that begins this leader's term, as soon as the log is known to count
-    /// terms. Returns whether this call has proposed it.
+    /// Proposes the command that begins this leader's term (etcd's `raft_term`), once a format
+    /// version with terms is in force. Returns whether this call has proposed it.
     pub(super) fn begin_term(&mut self, shared: &Shared, now: Instant) -> bool {
         if self.control.has_begun_term || shared.log.format() < Some(FormatVersion::TERMS) {
             return false;
         }
         let epoch = shared.cluster.epoch();
-        // The leader that has put this format version in force has the first term already.
+        // Putting this format version in force begins the first term. So the leader that did so
+        // needs no further command.
         let has_first_term = self.control.format >= FormatVersion::TERMS
             && Term::first_slot_after_restore(epoch).is_none();
         let is_silent = planted(Bug::KeepTerm) || planted(Bug::LeadInSilence);
@@ -107,8 +108,9 @@ impl Leading {
         let Some(KnownFile { me, listed, record: None, .. }) = shared.known_file() else { return };
         let is_due = shared.log.format() >= Some(FormatVersion::RECORDS)
             && (!self.control.has_proposed_first_record || self.is_file_record_current(shared));
-        // The file of a proposer that has joined by gossip may list only a part of the cluster. So
-        // may a wrong file, whose proposers would then decide alone on all later edits.
+        // Record the file only if it lists this proposer and most acceptors. A proposer that has
+        // joined by gossip, or has a wrong file, may list only a part of the cluster. The proposers
+        // in that part would then decide alone on all later edits.
         let acceptors = shared.cluster.acceptors();
         let listed_count =
             acceptors.iter().filter(|id| listed.role_of(id.node()).is_some()).count();

@@ -36,8 +36,8 @@ impl Heartbeats {
         self.due_at
     }
 
-    /// Makes the next heartbeat due no later than `latest`, and applies `renew` to the time of each
-    /// acceptor's last reply.
+    /// Makes the next heartbeat due no later than `latest`. `renew` may move the recorded time of
+    /// each acceptor's last reply forward.
     pub(super) fn on_settings(&mut self, latest: Instant, renew: impl Fn(&mut Instant)) {
         self.due_at = self.due_at.min(latest);
         self.heard_at.values_mut().for_each(renew);
@@ -47,7 +47,8 @@ impl Heartbeats {
         self.pressure.insert(acceptor, pressure);
     }
 
-    /// Takes over the time of each acceptor's last reply, whatever kind of reply that was.
+    /// Updates when each acceptor was last heard, with its replies to requests other than
+    /// heartbeats.
     pub(super) fn include_other_replies(&mut self, voters: &Voters) {
         for (acceptor, replied_at) in voters.last_replies() {
             let heard_at = self.heard_at.entry(acceptor).or_insert(replied_at);

@@ -66,11 +66,12 @@ pub(super) struct Election {
     pub(super) promised: Tally,
     /// How long phase 1 took.
     pub(super) duration: Duration,
-    /// The values that the value rule prescribes for the slots of earlier leaders.
+    /// The values that must be proposed in the slots of earlier leaders: in each slot, the accepted
+    /// value with the highest ballot, or a no-op.
     pub(super) to_propose: BTreeMap<Slot, Batch>,
     /// The first slot for new commands.
     pub(super) next_slot: Slot,
-    /// Whether the slot before `next_slot` holds a seal.
+    /// Whether the slot before `next_slot` holds a seal, the command that ends the epoch.
     pub(super) is_sealed: bool,
 }
 
@@ -97,14 +98,15 @@ pub(crate) struct Leading {
     spares: Spares,
     heartbeats: Heartbeats,
     control: ControlCommands,
-    /// The learners' commands that are queued or proposed. A tick is filed under the number of the
-    /// tick that it follows, and any other command under `None`.
+    /// The learners' commands that are queued or proposed. For a tick (a clock reading for the
+    /// leases), the key is the number of the previous tick. For any other command, it is `None`.
     learner_commands: BTreeMap<Option<u64>, CommandId>,
     /// The change of the members that is under way.
     change: Option<Box<Change>>,
-    /// Set while the leader finishes its slots in order to resign: when it resigns at the latest.
+    /// The latest time at which the leader resigns. `Some` only while it is finishing its slots in
+    /// order to resign.
     resign_by: Option<Instant>,
-    /// The proposer that the host has asked this leader to hand over to.
+    /// The proposer that this leader was asked to hand over to.
     successor: Option<ProposerId>,
 }
 
@@ -113,8 +115,8 @@ impl Leading {
     pub(super) fn start(shared: &mut Shared, now: Instant, election: Election) -> Self {
         let Election { ballot, promised, duration, to_propose, next_slot, is_sealed } = election;
         let settings = &shared.config.settings;
-        // If a learner caused this phase 1, its requests that arrive now are older than the result.
-        // Writes need their share of the time too.
+        // If a learner's request caused this phase 1, do not repeat phase 1 for a while. Requests
+        // that arrive now were sent before its result, and writes must get some time too.
         let keep_ballot_for = if shared.log.has_unresolved() && !planted(Bug::RepeatPhase1AtOnce) {
             (duration * 2).min(settings.timeout * SLOW_TIMEOUTS)
         } else {
@@ -125,7 +127,7 @@ impl Leading {
             ballot,
             promised,
             elected_at: now,
-            // A refusal crosses the same links and disks as the promises did.
+            // A refusal caused by a rival takes about as long to arrive as the promises did.
             contested_until: now + settings.heartbeat + duration * 2,
             keep_ballot_until: now + keep_ballot_for,
             pipeline: Pipeline::new(now, to_propose, next_slot, is_sealed),
@@ -137,9 +139,9 @@ impl Leading {
             resign_by: None,
             successor: None,
         };
-        // An earlier leader may have proposed a seal that no acceptor of this quorum has seen. Once
-        // a slot of this leader is chosen, that seal is void, and the nodes that it would have
-        // added are not needed. So propose something at once.
+        // Propose something at once. An earlier leader may have proposed a change of the members
+        // that no acceptor of this quorum has seen. Once a slot of this leader is chosen, that
+        // change can never take effect, and the nodes that it would have added are not needed.
         if !is_sealed
             && shared.log.format() >= Some(FormatVersion::MEMBERS)
             && !planted(Bug::LeadInSilence)
@@ -212,7 +214,8 @@ impl Leading {
             return Some(resigned);
         }
         if now < self.heartbeats.due_at() {
-            // The deadline was that of the spares or of a change, and `flush` handles those.
+            // The tick was for the spare acceptors or for a change of the members. `flush` handles
+            // both.
             return None;
         }
         let timeout = shared.election_timeout(now) + shared.distance.extra_timeout();
@@ -244,7 +247,8 @@ impl Leading {
         self.heartbeats.send(shared, now, self.ballot, self.pipeline.first_unchosen(), out);
     }
 
-    /// Applies new settings. `renew` is applied to the time of each acceptor's last reply.
+    /// Applies new settings. `renew` may move the recorded time of each acceptor's last reply
+    /// forward.
     pub(super) fn on_settings(
         &mut self,
         now: Instant,
@@ -292,8 +296,8 @@ impl Leading {
         is_new_format: bool,
     ) {
         if is_new_format {
-            // The first requests to the keys of a new cluster wait for the next version, so do not
-            // leave this to the next tick.
+            // In a new cluster, the first key-value requests are waiting for the next format
+            // version, so do not leave this to the next tick.
             self.raise_format(shared);
             self.begin_term(shared, now);
         }
@@ -319,7 +323,8 @@ impl Leading {
                 self.pipeline.discard_through(slot);
                 None
             }
-            // These say nothing against the ballot. The slot stays in flight, and is sent again.
+            // These refusals do not mean that the ballot is outdated. The slot stays in flight, and
+            // is sent again.
             Refusal::BeyondWindow(_) | Refusal::OtherValue | Refusal::NotPromised => None,
         }
     }

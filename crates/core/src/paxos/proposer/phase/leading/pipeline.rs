@@ -45,7 +45,7 @@ pub(crate) struct Pipeline {
     window: Window,
     /// The first slot that has no value yet.
     next_slot: Slot,
-    /// The first slot in which phase 1 found no proposal of an earlier leader, nor any above it.
+    /// The first slot above all proposals of earlier leaders that phase 1 has found.
     first_own_slot: Slot,
     /// Whether the last slot holds a seal, which ends the epoch. Nothing may follow a seal.
     is_sealed: bool,
@@ -71,7 +71,8 @@ pub(super) struct Proposal {
     counting_learner: Option<LearnerId>,
     sent_at: Instant,
     window_share: Share,
-    /// Acceptors write every copy to disk, so frequent copies would make slow disks even slower.
+    /// The backoff for resending this proposal. Acceptors write every copy to disk, so frequent
+    /// copies would make slow disks even slower.
     resends: Backoff<4>,
 }
 
@@ -184,7 +185,8 @@ impl Pipeline {
         Some(Current { slot, ballot, batch: newest.batch.clone(), votes: newest.voter_count })
     }
 
-    /// Returns when the first slot in flight from `slot` on was last sent.
+    /// Returns when the lowest in-flight slot at or above `slot` was last sent, or `None` if there
+    /// is no such slot.
     pub(super) fn first_sent_at(&self, slot: Slot) -> Option<Instant> {
         self.in_flight.range(slot..).next().map(|(_, proposal)| proposal.sent_at)
     }
@@ -196,7 +198,8 @@ impl Pipeline {
         slot
     }
 
-    /// Reserves the next slot for the seal that begins `next_epoch`.
+    /// Reserves the next slot for the seal: the command that ends this epoch and begins
+    /// `next_epoch`.
     pub(super) fn append_seal(&mut self, next_epoch: &Epoch) {
         assert!(!self.is_sealed, "a leader proposes at most one seal");
         assert!(self.is_idle(), "every slot before a new seal is chosen");
@@ -267,8 +270,8 @@ impl Pipeline {
         Some(proposal)
     }
 
-    /// Takes `slot` out of flight, because a quorum has voted for it. Returns the next epoch if the
-    /// slot holds the seal.
+    /// Takes `slot` out of flight, because a quorum has voted for it. Returns the next epoch if
+    /// this slot ends the current one.
     pub(super) fn on_chosen(&mut self, now: Instant, slot: Slot) -> Option<Epoch> {
         let Some(chosen) = self.in_flight.remove(&slot) else {
             unreachable!("only a slot in flight gets votes")
@@ -292,9 +295,9 @@ impl Pipeline {
     /// gateways. A gateway that still retries a command has missed that notice. Such a command is
     /// proposed again, so that the learners send its outcome again.
     ///
-    /// Slots in flight stay in flight although they are chosen, until a quorum has accepted them at
-    /// this ballot or an acceptor has trimmed them. The only learner that has them may be gone when
-    /// another learner needs them.
+    /// A slot stays in flight even though it is delivered, until a quorum has accepted it at this
+    /// ballot or an acceptor has trimmed it. Otherwise a single learner might have the only copy,
+    /// and be gone when another learner needs it.
     pub(super) fn on_delivered(&mut self, slot: Slot) {
         self.delivered_through = self.delivered_through.max(slot);
         let later = self.undelivered.split_off(&slot.next());
@@ -338,7 +341,8 @@ impl Pipeline {
         let (last_chosen, chosen_at) = self.last_chosen;
         let backlog_timeout = self.window.timeout();
         for (&slot, proposal) in &mut self.in_flight {
-            // A later slot has waited behind the last chosen slot, so its time counts from then.
+            // A slot after the last chosen one was queued behind it. So its timeout starts when
+            // that slot was chosen.
             let was_behind = slot > last_chosen && !planted(Bug::ResendBehindBacklog);
             let since = if was_behind { chosen_at.max(proposal.sent_at) } else { proposal.sent_at };
             if now.since(since) < backlog_timeout.max(proposal.resends.wait(timeout)) {

@@ -64,7 +64,7 @@ impl Leading {
             return Err(ChangeRefusal::Busy);
         }
         if plan.edit.next == Members::of(current) {
-            // The members stay the same, so the file is recorded without a seal.
+            // The members stay the same, so the file is recorded without ending the epoch.
             let is_proposed = self.change.is_none()
                 && plan.record.is_some_and(|listing| self.record_file(shared, listing));
             return if is_proposed { Ok(()) } else { Err(ChangeRefusal::Busy) };
@@ -105,8 +105,9 @@ impl Leading {
         Ok(self.change.insert(Box::new(Change::new(now, members, renewed, record))))
     }
 
-    /// If a change to the members `next` contradicts an edit of the configuration file that still
-    /// waits, returns the record that marks this part of the edit as applied.
+    /// Returns the file listing to record with a change to the members `next`, if that change
+    /// contradicts a pending edit of the configuration file. The listing marks the contradicted
+    /// part of the edit as applied, so that the edit does not undo the change.
     fn overruling_record(&self, shared: &Shared, next: &Members) -> Option<Listing> {
         let file = shared.known_file().filter(|_| self.is_file_record_current(shared))?;
         file.overruled(&Members::of(shared.cluster.epoch()), next)
@@ -168,8 +169,8 @@ impl Leading {
         match change.advance(now, shared.cluster.epoch(), self.pipeline.is_idle()) {
             Step::Wait => self.change = Some(change),
             Step::Ask => {
-                // The last round must cover every slot before the seal. Until then, the learners
-                // only have to be close.
+                // In the last round, the learners must store every slot of this epoch. In earlier
+                // rounds, they only have to be nearly up to date.
                 let end = if change.is_draining() {
                     self.pipeline.next_slot()
                 } else {
@@ -204,7 +205,8 @@ fn query_next_members(
     for &acceptor in &next.acceptors {
         out.push(Effect::Send(Outbound::Acceptor(acceptor, ToAcceptor::Identify { nonce })));
     }
-    // A learner delays its reply while one of these can still fill the holes in its data.
+    // A learner delays its reply while a learner in `leaving` may still have values that it has
+    // lost.
     let removed = shared.cluster.epoch().learners.difference(&next.learners).copied();
     let leaving: BTreeSet<_> =
         removed.filter(|id| shared.cluster.is_connected(id.node())).collect();

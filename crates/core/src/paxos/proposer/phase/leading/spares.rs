@@ -17,22 +17,22 @@ use crate::types::{AcceptorId, Instant, Quorum, Slot, Tally};
 const DEFERRED_SLOTS_MAX: usize = 64;
 
 /// The deferred requests are sent to the spares as soon as they have this many bytes. Up to this
-/// size, a write costs an acceptor the same. Larger writes would only make the load on its disk
-/// uneven.
+/// size, the cost of a disk write hardly depends on its length. Larger writes would only make the
+/// load on the disk uneven.
 const DEFERRED_BYTES_MAX: usize = 64 << 10;
 
-/// A request for a slot that is chosen already may be deferred this many times as long as other
-/// requests. Only a learner that cannot reach the front waits for it. At a few hundred slots a
-/// second, the spares would otherwise get each request by itself.
+/// A request to the spare acceptors may be deferred this many times longer if its slot is already
+/// chosen. Such a request only matters to a learner that cannot reach the other acceptors. Without
+/// the longer delay, the spares would get each request separately at a few hundred slots a second.
 pub(super) const CHOSEN_DELAY_FACTOR: u32 = 4;
 
 /// How long the requests to the spares may be deferred.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Delays {
-    /// The delay for a slot that is not chosen. If the front cannot choose the slot, callers wait
+    /// The delay for a slot that is not chosen yet. If the slot needs a spare's vote, callers wait
     /// this long.
     pub(super) unchosen: Duration,
-    /// The delay for a slot that the front has chosen.
+    /// The delay for a slot that is already chosen.
     pub(super) chosen: Duration,
 }
 
@@ -50,14 +50,15 @@ pub(super) struct Spares {
     oldest_slot: Slot,
     /// When the oldest deferred request was proposed.
     oldest_proposed_at: Instant,
-    /// Set while slots are chosen only with the help of a spare: when the first such slot was
-    /// proposed.
+    /// While slots keep needing a spare's vote to be chosen, the time at which the first of them
+    /// was proposed. Otherwise `None`.
     late_since: Option<Instant>,
 }
 
 impl Spares {
-    /// Starts with a front of the acceptors that have `promised`, because those replied first. An
-    /// acceptor that is `near` is preferred, even if a slow disk has delayed its promise.
+    /// Selects the first front (the quorum that gets requests at once) from the acceptors that have
+    /// `promised`, because those replied first. An acceptor that is `near` is preferred, even if a
+    /// slow disk has delayed its promise.
     pub(super) fn new(
         quorum: &Quorum,
         promised: &Tally,
@@ -77,8 +78,8 @@ impl Spares {
         spares
     }
 
-    /// Chooses a front among the acceptors that are `eligible`, and keeps its current members if
-    /// possible.
+    /// Selects the quorum that gets requests at once from the `eligible` acceptors. Its current
+    /// members are kept if possible.
     pub(super) fn choose_front(&mut self, quorum: &Quorum, eligible: impl Fn(AcceptorId) -> bool) {
         let all = quorum.acceptors();
         if self.front.len() == quorum.phase2() && self.front.iter().all(|&id| eligible(id)) {
@@ -129,8 +130,9 @@ impl Spares {
         self.deferred.push(accept);
     }
 
-    /// Returns when to send the deferred requests, or `None` if there are none. Given a slot,
-    /// `first_unchosen_sent_at` returns when the first unchosen slot from there on was proposed.
+    /// Returns when to send the deferred requests, or `None` if there are none.
+    /// `first_unchosen_sent_at(slot)` must return when the lowest unchosen slot at or above `slot`
+    /// was proposed.
     pub(super) fn due_at(
         &self,
         delays: Delays,
