@@ -10,22 +10,22 @@ use super::acceptor::{Acceptor, AcceptorConfig, EpochReply, Request};
 use super::journal::{Journal, JournalError, Recovery, Storage};
 use super::message::{Space, ToAcceptor};
 use super::pre_vote::Voter;
-use super::recall::Recalls;
+use super::recall::TrimmedVoteFetches;
 use super::scrub::{Check, Expected, FileId};
 
 /// The maximum size of a journal record in bytes, not counting the batch or epoch in it.
-const RECORD_BYTES_MAX: usize = 64;
+const RECORD_OVERHEAD_BYTES_MAX: usize = 64;
 
 /// The maximum size of an encoded epoch, in bytes.
 const EPOCH_BYTES_MAX: usize = 4 << 10;
 
 /// An acceptor reports that it is short of space when its disk has less free space than this many
 /// segments.
-const RESERVED_SEGMENTS: u64 = 2;
+const FREE_SEGMENTS_MIN: u64 = 2;
 
-/// A journal may exceed its size limit by `limit / OVERFLOW_DIVISOR` bytes. Within that margin,
-/// commands that add no data are still allowed.
-const OVERFLOW_DIVISOR: u64 = 4;
+/// A journal may exceed its size limit by `limit / JOURNAL_OVERFLOW_DIVISOR` bytes. Within that
+/// margin, commands that add no data are still allowed.
+const JOURNAL_OVERFLOW_DIVISOR: u64 = 4;
 
 /// An acceptor that stores its promises and votes in a journal before it replies.
 ///
@@ -45,10 +45,10 @@ pub struct Durable<S> {
     acceptor: Acceptor,
     journal: Journal<S>,
     /// The damaged segments that [`Durable::repair`] has yet to replace.
-    damaged: BTreeSet<FileId>,
+    damaged_segments: BTreeSet<FileId>,
     /// Whether the disk was short of space at the last call of [`Durable::space`].
     is_short_of_space: bool,
-    recalls: Recalls,
+    trimmed_vote_fetches: TrimmedVoteFetches,
 }
 
 impl<S: Storage> Durable<S> {
@@ -62,8 +62,17 @@ impl<S: Storage> Durable<S> {
             Journal::open_for_acceptor(storage, |_, record| acceptor.replay(record))?;
         journal.note_end();
         let damaged = BTreeSet::new();
-        let recalls = Recalls::default();
-        Ok((Self { acceptor, journal, damaged, is_short_of_space: false, recalls }, recovery))
+        let trimmed_vote_fetches = TrimmedVoteFetches::default();
+        Ok((
+            Self {
+                acceptor,
+                journal,
+                damaged_segments: damaged,
+                is_short_of_space: false,
+                trimmed_vote_fetches,
+            },
+            recovery,
+        ))
     }
 
     /// Handles all `requests` together: writes their records, syncs once, and returns all replies
@@ -107,7 +116,8 @@ impl<S: Storage> Durable<S> {
                 // A later request in the same call may have begun a new epoch. That epoch's votes
                 // must not be added to a reply that was made in the previous epoch.
                 if epoch == acceptor.epoch() {
-                    self.recalls.add_trimmed_votes(from, &mut reply, acceptor, &journal);
+                    self.trimmed_vote_fetches
+                        .add_trimmed_votes(from, &mut reply, acceptor, &journal);
                 }
                 (companion, EpochReply { epoch, reply })
             })
@@ -156,13 +166,13 @@ impl<S: Storage> Durable<S> {
     /// file, and the damage was not known before.
     pub fn on_damage(&mut self, file: FileId) -> bool {
         matches!(file, FileId::Log(generation) if self.journal.on_damage(generation))
-            && self.damaged.insert(file)
+            && self.damaged_segments.insert(file)
     }
 
     /// Returns the damaged files that are not repaired yet.
     #[must_use]
     pub const fn damaged(&self) -> &BTreeSet<FileId> {
-        &self.damaged
+        &self.damaged_segments
     }
 
     /// Replaces the journal with the acceptor's state in memory, if a segment is damaged. Does
@@ -171,15 +181,15 @@ impl<S: Storage> Durable<S> {
     /// # Errors
     /// When the disk fails. As in [`Durable::turn`], the journal is lost with the error.
     pub fn repair(mut self) -> Result<Self, JournalError> {
-        if self.damaged.is_empty() {
+        if self.damaged_segments.is_empty() {
             return Ok(self);
         }
         let (bytes, votes) = self.acceptor.vote_bytes_and_count();
-        let bytes = to_u64(bytes + votes * RECORD_BYTES_MAX);
+        let bytes = to_u64(bytes + votes * RECORD_OVERHEAD_BYTES_MAX);
         if self.journal.has_next_segment() && self.journal.has_space_for_commands(bytes) {
             self.journal =
-                self.journal.replace(&self.acceptor.records(), self.acceptor.summary())?;
-            self.damaged.clear();
+                self.journal.replace(&self.acceptor.state_as_records(), self.acceptor.summary())?;
+            self.damaged_segments.clear();
         }
         Ok(self)
     }
@@ -187,8 +197,9 @@ impl<S: Storage> Durable<S> {
     /// Returns which commands the acceptor can still store, given the `free_bytes` on its disk and
     /// the size limit of its journal. While space is short, later turns trim as early as possible.
     pub fn space(&mut self, free_bytes: u64, journal_bytes_max: u64) -> Space {
-        self.is_short_of_space = free_bytes < RESERVED_SEGMENTS * self.journal.segment_bytes();
-        if self.journal_bytes() >= journal_bytes_max + journal_bytes_max / OVERFLOW_DIVISOR {
+        self.is_short_of_space = free_bytes < FREE_SEGMENTS_MIN * self.journal.segment_bytes();
+        if self.journal_bytes() >= journal_bytes_max + journal_bytes_max / JOURNAL_OVERFLOW_DIVISOR
+        {
             Space::JournalFull
         } else if self.is_short_of_space {
             self.journal.space_in_reserve()
@@ -201,24 +212,24 @@ impl<S: Storage> Durable<S> {
     /// not fit either, drops every request that would write a record.
     fn drop_requests_without_space<C>(&mut self, requests: &mut Vec<(C, Request)>) {
         let bytes = |requests: &[(C, Request)]| {
-            to_u64(requests.iter().map(|(_, request)| record_bytes(request)).sum())
+            to_u64(requests.iter().map(|(_, request)| journal_bytes_needed(request)).sum())
         };
         if self.journal.has_space_for_commands(bytes(requests)) {
             return;
         }
         requests.retain(|(_, request)| !matches!(request.message, ToAcceptor::Accept { .. }));
         if !self.journal.has_space(bytes(requests)) {
-            requests.retain(|(_, request)| record_bytes(request) == 0);
+            requests.retain(|(_, request)| journal_bytes_needed(request) == 0);
         }
     }
 }
 
 /// Returns the maximum number of bytes that `request` adds to the journal.
-fn record_bytes(request: &Request) -> usize {
+fn journal_bytes_needed(request: &Request) -> usize {
     match &request.message {
-        ToAcceptor::Accept { batch, .. } => RECORD_BYTES_MAX + batch.len(),
+        ToAcceptor::Accept { batch, .. } => RECORD_OVERHEAD_BYTES_MAX + batch.len(),
         ToAcceptor::Form { .. } | ToAcceptor::Begun { .. } => EPOCH_BYTES_MAX,
-        ToAcceptor::Prepare { .. } | ToAcceptor::Durable { .. } => RECORD_BYTES_MAX,
+        ToAcceptor::Prepare { .. } | ToAcceptor::Durable { .. } => RECORD_OVERHEAD_BYTES_MAX,
         ToAcceptor::Identify { .. }
         | ToAcceptor::HighestVote { .. }
         | ToAcceptor::Fetch { .. }

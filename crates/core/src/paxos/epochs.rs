@@ -1,7 +1,7 @@
 //! How proposers and learners find out which acceptors vote now: the current *epoch*.
 //!
 //! Quorums are defined by the epoch and not by the configuration file, which may be out of date. So
-//! a node that has no epoch yet must ask the acceptors ([`Discovery`]). A node can also miss a
+//! a node that has no epoch yet must ask the acceptors ([`EpochDiscovery`]). A node can also miss a
 //! change of the members. The first message that it exchanges with a node in another epoch reveals
 //! that, and the node that is behind gets the later epoch ([`EpochAnnouncer`]).
 
@@ -20,25 +20,25 @@ use crate::types::{
 /// it. One acceptor is not enough: it may belong to another cluster of the same name, or may have
 /// been replaced long ago.
 #[derive(Debug, Default)]
-pub(super) struct Discovery {
+pub(super) struct EpochDiscovery {
     /// The latest reply of each acceptor to `Identify`.
     identities: BTreeMap<AcceptorId, Identity>,
     /// The acceptors of all epochs that other nodes have mentioned.
-    hinted: BTreeSet<AcceptorId>,
+    hinted_acceptors: BTreeSet<AcceptorId>,
 }
 
-impl Discovery {
+impl EpochDiscovery {
     /// Records an acceptor's reply to `Identify`.
-    pub(super) fn hear(&mut self, identity: Identity) {
+    pub(super) fn record_identity(&mut self, identity: Identity) {
         if let Some(epoch) = identity.epoch.as_ref().filter(|_| identity.active) {
-            self.hint(epoch);
+            self.add_hinted_epoch(epoch);
         }
         self.identities.insert(identity.acceptor, identity);
     }
 
     /// Records that another node has mentioned `epoch`, so that its acceptors are asked too.
-    pub(super) fn hint(&mut self, epoch: &Epoch) {
-        self.hinted.extend(epoch.acceptors.keys());
+    pub(super) fn add_hinted_epoch(&mut self, epoch: &Epoch) {
+        self.hinted_acceptors.extend(epoch.acceptors.keys());
     }
 
     /// Returns the latest identity of each acceptor that has replied.
@@ -47,19 +47,19 @@ impl Discovery {
     }
 
     /// Returns the acceptors to ask in addition to those in the node's configuration.
-    pub(super) fn hinted(&self) -> &BTreeSet<AcceptorId> {
-        &self.hinted
+    pub(super) fn hinted_acceptors(&self) -> &BTreeSet<AcceptorId> {
+        &self.hinted_acceptors
     }
 
     /// Returns the newest epoch of `cluster` that any acceptor reports as in force. No quorum may
     /// have confirmed it yet.
-    pub(super) fn heard(&self, cluster: &str) -> Option<&Epoch> {
+    pub(super) fn newest_reported_epoch(&self, cluster: &str) -> Option<&Epoch> {
         self.epochs_in_force(cluster).max_by_key(|epoch| epoch.number())
     }
 
     /// Returns the newest epoch of `cluster` that is in force, and that a phase-1 quorum of its own
     /// acceptors reports being in. The node may adopt this epoch.
-    pub(super) fn found(&self, cluster: &str) -> Option<Membership> {
+    pub(super) fn confirmed_membership(&self, cluster: &str) -> Option<Membership> {
         let confirmed = |epoch: &&Epoch| {
             let has_joined = |(id, storage): (&AcceptorId, &StorageId)| {
                 self.identities.get(id).is_some_and(|identity| {
@@ -78,9 +78,10 @@ impl Discovery {
     /// Returns a `Begun` message for each acceptor of the newest epoch that has missed its start.
     /// The epoch may have no quorum without these acceptors, and there may be no proposer or
     /// learner left that could inform them.
-    pub(super) fn tell_late_members(&self, cluster: &str) -> Vec<Outbound> {
+    pub(super) fn announcements_for_late_acceptors(&self, cluster: &str) -> Vec<Outbound> {
         // Acceptors join the first epoch through `Form`, so only later epochs are announced.
-        let Some(epoch) = self.heard(cluster).filter(|epoch| epoch.number() > 1) else {
+        let Some(epoch) = self.newest_reported_epoch(cluster).filter(|epoch| epoch.number() > 1)
+        else {
             return Vec::new();
         };
         let is_late = |identity: &&Identity| match &identity.epoch {
@@ -90,7 +91,9 @@ impl Discovery {
         let members = epoch.acceptors.keys().filter_map(|id| self.identities.get(id));
         members
             .filter(is_late)
-            .filter_map(|identity| tell(Role::Acceptor, identity.acceptor.node(), epoch))
+            .filter_map(|identity| {
+                epoch_announcement(Role::Acceptor, identity.acceptor.node(), epoch)
+            })
             .collect()
     }
 
@@ -114,7 +117,7 @@ pub(super) struct EpochAnnouncer(BTreeMap<NodeId, Instant>);
 impl EpochAnnouncer {
     /// Returns the reaction to a message from `node`, whose epoch has this `relation` to
     /// `membership`. Returns `None` if the node needs none, or got one less than `pause` ago.
-    pub(super) fn answer(
+    pub(super) fn react_to_other_epoch(
         &mut self,
         now: Instant,
         pause: Duration,
@@ -123,8 +126,8 @@ impl EpochAnnouncer {
         (role, node): (Role, NodeId),
     ) -> Option<Outbound> {
         let reaction = match relation {
-            Relation::Older => tell(role, node, membership.epoch()),
-            Relation::Newer => ask(role, node),
+            Relation::Older => epoch_announcement(role, node, membership.epoch()),
+            Relation::Newer => epoch_request(role, node),
             Relation::Same | Relation::Foreign => None,
         }?;
         let is_due = self.0.get(&node).is_none_or(|&at| now.since(at) >= pause);
@@ -136,7 +139,7 @@ impl EpochAnnouncer {
 }
 
 /// Returns the message that informs `node` that `epoch` has begun. Client nodes get none.
-pub(super) fn tell(role: Role, node: NodeId, epoch: &Epoch) -> Option<Outbound> {
+pub(super) fn epoch_announcement(role: Role, node: NodeId, epoch: &Epoch) -> Option<Outbound> {
     let epoch = epoch.clone();
     Some(match role {
         Role::Acceptor => Outbound::Acceptor(AcceptorId(node), ToAcceptor::Begun { epoch }),
@@ -147,7 +150,7 @@ pub(super) fn tell(role: Role, node: NodeId, epoch: &Epoch) -> Option<Outbound> 
 }
 
 /// Returns the message that asks `node` for its epoch. Client nodes are not asked.
-pub(super) fn ask(role: Role, node: NodeId) -> Option<Outbound> {
+pub(super) fn epoch_request(role: Role, node: NodeId) -> Option<Outbound> {
     Some(match role {
         Role::Acceptor => Outbound::Acceptor(AcceptorId(node), ToAcceptor::Identify { nonce: 0 }),
         Role::Proposer => Outbound::Proposer(ProposerId(node), ToProposer::AskEpoch),
@@ -171,31 +174,37 @@ mod tests {
     #[test]
     fn an_epoch_is_found_when_a_quorum_of_its_own_acceptors_is_in_it() {
         let second = successor(&epoch(), &[5, 6, 10], 9);
-        let mut discovery = Discovery::default();
+        let mut discovery = EpochDiscovery::default();
         // Acceptor 4 was replaced, and has not heard of the second epoch.
-        discovery.hear(identity(4, Some(epoch())));
-        discovery.hear(identity(5, Some(second.clone())));
-        assert!(discovery.found(CLUSTER).is_none());
-        assert_eq!(discovery.heard(CLUSTER), Some(&second));
-        assert!(discovery.hinted().contains(&acceptor(10)), "the file does not list it");
+        discovery.record_identity(identity(4, Some(epoch())));
+        discovery.record_identity(identity(5, Some(second.clone())));
+        assert!(discovery.confirmed_membership(CLUSTER).is_none());
+        assert_eq!(discovery.newest_reported_epoch(CLUSTER), Some(&second));
+        assert!(discovery.hinted_acceptors().contains(&acceptor(10)), "the file does not list it");
         let lost = Identity { storage: empty_directory(10), ..identity(10, Some(second.clone())) };
-        discovery.hear(lost);
-        assert!(discovery.found(CLUSTER).is_none(), "the epoch names another directory");
-        discovery.hear(identity(6, Some(second.clone())));
-        assert_eq!(discovery.found(CLUSTER).unwrap().epoch(), &second);
-        assert!(discovery.found("eleven").is_none());
+        discovery.record_identity(lost);
+        assert!(
+            discovery.confirmed_membership(CLUSTER).is_none(),
+            "the epoch names another directory"
+        );
+        discovery.record_identity(identity(6, Some(second.clone())));
+        assert_eq!(discovery.confirmed_membership(CLUSTER).unwrap().epoch(), &second);
+        assert!(discovery.confirmed_membership("eleven").is_none());
     }
 
     #[test]
     fn one_promise_shows_that_an_epoch_is_in_force() {
-        let mut discovery = Discovery::default();
+        let mut discovery = EpochDiscovery::default();
         for id in [4, 5] {
             let joined = Identity { active: false, ..identity(id, Some(epoch())) };
-            discovery.hear(joined);
-            assert!(discovery.found(CLUSTER).is_none(), "the cluster may not be formed yet");
+            discovery.record_identity(joined);
+            assert!(
+                discovery.confirmed_membership(CLUSTER).is_none(),
+                "the cluster may not be formed yet"
+            );
         }
-        discovery.hear(identity(5, Some(epoch())));
-        assert_eq!(discovery.found(CLUSTER).unwrap().epoch(), &epoch());
+        discovery.record_identity(identity(5, Some(epoch())));
+        assert_eq!(discovery.confirmed_membership(CLUSTER).unwrap().epoch(), &epoch());
     }
 
     #[test]
@@ -203,16 +212,25 @@ mod tests {
         let pause = Duration::from_millis(100);
         let membership = Membership::new(successor(&epoch(), &[4, 5, 6], 9)).unwrap();
         let mut announcer = EpochAnnouncer::default();
-        let mut tell = |ms, relation| {
-            announcer.answer(at(ms), pause, &membership, relation, (Role::Acceptor, node(4)))
+        let mut epoch_announcement = |ms, relation| {
+            announcer.react_to_other_epoch(
+                at(ms),
+                pause,
+                &membership,
+                relation,
+                (Role::Acceptor, node(4)),
+            )
         };
         let begun = ToAcceptor::Begun { epoch: membership.epoch().clone() };
         let begun = Some(Outbound::Acceptor(acceptor(4), begun));
-        assert_eq!(tell(0, Relation::Older), begun);
-        assert_eq!(tell(99, Relation::Older), None);
-        assert_eq!(tell(100, Relation::Older), begun);
-        assert_eq!(tell(300, Relation::Foreign), None);
-        let ask = ToAcceptor::Identify { nonce: 0 };
-        assert_eq!(tell(300, Relation::Newer), Some(Outbound::Acceptor(acceptor(4), ask)));
+        assert_eq!(epoch_announcement(0, Relation::Older), begun);
+        assert_eq!(epoch_announcement(99, Relation::Older), None);
+        assert_eq!(epoch_announcement(100, Relation::Older), begun);
+        assert_eq!(epoch_announcement(300, Relation::Foreign), None);
+        let epoch_request = ToAcceptor::Identify { nonce: 0 };
+        assert_eq!(
+            epoch_announcement(300, Relation::Newer),
+            Some(Outbound::Acceptor(acceptor(4), epoch_request))
+        );
     }
 }

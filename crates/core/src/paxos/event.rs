@@ -432,19 +432,19 @@ impl fmt::Display for Event {
 }
 
 impl Description<'_> {
-    fn name(&self, role: &str, id: NodeId) -> String {
+    fn node_name(&self, role: &str, id: NodeId) -> String {
         self.names.get(&id).cloned().unwrap_or_else(|| format!("{role} {id}"))
     }
 
-    fn acceptor(&self, id: AcceptorId) -> String {
-        self.name("acceptor", id.node())
+    fn acceptor_name(&self, id: AcceptorId) -> String {
+        self.node_name("acceptor", id.node())
     }
 
-    fn proposer(&self, id: ProposerId) -> String {
-        self.name("proposer", id.node())
+    fn proposer_name(&self, id: ProposerId) -> String {
+        self.node_name("proposer", id.node())
     }
 
-    fn step_down(
+    fn write_step_down(
         &self,
         f: &mut fmt::Formatter<'_>,
         ballot: Ballot,
@@ -452,7 +452,7 @@ impl Description<'_> {
     ) -> fmt::Result {
         match cause {
             StepDown::Deposed(by) => {
-                let by_whom = self.proposer(by.proposer);
+                let by_whom = self.proposer_name(by.proposer);
                 write!(f, "no longer leads with ballot {ballot}: {by_whom} has a higher one, {by}")
             }
             StepDown::NoQuorum => {
@@ -481,49 +481,49 @@ impl fmt::Display for Description<'_> {
             Event::EpochKnown { epoch } => write!(f, "the cluster is formed, epoch {epoch}"),
             Event::FormationWaits { missing } => {
                 let missing: Vec<String> =
-                    missing.iter().map(|id| self.name("node", *id)).collect();
+                    missing.iter().map(|id| self.node_name("node", *id)).collect();
                 write!(f, "the cluster is not formed yet: waiting for {}", missing.join(", "))
             }
             Event::LearnerJoins { learner } => write!(
                 f,
                 "no new cluster is formed: {} was made to join one, and no node here knows it",
-                self.name("learner", learner.node())
+                self.node_name("learner", learner.node())
             ),
             Event::FormationConflict { acceptor } => write!(
                 f,
                 "{} was formed into another cluster before any was in use; delete the directories \
                  of all acceptors and start them again",
-                self.acceptor(*acceptor)
+                self.acceptor_name(*acceptor)
             ),
             Event::RestoredUnlike { learner } => write!(
                 f,
                 "{} was restored from another backup than this cluster; delete its directory, and \
                  it gets everything from the other learners",
-                self.name("learner", learner.node())
+                self.node_name("learner", learner.node())
             ),
             Event::NotMember { acceptor } => write!(
                 f,
                 "{} does not vote: its directory was lost, replaced or put back",
-                self.acceptor(*acceptor)
+                self.acceptor_name(*acceptor)
             ),
             Event::Readmits { acceptor } => {
-                write!(f, "lets {} vote again", self.acceptor(*acceptor))
+                write!(f, "lets {} vote again", self.acceptor_name(*acceptor))
             }
             Event::Asks => write!(f, "asks the acceptors whether there is a leader"),
             Event::Prepares { ballot, from_slot } => {
                 write!(f, "starts an election with ballot {ballot} from slot {from_slot}")
             }
             Event::Promised { ballot, acceptor } => {
-                write!(f, "{} promised ballot {ballot}", self.acceptor(*acceptor))
+                write!(f, "{} promised ballot {ballot}", self.acceptor_name(*acceptor))
             }
             Event::Elected { ballot, next_slot } => {
                 write!(f, "is the leader now, with ballot {ballot} from slot {next_slot}")
             }
             Event::Follows { ballot } => {
-                let leader = self.proposer(ballot.proposer);
+                let leader = self.proposer_name(ballot.proposer);
                 write!(f, "follows the leader {leader} with ballot {ballot}")
             }
-            Event::SteppedDown { ballot, cause } => self.step_down(f, *ballot, cause),
+            Event::SteppedDown { ballot, cause } => self.write_step_down(f, *ballot, cause),
             Event::Proposed { ballot, slot, bytes } => {
                 write!(f, "proposes {bytes} bytes in slot {slot} at ballot {ballot}")
             }
@@ -533,14 +533,14 @@ impl fmt::Display for Description<'_> {
                 // An acceptor names the proposer that it refuses. A proposer names the acceptor
                 // that refused it.
                 if *peer == ballot.proposer.node() {
-                    let proposer = self.proposer(ballot.proposer);
+                    let proposer = self.proposer_name(ballot.proposer);
                     write!(f, "refuses {what}ballot {ballot} of {proposer}")
                 } else {
-                    write!(f, "{} refused {what}ballot {ballot}", self.name("acceptor", *peer))
+                    write!(f, "{} refused {what}ballot {ballot}", self.node_name("acceptor", *peer))
                 }
             }
             Event::Promises { ballot, proposer } => {
-                write!(f, "promises ballot {ballot} to {}", self.proposer(*proposer))
+                write!(f, "promises ballot {ballot} to {}", self.proposer_name(*proposer))
             }
             Event::Accepts { ballot, slot } => write!(f, "accepts slot {slot} at ballot {ballot}"),
             Event::Trims { slot } => {
@@ -551,19 +551,21 @@ impl fmt::Display for Description<'_> {
                 write!(f, "delivers slot {slot}, through index {index}")
             }
             Event::Fetches { slot, peer } => {
-                let from =
-                    peer.map_or_else(|| "the acceptors".to_owned(), |node| self.name("node", node));
+                let from = peer.map_or_else(
+                    || "the acceptors".to_owned(),
+                    |node| self.node_name("node", node),
+                );
                 write!(f, "fetches slot {slot} and later ones from {from}")
             }
             Event::Restores { slot, learner } => {
-                let from = self.name("learner", learner.node());
+                let from = self.node_name("learner", learner.node());
                 write!(f, "continues after slot {slot}, from a snapshot of {from}")
             }
             Event::AsksFill { slot } => write!(f, "asks the leader to decide slot {slot}"),
             Event::Diverged { learner, index } => write!(
                 f,
                 "stops serving: its state at index {index} differs from that of {}",
-                self.name("learner", learner.node())
+                self.node_name("learner", learner.node())
             ),
             Event::SessionOpened => write!(f, "opened a session with the cluster"),
             Event::SessionEvicted => write!(f, "its session has expired; opens a new one"),

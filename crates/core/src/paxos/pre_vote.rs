@@ -19,7 +19,7 @@ pub use self::PreVoteResponder as Witness;
 
 /// The nonce of the `LeaderAlive` that is sent in reply to a replaced leader's heartbeat. No
 /// `IsLeaderAlive` request has this nonce.
-pub(super) const UNASKED: u64 = 0;
+pub(super) const UNSOLICITED_REPLY_NONCE: u64 = 0;
 
 /// The state of an acceptor that its pre-vote responder needs.
 ///
@@ -53,14 +53,14 @@ pub struct PreVoteResponder {
     timeout: Duration,
     /// The end of the grace period after a start. Until then, the responder reports a leader if one
     /// can exist, because a healthy leader may not have reached it yet.
-    grace_until: Instant,
+    assume_leader_until: Instant,
     /// The epoch in which the responder last replied.
     epoch: Option<EpochId>,
     promised: Option<Ballot>,
     /// The ballot and the arrival time of the last heartbeat that was not ignored.
     last_heartbeat: Option<(Ballot, Instant)>,
     /// The highest ballot whose leader has resigned. Its late heartbeats are void.
-    resigned: Option<Ballot>,
+    highest_resigned_ballot: Option<Ballot>,
 }
 
 impl PreVoteResponder {
@@ -70,11 +70,11 @@ impl PreVoteResponder {
     pub fn new(now: Instant, timeout: Duration) -> Self {
         Self {
             timeout,
-            grace_until: now + timeout,
+            assume_leader_until: now + timeout,
             epoch: None,
             promised: None,
             last_heartbeat: None,
-            resigned: None,
+            highest_resigned_ballot: None,
         }
     }
 
@@ -119,7 +119,7 @@ impl PreVoteResponder {
                     // because an idle leader sends no `Accept` whose refusal would reveal it.
                     return reply(ToProposer::LeaderAlive {
                         acceptor: me,
-                        nonce: UNASKED,
+                        nonce: UNSOLICITED_REPLY_NONCE,
                         led: true,
                         promised: self.promised,
                     });
@@ -131,7 +131,7 @@ impl PreVoteResponder {
                 acceptor: me,
                 nonce,
                 led: self.leader(now).is_some()
-                    || now < self.grace_until && self.may_have_other_leader_than(from),
+                    || now < self.assume_leader_until && self.may_have_other_leader_than(from),
                 promised: self.promised,
             }),
             ToPreVoteResponder::Resign { ballot } => {
@@ -153,7 +153,7 @@ impl PreVoteResponder {
             *at = now;
         }
         self.timeout = timeout;
-        self.grace_until = self.grace_until.min(now + timeout);
+        self.assume_leader_until = self.assume_leader_until.min(now + timeout);
     }
 
     /// Records that the acceptor has promised `ballot`. Call this once the promise is on disk.
@@ -174,7 +174,7 @@ impl PreVoteResponder {
 
     /// Records that the leader with `ballot` has stopped leading.
     pub fn on_resign(&mut self, ballot: Ballot) {
-        self.resigned = self.resigned.max(Some(ballot));
+        self.highest_resigned_ballot = self.highest_resigned_ballot.max(Some(ballot));
     }
 
     /// Records that the link from `node` is broken. If `node` is the leader, the responder forgets
@@ -190,7 +190,8 @@ impl PreVoteResponder {
     pub fn leader(&self, now: Instant) -> Option<Ballot> {
         let (ballot, at) = self.last_heartbeat?;
         let is_fresh = now.since(at) <= self.timeout;
-        let is_current = Some(ballot) >= self.promised && Some(ballot) > self.resigned;
+        let is_current =
+            Some(ballot) >= self.promised && Some(ballot) > self.highest_resigned_ballot;
         (is_fresh && is_current).then_some(ballot)
     }
 
@@ -198,7 +199,7 @@ impl PreVoteResponder {
     /// proposer must not start an election then.
     #[must_use]
     pub fn is_led(&self, now: Instant) -> bool {
-        self.leader(now).is_some() || now < self.grace_until
+        self.leader(now).is_some() || now < self.assume_leader_until
     }
 
     /// Returns the highest promised ballot that the responder knows of.

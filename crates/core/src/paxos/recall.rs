@@ -16,7 +16,7 @@ use crate::types::{Batch, NodeId, Slot};
 
 /// A learner must fetch the same slot this many times before the journal is read for it. Reading
 /// delays the acceptor's votes, and another learner may send the slot in the meantime.
-const REQUESTS_BEFORE_READ: u32 = 4;
+const REQUESTS_BEFORE_JOURNAL_READ: u32 = 4;
 
 /// At most this many journal segments are searched for one page of votes. A later vote in the same
 /// slot is usually close to the first one, so the search need not go further.
@@ -27,7 +27,7 @@ const VOTE_OVERHEAD_BYTES: usize = 64;
 
 /// The latest `Fetch` of trimmed slots from each learner.
 #[derive(Debug, Default)]
-pub(super) struct Recalls(BTreeMap<NodeId, FetchHistory>);
+pub(super) struct TrimmedVoteFetches(BTreeMap<NodeId, FetchHistory>);
 
 /// One learner's repeated requests for a trimmed slot.
 #[derive(Debug, Default)]
@@ -35,12 +35,12 @@ struct FetchHistory {
     /// The first slot that the learner requested.
     slot: Slot,
     /// How many times in a row the learner requested `slot`.
-    times: u32,
+    request_count: u32,
     /// The slot after the last page of trimmed votes that the learner was sent.
-    page_end: Slot,
+    sent_page_end: Slot,
 }
 
-impl Recalls {
+impl TrimmedVoteFetches {
     /// If `reply` is for a `Fetch` of trimmed slots, and `learner` keeps requesting them, replaces
     /// the page in `reply` with votes from the journal.
     pub(super) fn add_trimmed_votes<S: Storage>(
@@ -56,21 +56,25 @@ impl Recalls {
             return;
         }
         let history = self.0.entry(learner).or_default();
-        history.times = match *from_slot {
-            slot if slot == history.slot => history.times.saturating_add(1),
+        history.request_count = match *from_slot {
+            slot if slot == history.slot => history.request_count.saturating_add(1),
             // The learner has used the last page and wants the next one, so it need not wait again.
-            slot if (history.slot..=history.page_end).contains(&slot) => REQUESTS_BEFORE_READ,
+            slot if (history.slot..=history.sent_page_end).contains(&slot) => {
+                REQUESTS_BEFORE_JOURNAL_READ
+            }
             _ => 1,
         };
         history.slot = *from_slot;
         // Read only for the 4th, 8th, 16th, ... request, because the journal may not have the slot.
-        if history.times < REQUESTS_BEFORE_READ || !history.times.is_power_of_two() {
+        if history.request_count < REQUESTS_BEFORE_JOURNAL_READ
+            || !history.request_count.is_power_of_two()
+        {
             return;
         }
-        let page = read_page(acceptor, journal, *from_slot);
+        let page = read_trimmed_votes(acceptor, journal, *from_slot);
         // A page without the requested slot would not let the learner continue.
         if let Some(last) = page.keys().next_back().filter(|_| page.contains_key(from_slot)) {
-            history.page_end = last.next();
+            history.sent_page_end = last.next();
             *next_slot = Some(last.next()).filter(|next| *next <= acceptor.highest_vote());
             *votes = page.into_values().collect();
         }
@@ -79,7 +83,7 @@ impl Recalls {
 
 /// Reads one page of trimmed votes of the acceptor's epoch from the journal, beginning at the slot
 /// `from`. A read error ends the search in its segment.
-fn read_page<S: Storage>(
+fn read_trimmed_votes<S: Storage>(
     acceptor: &Acceptor,
     journal: &Journal<S>,
     from: Slot,

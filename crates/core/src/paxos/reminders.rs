@@ -16,7 +16,7 @@ pub(super) struct HighWaterMarks(BTreeMap<AcceptorId, (Ballot, Slot)>);
 
 impl HighWaterMarks {
     /// Records that `acceptor` has promised `ballot`, or has voted for it in `slot`.
-    pub(super) fn note(&mut self, acceptor: AcceptorId, ballot: Ballot, slot: Slot) {
+    pub(super) fn record_reply(&mut self, acceptor: AcceptorId, ballot: Ballot, slot: Slot) {
         let highest = self.0.entry(acceptor).or_insert((ballot, slot));
         *highest = (highest.0.max(ballot), highest.1.max(slot));
     }
@@ -25,7 +25,7 @@ impl HighWaterMarks {
     /// An acceptor ignores reminders until it is in the epoch, so an earlier one had no effect.
     pub(super) fn with_reminder(&self, message: Outbound) -> impl Iterator<Item = Outbound> {
         let reminder = if let Outbound::Acceptor(acceptor, ToAcceptor::Begun { .. }) = &message {
-            self.remind(*acceptor)
+            self.reminder_for(*acceptor)
         } else {
             None
         };
@@ -33,7 +33,7 @@ impl HighWaterMarks {
     }
 
     /// Returns the reminder for `acceptor`, or `None` if this node has recorded no reply from it.
-    pub(super) fn remind(&self, acceptor: AcceptorId) -> Option<Outbound> {
+    pub(super) fn reminder_for(&self, acceptor: AcceptorId) -> Option<Outbound> {
         let &(ballot, slot) = self.0.get(&acceptor)?;
         Some(Outbound::Acceptor(acceptor, ToAcceptor::Remembered { ballot, slot }))
     }

@@ -80,7 +80,7 @@ impl Standby {
 /// The schedule for retrying unreadable files, with exponential backoff.
 #[derive(Debug, Clone, Copy)]
 pub struct Rereads {
-    at: Instant,
+    retry_at: Instant,
     backoff: Backoff<5>,
 }
 
@@ -88,21 +88,21 @@ impl Rereads {
     /// Starts the schedule after the first read has failed at `now`.
     #[must_use]
     pub fn after(now: Instant) -> Self {
-        Self { at: now + FIRST_REREAD_DELAY, backoff: Backoff::default() }
+        Self { retry_at: now + FIRST_REREAD_DELAY, backoff: Backoff::default() }
     }
 
     /// Returns when the next retry is due.
     #[must_use]
     pub const fn deadline(self) -> Instant {
-        self.at
+        self.retry_at
     }
 
     /// Returns whether a retry is due. If so, also schedules the retry after it.
     pub fn begins(&mut self, now: Instant) -> bool {
-        let is_due = now >= self.at;
+        let is_due = now >= self.retry_at;
         if is_due {
             self.backoff.grow();
-            self.at = now + self.backoff.wait(FIRST_REREAD_DELAY);
+            self.retry_at = now + self.backoff.wait(FIRST_REREAD_DELAY);
         }
         is_due && !planted(Bug::NeverReread)
     }

@@ -16,13 +16,13 @@ use crate::types::{Backoff, Instant, Revision};
 
 /// The request number of an announcement. No read has this number, so older binaries drop the page
 /// as an unexpected reply.
-const ANNOUNCEMENT_NUMBER: u64 = 0;
+const ANNOUNCEMENT_REQUEST_NUMBER: u64 = 0;
 
 /// How many terms a client node remembers. A response from before all of them gets the first term.
-const TERMS_MAX: usize = 16;
+const REMEMBERED_TERMS_MAX: usize = 16;
 
 /// The first wait before an announcement is repeated.
-const FIRST_REPEAT_DELAY: Duration = Duration::from_secs(1);
+const FIRST_REANNOUNCE_DELAY: Duration = Duration::from_secs(1);
 
 /// Decides when a learner announces its term.
 ///
@@ -42,7 +42,7 @@ impl Announcer {
             return false;
         }
         let mut repeats = last.map(|(.., repeats)| repeats).unwrap_or_default();
-        let until = now + repeats.wait(FIRST_REPEAT_DELAY);
+        let until = now + repeats.wait(FIRST_REANNOUNCE_DELAY);
         repeats.grow();
         self.0 = Some((term, until, repeats));
         true
@@ -60,7 +60,7 @@ impl KnownTerms {
     pub fn announcement(term: Term) -> ReadPage {
         let body = [term.number, term.revision.get()].map(u64::to_le_bytes);
         ReadPage {
-            number: ANNOUNCEMENT_NUMBER,
+            number: ANNOUNCEMENT_REQUEST_NUMBER,
             body: Some(Bytes::copy_from_slice(body.as_flattened())),
         }
     }
@@ -68,7 +68,8 @@ impl KnownTerms {
     /// Returns the term and its first revision, if `page` is an announcement.
     #[must_use]
     pub fn announced(page: &ReadPage) -> Option<(u64, Revision)> {
-        let mut body = page.body.as_deref().filter(|_| page.number == ANNOUNCEMENT_NUMBER)?;
+        let mut body =
+            page.body.as_deref().filter(|_| page.number == ANNOUNCEMENT_REQUEST_NUMBER)?;
         Some((body.try_get_u64_le().ok()?, Revision::new(body.try_get_u64_le().ok()?)))
     }
 
@@ -79,7 +80,7 @@ impl KnownTerms {
         let includes_first = serves_reads || planted(Bug::BorrowTerm);
         let from = if includes_first { revision } else { revision.next() };
         self.0.entry(term).and_modify(|known| *known = from.min(*known)).or_insert(from);
-        if self.0.len() > TERMS_MAX {
+        if self.0.len() > REMEMBERED_TERMS_MAX {
             self.0.pop_first();
         }
     }
@@ -108,7 +109,7 @@ mod tests {
         let mut term = Term::FIRST;
         term.number += 1;
         let is_due = |&second: &u32| {
-            announcer.announces(Instant::default() + second * FIRST_REPEAT_DELAY, term)
+            announcer.announces(Instant::default() + second * FIRST_REANNOUNCE_DELAY, term)
         };
         assert_eq!((0..50).filter(is_due).collect::<Vec<_>>(), [0, 1, 3, 7, 15, 31, 47]);
     }

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::Reply;
-use crate::paxos::epochs::ask;
+use crate::paxos::epochs::epoch_request;
 use crate::paxos::message::{Outbound, ToLearner, ToProposer};
 use crate::types::{AcceptorId, EpochId, LearnerId, NodeId, ProposerId, Role};
 
@@ -51,7 +51,7 @@ impl Reply {
                 Role::Learner => learner(ToLearner::Epoch(Some(epoch))),
                 Role::Acceptor | Role::Client => None,
             },
-            Self::AskEpoch => ask(role, to),
+            Self::AskEpoch => epoch_request(role, to),
             Self::Promise { ballot, from_slot, accepted, next_slot, trimmed_slot, led } => {
                 proposer(ToProposer::Promise {
                     acceptor,

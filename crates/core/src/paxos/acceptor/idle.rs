@@ -13,7 +13,7 @@ use crate::types::{EpochId, Slot};
 #[derive(Debug, Clone, Copy, Default)]
 pub struct IdleAcceptor {
     /// The epoch in which the acceptor votes, if any.
-    votes_in: Option<EpochId>,
+    voting_epoch: Option<EpochId>,
     highest_vote: Slot,
 }
 
@@ -23,11 +23,11 @@ impl IdleAcceptor {
     /// confirmed.
     #[must_use]
     pub fn of(acceptor: &Acceptor) -> Self {
-        let votes_in = match acceptor.standing() {
+        let voting_epoch = match acceptor.standing() {
             Standing::Member(epoch) => Some(epoch),
             Standing::Unformed | Standing::Stranger(_) | Standing::Outdated(_) => None,
         };
-        Self { votes_in, highest_vote: acceptor.highest_vote() }
+        Self { voting_epoch, highest_vote: acceptor.highest_vote() }
     }
 
     /// Returns the reply to `request`, which is valid in the epoch of the request. Returns `None`
@@ -35,7 +35,7 @@ impl IdleAcceptor {
     #[must_use]
     pub fn answer(&self, request: &Request) -> Option<Reply> {
         let ToAcceptor::HighestVote { nonce } = request.message else { return None };
-        let is_voting = self.votes_in == Some(request.epoch?) || planted(Bug::IdleInAnyEpoch);
+        let is_voting = self.voting_epoch == Some(request.epoch?) || planted(Bug::IdleInAnyEpoch);
         is_voting.then_some(Reply::HighestVote { nonce, slot: self.highest_vote })
     }
 }
@@ -69,9 +69,12 @@ mod tests {
     #[test]
     fn an_acceptor_that_does_not_vote_answers_nothing() {
         let wiped = formed_with(empty_directory(4));
-        let mut outdated = formed_with(directory(4));
-        send(&mut outdated, ToAcceptor::Remembered { ballot: ballot(5, 1), slot: slot(1) });
-        for acceptor in [wiped, outdated] {
+        let mut nodes_told_of_old_copy = formed_with(directory(4));
+        send(
+            &mut nodes_told_of_old_copy,
+            ToAcceptor::Remembered { ballot: ballot(5, 1), slot: slot(1) },
+        );
+        for acceptor in [wiped, nodes_told_of_old_copy] {
             assert_eq!(IdleAcceptor::of(&acceptor).answer(&highest_vote_request()), None);
         }
         assert_eq!(IdleAcceptor::default().answer(&highest_vote_request()), None);

@@ -33,9 +33,11 @@ impl Acceptor {
     /// Whether the acceptor is a voting member.
     #[must_use]
     pub fn standing(&self) -> Standing {
-        match (&self.membership, self.excluded_by) {
-            (Some(membership), _) if self.outdated.is_some() => Standing::Outdated(membership.id()),
-            (Some(membership), _) if self.is_named_by(membership.epoch()) => {
+        match (&self.membership, self.excluded_from_epoch) {
+            (Some(membership), _) if self.nodes_told_of_old_copy.is_some() => {
+                Standing::Outdated(membership.id())
+            }
+            (Some(membership), _) if self.is_listed_with_own_storage_in(membership.epoch()) => {
                 Standing::Member(membership.id())
             }
             (Some(membership), _) => Standing::Stranger(membership.id()),
@@ -51,37 +53,42 @@ impl Acceptor {
             nonce,
             acceptor: self.config.me,
             storage: self.config.storage,
-            epoch: self.formed().filter(|_| self.outdated.is_none()).cloned(),
-            active: if self.outdated.is_some() {
+            epoch: self.formed().filter(|_| self.nodes_told_of_old_copy.is_none()).cloned(),
+            active: if self.nodes_told_of_old_copy.is_some() {
                 self.config.asks_to_vote
             } else {
-                self.active || self.asks_to_vote()
+                self.is_epoch_in_force || self.asks_to_be_readmitted()
             },
         }
     }
 
     /// Returns whether the acceptor has no data although its cluster exists, and asks to be
     /// readmitted.
-    pub(super) fn asks_to_vote(&self) -> bool {
-        self.config.asks_to_vote && self.membership.is_none() && self.excluded_by.is_some()
+    pub(super) fn asks_to_be_readmitted(&self) -> bool {
+        self.config.asks_to_vote && self.membership.is_none() && self.excluded_from_epoch.is_some()
     }
 
     /// Returns whether `epoch` lists this acceptor with its current storage identity.
-    pub(super) fn is_named_by(&self, epoch: &Epoch) -> bool {
+    pub(super) fn is_listed_with_own_storage_in(&self, epoch: &Epoch) -> bool {
         epoch.names(self.config.me, self.config.storage) || planted(Bug::WipedVotes)
     }
 
     /// Returns whether the acceptor is a voting member of `epoch`, and so handles its messages.
     pub(super) fn is_voter_in(&self, epoch: Option<EpochId>) -> bool {
-        self.outdated.is_none()
+        self.nodes_told_of_old_copy.is_none()
             && self.membership.as_ref().is_some_and(|membership| {
-                membership.relation(epoch) == Relation::Same && self.is_named_by(membership.epoch())
+                membership.relation(epoch) == Relation::Same
+                    && self.is_listed_with_own_storage_in(membership.epoch())
             })
     }
 
     /// Returns the reply to a message that the acceptor ignores, because the message is from
     /// another epoch or the acceptor does not vote.
-    pub(super) fn reply_to_ignored(&mut self, from: NodeId, epoch: Option<EpochId>) -> Reply {
+    pub(super) fn reply_to_ignored_request(
+        &mut self,
+        from: NodeId,
+        epoch: Option<EpochId>,
+    ) -> Reply {
         let Some(membership) = &self.membership else {
             // A new member may have missed that its epoch has begun.
             let is_later = epoch.is_some_and(|epoch| epoch.number > 1);
@@ -93,7 +100,10 @@ impl Acceptor {
             // The leader must learn that this acceptor asks to be readmitted. Once for each node is
             // enough.
             Relation::Same
-                if self.outdated.as_mut().is_some_and(|informed| informed.insert(from)) =>
+                if self
+                    .nodes_told_of_old_copy
+                    .as_mut()
+                    .is_some_and(|informed| informed.insert(from)) =>
             {
                 Reply::Identity(self.identity(0))
             }
@@ -108,13 +118,18 @@ impl Acceptor {
     /// an old copy. The acceptor may have forgotten a promise, so it stops voting in this epoch. It
     /// can vote again in the next epoch, in which all earlier votes are void. This state is not
     /// stored, so the other nodes must remind the acceptor again after a restart.
-    pub(super) fn on_remembered(&mut self, from: NodeId, ballot: Ballot, slot: Slot) -> Reply {
+    pub(super) fn on_reminder_of_replies(
+        &mut self,
+        from: NodeId,
+        ballot: Ballot,
+        slot: Slot,
+    ) -> Reply {
         let is_known =
-            Some(ballot) <= self.promised && slot <= self.highest_voted.max(self.trimmed);
+            Some(ballot) <= self.promised && slot <= self.highest_voted.max(self.trimmed_through);
         if is_known || planted(Bug::VoteOnOldCopy) {
             return Reply::Noted { trimmed: None };
         }
-        self.outdated = Some(BTreeSet::from([from]));
+        self.nodes_told_of_old_copy = Some(BTreeSet::from([from]));
         Reply::Identity(self.identity(0))
     }
 
@@ -123,8 +138,11 @@ impl Acceptor {
     pub(super) fn on_form(&mut self, epoch: &Epoch) -> Pending<Reply> {
         // A quarantined journal shows that the cluster is not new, so the acceptor must not help to
         // form one.
-        if epoch.cluster != self.config.cluster || !self.is_named_by(epoch) || self.has_lost_votes {
-            self.excluded_by = Some(epoch.id());
+        if epoch.cluster != self.config.cluster
+            || !self.is_listed_with_own_storage_in(epoch)
+            || self.has_lost_votes
+        {
+            self.excluded_from_epoch = Some(epoch.id());
             return Pending::in_order(Reply::Identity(self.identity(0)));
         }
         // Joining only once ensures that two first epochs cannot both come into force.
@@ -132,24 +150,24 @@ impl Acceptor {
             && epoch.number() == 1
             && let Ok(membership) = Membership::new(epoch.clone())
         {
-            self.join(membership, false);
+            self.join_epoch(membership, false);
         }
-        self.confirm_epoch(epoch)
+        self.persist_epoch_and_identify(epoch)
     }
 
     /// Replies with the acceptor's identity. If the acceptor has joined `epoch`, the epoch is
     /// written to the journal before the reply is sent.
-    pub(super) fn confirm_epoch(&self, epoch: &Epoch) -> Pending<Reply> {
+    pub(super) fn persist_epoch_and_identify(&self, epoch: &Epoch) -> Pending<Reply> {
         let identity = Reply::Identity(self.identity(0));
         if self.formed() == Some(epoch) {
-            let record = Record::Epoch { epoch: epoch.clone(), active: self.active };
+            let record = Record::Epoch { epoch: epoch.clone(), active: self.is_epoch_in_force };
             return Pending::after(record, identity);
         }
         Pending::in_order(identity)
     }
 
     /// Switches to `epoch`, if that is a later epoch of this cluster. Earlier votes are void there.
-    pub(super) fn on_begun(&mut self, epoch: &Epoch) -> Pending<Reply> {
+    pub(super) fn on_epoch_begun(&mut self, epoch: &Epoch) -> Pending<Reply> {
         let is_next = match &self.membership {
             Some(membership) => {
                 membership.precedes(epoch)
@@ -157,20 +175,22 @@ impl Acceptor {
             }
             // Without an epoch, the acceptor cannot distinguish its cluster from another of the
             // same name. So it joins only an epoch that names its storage identity.
-            None => epoch.cluster == self.config.cluster && self.is_named_by(epoch),
+            None => {
+                epoch.cluster == self.config.cluster && self.is_listed_with_own_storage_in(epoch)
+            }
         };
         if is_next && let Ok(membership) = Membership::new(epoch.clone()) {
-            self.join(membership, true);
+            self.join_epoch(membership, true);
         } else if self.membership.is_none() {
-            self.excluded_by = Some(epoch.id());
+            self.excluded_from_epoch = Some(epoch.id());
         }
-        self.confirm_epoch(epoch)
+        self.persist_epoch_and_identify(epoch)
     }
 
     /// Enters an epoch, and keeps the promise. If the epoch follows another epoch or a restored
     /// backup, all earlier slots are chosen and the learners have them, so they are treated as
     /// trimmed.
-    pub(super) fn join(&mut self, membership: Membership, active: bool) {
+    pub(super) fn join_epoch(&mut self, membership: Membership, active: bool) {
         let is_first_epoch = membership.epoch().number() == 1;
         let seal = if is_first_epoch && planted(Bug::ForgetBackup) {
             Slot::ZERO
@@ -178,18 +198,18 @@ impl Acceptor {
             membership.epoch().seal()
         };
         self.membership = Some(membership);
-        self.active = active;
-        self.excluded_by = None;
+        self.is_epoch_in_force = active;
+        self.excluded_from_epoch = None;
         self.has_lost_votes = false;
-        self.outdated = None;
+        self.nodes_told_of_old_copy = None;
         if seal > Slot::ZERO {
             self.format = self.format.max(FormatVersion::MEMBERS);
-            self.trimmed = self.trimmed.max(seal);
+            self.trimmed_through = self.trimmed_through.max(seal);
             if !planted(Bug::KeepVoidVotes) {
                 self.votes.clear();
                 self.highest_voted = seal;
             }
-            self.replaced_ballots.clear();
+            self.replaced_leader_ballots.clear();
             self.learner_reports.clear();
         }
     }

@@ -151,24 +151,24 @@ pub struct Acceptor {
     membership: Option<Membership>,
     /// Whether the epoch is in force. The first epoch is in force once all its acceptors have
     /// joined it.
-    active: bool,
+    is_epoch_in_force: bool,
     /// An epoch that the acceptor was offered but did not join, usually because the epoch names
     /// another directory for it.
-    excluded_by: Option<EpochId>,
+    excluded_from_epoch: Option<EpochId>,
     /// `Some` while the acceptor runs on an old copy of its directory. Holds the nodes that have
     /// already been informed of that.
-    outdated: Option<BTreeSet<NodeId>>,
+    nodes_told_of_old_copy: Option<BTreeSet<NodeId>>,
     /// The highest ballot that was promised or voted for. One promise covers all slots.
     promised: Option<Ballot>,
-    /// The latest vote in each slot above `trimmed`.
+    /// The latest vote in each slot above `trimmed_through`.
     votes: BTreeMap<Slot, Accepted>,
     /// For each slot whose vote is for a manual ballot (`POST /accept`), the last leader's ballot
     /// that was accepted there before. A new leader needs it to tell whether an earlier proposal to
     /// end the epoch can no longer be chosen.
-    replaced_ballots: BTreeMap<Slot, Ballot>,
+    replaced_leader_ballots: BTreeMap<Slot, Ballot>,
     highest_voted: Slot,
     /// The last trimmed slot. Every slot through it is chosen.
-    trimmed: Slot,
+    trimmed_through: Slot,
     /// Each learner's latest report: its storage identity, and the last slot on its disk.
     learner_reports: BTreeMap<LearnerId, (StorageId, Slot)>,
     /// The format version in force, as reported by the learners.
@@ -180,7 +180,7 @@ pub struct Acceptor {
 }
 
 /// With this many segments or more, the acceptor trims whenever it can, even a single slot.
-const LONG_JOURNAL_SEGMENTS: usize = 3;
+const LONG_JOURNAL_SEGMENTS_MIN: usize = 3;
 
 impl Acceptor {
     /// An acceptor that has not promised or accepted anything yet.
@@ -189,14 +189,14 @@ impl Acceptor {
         Self {
             config,
             membership: None,
-            active: false,
-            excluded_by: None,
-            outdated: None,
+            is_epoch_in_force: false,
+            excluded_from_epoch: None,
+            nodes_told_of_old_copy: None,
             promised: None,
             votes: BTreeMap::new(),
-            replaced_ballots: BTreeMap::new(),
+            replaced_leader_ballots: BTreeMap::new(),
             highest_voted: Slot::ZERO,
-            trimmed: Slot::ZERO,
+            trimmed_through: Slot::ZERO,
             learner_reports: BTreeMap::new(),
             format: FormatVersion::FIRST,
             is_journal_long: false,
@@ -236,7 +236,7 @@ impl Acceptor {
     /// The last trimmed slot. Every slot through it is chosen.
     #[must_use]
     pub fn trimmed_slot(&self) -> Slot {
-        self.trimmed
+        self.trimmed_through
     }
 
     /// The vote in the highest slot, unless that slot is trimmed.
@@ -282,7 +282,7 @@ impl Acceptor {
     #[must_use]
     pub fn lagging_learners(&self) -> BTreeSet<LearnerId> {
         let Some(membership) = &self.membership else { return BTreeSet::new() };
-        let untrimmed = self.highest_voted.beyond(self.trimmed);
+        let untrimmed = self.highest_voted.beyond(self.trimmed_through);
         let lag_max = self.config.trim_slots.min(untrimmed / 2);
         membership
             .epoch()
@@ -303,16 +303,16 @@ impl Acceptor {
         Summary::Acceptor {
             storage: self.config.storage,
             promised: self.promised,
-            trimmed_slot: self.trimmed,
+            trimmed_slot: self.trimmed_through,
             highest_voted: self.highest_voted,
-            epoch: self.formed().map(|epoch| (epoch.clone(), self.active)),
+            epoch: self.formed().map(|epoch| (epoch.clone(), self.is_epoch_in_force)),
             format: self.format,
         }
     }
 
     /// Records how many segments the journal has now. A long journal is trimmed sooner.
     pub(super) fn set_segment_count(&mut self, segments: usize) {
-        self.is_journal_long = segments >= LONG_JOURNAL_SEGMENTS;
+        self.is_journal_long = segments >= LONG_JOURNAL_SEGMENTS_MIN;
     }
 
     /// Handles one request. The state changes at once, but the reply is withheld until its record
@@ -324,7 +324,7 @@ impl Acceptor {
                 Pending::in_order(Reply::Identity(self.identity(*nonce)))
             }
             ToAcceptor::Form { epoch } => self.on_form(epoch),
-            ToAcceptor::Begun { epoch } => self.on_begun(epoch),
+            ToAcceptor::Begun { epoch } => self.on_epoch_begun(epoch),
             // Do not ask for the sender's epoch here. The sender would send another `Remembered`
             // after its epoch, so an acceptor that cannot join would loop forever.
             ToAcceptor::Remembered { .. } if !self.is_voter_in(request.epoch) => {
@@ -339,10 +339,10 @@ impl Acceptor {
             | ToAcceptor::Durable { .. }
                 if !self.is_voter_in(request.epoch) =>
             {
-                Pending::in_order(self.reply_to_ignored(request.from, request.epoch))
+                Pending::in_order(self.reply_to_ignored_request(request.from, request.epoch))
             }
             ToAcceptor::Remembered { ballot, slot } => {
-                Pending::in_order(self.on_remembered(request.from, *ballot, *slot))
+                Pending::in_order(self.on_reminder_of_replies(request.from, *ballot, *slot))
             }
             ToAcceptor::Prepare { ballot, from_slot } => self.on_prepare(*ballot, *from_slot),
             ToAcceptor::Accept { ballot, slot, first_unchosen, learner, batch } => {
@@ -357,7 +357,7 @@ impl Acceptor {
                     from_slot: *from_slot,
                     votes,
                     next_slot,
-                    trimmed_slot: self.trimmed,
+                    trimmed_slot: self.trimmed_through,
                 })
             }
             ToAcceptor::Durable { learner, storage, slot, format } => {
@@ -396,7 +396,7 @@ impl Acceptor {
                 }
                 self.promised = self.promised.max(promised);
                 self.highest_voted = self.highest_voted.max(highest_voted);
-                self.trim_through(trimmed_slot.max(self.trimmed));
+                self.trim_through(trimmed_slot.max(self.trimmed_through));
             }
             Record::Epoch { epoch, active } => self.replay_epoch(epoch, active)?,
             Record::Promise { .. } if planted(Bug::ForgetPromise) => {}
@@ -413,12 +413,12 @@ impl Acceptor {
                     return Ok(());
                 }
                 self.highest_voted = self.highest_voted.max(slot);
-                if slot > self.trimmed {
+                if slot > self.trimmed_through {
                     self.store_vote(Accepted { slot, ballot, batch });
                 }
             }
             Record::Trim { .. } if planted(Bug::ForgetTrim) => {}
-            Record::Trim { slot } => self.trim_through(slot.max(self.trimmed)),
+            Record::Trim { slot } => self.trim_through(slot.max(self.trimmed_through)),
             Record::Format { version } => self.format = self.format.max(version),
             Record::Summary(Summary::Learner { .. }) | Record::Entry { .. } => {
                 return Err("it is a learner's record".to_owned());
@@ -431,14 +431,14 @@ impl Acceptor {
     fn replay_epoch(&mut self, epoch: Epoch, active: bool) -> Result<(), String> {
         let membership = Membership::new(epoch).map_err(|error| error.to_string())?;
         let Some(joined) = &self.membership else {
-            self.join(membership, active);
+            self.join_epoch(membership, active);
             return Ok(());
         };
         let old = joined.id();
         let new = membership.id();
         match joined.relation(Some(new)) {
-            Relation::Same => self.active |= active,
-            Relation::Newer => self.join(membership, active),
+            Relation::Same => self.is_epoch_in_force |= active,
+            Relation::Newer => self.join_epoch(membership, active),
             // The segment's summary has already put the acceptor in a later epoch.
             Relation::Older => {}
             Relation::Foreign => {
@@ -457,7 +457,7 @@ impl Acceptor {
         } else {
             self.highest_voted
         };
-        voted.max(self.trimmed)
+        voted.max(self.trimmed_through)
     }
 
     /// Phase 1b: promises `ballot`, and reports one page of the votes from `from_slot` on.
@@ -472,9 +472,9 @@ impl Acceptor {
         let (accepted, next_slot) = self.vote_page(from_slot);
         let led = accepted
             .iter()
-            .filter_map(|vote| Some((vote.slot, *self.replaced_ballots.get(&vote.slot)?)))
+            .filter_map(|vote| Some((vote.slot, *self.replaced_leader_ballots.get(&vote.slot)?)))
             .collect();
-        let trimmed_slot = self.trimmed;
+        let trimmed_slot = self.trimmed_through;
         Pending::after(
             Record::Promise { ballot },
             Reply::Promise { ballot, from_slot, accepted, next_slot, trimmed_slot, led },
@@ -490,7 +490,7 @@ impl Acceptor {
         learner: Option<LearnerId>,
         batch: &Batch,
     ) -> Pending<Reply> {
-        if let Some(refusal) = self.refuses(ballot, slot, first_unchosen, batch) {
+        if let Some(refusal) = self.reason_to_refuse_accept(ballot, slot, first_unchosen, batch) {
             return nack(ballot, Some(slot), refusal);
         }
         self.cast_vote(Accepted { slot, ballot, batch: batch.clone() });
@@ -504,7 +504,7 @@ impl Acceptor {
     }
 
     /// Returns why the acceptor must not vote for this proposal, or `None` if it may.
-    fn refuses(
+    fn reason_to_refuse_accept(
         &self,
         ballot: Ballot,
         slot: Slot,
@@ -524,14 +524,14 @@ impl Acceptor {
             return Some(Refusal::NotPromised);
         }
         // The slot is chosen and its vote is forgotten, so it must not get another value.
-        if slot <= self.trimmed {
-            return Some(Refusal::Trimmed(self.trimmed));
+        if slot <= self.trimmed_through {
+            return Some(Refusal::Trimmed(self.trimmed_through));
         }
         // Limit the gap that one request can create. An acceptor that has been offline can still
         // vote at once, because it trusts the leader about what is chosen. A manual request is not
         // trusted.
         let trusted_slot = if ballot.is_manual() { Slot::ZERO } else { first_unchosen };
-        let limit = self.highest_voted.max(self.trimmed).max(trusted_slot);
+        let limit = self.highest_voted.max(self.trimmed_through).max(trusted_slot);
         let limit = limit.plus(self.config.accept_window_slots);
         if slot > limit {
             return Some(Refusal::BeyondWindow(limit));
@@ -554,7 +554,7 @@ impl Acceptor {
         // A few slots with large batches can fill the journal, so a long journal does not wait for
         // `trim_slots`.
         let slots_min = if self.is_journal_long { 1 } else { self.config.trim_slots.max(1) };
-        if through.beyond(self.trimmed) < slots_min {
+        if through.beyond(self.trimmed_through) < slots_min {
             return Pending::in_order(Reply::Noted { trimmed: None });
         }
         self.trim_through(through);
@@ -581,7 +581,7 @@ impl Acceptor {
         self.promised = Some(ballot);
         // Proposers send a prepare request only if every acceptor has joined the epoch. So the
         // first promise proves that the epoch is in force.
-        self.active = self.membership.is_some();
+        self.is_epoch_in_force = self.membership.is_some();
     }
 
     /// Casts a vote. A vote is also a promise not to accept lower ballots.
@@ -600,19 +600,19 @@ impl Acceptor {
         let is_manual = accepted.ballot.is_manual();
         let before = self.votes.insert(slot, accepted).map(|before| before.ballot);
         if !is_manual {
-            self.replaced_ballots.remove(&slot);
+            self.replaced_leader_ballots.remove(&slot);
         } else if let Some(before) = before.filter(|ballot| !ballot.is_manual()) {
-            self.replaced_ballots.insert(slot, before);
+            self.replaced_leader_ballots.insert(slot, before);
         }
     }
 
     /// Trims the votes in all slots through `slot`.
     fn trim_through(&mut self, slot: Slot) {
-        assert!(slot >= self.trimmed, "trimmed slots only rise");
-        self.trimmed = slot;
+        assert!(slot >= self.trimmed_through, "trimmed slots only rise");
+        self.trimmed_through = slot;
         let kept = if planted(Bug::TrimOneTooMany) { slot.plus(2) } else { slot.next() };
         self.votes = self.votes.split_off(&kept);
-        self.replaced_ballots = self.replaced_ballots.split_off(&slot.next());
+        self.replaced_leader_ballots = self.replaced_leader_ballots.split_off(&slot.next());
     }
 
     /// Returns one page of the votes from `from_slot` on, and the first slot of the next page, if

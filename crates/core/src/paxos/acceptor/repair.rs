@@ -37,13 +37,13 @@ impl Acceptor {
 
     /// Returns the records that, following a summary, restore this acceptor. They are sorted by
     /// ballot, because promises in a journal must only rise.
-    pub(in crate::paxos) fn records(&self) -> Vec<Record> {
+    pub(in crate::paxos) fn state_as_records(&self) -> Vec<Record> {
         let epoch = self.epoch().map_or(1, |epoch| epoch.number);
-        let mut records = vec![Record::Trim { slot: self.trimmed }];
+        let mut records = vec![Record::Trim { slot: self.trimmed_through }];
         for Accepted { slot, ballot, batch } in self.votes.values() {
             // If a manual ballot has replaced a leader's vote, write that vote first. Only its
             // ballot matters, so it can reuse the batch.
-            let ballots = self.replaced_ballots.get(slot).into_iter().chain([ballot]);
+            let ballots = self.replaced_leader_ballots.get(slot).into_iter().chain([ballot]);
             let vote = |&ballot| Record::Vote { epoch, ballot, slot: *slot, batch: batch.clone() };
             records.extend(ballots.map(vote).filter(|_| !planted(Bug::RewriteWithoutVotes)));
         }

@@ -37,30 +37,30 @@ const REPORTED_NODES_MAX: usize = 20;
 #[derive(Debug, Clone)]
 pub struct Edits {
     /// The members that the file listed before the pending edit.
-    before: Members,
+    listed_before_edit: Members,
     /// The members that the file lists now.
-    now: Members,
+    listed_now: Members,
     /// The newest epoch that this proposer has been in.
     epoch: u64,
     /// The acceptors of all epochs that this proposer has been in.
-    voted: BTreeSet<AcceptorId>,
+    acceptors_ever_seen: BTreeSet<AcceptorId>,
 }
 
 /// The nodes that an edit adds to the members, and those that it removes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Difference {
+struct MembersDifference {
     added: BTreeSet<NodeId>,
     removed: BTreeSet<NodeId>,
 }
 
 /// What a proposer publishes about its file by gossip.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Report {
+struct GossipReport {
     /// A digest of the members that the file lists.
-    listed: u64,
+    listed_members_digest: u64,
     /// The number of the epoch in which `difference` is still pending.
     epoch: u64,
-    difference: Difference,
+    difference: MembersDifference,
 }
 
 /// An edit that the cluster has not applied yet.
@@ -91,13 +91,18 @@ impl Edits {
     /// Creates the state of a proposer whose file lists the members `now` at its start.
     #[must_use]
     pub fn new(now: Members) -> Self {
-        Self { before: now.clone(), now, epoch: 0, voted: BTreeSet::new() }
+        Self {
+            listed_before_edit: now.clone(),
+            listed_now: now,
+            epoch: 0,
+            acceptors_ever_seen: BTreeSet::new(),
+        }
     }
 
     /// Records that the file now lists the members `listed`. `epoch` is the proposer's epoch, if it
     /// knows one.
     pub fn follow(&mut self, listed: Members, epoch: Option<&Epoch>) {
-        self.now = listed;
+        self.listed_now = listed;
         if let Some(epoch) = epoch {
             self.settle(epoch);
         }
@@ -111,20 +116,20 @@ impl Edits {
     pub fn settle(&mut self, epoch: &Epoch) {
         let has_missed = self.epoch > 0 && epoch.number() > self.epoch + 1;
         self.epoch = epoch.number();
-        self.voted.extend(epoch.acceptors.keys());
+        self.acceptors_ever_seen.extend(epoch.acceptors.keys());
         let present = Members::of(epoch);
-        if has_missed || self.apply_difference(&self.difference(), &present) == present {
-            self.before = self.now.clone();
+        if has_missed || self.apply_difference(&self.pending_difference(), &present) == present {
+            self.listed_before_edit = self.listed_now.clone();
         }
         if planted(Bug::FollowUneditedFile) {
-            self.before = present;
+            self.listed_before_edit = present;
         }
     }
 
     /// Whether this proposer has seen `acceptor` as a member.
     #[must_use]
     pub fn has_voted(&self, acceptor: NodeId) -> bool {
-        self.voted.contains(&AcceptorId(acceptor))
+        self.acceptors_ever_seen.contains(&AcceptorId(acceptor))
     }
 
     /// Returns what this proposer publishes about its file by gossip, while the cluster is in
@@ -140,9 +145,9 @@ impl Edits {
     pub fn pending(&self, epoch: &Epoch, others: &OtherNodes<'_>) -> Option<Edit> {
         let mine = self.own_report(epoch.number());
         let report_of = |node: &NodeId| Some((*node, others.reports.get(node)?.parse().ok()?));
-        let mut same_file: BTreeMap<NodeId, Report> =
+        let mut same_file: BTreeMap<NodeId, GossipReport> =
             others.proposers.iter().filter_map(report_of).collect();
-        same_file.retain(|_, theirs| theirs.listed == mine.listed);
+        same_file.retain(|_, theirs| theirs.listed_members_digest == mine.listed_members_digest);
         let present = Members::of(epoch);
         let mut next = self.apply_difference(&mine.difference, &present);
         // A leader that has started after the edit learns of it from the other proposers' reports.
@@ -154,16 +159,17 @@ impl Edits {
         }
         let differs =
             |node: &&NodeId| !same_file.contains_key(node) && !planted(Bug::FollowOneFile);
-        let added: BTreeSet<NodeId> = nodes(&next).difference(&nodes(&present)).copied().collect();
+        let added: BTreeSet<NodeId> =
+            member_node_ids(&next).difference(&member_node_ids(&present)).copied().collect();
         let waits_for = others.proposers.iter().filter(differs).chain(added.difference(&others.up));
         Some(Edit { waits_for: waits_for.copied().chain(others.unlisted_leader).collect(), next })
     }
 
     /// Returns the pending edit of this proposer's own file.
-    fn difference(&self) -> Difference {
-        let before = nodes(&self.before);
-        let now = nodes(&self.now);
-        Difference {
+    fn pending_difference(&self) -> MembersDifference {
+        let before = member_node_ids(&self.listed_before_edit);
+        let now = member_node_ids(&self.listed_now);
+        MembersDifference {
             added: now.difference(&before).copied().collect(),
             removed: before.difference(&now).copied().collect(),
         }
@@ -171,16 +177,16 @@ impl Edits {
 
     /// Returns the `present` members with `difference` applied. Ignores additions that this
     /// proposer's file does not list, and removals that it still lists.
-    fn apply_difference(&self, difference: &Difference, present: &Members) -> Members {
+    fn apply_difference(&self, difference: &MembersDifference, present: &Members) -> Members {
         let mut next = present.clone();
         for &node in &difference.added {
-            if self.now.acceptors.contains(&AcceptorId(node)) {
+            if self.listed_now.acceptors.contains(&AcceptorId(node)) {
                 next.acceptors.insert(AcceptorId(node));
-            } else if self.now.learners.contains(&LearnerId(node)) {
+            } else if self.listed_now.learners.contains(&LearnerId(node)) {
                 next.learners.insert(LearnerId(node));
             }
         }
-        let listed = nodes(&self.now);
+        let listed = member_node_ids(&self.listed_now);
         for &node in difference.removed.difference(&listed) {
             next.acceptors.remove(&AcceptorId(node));
             next.learners.remove(&LearnerId(node));
@@ -188,15 +194,19 @@ impl Edits {
         next
     }
 
-    fn own_report(&self, epoch: u64) -> Report {
+    fn own_report(&self, epoch: u64) -> GossipReport {
         let mut digest = Hash64::default();
-        for acceptor in &self.now.acceptors {
+        for acceptor in &self.listed_now.acceptors {
             digest.update(&[b'a', acceptor.node().get()]);
         }
-        for learner in &self.now.learners {
+        for learner in &self.listed_now.learners {
             digest.update(&[b'l', learner.node().get()]);
         }
-        Report { listed: digest.digest(), epoch, difference: self.difference() }
+        GossipReport {
+            listed_members_digest: digest.digest(),
+            epoch,
+            difference: self.pending_difference(),
+        }
     }
 }
 
@@ -216,23 +226,23 @@ impl Edit {
     /// removes.
     #[must_use]
     pub fn against(&self, epoch: &Epoch) -> (Vec<NodeId>, Vec<NodeId>) {
-        let present = nodes(&Members::of(epoch));
-        let next = nodes(&self.next);
+        let present = member_node_ids(&Members::of(epoch));
+        let next = member_node_ids(&self.next);
         let added = next.difference(&present).copied().collect();
         (added, present.difference(&next).copied().collect())
     }
 }
 
 /// Returns the ids of all acceptors and learners in `members`.
-fn nodes(members: &Members) -> BTreeSet<NodeId> {
+fn member_node_ids(members: &Members) -> BTreeSet<NodeId> {
     let acceptors = members.acceptors.iter().map(|it| it.node());
     acceptors.chain(members.learners.iter().map(|it| it.node())).collect()
 }
 
-impl fmt::Display for Report {
+impl fmt::Display for GossipReport {
     /// For example `83b1c20f5a6d7e94 1 +11 -4`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { listed, epoch, difference } = self;
+        let Self { listed_members_digest: listed, epoch, difference } = self;
         write!(f, "{listed:016x} {epoch}")?;
         let added = difference.added.iter().map(|node| ('+', node));
         let removed = difference.removed.iter().map(|node| ('-', node));
@@ -243,14 +253,14 @@ impl fmt::Display for Report {
     }
 }
 
-impl FromStr for Report {
+impl FromStr for GossipReport {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
         let mut words = text.split(' ');
         let listed = words.next().and_then(|word| u64::from_str_radix(word, 16).ok()).ok_or(())?;
         let epoch = words.next().and_then(|word| word.parse().ok()).ok_or(())?;
-        let mut difference = Difference::default();
+        let mut difference = MembersDifference::default();
         for word in words {
             let (is_added, node) = match word.strip_prefix('+') {
                 Some(node) => (true, node),
@@ -260,7 +270,7 @@ impl FromStr for Report {
             let side = if is_added { &mut difference.added } else { &mut difference.removed };
             side.insert(node);
         }
-        Ok(Self { listed, epoch, difference })
+        Ok(Self { listed_members_digest: listed, epoch, difference })
     }
 }
 
@@ -296,18 +306,23 @@ mod tests {
     /// A file that listed the acceptors `before`, and now lists `now`.
     fn edited(before: &[u64], now: &[u64]) -> Edits {
         Edits {
-            before: members(before, &[7]),
-            now: members(now, &[7]),
+            listed_before_edit: members(before, &[7]),
+            listed_now: members(now, &[7]),
             epoch: 1,
-            voted: BTreeSet::new(),
+            acceptors_ever_seen: BTreeSet::new(),
         }
     }
 
     /// Returns the pending edit, for a file that also lists the proposers 2 and 3. `nodes` are the
     /// nodes that are up, each with its gossip report.
-    fn pending(edits: &Edits, epoch: &Epoch, nodes: &[(u64, Option<Report>)]) -> Option<Edit> {
-        let text =
-            |(id, report): &(u64, Option<Report>)| Some((node(*id), report.as_ref()?.to_string()));
+    fn pending(
+        edits: &Edits,
+        epoch: &Epoch,
+        nodes: &[(u64, Option<GossipReport>)],
+    ) -> Option<Edit> {
+        let text = |(id, report): &(u64, Option<GossipReport>)| {
+            Some((node(*id), report.as_ref()?.to_string()))
+        };
         let texts: Vec<_> = nodes.iter().filter_map(text).collect();
         let reports = texts.iter().map(|(id, text)| (*id, text.as_str())).collect();
         let up = nodes.iter().map(|(id, _)| node(*id)).collect();
@@ -322,7 +337,7 @@ mod tests {
     fn an_edit_waits_for_every_proposer_and_for_new_acceptors() {
         let (old, new) = (edited(&[4, 5, 6], &[4, 5, 6]), edited(&[4, 5, 6], &[5, 6, 10]));
         let epoch = epoch(&[4, 5, 6], &[7]);
-        let pending = |nodes: &[(u64, Option<Report>)]| {
+        let pending = |nodes: &[(u64, Option<GossipReport>)]| {
             let edit = pending(&new, &epoch, nodes).unwrap();
             assert_eq!(edit.change(&epoch).is_some(), edit.waits_for.is_empty());
             assert_eq!(edit.next, members(&[5, 6, 10], &[7]));
@@ -366,9 +381,9 @@ mod tests {
     fn an_edit_that_was_carried_out_or_taken_back_is_forgotten() {
         let mut edits = edited(&[4, 5, 6], &[4, 5, 6, 10]);
         edits.settle(&epoch(&[4, 5, 6], &[7]));
-        assert_eq!(edits.difference().added, [node(10)].into());
+        assert_eq!(edits.pending_difference().added, [node(10)].into());
         edits.settle(&epoch(&[4, 5, 6, 10], &[7]));
-        assert_eq!(edits.difference(), Difference::default());
+        assert_eq!(edits.pending_difference(), MembersDifference::default());
         // A command removes acceptor 10 again, although the file lists it.
         assert_eq!(edits.pending(&epoch(&[4, 5, 6], &[7]), &OtherNodes::default()), None);
         let mut late = edited(&[4, 5, 6], &[4, 5, 6, 10]);
@@ -383,9 +398,13 @@ mod tests {
             file: None,
         });
         late.settle(&third);
-        assert_eq!(late.difference(), Difference::default(), "the second epoch may have had it");
-        let back = Edits { now: members(&[4, 5, 6], &[7]), ..edited(&[4, 5, 6], &[4, 5]) };
-        assert_eq!(back.difference(), Difference::default());
+        assert_eq!(
+            late.pending_difference(),
+            MembersDifference::default(),
+            "the second epoch may have had it"
+        );
+        let back = Edits { listed_now: members(&[4, 5, 6], &[7]), ..edited(&[4, 5, 6], &[4, 5]) };
+        assert_eq!(back.pending_difference(), MembersDifference::default());
     }
 
     #[test]
@@ -393,12 +412,12 @@ mod tests {
         let all: Vec<u64> = (4..=99).collect();
         let long = edited(&all, &[1]).own_report(u64::MAX).to_string();
         assert!(long.len() <= 128, "{long}");
-        assert_eq!(long.parse::<Report>().unwrap().difference.removed.len(), 19);
+        assert_eq!(long.parse::<GossipReport>().unwrap().difference.removed.len(), 19);
         let report = edited(&[4, 5, 6], &[5, 6, 10]).own_report(2);
         assert!(report.to_string().ends_with(" 2 +10 -4"), "{report}");
         assert_eq!(report.to_string().parse(), Ok(report));
         for wrong in ["", "12", "12 x", "12 1 10", "12 1 +0", "12 1 +10 "] {
-            assert_eq!(wrong.parse::<Report>(), Err(()), "{wrong:?}");
+            assert_eq!(wrong.parse::<GossipReport>(), Err(()), "{wrong:?}");
         }
         let others = OtherNodes { reports: [(node(2), "wrong")].into(), ..others() };
         let edit = edited(&[4], &[5]).pending(&epoch(&[4], &[7]), &others).unwrap();

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Edit, OtherNodes, nodes};
+use super::{Edit, OtherNodes, member_node_ids};
 use crate::paxos::proposer::Members;
 use crate::types::planted::{Bug, planted};
 use crate::types::xxh3::xxh3_64;
@@ -26,7 +26,7 @@ pub struct KnownFile {
     /// The file at the proposer's start, if its proposers differ from those of the current file.
     /// Until the log has recorded a file, these earlier proposers are the ones that must confirm an
     /// edit.
-    pub(in crate::paxos) first: Option<Listing>,
+    pub(in crate::paxos) listing_at_start: Option<Listing>,
 }
 
 /// The change that the leader must make so that the cluster follows its file.
@@ -43,7 +43,7 @@ pub struct FilePlan {
     /// The number of the epoch for which the plan was made.
     pub(in crate::paxos) epoch: u64,
     /// The file and the record from which the plan was made.
-    pub(in crate::paxos) basis: KnownFile,
+    pub(in crate::paxos) based_on: KnownFile,
 }
 
 impl KnownFile {
@@ -51,7 +51,7 @@ impl KnownFile {
     /// `record`.
     #[must_use]
     pub const fn new(me: NodeId, listed: Listing, record: Option<FileRecord>) -> Self {
-        Self { me, listed, record, first: None }
+        Self { me, listed, record, listing_at_start: None }
     }
 
     /// The nodes that the file lists.
@@ -96,24 +96,26 @@ impl KnownFile {
             |node: &NodeId| *node != self.me && reports.get(node) != Some(&own_report.as_str());
         // If the log has recorded no file, or the same file, only an edit that a running proposer
         // has observed can apply.
-        let Some(recorded) = self.recorded(&present).filter(|listing| *listing != self.listed)
+        let Some(recorded) =
+            self.recorded_listing(&present).filter(|listing| *listing != self.listed)
         else {
             // Skip the listed proposers: the edit waits for them anyway, and older binaries publish
             // no such report.
             let disagrees = |node: &NodeId| disagrees(node) && !others.proposers.contains(node);
-            let first = self.first.filter(|_| self.record.is_none());
-            let unconfirmed_by =
-                first.map(|listing| unconfirmed(listing, &present, disagrees)).unwrap_or_default();
+            let first = self.listing_at_start.filter(|_| self.record.is_none());
+            let unconfirmed_by = first
+                .map(|listing| proposers_blocking_majority(listing, &present, disagrees))
+                .unwrap_or_default();
             return seen_plan.map(|plan| FilePlan { unconfirmed_by, ..plan });
         };
         let next = self.apply_difference(recorded, &after_seen);
-        let added = nodes(&next).into_iter().filter(|node| !is_member(&present, *node));
+        let added = member_node_ids(&next).into_iter().filter(|node| !is_member(&present, *node));
         let waits_for = others.proposers.iter().copied().filter(disagrees);
         let waits_for = waits_for.chain(added.filter(|node| !others.up.contains(node)));
         let waits_for = waits_for.chain(others.unlisted_leader).collect();
         // A minority of proposers with an old or wrong file must change nothing, not even the
         // recorded proposers. Otherwise they alone could confirm their next edit.
-        let mut unconfirmed_by = unconfirmed(recorded, &present, disagrees);
+        let mut unconfirmed_by = proposers_blocking_majority(recorded, &present, disagrees);
         let is_trusted = next == after_seen && planted(Bug::TrustSeenEdit);
         if is_trusted || planted(Bug::FollowWithoutMajority) {
             unconfirmed_by.clear();
@@ -122,7 +124,7 @@ impl KnownFile {
         let edit = Edit { next, waits_for };
         let record = Some(self.listed);
         let epoch = epoch.number();
-        let full_plan = FilePlan { edit, unconfirmed_by, record, epoch, basis: *self };
+        let full_plan = FilePlan { edit, unconfirmed_by, record, epoch, based_on: *self };
         // An older difference from the record may be blocked for long, and must not delay a new
         // edit.
         Some(seen_plan.filter(|plan| plan.is_ready() && !full_plan.is_ready()).unwrap_or(full_plan))
@@ -131,7 +133,11 @@ impl KnownFile {
     /// Returns the listing to record if an operator's command, which changes the members from
     /// `present` to `next`, contradicts a pending edit of the file. The command is newer and wins,
     /// so that part of the edit is recorded as applied.
-    pub(in crate::paxos) fn overruled(&self, present: &Members, next: &Members) -> Option<Listing> {
+    pub(in crate::paxos) fn listing_if_edit_overruled(
+        &self,
+        present: &Members,
+        next: &Members,
+    ) -> Option<Listing> {
         let recorded = self.record?.listing;
         let mut listing = recorded;
         for node in recorded.differences(self.listed) {
@@ -159,12 +165,12 @@ impl KnownFile {
             unconfirmed_by: BTreeSet::new(),
             record,
             epoch: epoch.number(),
-            basis: *self,
+            based_on: *self,
         }
     }
 
     /// Returns the listing of the last record, if there is one.
-    fn recorded(&self, present: &Members) -> Option<Listing> {
+    fn recorded_listing(&self, present: &Members) -> Option<Listing> {
         let mut listing = self.record?.listing;
         if planted(Bug::UndoCommand) {
             for node in self.listed.with_role(Role::Acceptor) {
@@ -200,9 +206,9 @@ impl FilePlan {
     /// then hand over to this proposer. Returns `false` if the file removes this proposer too.
     #[must_use]
     pub fn needs_successor_of(&self, leader: NodeId) -> bool {
-        let is_listed = |node| self.basis.listed.role_of(node).is_some();
+        let is_listed = |node| self.based_on.listed.role_of(node).is_some();
         !is_listed(leader)
-            && is_listed(self.basis.me)
+            && is_listed(self.based_on.me)
             && self.edit.waits_for == [leader].into()
             && self.unconfirmed_by.is_empty()
     }
@@ -217,7 +223,7 @@ impl FilePlan {
 
 /// Returns the proposers of the file `before` for which `disagrees` holds. Returns an empty set if
 /// they are a minority, which means that a majority has confirmed the edit.
-fn unconfirmed(
+fn proposers_blocking_majority(
     before: Listing,
     present: &Members,
     disagrees: impl Fn(&NodeId) -> bool,
@@ -331,8 +337,11 @@ mod tests {
             acceptors: &present.acceptors - &[acceptor(id)].into(),
             ..present.clone()
         };
-        assert_eq!(known.overruled(&present, &without(6)), Some(file(&[1], &[4, 5, 6])));
-        assert_eq!(known.overruled(&present, &without(5)), None);
+        assert_eq!(
+            known.listing_if_edit_overruled(&present, &without(6)),
+            Some(file(&[1], &[4, 5, 6]))
+        );
+        assert_eq!(known.listing_if_edit_overruled(&present, &without(5)), None);
     }
 
     #[test]
@@ -357,7 +366,10 @@ mod tests {
     #[test]
     fn without_a_record_the_proposers_of_the_first_file_must_confirm() {
         let first = Some(file(&[1, 2, 3], &[4, 5, 6]));
-        let known = KnownFile { first, ..KnownFile::new(node(1), file(&[1], &[4]), None) };
+        let known = KnownFile {
+            listing_at_start: first,
+            ..KnownFile::new(node(1), file(&[1], &[4]), None)
+        };
         let next = Members { acceptors: [acceptor(4)].into(), ..Members::of(&epoch()) };
         let seen = Some(Edit { next, waits_for: [].into() });
         let plan = known.plan(&epoch(), seen, &OtherNodes::default(), &BTreeMap::new()).unwrap();

@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
-use super::{Effect, Gateway, Outcome, Purpose, RejectReason, SessionState, WriteResult};
+use super::{CommandPurpose, Effect, Gateway, Outcome, RejectReason, SessionState, WriteResult};
 use crate::types::planted::{Bug, planted};
 use crate::types::{Instant, Sequence};
 
 /// With a backlog of this duration, calls with the default timeout begin to fail.
-const LONG_BACKLOG: Duration = Duration::from_secs(2);
+const OVERLOAD_BACKLOG_TIME_MIN: Duration = Duration::from_secs(2);
 
 /// How long an overload is still reported after a held write has failed.
 const OVERLOAD_REPORT_TIME: Duration = Duration::from_secs(10);
@@ -21,28 +21,28 @@ impl Gateway {
     #[doc(hidden)]
     #[must_use]
     pub fn backlog(&self, now: Instant) -> Option<Duration> {
-        let present = self.held.first().map(|_| self.backlog_time(now));
-        let recent = self.overload.filter(|(at, _)| now.since(*at) < OVERLOAD_REPORT_TIME);
-        present.filter(|time| *time >= LONG_BACKLOG).or(recent.map(|(_, time)| time))
+        let present = self.held_writes.first().map(|_| self.backlog_time(now));
+        let recent = self.last_overload.filter(|(at, _)| now.since(*at) < OVERLOAD_REPORT_TIME);
+        present.filter(|time| *time >= OVERLOAD_BACKLOG_TIME_MIN).or(recent.map(|(_, time)| time))
     }
 
     /// Records an overload if the write `sequence`, which is about to fail, is held back. Failed
     /// writes leave the queue, so the length of the queue alone would hide the overload.
-    pub(super) fn note_overload(&mut self, now: Instant, sequence: Sequence) {
-        if self.held.contains(&sequence) && !self.is_cut_off() {
-            self.overload = Some((now, self.backlog_time(now)));
+    pub(super) fn record_overload_if_held(&mut self, now: Instant, sequence: Sequence) {
+        if self.held_writes.contains(&sequence) && !self.is_cut_off() {
+            self.last_overload = Some((now, self.backlog_time(now)));
         }
     }
 
     /// Estimates how long the writes in flight take: as measured, or as long as they have already
     /// gone without a reply.
     fn backlog_time(&self, now: Instant) -> Duration {
-        self.window.estimated_time(0).max(self.window.time_without_reply(now))
+        self.window.estimated_transfer_time(0).max(self.window.time_without_reply(now))
     }
 
     /// Returns whether it is too late for a first attempt. Its outcome would hardly arrive before
     /// `deadline`, and the gateway could then no longer report a certain "not applied".
-    pub(super) fn is_too_late(&self, now: Instant, deadline: Instant) -> bool {
+    pub(super) fn is_too_late_for_first_attempt(&self, now: Instant, deadline: Instant) -> bool {
         deadline.since(now) < self.config.settings.retry / 4
     }
 
@@ -50,41 +50,55 @@ impl Gateway {
     ///
     /// Held writes that could not finish before their deadline fail here. Otherwise an overloaded
     /// link would carry only writes whose callers time out.
-    pub(super) fn next_held(&mut self, now: Instant, out: &mut Vec<Effect>) -> Option<Sequence> {
+    pub(super) fn next_sendable_held_write(
+        &mut self,
+        now: Instant,
+        out: &mut Vec<Effect>,
+    ) -> Option<Sequence> {
         loop {
-            let &first = self.held.first().filter(|_| self.state == SessionState::Open)?;
+            let &first =
+                self.held_writes.first().filter(|_| self.session_state == SessionState::Open)?;
             let request = self
-                .open
+                .open_commands
                 .get(&first)
-                .filter(|request| self.window.has_capacity_for(request.bytes))?;
-            let Purpose::Caller { deadline } = request.purpose else { return Some(first) };
-            let needed = self.window.estimated_time(request.bytes) * 3 / 2;
-            if !self.is_too_late(now + needed, deadline) || planted(Bug::SendTooLate) {
+                .filter(|request| self.window.has_capacity_for(request.payload_bytes))?;
+            let CommandPurpose::Caller { deadline } = request.purpose else { return Some(first) };
+            let needed = self.window.estimated_transfer_time(request.payload_bytes) * 3 / 2;
+            if !self.is_too_late_for_first_attempt(now + needed, deadline)
+                || planted(Bug::SendTooLate)
+            {
                 return Some(first);
             }
-            assert!(request.outstanding.is_empty(), "a write that is held back was never sent");
-            self.note_overload(now, first);
+            assert!(
+                request.outstanding_attempts.is_empty(),
+                "a write that is held back was never sent"
+            );
+            self.record_overload_if_held(now, first);
             let reason = Some(RejectReason::Busy);
-            self.finish(first, WriteResult { reason, ..WriteResult::of(Outcome::NotApplied) }, out);
+            self.finish_with_result(
+                first,
+                WriteResult { reason, ..WriteResult::of(Outcome::NotApplied) },
+                out,
+            );
         }
     }
 
     /// Returns whether the command may be sent now, and reserves its share of the window at the
     /// first attempt. Otherwise the command is held back. Held writes are admitted in the order of
     /// their arrival.
-    pub(super) fn admit(&mut self, now: Instant, sequence: Sequence) -> bool {
-        let Some(request) = self.open.get_mut(&sequence) else { return false };
+    pub(super) fn reserve_window_or_hold(&mut self, now: Instant, sequence: Sequence) -> bool {
+        let Some(request) = self.open_commands.get_mut(&sequence) else { return false };
         // A retry already has its share, and a command without payload needs none.
-        if request.bytes > 0 && request.share.is_none() {
-            let is_next = self.held.first().is_none_or(|&first| sequence <= first);
-            if !is_next || !self.window.has_capacity_for(request.bytes) {
-                self.held.insert(sequence);
+        if request.payload_bytes > 0 && request.window_share.is_none() {
+            let is_next = self.held_writes.first().is_none_or(|&first| sequence <= first);
+            if !is_next || !self.window.has_capacity_for(request.payload_bytes) {
+                self.held_writes.insert(sequence);
                 return false;
             }
-            self.held.remove(&sequence);
-            request.share = Some(self.window.enter(now, request.bytes));
+            self.held_writes.remove(&sequence);
+            request.window_share = Some(self.window.add_write(now, request.payload_bytes));
         }
-        request.arrives_by = now + self.window.timeout();
+        request.may_be_in_transit_until = now + self.window.reply_timeout();
         true
     }
 }

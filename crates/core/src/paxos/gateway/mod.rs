@@ -35,15 +35,15 @@ use crate::types::{
 pub use self::interface::{
     Effect, GatewayConfig, GatewaySettings, GatewayStatus, InFlightError, Input, WriteResult,
 };
-use self::silence::Silence;
+use self::silence::LeaderSilence;
 use super::event::Event;
 use super::message::{Notice, Outbound, RejectReason, Submission, ToGateway, ToProposer};
 use super::state_machine::Outcome;
-use super::window::{Share, Window};
+use super::window::{Window, WindowShare};
 
 /// Why the gateway keeps a command open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Purpose {
+enum CommandPurpose {
     /// The command opens the gateway's session.
     OpenSession,
     /// A caller waits for the outcome, until the deadline.
@@ -69,21 +69,21 @@ struct OpenCommand {
     /// evicted.
     session: SessionId,
     operation: Operation,
-    purpose: Purpose,
+    purpose: CommandPurpose,
     /// The attempts that were not refused, each as proposer and message number. Any of them may
     /// have been proposed, so the command is certainly not applied only while this set is empty. At
-    /// [`ATTEMPTS_MAX`] the set is frozen, because further attempts are no longer tracked.
-    outstanding: BTreeSet<(ProposerId, u64)>,
+    /// [`TRACKED_ATTEMPTS_MAX`] the set is frozen, because further attempts are no longer tracked.
+    outstanding_attempts: BTreeSet<(ProposerId, u64)>,
     /// The size of the payload, in bytes. It is 0 for a lease renewal, so that a renewal never
     /// waits for the window.
-    bytes: usize,
+    payload_bytes: usize,
     /// The command's share of the window, from its first attempt on.
-    share: Option<Share>,
+    window_share: Option<WindowShare>,
     /// When to send the command again.
     retry_at: Instant,
     /// Until this time, the last attempt may still be queued behind other writes, so a retry would
     /// not help.
-    arrives_by: Instant,
+    may_be_in_transit_until: Instant,
 }
 
 /// The state of the current session. Other commands of the session wait until it is open.
@@ -109,54 +109,54 @@ enum SessionState {
 pub struct Gateway {
     config: GatewayConfig,
     session: SessionId,
-    state: SessionState,
+    session_state: SessionState,
     /// The lowest sequence number that the next command can get. It continues across sessions.
     next_sequence: Sequence,
     /// Whether sequence numbers are taken from the clock; see `rollback`.
-    has_tags: bool,
+    takes_sequences_from_clock: bool,
     /// The number of the next `Submit`. A proposer takes each number at most once, so a refusal
     /// proves that the attempt will never be proposed.
-    next_message: u64,
+    next_message_number: u64,
     epoch: Option<EpochId>,
     proposers: BTreeSet<ProposerId>,
     /// The nodes to which a link is up.
     links_up: BTreeSet<NodeId>,
     leader: Option<Ballot>,
     /// Counts the attempts without a known leader, which go to the proposers in round-robin order.
-    round_robin: usize,
+    proposer_round_robin: usize,
     /// All commands without a known outcome.
-    open: BTreeMap<Sequence, OpenCommand>,
+    open_commands: BTreeMap<Sequence, OpenCommand>,
     /// Commands to send at the next flush.
-    unsent: BTreeSet<Sequence>,
+    unsent_commands: BTreeSet<Sequence>,
     /// Writes that were never sent, and wait for capacity in the window.
-    held: BTreeSet<Sequence>,
+    held_writes: BTreeSet<Sequence>,
     /// Flow control for the writes that were sent and have no outcome yet.
     window: Window,
     /// When a write last failed while it waited for the window, and how long the writes in flight
     /// were taking at that time.
-    overload: Option<(Instant, Duration)>,
+    last_overload: Option<(Instant, Duration)>,
     /// The next timeout of each command.
     timers: BTreeSet<(Instant, Sequence)>,
     /// The latest refusal that is not specific to one command. Callers get it when they time out.
-    last_reason: Option<RejectReason>,
+    last_reject_reason: Option<RejectReason>,
     /// The backoff for opening a session. It grows each time an attempt gets no reply and a new
     /// session id is tried.
-    open_backoff: Backoff<5>,
-    silence: Silence,
+    session_open_backoff: Backoff<5>,
+    silence: LeaderSilence,
 }
 
 /// The sequence number of the command that opens a session.
-const OPENING_SEQUENCE: Sequence = Sequence(0);
+const OPEN_SESSION_SEQUENCE: Sequence = Sequence(0);
 
 /// Additional bytes that each command needs in a message.
 const SUBMISSION_OVERHEAD_BYTES: usize = 48;
 
 /// For a write larger than this, the retry interval doubles after each attempt. More copies would
 /// make a slow cluster even slower.
-const LARGE_WRITE_BYTES: usize = 64 << 10;
+const RETRY_BACKOFF_ABOVE_BYTES: usize = 64 << 10;
 
 /// How many attempts of one command the gateway remembers.
-const ATTEMPTS_MAX: usize = 32;
+const TRACKED_ATTEMPTS_MAX: usize = 32;
 
 impl Gateway {
     /// Creates a gateway that has just started. `seed` determines its session ids, and must differ
@@ -168,26 +168,31 @@ impl Gateway {
         let mut gateway = Self {
             config,
             session: SessionId::first_of(run_id),
-            state: SessionState::Opening,
+            session_state: SessionState::Opening,
             next_sequence: Sequence(1),
-            has_tags: false,
-            next_message: 1,
+            takes_sequences_from_clock: false,
+            next_message_number: 1,
             epoch: None,
             proposers: BTreeSet::new(),
             links_up: BTreeSet::new(),
             leader: None,
-            round_robin: 0,
-            open: BTreeMap::new(),
-            unsent: BTreeSet::new(),
-            held: BTreeSet::new(),
+            proposer_round_robin: 0,
+            open_commands: BTreeMap::new(),
+            unsent_commands: BTreeSet::new(),
+            held_writes: BTreeSet::new(),
             window: Window::default(),
-            overload: None,
+            last_overload: None,
             timers: BTreeSet::new(),
-            last_reason: None,
-            open_backoff: Backoff::default(),
-            silence: Silence::default(),
+            last_reject_reason: None,
+            session_open_backoff: Backoff::default(),
+            silence: LeaderSilence::default(),
         };
-        gateway.insert(now, OPENING_SEQUENCE, Operation::Open, Purpose::OpenSession);
+        gateway.add_command_with_sequence(
+            now,
+            OPEN_SESSION_SEQUENCE,
+            Operation::Open,
+            CommandPurpose::OpenSession,
+        );
         gateway
     }
 
@@ -245,9 +250,9 @@ impl Gateway {
     ) -> Result<CommandId, InFlightError> {
         // While no leader is reachable, fail at once, so that the caller can try another node.
         if self.refuses_writes() && !matches!(operation, Operation::Cancel { .. }) {
-            return Ok(self.refuse(now));
+            return Ok(self.refuse_write_unsent(now));
         }
-        let open = self.open.len();
+        let open = self.open_commands.len();
         let limit = self.config.settings.in_flight_max;
         // Lease renewals may use twice the limit, so that waiting writes cannot make a lease
         // expire.
@@ -255,7 +260,7 @@ impl Gateway {
         if open >= limit && (open / 2 >= limit || !may_exceed_limit()) {
             return Err(InFlightError(limit));
         }
-        Ok(self.add(now, operation, Purpose::Caller { deadline }))
+        Ok(self.add_command(now, operation, CommandPurpose::Caller { deadline }))
     }
 
     /// Handles one input. When no more inputs wait, call [`Gateway::flush`].
@@ -266,7 +271,7 @@ impl Gateway {
             }
             Input::LinkUp(node) => {
                 if self.links_up.insert(node) {
-                    self.on_reachable(node);
+                    self.resend_all_if_leader(node);
                 }
             }
             Input::LinkDown(node) => self.on_link_down(now, node),
@@ -279,34 +284,41 @@ impl Gateway {
 
     /// Handles everything that is due at `now`. Call [`Gateway::flush`] afterwards.
     pub fn tick(&mut self, now: Instant, out: &mut Vec<Effect>) {
-        self.check_silence(now, out);
+        self.check_leader_silence(now, out);
         while let Some(&(at, sequence)) = self.timers.first() {
             if at > now {
                 break;
             }
             self.timers.pop_first();
-            let Some(request) = self.open.get(&sequence) else { continue };
+            let Some(request) = self.open_commands.get(&sequence) else { continue };
             match request.purpose {
-                Purpose::Caller { deadline } if deadline <= now => {
-                    self.note_overload(now, sequence);
+                CommandPurpose::Caller { deadline } if deadline <= now => {
+                    self.record_overload_if_held(now, sequence);
                     self.give_up(now, sequence, out);
                 }
                 // No attempt is outstanding, so the command is certainly not applied. An attempt
                 // this late would probably turn that into an unknown outcome.
-                Purpose::Caller { deadline }
+                CommandPurpose::Caller { deadline }
                     if request.retry_at <= now
-                        && request.outstanding.is_empty()
-                        && self.is_too_late(now, deadline) =>
+                        && request.outstanding_attempts.is_empty()
+                        && self.is_too_late_for_first_attempt(now, deadline) =>
                 {
-                    self.retry_at(sequence, deadline);
+                    self.schedule_retry_at(sequence, deadline);
                 }
-                Purpose::Unknown => {}
-                Purpose::Caller { .. } | Purpose::OpenSession | Purpose::Resolve { .. } => {
+                CommandPurpose::Unknown => {}
+                CommandPurpose::Caller { .. }
+                | CommandPurpose::OpenSession
+                | CommandPurpose::Resolve { .. } => {
                     // A retry would only queue behind an attempt that may still be on its way.
-                    if now < request.arrives_by && !request.outstanding.is_empty() {
-                        self.retry_at(sequence, request.arrives_by.max(request.retry_at));
+                    if now < request.may_be_in_transit_until
+                        && !request.outstanding_attempts.is_empty()
+                    {
+                        self.schedule_retry_at(
+                            sequence,
+                            request.may_be_in_transit_until.max(request.retry_at),
+                        );
                     } else if request.retry_at <= now {
-                        self.unsent.insert(sequence);
+                        self.unsent_commands.insert(sequence);
                     } else {
                         self.set_timer(sequence);
                     }
@@ -324,10 +336,10 @@ impl Gateway {
     /// Sends all waiting commands in as few messages as possible.
     pub fn flush(&mut self, now: Instant, out: &mut Vec<Effect>) {
         self.report_refused_writes(out);
-        if self.next_held(now, out).is_none() && self.unsent.is_empty() {
+        if self.next_sendable_held_write(now, out).is_none() && self.unsent_commands.is_empty() {
             return;
         }
-        let unsent = std::mem::take(&mut self.unsent);
+        let unsent = std::mem::take(&mut self.unsent_commands);
         let Some(to) = self.next_proposer() else {
             // No proposer is reachable. The commands stay open, and their timers try again.
             for sequence in unsent {
@@ -335,22 +347,23 @@ impl Gateway {
             }
             return;
         };
-        if unsent.contains(&OPENING_SEQUENCE) {
+        if unsent.contains(&OPEN_SESSION_SEQUENCE) {
             self.renew_session();
         }
         // Learners may forget the outcomes of all commands below this number.
         let lowest_open = self
-            .open
+            .open_commands
             .keys()
             .copied()
-            .find(|&sequence| sequence > OPENING_SEQUENCE)
+            .find(|&sequence| sequence > OPEN_SESSION_SEQUENCE)
             .unwrap_or(self.next_sequence);
         // Older binaries cannot read requests to the key-value store, so these go into separate
         // messages. Each pair holds the commands of one message and their size in bytes.
         let mut plain = (Vec::new(), 0);
         let mut keys = (Vec::new(), 0);
         let mut unsent = unsent.into_iter();
-        while let Some(sequence) = unsent.next().or_else(|| self.next_held(now, out)) {
+        while let Some(sequence) = unsent.next().or_else(|| self.next_sendable_held_write(now, out))
+        {
             self.retry_later(now, sequence);
             let Some(command) = self.command_to_send(now, sequence, lowest_open) else { continue };
             let is_plain = command.format() == FormatVersion::FIRST;
@@ -358,14 +371,14 @@ impl Gateway {
             // The longest command fits into a message, but perhaps not together with others.
             let length = command.command.len();
             if *bytes + length > self.config.settings.message_bytes_max {
-                self.send(to, std::mem::take(message), out);
+                self.send_submit(to, std::mem::take(message), out);
                 *bytes = 0;
             }
             *bytes += length + SUBMISSION_OVERHEAD_BYTES;
             message.push(command);
         }
-        self.send(to, plain.0, out);
-        self.send(to, keys.0, out);
+        self.send_submit(to, plain.0, out);
+        self.send_submit(to, keys.0, out);
     }
 
     /// Encodes a command for sending. Returns `None` if the command must wait for its session to
@@ -376,17 +389,20 @@ impl Gateway {
         sequence: Sequence,
         lowest_open: Sequence,
     ) -> Option<Submission> {
-        let request = self.open.get(&sequence)?;
-        assert!(request.purpose != Purpose::Unknown, "a command in doubt is not sent again");
+        let request = self.open_commands.get(&sequence)?;
+        assert!(request.purpose != CommandPurpose::Unknown, "a command in doubt is not sent again");
         assert!(
-            sequence == OPENING_SEQUENCE || lowest_open <= sequence,
+            sequence == OPEN_SESSION_SEQUENCE || lowest_open <= sequence,
             "an open command is not forgotten"
         );
-        let awaits_session = self.state == SessionState::Opening && request.session == self.session;
-        if awaits_session && request.purpose != Purpose::OpenSession || !self.admit(now, sequence) {
+        let awaits_session =
+            self.session_state == SessionState::Opening && request.session == self.session;
+        if awaits_session && request.purpose != CommandPurpose::OpenSession
+            || !self.reserve_window_or_hold(now, sequence)
+        {
             return None;
         }
-        let request = self.open.get(&sequence)?;
+        let request = self.open_commands.get(&sequence)?;
         let id = CommandId { session: request.session, sequence };
         let origin = self.config.me;
         let operation = request.operation.clone();
@@ -398,9 +414,9 @@ impl Gateway {
     #[must_use]
     pub fn status(&self) -> GatewayStatus {
         GatewayStatus {
-            in_flight: self.open.len(),
+            in_flight: self.open_commands.len(),
             leader: self.leader,
-            ready: self.state == SessionState::Open,
+            ready: self.session_state == SessionState::Open,
         }
     }
 
@@ -412,20 +428,20 @@ impl Gateway {
 
     /// Sends `commands` in one `Submit`, and records the attempt for each. Does nothing without
     /// commands.
-    fn send(&mut self, to: ProposerId, commands: Vec<Submission>, out: &mut Vec<Effect>) {
+    fn send_submit(&mut self, to: ProposerId, commands: Vec<Submission>, out: &mut Vec<Effect>) {
         if commands.is_empty() {
             return;
         }
         for command in &commands {
-            if let Some(request) = self.open.get_mut(&command.id.sequence)
-                && request.outstanding.len() < ATTEMPTS_MAX
+            if let Some(request) = self.open_commands.get_mut(&command.id.sequence)
+                && request.outstanding_attempts.len() < TRACKED_ATTEMPTS_MAX
             {
-                request.outstanding.insert((to, self.next_message));
+                request.outstanding_attempts.insert((to, self.next_message_number));
             }
         }
         let session = self.session.life();
-        let submit = ToProposer::Submit { session, number: self.next_message, commands };
-        self.next_message += 1;
+        let submit = ToProposer::Submit { session, number: self.next_message_number, commands };
+        self.next_message_number += 1;
         out.push(Effect::Send(Outbound::Proposer(to, submit)));
     }
 
@@ -463,7 +479,7 @@ impl Gateway {
                     }
                     if is_not_leader {
                         self.retry_soon(now, id.sequence);
-                    } else if is_permanent(&reason) {
+                    } else if is_permanent_refusal(&reason) {
                         self.fail_without_retry(id.sequence, reason.clone(), out);
                     }
                 }
@@ -471,7 +487,7 @@ impl Gateway {
             // This special id names no command. With it, a proposer reports the highest message
             // number that it has seen from this gateway.
             ToGateway::Abandoned { number, ids, .. } if ids == [self.session.probe()] => {
-                self.on_dropped_message(now, number, out);
+                self.on_message_dropped_as_outdated(now, number, out);
             }
             // Abandoned commands may still be chosen, so their attempts stay outstanding.
             ToGateway::Abandoned { proposer, ids, reason, .. } => {
@@ -510,17 +526,17 @@ impl Gateway {
     fn on_commands_returned(&mut self, now: Instant, proposer: ProposerId, reason: RejectReason) {
         let was_leader = self.leader.is_some_and(|ballot| ballot.proposer == proposer);
         // Only a leader gives these reasons.
-        let is_leader = is_permanent(&reason)
+        let is_leader = is_permanent_refusal(&reason)
             || matches!(reason, RejectReason::Busy | RejectReason::JournalFull { .. });
         if was_leader && !is_leader {
             self.leader = None;
             self.retry_all_soon(now);
         }
         if !is_leader {
-            self.silence.reason = Some(reason.clone());
+            self.silence.no_leader_reason = Some(reason.clone());
         }
-        if !is_permanent(&reason) {
-            self.last_reason = Some(reason);
+        if !is_permanent_refusal(&reason) {
+            self.last_reject_reason = Some(reason);
         }
     }
 
@@ -532,10 +548,12 @@ impl Gateway {
         reason: RejectReason,
         out: &mut Vec<Effect>,
     ) {
-        let Some(request) = self.open.get(&sequence) else { return };
-        if request.outstanding.is_empty() && matches!(request.purpose, Purpose::Caller { .. }) {
+        let Some(request) = self.open_commands.get(&sequence) else { return };
+        if request.outstanding_attempts.is_empty()
+            && matches!(request.purpose, CommandPurpose::Caller { .. })
+        {
             let reason = Some(reason);
-            self.finish(
+            self.finish_with_result(
                 sequence,
                 WriteResult { reason, ..WriteResult::of(Outcome::NotApplied) },
                 out,
@@ -546,15 +564,15 @@ impl Gateway {
     /// Removes the attempt that `proposer` has refused: the one in the message `number`. Returns
     /// whether the command `id` is still open in the same session.
     fn on_refused(&mut self, proposer: ProposerId, number: u64, id: CommandId) -> bool {
-        let request = self.open.get_mut(&id.sequence);
+        let request = self.open_commands.get_mut(&id.sequence);
         let Some(request) = request.filter(|request| request.session == id.session) else {
             return false;
         };
         // The command keeps its share of the window, because it will soon be sent again. Once the
-        // set has `ATTEMPTS_MAX` attempts, later ones are not tracked, so it must never become
-        // empty.
-        if request.outstanding.len() < ATTEMPTS_MAX {
-            request.outstanding.remove(&(proposer, number));
+        // set has `TRACKED_ATTEMPTS_MAX` attempts, later ones are not tracked, so it must never
+        // become empty.
+        if request.outstanding_attempts.len() < TRACKED_ATTEMPTS_MAX {
+            request.outstanding_attempts.remove(&(proposer, number));
         }
         true
     }
@@ -572,29 +590,29 @@ impl Gateway {
     fn on_notice(&mut self, now: Instant, notice: &Notice, out: &mut Vec<Effect>) -> bool {
         let sequence = notice.id.sequence;
         // Several learners can report the same command, so it may be closed already.
-        let Some(request) = self.open.get(&sequence) else { return false };
+        let Some(request) = self.open_commands.get(&sequence) else { return false };
         // The notice is for an earlier session, or for an earlier run of this gateway.
         if request.session != notice.id.session {
             return false;
         }
-        if let Some(share) = request.share {
-            self.window.measure(now, share);
+        if let Some(share) = request.window_share {
+            self.window.measure_reply(now, share);
         }
         match notice.outcome {
             Outcome::Refused => {
-                self.on_evicted(now, sequence, out);
+                self.on_session_evicted(now, sequence, out);
                 return false;
             }
             Outcome::Forgotten => {
                 // Learners forget an outcome only after this gateway has reported having it. If the
                 // command is still open here, the gateway's virtual machine must have been reverted
                 // to a snapshot.
-                self.on_rollback(now, out);
+                self.recover_from_vm_rollback(now, out);
                 return false;
             }
             Outcome::Opened => {
-                self.state = SessionState::Open;
-                self.close(sequence);
+                self.session_state = SessionState::Open;
+                self.remove_command(sequence);
                 self.resend_all();
                 out.push(Effect::Event(Event::SessionOpened));
                 return false;
@@ -612,15 +630,19 @@ impl Gateway {
             | Outcome::Pending
             | Outcome::Unknown => {}
         }
-        if let Purpose::Resolve { unknown } = request.purpose
+        if let CommandPurpose::Resolve { unknown } = request.purpose
             && notice.outcome.is_of_target()
         {
             // This is the gateway's own cancellation, which has settled the outcome of `unknown`.
-            self.close(sequence);
-            self.finish(unknown, WriteResult::from_notice(notice.outcome.of_target(), notice), out);
+            self.remove_command(sequence);
+            self.finish_with_result(
+                unknown,
+                WriteResult::from_notice(notice.outcome.of_target(), notice),
+                out,
+            );
             return false;
         }
-        self.finish(sequence, WriteResult::from_notice(notice.outcome, notice), out);
+        self.finish_with_result(sequence, WriteResult::from_notice(notice.outcome, notice), out);
         true
     }
 
@@ -629,30 +651,31 @@ impl Gateway {
     /// If the refused attempt was the only one, the command is sent again in a new session.
     /// Otherwise an earlier attempt may have been applied before the eviction, and its outcome is
     /// lost.
-    fn on_evicted(&mut self, now: Instant, sequence: Sequence, out: &mut Vec<Effect>) {
-        let Some(request) = self.open.get(&sequence) else { return };
+    fn on_session_evicted(&mut self, now: Instant, sequence: Sequence, out: &mut Vec<Effect>) {
+        let Some(request) = self.open_commands.get(&sequence) else { return };
         // Several commands can report the same eviction. Only the first one opens a new session.
         if request.session == self.session {
             out.push(Effect::Event(Event::SessionEvicted));
             self.open_next_session(now);
         }
         let session = self.session;
-        let Some(request) = self.open.get_mut(&sequence) else { return };
+        let Some(request) = self.open_commands.get_mut(&sequence) else { return };
         let is_idempotent = matches!(request.operation, Operation::Cancel { .. });
-        let was_only_attempt = request.outstanding.len() <= 1 || planted(Bug::RenameInDoubt);
+        let was_only_attempt =
+            request.outstanding_attempts.len() <= 1 || planted(Bug::RenameInDoubt);
         if !was_only_attempt && !is_idempotent {
-            self.finish(sequence, WriteResult::of(Outcome::Forgotten), out);
+            self.finish_with_result(sequence, WriteResult::of(Outcome::Forgotten), out);
             return;
         }
-        if request.purpose == Purpose::Unknown {
+        if request.purpose == CommandPurpose::Unknown {
             // The only attempt was refused, and the gateway no longer sends the command. So it was
             // certainly not applied.
-            self.finish(sequence, WriteResult::of(Outcome::NotApplied), out);
+            self.finish_with_result(sequence, WriteResult::of(Outcome::NotApplied), out);
             return;
         }
         request.session = session;
-        request.outstanding.clear();
-        self.unsent.insert(sequence);
+        request.outstanding_attempts.clear();
+        self.unsent_commands.insert(sequence);
     }
 
     /// Returns a result to a caller whose deadline has passed: "not applied" if no attempt is
@@ -660,13 +683,17 @@ impl Gateway {
     /// it.
     fn give_up(&mut self, now: Instant, sequence: Sequence, out: &mut Vec<Effect>) {
         // A write that is still held back was never sent, so no proposer has given a reason for it.
-        let is_held = self.leader.is_some() && self.held.contains(&sequence);
-        let reason = if is_held { Some(RejectReason::Busy) } else { self.last_reason.clone() };
-        let Some(request) = self.open.get_mut(&sequence) else { return };
-        assert!(matches!(request.purpose, Purpose::Caller { .. }), "a caller times out only once");
-        if request.outstanding.is_empty() || planted(Bug::DenyInDoubt) {
+        let is_held = self.leader.is_some() && self.held_writes.contains(&sequence);
+        let reason =
+            if is_held { Some(RejectReason::Busy) } else { self.last_reject_reason.clone() };
+        let Some(request) = self.open_commands.get_mut(&sequence) else { return };
+        assert!(
+            matches!(request.purpose, CommandPurpose::Caller { .. }),
+            "a caller times out only once"
+        );
+        if request.outstanding_attempts.is_empty() || planted(Bug::DenyInDoubt) {
             let result = WriteResult { reason, ..WriteResult::of(Outcome::NotApplied) };
-            self.finish(sequence, result, out);
+            self.finish_with_result(sequence, result, out);
             return;
         }
         let target = CommandId { session: request.session, sequence };
@@ -675,25 +702,32 @@ impl Gateway {
         // A caller's cancellation is harmless if it is chosen late, so it needs no cancellation
         // itself.
         if matches!(request.operation, Operation::Cancel { .. }) {
-            self.close(sequence);
+            self.remove_command(sequence);
             return;
         }
-        request.purpose = Purpose::Unknown;
+        request.purpose = CommandPurpose::Unknown;
         // The command's bytes may still be in flight, and the cancellation queues behind them. So
         // the cancellation inherits the share of the window.
-        let share = request.share.take();
-        let purpose = Purpose::Resolve { unknown: sequence };
-        self.unsent.remove(&sequence);
-        let cancellation = self.add(now, Operation::Cancel { target }, purpose);
-        self.open.entry(cancellation.sequence).and_modify(|request| request.share = share);
+        let share = request.window_share.take();
+        let purpose = CommandPurpose::Resolve { unknown: sequence };
+        self.unsent_commands.remove(&sequence);
+        let cancellation = self.add_command(now, Operation::Cancel { target }, purpose);
+        self.open_commands
+            .entry(cancellation.sequence)
+            .and_modify(|request| request.window_share = share);
     }
 
     /// Begins to open a new session, after the learners have evicted the current one.
     fn open_next_session(&mut self, now: Instant) {
         self.session = self.session.successor();
-        self.state = SessionState::Opening;
-        self.open_backoff = Backoff::default();
-        self.insert(now, OPENING_SEQUENCE, Operation::Open, Purpose::OpenSession);
+        self.session_state = SessionState::Opening;
+        self.session_open_backoff = Backoff::default();
+        self.add_command_with_sequence(
+            now,
+            OPEN_SESSION_SEQUENCE,
+            Operation::Open,
+            CommandPurpose::OpenSession,
+        );
     }
 
     /// Switches to a new session id, if an attempt to open the current one may still be chosen.
@@ -703,33 +737,38 @@ impl Gateway {
     /// its commands could be applied a second time. The switch is safe, because no other command
     /// has been sent in the replaced session yet.
     fn renew_session(&mut self) {
-        let Some(opening) = self.open.get_mut(&OPENING_SEQUENCE) else { return };
+        let Some(opening) = self.open_commands.get_mut(&OPEN_SESSION_SEQUENCE) else { return };
         // All attempts so far were refused, so the same id can be used again.
-        if opening.outstanding.is_empty() || planted(Bug::ReopenSession) {
+        if opening.outstanding_attempts.is_empty() || planted(Bug::ReopenSession) {
             return;
         }
-        opening.outstanding.clear();
-        self.open_backoff.grow();
+        opening.outstanding_attempts.clear();
+        self.session_open_backoff.grow();
         let former = self.session;
         self.session = former.successor();
-        for request in self.open.values_mut().filter(|request| request.session == former) {
+        for request in self.open_commands.values_mut().filter(|request| request.session == former) {
             request.session = self.session;
         }
     }
 
     /// Adds an open command under the next sequence number, and returns the id for its caller.
-    fn add(&mut self, now: Instant, operation: Operation, purpose: Purpose) -> CommandId {
-        let sequence = self.take_sequence(now);
-        self.insert(now, sequence, operation, purpose)
+    fn add_command(
+        &mut self,
+        now: Instant,
+        operation: Operation,
+        purpose: CommandPurpose,
+    ) -> CommandId {
+        let sequence = self.allocate_sequence(now);
+        self.add_command_with_sequence(now, sequence, operation, purpose)
     }
 
     /// Adds an open command, queues it for the next flush, and returns the id for its caller.
-    fn insert(
+    fn add_command_with_sequence(
         &mut self,
         now: Instant,
         sequence: Sequence,
         operation: Operation,
-        purpose: Purpose,
+        purpose: CommandPurpose,
     ) -> CommandId {
         let values = if operation.is_renewal() { &[] } else { operation.payload() };
         let bytes = values.iter().map(Bytes::len).sum();
@@ -737,39 +776,47 @@ impl Gateway {
             session: self.session,
             operation,
             purpose,
-            outstanding: BTreeSet::new(),
-            bytes,
-            share: None,
+            outstanding_attempts: BTreeSet::new(),
+            payload_bytes: bytes,
+            window_share: None,
             retry_at: now,
-            arrives_by: now,
+            may_be_in_transit_until: now,
         };
-        let replaced = self.open.insert(sequence, request);
+        let replaced = self.open_commands.insert(sequence, request);
         assert!(
-            replaced.is_none() || sequence == OPENING_SEQUENCE,
+            replaced.is_none() || sequence == OPEN_SESSION_SEQUENCE,
             "a sequence number is used once"
         );
-        self.unsent.insert(sequence);
+        self.unsent_commands.insert(sequence);
         self.set_timer(sequence);
         CommandId { session: self.session, sequence }.request_id()
     }
 
     /// Closes a command, and returns `answer` to its caller. Does nothing if it is already closed.
-    fn finish(&mut self, sequence: Sequence, answer: WriteResult, out: &mut Vec<Effect>) {
-        if let Some(request) = self.close(sequence) {
+    fn finish_with_result(
+        &mut self,
+        sequence: Sequence,
+        answer: WriteResult,
+        out: &mut Vec<Effect>,
+    ) {
+        if let Some(request) = self.remove_command(sequence) {
             let id = CommandId { session: request.session, sequence };
             out.push(Effect::Done { id: id.request_id(), answer });
         }
     }
 
     /// Forgets an open command without informing its caller, and frees its share of the window.
-    fn close(&mut self, sequence: Sequence) -> Option<OpenCommand> {
-        self.unsent.remove(&sequence);
-        self.held.remove(&sequence);
-        let request = self.open.remove(&sequence)?;
-        if let Some(share) = request.share {
-            self.window.leave(share);
+    fn remove_command(&mut self, sequence: Sequence) -> Option<OpenCommand> {
+        self.unsent_commands.remove(&sequence);
+        self.held_writes.remove(&sequence);
+        let request = self.open_commands.remove(&sequence)?;
+        if let Some(share) = request.window_share {
+            self.window.remove_write(share);
         }
-        assert!(!self.open.is_empty() || self.window.bytes() == 0, "only open commands count");
+        assert!(
+            !self.open_commands.is_empty() || self.window.bytes() == 0,
+            "only open commands count"
+        );
         self.timers.remove(&(timer_deadline(&request), sequence));
         Some(request)
     }
@@ -786,34 +833,38 @@ impl Gateway {
             .copied()
             .filter(|proposer| self.links_up.contains(&proposer.node()))
             .collect();
-        self.round_robin += 1;
-        reachable.get(self.round_robin % reachable.len().max(1)).copied()
+        self.proposer_round_robin += 1;
+        reachable.get(self.proposer_round_robin % reachable.len().max(1)).copied()
     }
 
     /// Queues all open commands for the next flush, except those with an unknown outcome. Call this
     /// when the leader, the route to it, or the state of the session has changed.
     fn resend_all(&mut self) {
-        self.window.interrupt(self.open.values_mut().flat_map(|request| &mut request.share));
-        let sendable = |request: &OpenCommand| request.purpose != Purpose::Unknown;
+        self.window.exclude_from_measurement(
+            self.open_commands.values_mut().flat_map(|request| &mut request.window_share),
+        );
+        let sendable = |request: &OpenCommand| request.purpose != CommandPurpose::Unknown;
         let all = self
-            .open
+            .open_commands
             .iter()
             .filter(|(_, request)| sendable(request))
             .map(|(&sequence, _)| sequence);
-        self.unsent.extend(all);
+        self.unsent_commands.extend(all);
     }
 }
 
 /// Returns whether a retry is pointless: `reason` concerns only the refused commands, and lasts
 /// longer than any caller waits.
-const fn is_permanent(reason: &RejectReason) -> bool {
+const fn is_permanent_refusal(reason: &RejectReason) -> bool {
     matches!(reason, RejectReason::OldPrograms | RejectReason::TooLarge | RejectReason::NoSpace)
 }
 
 /// Returns when the timer of `request` fires: at its next retry, or at its caller's deadline.
 fn timer_deadline(request: &OpenCommand) -> Instant {
     match request.purpose {
-        Purpose::Caller { deadline } => deadline.min(request.retry_at),
-        Purpose::OpenSession | Purpose::Unknown | Purpose::Resolve { .. } => request.retry_at,
+        CommandPurpose::Caller { deadline } => deadline.min(request.retry_at),
+        CommandPurpose::OpenSession | CommandPurpose::Unknown | CommandPurpose::Resolve { .. } => {
+            request.retry_at
+        }
     }
 }

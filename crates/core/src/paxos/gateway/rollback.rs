@@ -8,7 +8,8 @@
 use twox_hash::XxHash3_128;
 
 use super::{
-    Effect, Event, Gateway, OPENING_SEQUENCE, Outcome, Purpose, SessionState, WriteResult,
+    CommandPurpose, Effect, Event, Gateway, OPEN_SESSION_SEQUENCE, Outcome, SessionState,
+    WriteResult,
 };
 use crate::types::planted::{Bug, planted};
 use crate::types::{Backoff, Instant, Operation, Sequence, SessionId};
@@ -18,13 +19,13 @@ impl Gateway {
     #[doc(hidden)]
     #[must_use]
     pub fn with_tags(self) -> Self {
-        Self { has_tags: !planted(Bug::CountWithoutTags), ..self }
+        Self { takes_sequences_from_clock: !planted(Bug::CountWithoutTags), ..self }
     }
 
     /// Allocates the sequence number for a command that arrives `now`. The numbers always increase,
     /// even if the clock does not.
-    pub(super) fn take_sequence(&mut self, now: Instant) -> Sequence {
-        let tag = Sequence(if self.has_tags { now.as_nanos() } else { 0 });
+    pub(super) fn allocate_sequence(&mut self, now: Instant) -> Sequence {
+        let tag = Sequence(if self.takes_sequences_from_clock { now.as_nanos() } else { 0 });
         let sequence = self.next_sequence.max(tag);
         self.next_sequence = Sequence(sequence.0 + 1);
         sequence
@@ -33,30 +34,42 @@ impl Gateway {
     /// Handles a proposer's report that it has dropped a message as outdated, because it has
     /// already seen the message `number`. If this gateway has not sent that number yet, it was
     /// reverted.
-    pub(super) fn on_dropped_message(&mut self, now: Instant, number: u64, out: &mut Vec<Effect>) {
-        if number >= self.next_message && !planted(Bug::StayMuteAfterRollback) {
-            self.on_rollback(now, out);
+    pub(super) fn on_message_dropped_as_outdated(
+        &mut self,
+        now: Instant,
+        number: u64,
+        out: &mut Vec<Effect>,
+    ) {
+        if number >= self.next_message_number && !planted(Bug::StayMuteAfterRollback) {
+            self.recover_from_vm_rollback(now, out);
         }
     }
 
     /// Recovers from a revert, which shows when the cluster remembers more of this gateway than the
     /// gateway itself. Any open command may have been applied before the revert, so none is sent
     /// again. The gateway continues with new session ids, as after a restart.
-    pub(super) fn on_rollback(&mut self, now: Instant, out: &mut Vec<Effect>) {
-        while let Some((&sequence, request)) = self.open.first_key_value() {
+    pub(super) fn recover_from_vm_rollback(&mut self, now: Instant, out: &mut Vec<Effect>) {
+        while let Some((&sequence, request)) = self.open_commands.first_key_value() {
             match request.purpose {
-                Purpose::Caller { .. } | Purpose::Unknown => {
-                    self.finish(sequence, WriteResult::of(Outcome::Forgotten), out);
+                CommandPurpose::Caller { .. } | CommandPurpose::Unknown => {
+                    self.finish_with_result(sequence, WriteResult::of(Outcome::Forgotten), out);
                 }
-                Purpose::OpenSession | Purpose::Resolve { .. } => drop(self.close(sequence)),
+                CommandPurpose::OpenSession | CommandPurpose::Resolve { .. } => {
+                    drop(self.remove_command(sequence));
+                }
             }
         }
         // Mix in the clock, because any random generator was reverted too.
         let run_id = XxHash3_128::oneshot_with_seed(now.as_nanos(), self.session.0.as_bytes());
         self.session = SessionId::first_of(run_id.to_le_bytes());
-        self.state = SessionState::Opening;
-        self.open_backoff = Backoff::default();
-        self.insert(now, OPENING_SEQUENCE, Operation::Open, Purpose::OpenSession);
+        self.session_state = SessionState::Opening;
+        self.session_open_backoff = Backoff::default();
+        self.add_command_with_sequence(
+            now,
+            OPEN_SESSION_SEQUENCE,
+            Operation::Open,
+            CommandPurpose::OpenSession,
+        );
         out.push(Effect::Event(Event::SessionEvicted));
     }
 }

@@ -13,57 +13,59 @@ use crate::types::planted::{Bug, planted};
 use crate::types::{CommandId, Instant, NodeId};
 
 /// A gateway is cut off after this many election timeouts without a leader. A failover takes less.
-const CUT_OFF_TIMEOUTS: u32 = 3;
+const CUT_OFF_AFTER_ELECTION_TIMEOUTS: u32 = 3;
 
 /// The minimum time without a leader after which a gateway is cut off.
-const SILENCE_MIN: Duration = Duration::from_millis(1_500);
+const LEADERLESS_TIME_BEFORE_CUT_OFF_MIN: Duration = Duration::from_millis(1_500);
 
 /// After this long without a leader, calls fail instead of waiting. Clients of etcd expect their
 /// calls to wait through a shorter outage.
-const LONG_OUTAGE: Duration = Duration::from_secs(5);
+const LEADERLESS_TIME_BEFORE_CALLS_FAIL: Duration = Duration::from_secs(5);
 
 /// A gateway is cut off after this many periodic checks without a leader. Counting checks instead
 /// of time makes a pause of the process count only once: the heartbeats may already be waiting in
 /// its sockets.
-const CUT_OFF_CHECKS: u32 = 6;
+const LEADERLESS_CHECKS_BEFORE_CUT_OFF: u32 = 6;
 
 /// A gateway that has never seen a leader accepts writes for this many checks, because its cluster
 /// may still be starting.
-const STARTUP_CHECKS: u32 = 20;
+const STARTUP_CHECKS_BEFORE_REFUSING: u32 = 20;
 
 /// How long the gateway has been without a leader.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Silence {
+pub(super) struct LeaderSilence {
     /// The time between two checks.
-    interval: Duration,
+    check_interval: Duration,
     /// When the next check is due. `None` until the election timeout is known.
     pub(super) check_at: Option<Instant>,
     /// Checks since the last sign of a leader.
-    checks: u32,
+    checks_without_leader: u32,
     has_seen_leader: bool,
     /// The leader that this node reaches through a relay, if any.
     relayed_leader: Option<NodeId>,
     /// The reason why there is no leader, if a proposer has reported one since a leader was last
     /// heard.
-    pub(super) reason: Option<RejectReason>,
+    pub(super) no_leader_reason: Option<RejectReason>,
     /// Writes that were refused. Their callers get their results at the next flush.
-    refused: Vec<CommandId>,
+    refused_writes: Vec<CommandId>,
 }
 
-impl Silence {
+impl LeaderSilence {
     /// Derives the interval between checks from the election timeout.
     pub(super) fn set_timeout(&mut self, now: Instant, timeout: Duration) {
-        self.interval = (timeout * CUT_OFF_TIMEOUTS).max(SILENCE_MIN) / CUT_OFF_CHECKS;
-        let next = now + self.interval;
+        self.check_interval = (timeout * CUT_OFF_AFTER_ELECTION_TIMEOUTS)
+            .max(LEADERLESS_TIME_BEFORE_CUT_OFF_MIN)
+            / LEADERLESS_CHECKS_BEFORE_CUT_OFF;
+        let next = now + self.check_interval;
         self.check_at = Some(self.check_at.map_or(next, |at| at.min(next)));
     }
 
     /// Resets the count, because a working leader was seen.
     pub(super) fn reset(&mut self, now: Instant) {
-        self.check_at = self.check_at.map(|_| now + self.interval);
-        self.checks = 0;
+        self.check_at = self.check_at.map(|_| now + self.check_interval);
+        self.checks_without_leader = 0;
         self.has_seen_leader = true;
-        self.reason = None;
+        self.no_leader_reason = None;
     }
 }
 
@@ -72,7 +74,7 @@ impl Gateway {
     /// relay.
     #[must_use]
     pub fn is_cut_off(&self) -> bool {
-        self.silence.checks >= CUT_OFF_CHECKS
+        self.silence.checks_without_leader >= LEADERLESS_CHECKS_BEFORE_CUT_OFF
     }
 
     /// Returns whether the gateway has been cut off for so long that calls should fail instead of
@@ -80,15 +82,18 @@ impl Gateway {
     #[doc(hidden)]
     #[must_use]
     pub fn is_break_long(&self) -> bool {
-        let Silence { interval, checks, .. } = self.silence;
-        self.is_cut_off() && (interval * checks >= LONG_OUTAGE || planted(Bug::FailInShortBreak))
+        let LeaderSilence { check_interval, checks_without_leader, .. } = self.silence;
+        self.is_cut_off()
+            && (check_interval * checks_without_leader >= LEADERLESS_TIME_BEFORE_CALLS_FAIL
+                || planted(Bug::FailInShortBreak))
     }
 
     /// Returns whether a new write fails at once with "not applied", so that its caller can try
     /// another node. Writes that the gateway has already accepted wait until their deadlines.
     #[must_use]
     pub fn refuses_writes(&self) -> bool {
-        let is_starting = !self.silence.has_seen_leader && self.silence.checks < STARTUP_CHECKS;
+        let is_starting = !self.silence.has_seen_leader
+            && self.silence.checks_without_leader < STARTUP_CHECKS_BEFORE_REFUSING;
         self.is_cut_off() && !is_starting && !planted(Bug::WaitWhileCutOff)
     }
 
@@ -104,7 +109,7 @@ impl Gateway {
 
     /// Handles that `node` has become reachable. If it is the leader, resends all commands, because
     /// earlier attempts were probably lost.
-    pub(super) fn on_reachable(&mut self, node: NodeId) {
+    pub(super) fn resend_all_if_leader(&mut self, node: NodeId) {
         if self.leader.is_some_and(|ballot| ballot.proposer.node() == node) {
             self.resend_all();
         }
@@ -115,45 +120,46 @@ impl Gateway {
         if std::mem::replace(&mut self.silence.relayed_leader, leader) != leader
             && let Some(leader) = leader
         {
-            self.on_reachable(leader);
+            self.resend_all_if_leader(leader);
         }
     }
 
     /// Counts one more check without a leader, if a check is due.
     ///
-    /// Once half of [`CUT_OFF_CHECKS`] have passed, also sends an empty `Submit` to each reachable
-    /// proposer. A proposer that does not lead refuses it with a reason, which is then passed on to
-    /// the callers of refused writes.
-    pub(super) fn check_silence(&mut self, now: Instant, out: &mut Vec<Effect>) {
+    /// Once half of [`LEADERLESS_CHECKS_BEFORE_CUT_OFF`] have passed, also sends an empty `Submit`
+    /// to each reachable proposer. A proposer that does not lead refuses it with a reason, which is
+    /// then passed on to the callers of refused writes.
+    pub(super) fn check_leader_silence(&mut self, now: Instant, out: &mut Vec<Effect>) {
         if self.silence.check_at.is_none_or(|at| now < at) {
             return;
         }
-        self.silence.check_at = Some(now + self.silence.interval);
-        self.silence.checks = self.silence.checks.saturating_add(1);
-        if self.silence.checks < CUT_OFF_CHECKS / 2 {
+        self.silence.check_at = Some(now + self.silence.check_interval);
+        self.silence.checks_without_leader = self.silence.checks_without_leader.saturating_add(1);
+        if self.silence.checks_without_leader < LEADERLESS_CHECKS_BEFORE_CUT_OFF / 2 {
             return;
         }
         let session = self.session.life();
         for &to in self.proposers.iter().filter(|proposer| self.links_up.contains(&proposer.node()))
         {
-            let probe = ToProposer::Submit { session, number: self.next_message, commands: vec![] };
-            self.next_message += 1;
+            let probe =
+                ToProposer::Submit { session, number: self.next_message_number, commands: vec![] };
+            self.next_message_number += 1;
             out.push(Effect::Send(Outbound::Proposer(to, probe)));
         }
     }
 
     /// Gives a write an id without ever sending it. The next flush reports it as not applied.
-    pub(super) fn refuse(&mut self, now: Instant) -> CommandId {
+    pub(super) fn refuse_write_unsent(&mut self, now: Instant) -> CommandId {
         let id =
-            CommandId { session: self.session, sequence: self.take_sequence(now) }.request_id();
-        self.silence.refused.push(id);
+            CommandId { session: self.session, sequence: self.allocate_sequence(now) }.request_id();
+        self.silence.refused_writes.push(id);
         id
     }
 
     /// Reports "not applied" to the callers of the writes that were refused while cut off.
     pub(super) fn report_refused_writes(&mut self, out: &mut Vec<Effect>) {
-        for id in self.silence.refused.drain(..) {
-            let reason = self.silence.reason.clone();
+        for id in self.silence.refused_writes.drain(..) {
+            let reason = self.silence.no_leader_reason.clone();
             let answer = WriteResult { reason, ..WriteResult::of(Outcome::NotApplied) };
             out.push(Effect::Done { id, answer });
         }

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use proptest::prelude::*;
 
 use super::{
-    ATTEMPTS_MAX, Effect, Gateway, GatewayConfig, GatewaySettings, InFlightError, Input,
-    LARGE_WRITE_BYTES, WriteResult,
+    Effect, Gateway, GatewayConfig, GatewaySettings, InFlightError, Input,
+    RETRY_BACKOFF_ABOVE_BYTES, TRACKED_ATTEMPTS_MAX, WriteResult,
 };
 use crate::paxos::event::Event;
 use crate::paxos::fixture::*;
@@ -794,7 +794,7 @@ fn a_held_write_that_has_failed_is_reported_as_overload_for_a_while() {
     let long = "1".repeat(harness.gateway.window.free_bytes());
     let [_, _] = [(); 2].map(|()| harness.write(&long));
     assert_eq!(harness.gateway.backlog(at(harness.now)), None);
-    while !harness.gateway.held.is_empty() {
+    while !harness.gateway.held_writes.is_empty() {
         harness.announce_leader(6, 2);
         harness.advance(100);
     }
@@ -819,7 +819,7 @@ fn large_writes_are_sent_when_those_before_them_are_answered() {
     for id in [ids[2], ids[3], last] {
         assert_eq!(done(&harness.notify(id, applied(4))), [(id, applied_result(4))]);
     }
-    assert_eq!((harness.gateway.window.bytes(), harness.gateway.held.len()), (0, 0));
+    assert_eq!((harness.gateway.window.bytes(), harness.gateway.held_writes.len()), (0, 0));
 }
 
 #[test]
@@ -851,7 +851,7 @@ fn a_waiting_large_write_is_not_sent_just_before_its_deadline() {
 #[test]
 fn a_large_write_is_sent_again_less_and_less_often() {
     let mut harness = Harness::open();
-    let long = values(&[&"1".repeat(LARGE_WRITE_BYTES + 1)]);
+    let long = values(&[&"1".repeat(RETRY_BACKOFF_ABOVE_BYTES + 1)]);
     harness.gateway.submit(at(0), long, None, at(100 * RETRY_MS)).unwrap();
     harness.flush();
     let [early, late] = [(); 2].map(|()| sent(&harness.advance(32 * RETRY_MS)).len());
@@ -866,8 +866,11 @@ fn with_too_many_unanswered_attempts_the_outcome_stays_unknown() {
     harness.flush();
     harness.advance(90 * RETRY_MS);
     let attempts = sent(&harness.seen);
-    assert!(attempts.len() > 2 * ATTEMPTS_MAX);
-    assert_eq!(harness.gateway.open[&id.sequence].outstanding.len(), ATTEMPTS_MAX);
+    assert!(attempts.len() > 2 * TRACKED_ATTEMPTS_MAX);
+    assert_eq!(
+        harness.gateway.open_commands[&id.sequence].outstanding_attempts.len(),
+        TRACKED_ATTEMPTS_MAX
+    );
     for attempt in &attempts {
         harness.refuse(attempt, &RejectReason::Busy);
     }

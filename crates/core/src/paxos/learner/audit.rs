@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 use super::context::Context;
 use super::repair::Repairs;
-use super::replica::{Replica, hash_of};
+use super::replica::{Replica, audit_hash_of};
 use super::{Effect, RepairAction};
 use crate::paxos::event::Event;
 use crate::paxos::message::Repair;
@@ -22,25 +22,25 @@ use crate::types::planted::{Bug, planted};
 use crate::types::{Epoch, Index, Instant, LearnerId, Slot};
 
 /// A round lasts this many report intervals.
-const REPORTS_PER_ROUND: u32 = 10;
+const REPORT_INTERVALS_PER_AUDIT_ROUND: u32 = 10;
 
 /// The learner's own audit, and the requests of other learners for theirs.
 #[derive(Debug, Default)]
-pub(super) struct Audit {
+pub(super) struct StateAudit {
     /// The slot for which each other learner has requested the hash. A request waits here until
     /// that slot is delivered.
     hash_requests: BTreeMap<LearnerId, Slot>,
     /// The current round, until it has been judged.
-    round: Option<Round>,
+    round: Option<AuditRound>,
     next_round_at: Instant,
     /// A learner whose state differs from this learner's, while no majority agrees with this
     /// learner. `None` unless the state is disputed.
-    opponent: Option<LearnerId>,
+    disagreeing_learner: Option<LearnerId>,
 }
 
 /// One comparison of the learners' hashes after `slot`.
 #[derive(Debug)]
-struct Round {
+struct AuditRound {
     slot: Slot,
     /// The highest index of the list at `slot`, for reporting a mismatch.
     index: Index,
@@ -62,7 +62,7 @@ struct Dispute {
     is_outvoted: bool,
 }
 
-impl Audit {
+impl StateAudit {
     /// Queues a request for the hash after `slot`. This replaces any earlier request from the same
     /// learner.
     pub(super) fn on_hash_request(&mut self, from: LearnerId, slot: Slot) {
@@ -70,32 +70,36 @@ impl Audit {
     }
 
     pub(super) const fn is_disputed(&self) -> bool {
-        self.opponent.is_some()
+        self.disagreeing_learner.is_some()
     }
 
     /// Whether `learner` may get a copy of the state. In a dispute, a copy would create a majority
     /// for a state that may be wrong. So only the opponent may get one: if it asks for a copy, its
     /// own state is gone anyway.
-    pub(super) fn may_copy_to(&self, learner: LearnerId) -> bool {
-        self.opponent.is_none_or(|opponent| opponent == learner)
+    pub(super) fn may_send_state_to(&self, learner: LearnerId) -> bool {
+        self.disagreeing_learner.is_none_or(|disagreeing_learner| disagreeing_learner == learner)
     }
 
     /// Replies to the requests for slots that are delivered by now. A request for a slot whose hash
     /// is no longer remembered is dropped. Its sender asks about a newer slot once it has one.
     pub(super) fn send_requested_hashes(&mut self, replica: &Replica, out: &mut Vec<Effect>) {
         self.hash_requests.retain(|&learner, &mut slot| {
-            out.extend(replica.hash_after(slot).map(|hash| Repair::Hash(slot, hash).to(learner)));
+            out.extend(
+                replica
+                    .hash_after(slot)
+                    .map(|hash| Repair::Hash(slot, hash).into_send_effect(learner)),
+            );
             slot > replica.log().slot()
         });
     }
 
-    /// Whether it is time for [`Audit::next_round`].
+    /// Whether it is time for [`StateAudit::start_next_round`].
     pub(super) fn is_due(&self, now: Instant) -> bool {
         now >= self.next_round_at
     }
 
     /// Judges the current round by the replies that have arrived, and begins the next round.
-    pub(super) fn next_round(
+    pub(super) fn start_next_round(
         &mut self,
         now: Instant,
         context: &Context,
@@ -104,17 +108,17 @@ impl Audit {
         repair: &mut Repairs,
         out: &mut Vec<Effect>,
     ) {
-        if let Some(dispute) = self.judge(epoch, true) {
+        if let Some(dispute) = self.conclude_round(epoch, true) {
             dispute.report(repair, out);
         }
         let me = context.me();
         let others = epoch.learners.iter().filter(|learner| **learner != me);
-        out.extend(others.map(|learner| Repair::AskHash(log.slot()).to(*learner)));
-        let own_hash = hash_of(log);
+        out.extend(others.map(|learner| Repair::AskHash(log.slot()).into_send_effect(*learner)));
+        let own_hash = audit_hash_of(log);
         // This learner's own hash counts only if the epoch lists this learner.
         let hashes = epoch.learners.contains(&me).then_some((me, own_hash)).into_iter().collect();
-        self.round = Some(Round { slot: log.slot(), index: log.index(), own_hash, hashes });
-        self.next_round_at = now + context.settings().report * REPORTS_PER_ROUND;
+        self.round = Some(AuditRound { slot: log.slot(), index: log.index(), own_hash, hashes });
+        self.next_round_at = now + context.settings().report * REPORT_INTERVALS_PER_AUDIT_ROUND;
     }
 
     /// Handles the `hash` that the learner `from` has after `slot`.
@@ -130,15 +134,15 @@ impl Audit {
         // A hash for any other slot is a late reply, and cannot be compared with this round's.
         let Some(round) = self.round.as_mut().filter(|round| round.slot == slot) else { return };
         round.hashes.insert(from, hash);
-        if let Some(dispute) = self.judge(epoch, false) {
+        if let Some(dispute) = self.conclude_round(epoch, false) {
             dispute.report(repair, out);
         }
     }
 
     /// Ends the round if the replies allow a verdict. With `is_timed_out`, no more replies are
     /// awaited. Returns `None` if the learner is healthy, or if nothing can be concluded yet.
-    fn judge(&mut self, epoch: &Epoch, is_timed_out: bool) -> Option<Dispute> {
-        let Round { index, own_hash, hashes, .. } = self.round.as_ref()?;
+    fn conclude_round(&mut self, epoch: &Epoch, is_timed_out: bool) -> Option<Dispute> {
+        let AuditRound { index, own_hash, hashes, .. } = self.round.as_ref()?;
         // Learners that the epoch does not list may audit themselves, but their hashes do not
         // count.
         let counted = || hashes.iter().filter(|(learner, _)| epoch.learners.contains(learner));
@@ -149,7 +153,7 @@ impl Audit {
             hash != own_hash && (has_majority(hash) || planted(Bug::MinorityWins))
         });
         if has_majority(own_hash) && !is_outvoted {
-            self.opponent = None;
+            self.disagreeing_learner = None;
             self.round = None;
             return None;
         }
@@ -157,7 +161,7 @@ impl Audit {
         let is_complete = is_timed_out || counted().count() == epoch.learners.len();
         let differing = counted().find(|(_, hash)| *hash != own_hash);
         let (&learner, _) = differing.filter(|_| is_outvoted || is_complete)?;
-        let is_new = self.opponent.replace(learner).is_none();
+        let is_new = self.disagreeing_learner.replace(learner).is_none();
         let dispute = Dispute { learner, index: *index, is_new, is_outvoted };
         self.round = None;
         Some(dispute)

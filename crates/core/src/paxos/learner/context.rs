@@ -35,7 +35,7 @@ pub(super) struct Peers {
 #[derive(Debug)]
 pub(super) struct Disk {
     /// Every slot through this one is synced.
-    pub(super) durable: Slot,
+    pub(super) durable_slot: Slot,
     /// The slots through this one are deleted. A snapshot takes their place.
     pub(super) deleted_slot: Slot,
     /// The values of the list through this index are deleted.
@@ -49,7 +49,7 @@ pub(super) struct Disk {
 impl Context {
     pub(super) fn new(config: LearnerConfig) -> Self {
         let disk = Disk {
-            durable: Slot::ZERO,
+            durable_slot: Slot::ZERO,
             deleted_slot: Slot::ZERO,
             deleted_index: Index::ZERO,
             condition: Condition::default(),
@@ -79,7 +79,7 @@ impl Context {
 
 impl Disk {
     pub(super) fn on_durable(&mut self, slot: Slot) {
-        self.durable = self.durable.max(slot);
+        self.durable_slot = self.durable_slot.max(slot);
     }
 
     /// Records a deletion, unless a later one is already recorded.
@@ -93,7 +93,7 @@ impl Disk {
     /// Asserts that the disk is not ahead of the state in memory.
     #[inline]
     pub(super) fn assert_invariants(&self, delivered: Slot) {
-        assert!(self.durable <= delivered, "only delivered slots are on disk");
+        assert!(self.durable_slot <= delivered, "only delivered slots are on disk");
         assert!(self.deleted_slot <= delivered, "only delivered slots are deleted");
     }
 }

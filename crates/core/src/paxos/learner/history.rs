@@ -15,50 +15,52 @@ use crate::types::{Instant, ProposerId, Revision};
 use super::Effect;
 use super::context::Context;
 use super::replica::Replica;
-use super::ticks::Ticks;
+use super::ticks::LeaseTicks;
 
 /// The newest revision is sampled at most this many times within the retention time. This sets the
 /// precision with which the age of a revision is known.
-const MARKS_PER_RETENTION: u32 = 64;
+const SAMPLES_PER_RETENTION_TIME: u32 = 64;
 
 /// The minimum time between two compactions that are caused by the number of revisions.
-const COUNT_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+const REVISION_COUNT_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How many steps of freeing memory the learner does at once. They take a few milliseconds at most.
-const FREE_STEPS: u64 = 2_048;
+const MEMORY_FREEING_STEPS_PER_BATCH: u64 = 2_048;
 
-/// How long the learner serves callers between two batches of [`FREE_STEPS`].
-const FREE_PAUSE: Duration = Duration::from_millis(4);
+/// How long the learner serves callers between two batches of [`MEMORY_FREEING_STEPS_PER_BATCH`].
+const PAUSE_BETWEEN_FREEING_BATCHES: Duration = Duration::from_millis(4);
 
 /// The age of the revisions, and when to work on the history next.
 #[derive(Debug, Default)]
-pub(super) struct History {
+pub(super) struct HistoryCompactor {
     /// Samples of the newest revision, each with the time at which it was taken. Oldest first.
-    marks: VecDeque<(Instant, Revision)>,
+    revision_samples: VecDeque<(Instant, Revision)>,
     /// The earliest time for the next proposal.
-    propose_at: Instant,
+    next_compaction_proposal_at: Instant,
     /// When to free memory next. `None` while there is nothing to free.
-    free_at: Option<Instant>,
+    free_memory_at: Option<Instant>,
     /// How many revisions to keep at most. 0 means no limit.
     revisions_max: u64,
     /// The earliest time at which `revisions_max` is checked again.
-    count_check_at: Instant,
+    revision_count_check_at: Instant,
 }
 
-impl History {
+impl HistoryCompactor {
     pub(super) const fn set_revisions_max(&mut self, revisions: u64) {
         self.revisions_max = revisions;
     }
 
     #[inline]
     pub(super) const fn deadline(&self) -> Option<Instant> {
-        self.free_at
+        self.free_memory_at
     }
 
     /// Schedules the freeing of memory if `keys` has compacted history. Call this after each change
     /// to the keys.
     pub(super) fn on_keys_changed(&mut self, now: Instant, keys: &Store) {
-        self.free_at = keys.has_unfreed().then(|| self.free_at.unwrap_or(now + FREE_PAUSE));
+        self.free_memory_at = keys
+            .has_unfreed()
+            .then(|| self.free_memory_at.unwrap_or(now + PAUSE_BETWEEN_FREEING_BATCHES));
     }
 
     /// Records the age of the newest revision, and proposes to `leader` that expired history be
@@ -69,46 +71,50 @@ impl History {
         context: &Context,
         keys: &Store,
         leader: Option<ProposerId>,
-        ticks: &mut Ticks,
+        ticks: &mut LeaseTicks,
         out: &mut Vec<Effect>,
     ) {
         // Sample the revision before checking for a leader, because revisions also age while there
         // is none.
-        let Some(expired) = self.expired(now, keys) else { return };
+        let Some(expired) = self.sample_and_find_expired_revision(now, keys) else { return };
         let Some(leader) = leader else { return };
-        if now < self.propose_at {
+        if now < self.next_compaction_proposal_at {
             // The previous proposal may still be in flight.
             return;
         }
-        self.propose_at = now + context.settings().fill_after;
-        self.count_check_at = now + COUNT_CHECK_INTERVAL;
-        out.push(Effect::Send(ticks.submit(context.me(), leader, &Request::Expire(expired))));
+        self.next_compaction_proposal_at = now + context.settings().fill_after;
+        self.revision_count_check_at = now + REVISION_COUNT_CHECK_INTERVAL;
+        out.push(Effect::Send(ticks.next_submit_message(
+            context.me(),
+            leader,
+            &Request::Expire(expired),
+        )));
     }
 
     /// Frees some of the memory of compacted history, if that is due.
-    pub(super) fn free_if_due(&mut self, now: Instant, replica: &mut Replica) {
-        if self.free_at.take_if(|at| *at <= now).is_some() {
-            replica.free(FREE_STEPS);
+    pub(super) fn free_memory_if_due(&mut self, now: Instant, replica: &mut Replica) {
+        if self.free_memory_at.take_if(|at| *at <= now).is_some() {
+            replica.free_compacted_history(MEMORY_FREEING_STEPS_PER_BATCH);
         }
     }
 
     /// Samples the newest revision if that is due. Returns the revision before which the history
     /// has expired, by age or by count, or `None` if compacting would drop nothing.
-    fn expired(&mut self, now: Instant, keys: &Store) -> Option<Revision> {
+    fn sample_and_find_expired_revision(&mut self, now: Instant, keys: &Store) -> Option<Revision> {
         let retention = Duration::from_millis(keys.quota()?.history_ms);
-        let needs_new_mark = |&(at, last): &(Instant, _)| {
-            last < keys.revision() && now.since(at) >= retention / MARKS_PER_RETENTION
+        let needs_new_sample = |&(at, last): &(Instant, _)| {
+            last < keys.revision() && now.since(at) >= retention / SAMPLES_PER_RETENTION_TIME
         };
-        if self.marks.back().is_none_or(needs_new_mark) {
-            self.marks.push_back((now, keys.revision()));
+        if self.revision_samples.back().is_none_or(needs_new_sample) {
+            self.revision_samples.push_back((now, keys.revision()));
         }
         let is_old =
             |(at, _): &(Instant, _)| now.since(*at) >= retention || planted(Bug::ExpireEarly);
-        while self.marks.get(1).is_some_and(is_old) {
-            self.marks.pop_front();
+        while self.revision_samples.get(1).is_some_and(is_old) {
+            self.revision_samples.pop_front();
         }
-        let by_age = self.marks.front().filter(|mark| is_old(mark)).map(|(_, old)| *old);
-        let is_count_due = self.revisions_max > 0 && now >= self.count_check_at;
+        let by_age = self.revision_samples.front().filter(|mark| is_old(mark)).map(|(_, old)| *old);
+        let is_count_due = self.revisions_max > 0 && now >= self.revision_count_check_at;
         let by_count =
             keys.revision().get().checked_sub(self.revisions_max).filter(|_| is_count_due);
         let old =
@@ -128,7 +134,7 @@ mod tests {
     #[test]
     fn history_expires_when_it_is_old_and_beyond_the_reserve() {
         let mut keys = Store::default();
-        let mut history = History::default();
+        let mut history = HistoryCompactor::default();
         keys.begin_quota();
         let to = Quota { max_bytes: 80_000, history_ms: 10_000 };
         keys.apply(&Request::Resize { from: Quota::NEW, to }).unwrap();
@@ -140,14 +146,18 @@ mod tests {
                 keys.apply(&write).unwrap();
                 keys.apply(&write).unwrap();
             }
-            if let Some(old) = history.expired(at(second * 1_000), &keys) {
+            if let Some(old) = history.sample_and_find_expired_revision(at(second * 1_000), &keys) {
                 keys.apply(&Request::Expire(old)).unwrap();
             }
             kept.push(keys.revision().beyond(keys.compacted()));
         }
         assert_eq!((kept[9], kept[10], kept[29], kept[30]), (21, 20, 20, 18));
         assert_eq!((kept[59], keys.history_bytes()), (9, 9_128));
-        assert_eq!(history.expired(at(99_000), &keys), None, "the reserve stays");
-        assert_eq!(history.marks.len(), 1);
+        assert_eq!(
+            history.sample_and_find_expired_revision(at(99_000), &keys),
+            None,
+            "the reserve stays"
+        );
+        assert_eq!(history.revision_samples.len(), 1);
     }
 }

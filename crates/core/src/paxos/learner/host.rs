@@ -59,7 +59,7 @@ impl Learner {
     /// because such a learner would take over during the longer wait.
     #[doc(hidden)]
     pub const fn set_beside_older(&mut self, is_beside_older: bool) {
-        self.common.ticks.set_has_older_peers(is_beside_older);
+        self.common.ticks.set_has_peers_with_older_binary(is_beside_older);
     }
 
     // The network.
@@ -70,8 +70,10 @@ impl Learner {
     #[doc(hidden)]
     pub fn on_arriving(&mut self, now: Instant, span: Duration) {
         let began_at = now - span;
-        self.common.repair.on_arriving(began_at, now + self.common.context.settings().resend);
-        self.common.catch_up.on_arriving(now, began_at);
+        self.common
+            .repair
+            .on_long_message_arriving(began_at, now + self.common.context.settings().resend);
+        self.common.catch_up.on_long_message_arriving(now, began_at);
     }
 
     // The disk.
@@ -80,7 +82,7 @@ impl Learner {
     /// are missing.
     pub fn on_condition(&mut self, condition: Condition) {
         let disk = &mut self.common.context.disk;
-        self.common.repair.on_holes(&disk.condition.holes, &condition.holes);
+        self.common.repair.on_lost_ranges_reported(&disk.condition.holes, &condition.holes);
         disk.condition = condition;
     }
 
@@ -93,11 +95,11 @@ impl Learner {
     /// Delivers slots that were recovered from the learner's own damaged files. `entries` must be
     /// in the order of their slots.
     pub fn on_salvaged(&mut self, now: Instant, entries: Vec<StoredEntry>, out: &mut Vec<Effect>) {
-        let Some(sender_slot) = entries.last().map(|entry| entry.slot) else { return };
+        let Some(sender_last_slot) = entries.last().map(|entry| entry.slot) else { return };
         let accepted = |StoredEntry { slot, ballot, batch, .. }| Accepted { slot, ballot, batch };
         let entries = entries.into_iter().map(accepted).collect();
         // These slots were delivered before, so they are as good as another learner's.
-        let reply = EntriesReply { from: self.common.context.me(), entries, sender_slot };
+        let reply = EntriesReply { from: self.common.context.me(), entries, sender_last_slot };
         match &mut self.state {
             State::Member(member) => member.on_entries(&mut self.common, now, reply, out),
             State::Joining(joining) => joining.on_salvaged(&mut self.common, now, reply, out),
@@ -122,14 +124,18 @@ impl Learner {
     pub fn refuse_arrived(&mut self, now: Instant, arrived: Arrived, out: &mut Vec<Effect>) {
         if !planted(Bug::RetrySameSender) {
             self.put_off_arrived(now, arrived);
-            out.push(Repair::BadSnapshot.to(arrived.from));
+            out.push(Repair::BadSnapshot.into_send_effect(arrived.from));
         }
     }
 
     /// Declines a snapshot that cannot be used now. The learner ignores snapshots from the same
     /// sender for a while, and then accepts them again.
     pub fn put_off_arrived(&mut self, now: Instant, arrived: Arrived) {
-        self.common.download.shun(now, arrived.from, self.common.context.settings().resend);
+        self.common.download.ignore_sender(
+            now,
+            arrived.from,
+            self.common.context.settings().resend,
+        );
     }
 
     /// Takes the keys out of the learner, so that they are never in memory beside the new ones.
@@ -155,7 +161,7 @@ impl Learner {
         out: &mut Vec<Effect>,
     ) {
         let member = self.state.member_mut().expect("only a learner in an epoch gets a snapshot");
-        member.install(&mut self.common, now, from, unpacked, out);
+        member.install_snapshot(&mut self.common, now, from, unpacked, out);
     }
 
     // Sending the current state to another learner.
@@ -173,7 +179,7 @@ impl Learner {
         log: (LogStart, Search),
     ) -> Option<Box<StateStream>> {
         let part_bytes_max = self.common.context.state_part_bytes_max?;
-        let offers = self.state.member_mut()?.uploads_mut().offers_mut();
+        let offers = self.state.member_mut()?.uploads_mut().state_offers_mut();
         offers.lend_stream(now, to, part.slot, |state| StateStream::new(state, log, part_bytes_max))
     }
 
@@ -181,7 +187,7 @@ impl Learner {
     #[doc(hidden)]
     pub fn return_stream(&mut self, now: Instant, to: LearnerId, stream: Option<Box<StateStream>>) {
         if let State::Member(member) = &mut self.state {
-            member.uploads_mut().offers_mut().return_stream(now, to, stream);
+            member.uploads_mut().state_offers_mut().return_stream(now, to, stream);
         }
     }
 }

@@ -13,7 +13,10 @@ use crate::types::{Operation, Slot};
 
 /// Returns the highest slot in `message`, if the undelivered slots in it would take long to apply
 /// to `log`.
-pub(super) fn find_in(message: &ToLearner, log: &StateMachine) -> Option<Slot> {
+pub(super) fn highest_slot_if_slow_to_apply(
+    message: &ToLearner,
+    log: &StateMachine,
+) -> Option<Slot> {
     let slots = if let ToLearner::Proposed(accepted) | ToLearner::Chosen(accepted) = message {
         slice::from_ref(accepted)
     } else if let ToLearner::Votes { votes: page, .. } | ToLearner::Entries { entries: page, .. } =

@@ -60,7 +60,7 @@ mod upload;
 mod verdict;
 
 use self::context::Peers;
-use self::state::{Common, State};
+use self::state::{CommonState, State};
 use super::state_machine::StateMachine;
 use crate::types::{Epoch, Instant};
 
@@ -141,7 +141,7 @@ pub use self::RepairAction as Duty;
 /// host must replace the learner with a new one.
 #[derive(Debug)]
 pub struct Learner {
-    common: Common,
+    common: CommonState,
     state: State,
 }
 
@@ -150,9 +150,9 @@ impl Learner {
     /// directory is empty.
     #[must_use]
     pub fn new(config: LearnerConfig, now: Instant, kept: Option<(Epoch, StateMachine)>) -> Self {
-        let mut common = Common::new(config, now);
+        let mut common = CommonState::new(config, now);
         if let Some((epoch, log)) = &kept {
-            common.context.disk.durable = log.slot();
+            common.context.disk.durable_slot = log.slot();
             common.catch_up.on_epoch(epoch.seal());
         }
         Self { common, state: State::new(kept) }
@@ -194,7 +194,7 @@ impl Learner {
                 assert!(slot <= state.delivered_slot(), "only delivered slots are on disk");
                 common.context.disk.on_durable(slot);
                 if let State::Member(member) = state {
-                    member.report_stored(common, out);
+                    member.reply_to_waiting_leaders(common, out);
                 }
             }
             Input::Deleted(slot, index) => {
@@ -207,7 +207,7 @@ impl Learner {
         // Many kinds of message can reveal a missing slot, so this one place detects that the
         // learner has fallen behind.
         if !was_lagging && self.is_lagging() {
-            self.common.catch_up.on_lag(now, self.common.context.settings());
+            self.common.catch_up.on_fell_behind(now, self.common.context.settings());
         }
     }
 

@@ -12,10 +12,10 @@ use crate::types::planted::{Bug, planted};
 use crate::types::{LearnerId, NodeId};
 
 /// The maximum number of notices in one message. Each takes about 100 bytes.
-pub(super) const NOTICES_PER_MESSAGE: usize = 4096;
+pub(super) const NOTICES_PER_MESSAGE_MAX: usize = 4096;
 
 /// The maximum size of the key-value results in one message. A single notice may exceed it.
-const RESULT_BYTES_PER_MESSAGE: usize = 1 << 20;
+const RESULT_BYTES_PER_MESSAGE_MAX: usize = 1 << 20;
 
 /// Notices that are waiting to be sent, by gateway.
 #[derive(Debug, Default)]
@@ -45,7 +45,8 @@ impl Notices {
             let mut bytes = 0;
             for notice in notices {
                 bytes += notice.keys.len();
-                let is_full = page.len() == NOTICES_PER_MESSAGE || bytes > RESULT_BYTES_PER_MESSAGE;
+                let is_full =
+                    page.len() == NOTICES_PER_MESSAGE_MAX || bytes > RESULT_BYTES_PER_MESSAGE_MAX;
                 if is_full && !page.is_empty() {
                     bytes = notice.keys.len();
                     send(std::mem::take(&mut page));

@@ -48,8 +48,8 @@ impl Learner {
             delivered_slot,
             delivered_index: self.state.delivered_index(),
             oldest_index: disk.deleted_index.next(),
-            highest_seen: self.common.catch_up.target().max(delivered_slot),
-            durable_slot: disk.durable,
+            highest_seen: self.common.catch_up.highest_known_slot().max(delivered_slot),
+            durable_slot: disk.durable_slot,
             state_hash: log.map_or(0, StateMachine::list_hash),
             keys_revision: log.map_or(Revision::FIRST, |log| log.store().revision()),
             keys_hash: log.map_or(0, StateMachine::keys_hash),
@@ -57,7 +57,7 @@ impl Learner {
             is_far_behind: self.is_far_behind(),
             diverged: self.state.is_faulty(),
             leader: self.state.member().and_then(Member::leader),
-            reads_waiting: self.common.reads.waiting(),
+            reads_waiting: self.common.reads.waiting_count(),
             format: log.map_or(FormatVersion::FIRST, StateMachine::format),
             cluster_id: log_with_keys
                 .zip(self.formed())
@@ -115,7 +115,7 @@ impl Learner {
     /// sent them for a while.
     #[must_use]
     pub const fn is_stranded(&self) -> bool {
-        self.common.catch_up.is_stranded()
+        self.common.catch_up.has_no_source_for_slots()
     }
 
     /// Returns what the sessions remember of the command with this request id. Call this when a
@@ -134,7 +134,7 @@ impl Learner {
     /// apply to the current keys. This is an estimate, and only latency depends on it.
     #[must_use]
     pub fn long_slot_in(&self, message: &ToLearner) -> Option<Slot> {
-        long_slots::find_in(message, self.log()?)
+        long_slots::highest_slot_if_slow_to_apply(message, self.log()?)
     }
 
     /// Creates a renewal responder that starts from this learner's state. Returns `None` if it
@@ -158,7 +158,13 @@ impl Learner {
         marks: &Marks,
         bytes_max: usize,
     ) -> Option<EntriesSource> {
-        EntriesSource::find(from_slot, self.common.context.disk.durable, tail, marks, bytes_max)
+        EntriesSource::find(
+            from_slot,
+            self.common.context.disk.durable_slot,
+            tail,
+            marks,
+            bytes_max,
+        )
     }
 
     /// Returns the message that carries `entries` to another learner. The message also names the
@@ -187,7 +193,7 @@ impl Learner {
     /// and would trim it once this learner reported the snapshot as durable.
     #[must_use]
     pub fn prefers_acceptors_to(&self, transfer: &Transfer) -> bool {
-        !self.common.catch_up.is_next_trimmed(self.state.delivered_slot())
+        !self.common.catch_up.is_next_slot_trimmed(self.state.delivered_slot())
             && transfer.has_hole_after(self.state.delivered_index())
     }
 

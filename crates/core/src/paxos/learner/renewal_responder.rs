@@ -65,15 +65,15 @@ impl RenewalResponder {
         if let ToLearner::Vote(vote) = message
             && window.contains(&vote.slot)
         {
-            self.votes.count(*vote);
+            self.votes.count_vote(*vote);
         } else if let ToLearner::Proposed(accepted) = message
             && window.contains(&accepted.slot)
         {
-            self.votes.keep(accepted.clone());
+            self.votes.store_proposed_value(accepted.clone());
         } else if let ToLearner::Chosen(accepted) = message
             && window.contains(&accepted.slot)
         {
-            self.votes.choose(accepted.clone());
+            self.votes.store_chosen_value(accepted.clone());
         }
     }
 

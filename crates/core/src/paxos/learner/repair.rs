@@ -20,13 +20,13 @@ use crate::types::{Index, Instant, LearnerId};
 
 /// Fetched values are passed to the log, which writes them as one value file, once they have
 /// reached this many bytes.
-const GATHERED_BYTES_MAX: usize = 16 << 20;
+const FETCHED_VALUES_BUFFER_BYTES: usize = 16 << 20;
 
 /// The learner waits at most this many resend intervals for values, or for the log to store them.
-const WAIT_FACTOR_MAX: u32 = 8;
+const TIMEOUT_RESEND_INTERVALS_MAX: u32 = 8;
 
 /// The maximum number of queued repair actions. It bounds their memory if they are never taken.
-const ACTIONS_MAX: usize = 256;
+const QUEUED_ACTIONS_MAX: usize = 256;
 
 /// An action that the task which runs the learner must carry out, so that damage gets repaired.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,25 +53,25 @@ pub(super) struct Repairs {
     has_reported_caught_up: bool,
     /// When to read the quarantined files again. `None` unless there are such files, and the log is
     /// missing something that they might contain.
-    rereads: Option<Rereads>,
+    quarantine_rereads: Option<Rereads>,
     /// The last request for values. Cleared when its reply arrives with values.
-    request: Option<ValuesRequest>,
+    pending_request: Option<ValuesRequest>,
     /// The earliest time for the next request.
     next_request_at: Instant,
     /// A message that begins to arrive by this time may be the reply to the last request.
     reply_expected_until: Instant,
     /// The timeout for a reply, in resend intervals. Each request raises it, and each timely reply
     /// lowers it.
-    wait_factor: u32,
+    timeout_resend_intervals: u32,
     /// The position in the round-robin over all pairs of a learner and a range of lost values.
-    turn: usize,
+    round_robin_position: usize,
     /// Fetched values that were not passed to the log yet.
-    gathered: Vec<StoredEntry>,
+    fetched_values: Vec<StoredEntry>,
     /// The index through which each other learner has deleted its values.
-    deleted_elsewhere: BTreeMap<LearnerId, Index>,
+    deleted_index_by_learner: BTreeMap<LearnerId, Index>,
     /// Each learner that has replied that it does not have a range of lost values, with the first
     /// index of that range.
-    empty_replies: BTreeSet<(LearnerId, Index)>,
+    learners_lacking_hole: BTreeSet<(LearnerId, Index)>,
 }
 
 /// A request to `learner` for the values from `first` through `last`.
@@ -92,9 +92,10 @@ impl Repairs {
         std::mem::take(&mut self.actions)
     }
 
-    /// Drops the repair actions beyond [`ACTIONS_MAX`]. Call this before handling a peer's message.
-    pub(super) fn limit_actions(&mut self) {
-        self.actions.truncate(ACTIONS_MAX);
+    /// Drops the repair actions beyond [`QUEUED_ACTIONS_MAX`]. Call this before handling a peer's
+    /// message.
+    pub(super) fn drop_excess_actions(&mut self) {
+        self.actions.truncate(QUEUED_ACTIONS_MAX);
     }
 
     /// Notifies the log's writer that the log now has every write that was confirmed before the log
@@ -106,24 +107,26 @@ impl Repairs {
     }
 
     /// Whether `learner` may have values that this learner has lost.
-    pub(super) fn needs(&self, condition: &Condition, learner: LearnerId) -> bool {
+    pub(super) fn may_need_values_from(&self, condition: &Condition, learner: LearnerId) -> bool {
         // The values in a damaged log file are listed as lost only once the file is repaired, so
         // assume already that some are.
         let has_damaged_log = condition.damaged.iter().any(|file| matches!(file, FileId::Log(_)));
-        let may_fill =
-            |hole: &RangeInclusive<Index>| !self.empty_replies.contains(&(learner, *hole.start()));
+        let may_fill = |hole: &RangeInclusive<Index>| {
+            !self.learners_lacking_hole.contains(&(learner, *hole.start()))
+        };
         (has_damaged_log || condition.holes.iter().any(may_fill)) && !planted(Bug::StoredWithHoles)
     }
 
     /// Handles a new report of the log's `holes`, which are the index ranges of lost values.
     /// `before` holds the holes of the previous report.
-    pub(super) fn on_holes(
+    pub(super) fn on_lost_ranges_reported(
         &mut self,
         before: &[RangeInclusive<Index>],
         holes: &[RangeInclusive<Index>],
     ) {
-        self.empty_replies.retain(|(_, first)| holes.iter().any(|hole| hole.start() == first));
-        if self.request.is_none() && before != holes {
+        self.learners_lacking_hole
+            .retain(|(_, first)| holes.iter().any(|hole| hole.start() == first));
+        if self.pending_request.is_none() && before != holes {
             // The log has stored the last values, or found new damage. There is no need to wait.
             self.next_request_at = Instant::default();
         }
@@ -131,8 +134,8 @@ impl Repairs {
 
     /// Handles a long message that began to arrive at `began_at`, and is still incomplete. If it
     /// may be the awaited reply, the next request is postponed to `until`.
-    pub(super) fn on_arriving(&mut self, began_at: Instant, until: Instant) {
-        if self.request.is_some()
+    pub(super) fn on_long_message_arriving(&mut self, began_at: Instant, until: Instant) {
+        if self.pending_request.is_some()
             && began_at <= self.reply_expected_until
             && !planted(Bug::AskValuesWhileArriving)
         {
@@ -145,25 +148,25 @@ impl Repairs {
         &mut self,
         now: Instant,
         context: &Context,
-        is_stranded: bool,
+        has_no_source_for_slots: bool,
         out: &mut Vec<Effect>,
     ) {
         let condition = &context.disk.condition;
-        self.tick_rereads(now, condition, is_stranded);
+        self.reread_quarantined_files_if_due(now, condition, has_no_source_for_slots);
         if now < self.next_request_at {
             return;
         }
         // If the last learner stopped replying in the middle of a hole, keep what it has sent.
-        self.pass_gathered_to_log();
+        self.pass_fetched_values_to_log();
         let holes = &condition.holes;
         let learners = &context.peers.learners;
         // Without `needs_others`, the log may still fill its holes from its own files.
         if holes.is_empty() || learners.is_empty() || !condition.needs_others {
             return;
         }
-        self.turn = self.turn.wrapping_add(1);
-        let learner = learners.iter().nth(self.turn % learners.len());
-        let hole = holes.get(self.turn / learners.len() % holes.len());
+        self.round_robin_position = self.round_robin_position.wrapping_add(1);
+        let learner = learners.iter().nth(self.round_robin_position % learners.len());
+        let hole = holes.get(self.round_robin_position / learners.len() % holes.len());
         if let (Some(&learner), Some(hole)) = (learner, hole) {
             let request = ValuesRequest { learner, first: *hole.start(), last: *hole.end() };
             self.send_request(now, context.settings().resend, request, out);
@@ -183,42 +186,42 @@ impl Repairs {
         let Some((_, reached)) = entries.last().and_then(StoredEntry::list_only) else {
             // That learner does not have the values, so its removal from the cluster need not wait
             // for them.
-            self.empty_replies.insert((learner, first));
-            self.wait_factor = 0;
+            self.learners_lacking_hole.insert((learner, first));
+            self.timeout_resend_intervals = 0;
             return;
         };
-        self.empty_replies.remove(&(learner, first));
+        self.learners_lacking_hole.remove(&(learner, first));
         let matches =
             |request: &mut ValuesRequest| request.learner == learner && request.first == first;
-        let Some(request) = self.request.take_if(matches) else {
+        let Some(request) = self.pending_request.take_if(matches) else {
             // The reply is to an earlier request, but its values are just as good.
             self.actions.push(RepairAction::Supply(Supply::Values(entries)));
             return;
         };
-        self.wait_factor = self.wait_factor.saturating_sub(1);
-        self.gathered.extend(entries);
-        let bytes: usize = self.gathered.iter().map(|entry| entry.batch.len()).sum();
+        self.timeout_resend_intervals = self.timeout_resend_intervals.saturating_sub(1);
+        self.fetched_values.extend(entries);
+        let bytes: usize = self.fetched_values.iter().map(|entry| entry.batch.len()).sum();
         let resend = context.settings().resend;
-        if reached < request.last && bytes < GATHERED_BYTES_MAX {
+        if reached < request.last && bytes < FETCHED_VALUES_BUFFER_BYTES {
             self.send_request(now, resend, ValuesRequest { first: reached.next(), ..request }, out);
         } else {
-            self.pass_gathered_to_log();
+            self.pass_fetched_values_to_log();
             // The hole remains until the log has stored the values. Do not fetch them again.
-            self.next_request_at = now + resend * WAIT_FACTOR_MAX;
+            self.next_request_at = now + resend * TIMEOUT_RESEND_INTERVALS_MAX;
         }
     }
 
     /// Records that `learner` has deleted its values through `index`. Once all other learners have
     /// deleted a value, the log is told so, because no learner can supply that value any more.
-    pub(super) fn on_deleted_elsewhere(
+    pub(super) fn on_values_deleted_by(
         &mut self,
         context: &Context,
         learner: LearnerId,
         index: Index,
     ) {
-        self.deleted_elsewhere.insert(learner, index);
+        self.deleted_index_by_learner.insert(learner, index);
         // `None` is the minimum, so a learner that has not replied yet prevents any conclusion.
-        let deleted_by = |learner| self.deleted_elsewhere.get(learner).copied();
+        let deleted_by = |learner| self.deleted_index_by_learner.get(learner).copied();
         let deleted_by_all = context.peers.learners.iter().map(deleted_by).min().flatten();
         if let Some(index) = deleted_by_all.filter(|index| *index > Index::ZERO) {
             self.actions.push(RepairAction::Supply(Supply::Forgotten(index)));
@@ -227,10 +230,15 @@ impl Repairs {
 
     /// Lets the log read its quarantined files again from time to time, while values or slots are
     /// missing. The damage may have been a temporary read error.
-    fn tick_rereads(&mut self, now: Instant, condition: &Condition, is_stranded: bool) {
-        if !condition.has_aside || condition.holes.is_empty() && !is_stranded {
-            self.rereads = None;
-        } else if self.rereads.get_or_insert_with(|| Rereads::after(now)).begins(now) {
+    fn reread_quarantined_files_if_due(
+        &mut self,
+        now: Instant,
+        condition: &Condition,
+        has_no_source_for_slots: bool,
+    ) {
+        if !condition.has_aside || condition.holes.is_empty() && !has_no_source_for_slots {
+            self.quarantine_rereads = None;
+        } else if self.quarantine_rereads.get_or_insert_with(|| Rereads::after(now)).begins(now) {
             self.actions.push(RepairAction::Supply(Supply::Stuck));
         }
     }
@@ -242,25 +250,29 @@ impl Repairs {
         request: ValuesRequest,
         out: &mut Vec<Effect>,
     ) {
-        self.wait_factor = (self.wait_factor + 1).min(WAIT_FACTOR_MAX);
-        let timeout_at = now + resend * self.wait_factor;
-        self.request = Some(request);
+        self.timeout_resend_intervals =
+            (self.timeout_resend_intervals + 1).min(TIMEOUT_RESEND_INTERVALS_MAX);
+        let timeout_at = now + resend * self.timeout_resend_intervals;
+        self.pending_request = Some(request);
         self.next_request_at = timeout_at;
         self.reply_expected_until = timeout_at;
-        out.push(Repair::FetchValues(request.first, request.last).to(request.learner));
+        out.push(
+            Repair::FetchValues(request.first, request.last).into_send_effect(request.learner),
+        );
     }
 
-    fn pass_gathered_to_log(&mut self) {
-        if !self.gathered.is_empty() {
-            self.actions
-                .push(RepairAction::Supply(Supply::Values(std::mem::take(&mut self.gathered))));
+    fn pass_fetched_values_to_log(&mut self) {
+        if !self.fetched_values.is_empty() {
+            self.actions.push(RepairAction::Supply(Supply::Values(std::mem::take(
+                &mut self.fetched_values,
+            ))));
         }
     }
 }
 
 impl Repair {
     /// Returns the effect that sends this message to `learner`.
-    pub(super) const fn to(self, learner: LearnerId) -> Effect {
+    pub(super) const fn into_send_effect(self, learner: LearnerId) -> Effect {
         Effect::Send(Outbound::Learner(learner, ToLearner::Repair(self)))
     }
 }

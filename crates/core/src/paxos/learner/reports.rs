@@ -18,7 +18,7 @@ use crate::types::planted::{Bug, planted};
 use crate::types::{Ballot, Epoch, Instant, LearnerId, ProposerId, Slot};
 
 /// Without progress, the reports are repeated after this many report intervals.
-const INTERVALS_PER_REPEAT: u32 = 10;
+const REPORT_INTERVALS_PER_REPEAT: u32 = 10;
 
 /// The timer for the reports, and for the other periodic work that is done with them.
 #[derive(Debug)]
@@ -38,7 +38,7 @@ impl ReportTimer {
     }
 
     /// Returns whether the timer is due. If so, restarts it for `period`.
-    pub(super) fn begin_if_due(&mut self, now: Instant, period: Duration) -> bool {
+    pub(super) fn restart_if_due(&mut self, now: Instant, period: Duration) -> bool {
         let is_due = now >= self.due_at;
         if is_due {
             self.due_at = now + period;
@@ -47,7 +47,7 @@ impl ReportTimer {
     }
 
     /// Makes the timer due no later than `at`.
-    pub(super) fn hasten(&mut self, at: Instant) {
+    pub(super) fn make_due_by(&mut self, at: Instant) {
         self.due_at = self.due_at.min(at);
     }
 }
@@ -58,12 +58,12 @@ pub(super) struct Reports {
     /// The number of report intervals until the reports are repeated even without progress.
     intervals_until_repeat: u32,
     /// The slot in the last report to the acceptors.
-    last_durable: Slot,
+    last_reported_durable: Slot,
     /// The slot in the last report to the proposers, and the leader at that time. `None` if some
     /// proposer may not have had a report.
-    last_delivered: Option<(Slot, Option<Ballot>)>,
+    last_reported_delivered: Option<(Slot, Option<Ballot>)>,
     /// The newest `AwaitStored` request of each proposer that has no reply yet.
-    awaited: BTreeMap<ProposerId, AwaitedSlot>,
+    awaited_slots: BTreeMap<ProposerId, AwaitedSlot>,
 }
 
 /// A leader's request to be notified when `slot` is durable.
@@ -72,39 +72,39 @@ struct AwaitedSlot {
     nonce: u64,
     slot: Slot,
     /// The learners that the leader is about to remove.
-    leaving: BTreeSet<LearnerId>,
+    leaving_learners: BTreeSet<LearnerId>,
 }
 
 impl Reports {
     pub(super) const fn new() -> Self {
         Self {
-            intervals_until_repeat: INTERVALS_PER_REPEAT,
-            last_durable: Slot::ZERO,
-            last_delivered: None,
-            awaited: BTreeMap::new(),
+            intervals_until_repeat: REPORT_INTERVALS_PER_REPEAT,
+            last_reported_durable: Slot::ZERO,
+            last_reported_delivered: None,
+            awaited_slots: BTreeMap::new(),
         }
     }
 
     /// Returns the slot that was last reported as durable.
-    pub(super) const fn last_durable(&self) -> Slot {
-        self.last_durable
+    pub(super) const fn last_reported_durable(&self) -> Slot {
+        self.last_reported_durable
     }
 
     /// Makes the next [`Reports::send`] report even without progress.
-    pub(super) const fn repeat_next(&mut self) {
+    pub(super) const fn force_next_report(&mut self) {
         self.intervals_until_repeat = 1;
     }
 
     /// Schedules a report to the proposers, because there may be a new one.
     pub(super) const fn on_peers(&mut self) {
-        self.last_delivered = None;
+        self.last_reported_delivered = None;
     }
 
     /// Forgets the reports and requests of the previous epoch, which do not count in a new one.
     pub(super) fn on_epoch(&mut self) {
-        self.awaited.clear();
-        self.last_durable = Slot::ZERO;
-        self.last_delivered = None;
+        self.awaited_slots.clear();
+        self.last_reported_durable = Slot::ZERO;
+        self.last_reported_delivered = None;
     }
 
     /// Reports `safe_slot` to the acceptors and the delivered slot to the proposers, if there is
@@ -121,17 +121,17 @@ impl Reports {
         // Repeat the report now and then, even without progress. An acceptor whose journal has
         // grown may then be able to trim it.
         self.intervals_until_repeat = self.intervals_until_repeat.saturating_sub(1);
-        let is_due = safe_slot != self.last_durable || self.intervals_until_repeat == 0;
+        let is_due = safe_slot != self.last_reported_durable || self.intervals_until_repeat == 0;
         if is_due {
-            self.last_durable = safe_slot;
-            self.intervals_until_repeat = INTERVALS_PER_REPEAT;
+            self.last_reported_durable = safe_slot;
+            self.intervals_until_repeat = REPORT_INTERVALS_PER_REPEAT;
             for &acceptor in epoch.acceptors.keys() {
                 let report = durable_report(context, log, safe_slot);
                 out.push(Effect::Send(Outbound::Acceptor(acceptor, report)));
             }
         }
         let delivered = (log.slot(), leader);
-        let has_news = self.last_delivered.replace(delivered) != Some(delivered);
+        let has_news = self.last_reported_delivered.replace(delivered) != Some(delivered);
         if has_news || is_due {
             for &proposer in &context.peers.proposers {
                 out.push(Effect::Send(Outbound::Proposer(
@@ -143,29 +143,31 @@ impl Reports {
     }
 
     /// Records that `leader` is waiting for `slot` to become durable, before it removes the
-    /// `leaving` learners. This replaces any earlier request of that leader.
-    pub(super) fn await_stored(
+    /// `leaving_learners`. This replaces any earlier request of that leader.
+    pub(super) fn on_await_stored(
         &mut self,
         leader: ProposerId,
         nonce: u64,
         slot: Slot,
-        leaving: BTreeSet<LearnerId>,
+        leaving_learners: BTreeSet<LearnerId>,
     ) {
-        self.awaited.insert(leader, AwaitedSlot { nonce, slot, leaving });
+        self.awaited_slots.insert(leader, AwaitedSlot { nonce, slot, leaving_learners });
     }
 
     /// Replies to the leaders that are waiting for `safe_slot` or an earlier slot. A reply is held
     /// back while a leaving learner may have the last copy of values that this one has lost.
-    pub(super) fn send_stored(
+    pub(super) fn send_stored_replies(
         &mut self,
         context: &Context,
         safe_slot: Slot,
         repair: &Repairs,
         out: &mut Vec<Effect>,
     ) {
-        self.awaited.retain(|&proposer, AwaitedSlot { nonce, slot, leaving }| {
-            let is_needed = |learner: &LearnerId| repair.needs(&context.disk.condition, *learner);
-            let is_stored = *slot <= safe_slot && !leaving.iter().any(is_needed);
+        self.awaited_slots.retain(|&proposer, AwaitedSlot { nonce, slot, leaving_learners }| {
+            let is_needed = |learner: &LearnerId| {
+                repair.may_need_values_from(&context.disk.condition, *learner)
+            };
+            let is_stored = *slot <= safe_slot && !leaving_learners.iter().any(is_needed);
             if is_stored {
                 let stored = ToProposer::Stored { learner: context.me(), nonce: *nonce };
                 out.push(Effect::Send(Outbound::Proposer(proposer, stored)));

@@ -15,7 +15,7 @@ use crate::paxos::message::{Accepted, Vote};
 /// Maximum bytes of values kept for slots that cannot be delivered yet. While a slot is missing,
 /// the leader sends further values, which may be large. Values that do not fit are dropped and
 /// fetched later.
-const VALUES_BYTES_MAX: usize = 64 << 20;
+const UNDELIVERED_VALUES_BYTES_MAX: usize = 64 << 20;
 
 /// What is known about one ballot's proposal for one slot.
 #[derive(Debug, Clone, Default)]
@@ -41,39 +41,39 @@ pub(super) struct Chosen {
 pub(super) struct Votes {
     slots: BTreeMap<Slot, BTreeMap<Ballot, Proposal>>,
     /// Size of all kept values, in bytes.
-    bytes: usize,
+    stored_value_bytes: usize,
 }
 
 impl Votes {
     /// Counts a vote. Ignores the vote if an earlier one for the same slot and ballot has another
     /// digest, because a ballot proposes only one value for each slot.
-    pub(super) fn count(&mut self, vote: Vote) {
-        let proposal = self.proposal(vote.slot, vote.ballot);
+    pub(super) fn count_vote(&mut self, vote: Vote) {
+        let proposal = self.get_or_insert_proposal(vote.slot, vote.ballot);
         if *proposal.digest.get_or_insert(vote.digest) == vote.digest {
             proposal.votes.insert(vote.acceptor);
         }
     }
 
     /// Stores the value of a proposal. This does not count as a vote.
-    pub(super) fn keep(&mut self, accepted: Accepted) {
+    pub(super) fn store_proposed_value(&mut self, accepted: Accepted) {
         let Accepted { slot, ballot, batch } = accepted;
         let bytes = batch.len();
-        let proposal = self.proposal(slot, ballot);
+        let proposal = self.get_or_insert_proposal(slot, ballot);
         if proposal.batch.is_none() {
             proposal.batch = Some(batch);
-            self.add_bytes(bytes);
+            self.add_bytes_and_evict(bytes);
         }
     }
 
     /// Stores a value that is chosen, because the leader has counted the votes of a quorum.
-    pub(super) fn choose(&mut self, accepted: Accepted) {
+    pub(super) fn store_chosen_value(&mut self, accepted: Accepted) {
         let Accepted { slot, ballot, batch } = accepted;
         let bytes = batch.len();
-        let proposal = self.proposal(slot, ballot);
+        let proposal = self.get_or_insert_proposal(slot, ballot);
         proposal.is_chosen = true;
         let replaced = proposal.batch.replace(batch).map_or(0, |batch| batch.len());
-        self.bytes -= replaced;
-        self.add_bytes(bytes);
+        self.stored_value_bytes -= replaced;
+        self.add_bytes_and_evict(bytes);
     }
 
     /// Whether the value that `ballot` has proposed for `slot` has arrived.
@@ -90,7 +90,7 @@ impl Votes {
             proposals.iter_mut().find(|(_, proposal)| proposal.is_chosen)
         {
             let batch = announced.batch.clone();
-            self.forget(slot);
+            self.forget_slot(slot);
             return batch.map(|batch| Chosen { ballot, batch });
         }
         let (&ballot, chosen) =
@@ -109,11 +109,11 @@ impl Votes {
             for proposal in
                 proposals.values_mut().filter(|proposal| proposal.digest == Some(digest))
             {
-                self.bytes -= proposal.batch.take().map_or(0, |batch| batch.len());
+                self.stored_value_bytes -= proposal.batch.take().map_or(0, |batch| batch.len());
             }
         }
         let batch = batch?;
-        self.forget(slot);
+        self.forget_slot(slot);
         Some(Chosen { ballot, batch })
     }
 
@@ -122,7 +122,7 @@ impl Votes {
         while let Some(first) = self.slots.first_key_value().map(|(&first, _)| first)
             && first <= slot
         {
-            self.forget(first);
+            self.forget_slot(first);
         }
     }
 
@@ -130,27 +130,31 @@ impl Votes {
         let first = self.slots.keys().next();
         assert!(first.is_none_or(|slot| *slot > delivered), "a learner counts only open slots");
         let batches = self.slots.values().flat_map(BTreeMap::values).flat_map(|it| &it.batch);
-        assert_eq!(batches.map(Batch::len).sum::<usize>(), self.bytes, "each kept value counts");
+        assert_eq!(
+            batches.map(Batch::len).sum::<usize>(),
+            self.stored_value_bytes,
+            "each kept value counts"
+        );
     }
 
-    /// Accounts for a new value of this many `bytes`. Above [`VALUES_BYTES_MAX`], drops the highest
-    /// slots, because they are delivered last. The lowest slot is always kept.
-    fn add_bytes(&mut self, bytes: usize) {
-        self.bytes += bytes;
-        while self.bytes > VALUES_BYTES_MAX && self.slots.len() > 1 {
+    /// Accounts for a new value of this many `bytes`. Above [`UNDELIVERED_VALUES_BYTES_MAX`], drops
+    /// the highest slots, because they are delivered last. The lowest slot is always kept.
+    fn add_bytes_and_evict(&mut self, bytes: usize) {
+        self.stored_value_bytes += bytes;
+        while self.stored_value_bytes > UNDELIVERED_VALUES_BYTES_MAX && self.slots.len() > 1 {
             let Some((&last, _)) = self.slots.last_key_value() else { return };
-            self.forget(last);
+            self.forget_slot(last);
         }
     }
 
-    fn forget(&mut self, slot: Slot) {
+    fn forget_slot(&mut self, slot: Slot) {
         for proposal in self.slots.remove(&slot).unwrap_or_default().into_values() {
-            self.bytes -= proposal.batch.map_or(0, |batch| batch.len());
+            self.stored_value_bytes -= proposal.batch.map_or(0, |batch| batch.len());
         }
     }
 
     /// Returns the proposal of `ballot` for `slot`, and creates it if necessary.
-    fn proposal(&mut self, slot: Slot, ballot: Ballot) -> &mut Proposal {
+    fn get_or_insert_proposal(&mut self, slot: Slot, ballot: Ballot) -> &mut Proposal {
         let proposals = self.slots.entry(slot).or_default();
         let first = proposals.keys().next().copied().filter(|_| planted(Bug::MixBallots));
         proposals.entry(first.unwrap_or(ballot)).or_default()
@@ -173,12 +177,16 @@ mod tests {
         let batch = Batch::from_bytes(Bytes::from_static(b"value"));
         let mut votes = Votes::default();
         for id in [1, 2] {
-            votes.count(vote(id, first, batch.digest()));
+            votes.count_vote(vote(id, first, batch.digest()));
         }
         // The value was lost in transit, and no acceptor holds it under the first ballot any more.
         assert_eq!(votes.take_chosen(Slot::FIRST, &quorum()), None);
-        votes.count(vote(1, second, batch.digest()));
-        votes.keep(Accepted { slot: Slot::FIRST, ballot: second, batch: batch.clone() });
+        votes.count_vote(vote(1, second, batch.digest()));
+        votes.store_proposed_value(Accepted {
+            slot: Slot::FIRST,
+            ballot: second,
+            batch: batch.clone(),
+        });
         assert_eq!(
             votes.take_chosen(Slot::FIRST, &quorum()),
             Some(Chosen { ballot: first, batch })
@@ -187,22 +195,22 @@ mod tests {
 
     #[test]
     fn the_last_values_are_dropped_when_there_are_too_many_bytes() {
-        let batch = Batch::from_bytes(Bytes::from(vec![b'x'; VALUES_BYTES_MAX / 4]));
+        let batch = Batch::from_bytes(Bytes::from(vec![b'x'; UNDELIVERED_VALUES_BYTES_MAX / 4]));
         let mut votes = Votes::default();
         for slot in [9, 7, 5, 3, 8, 1, 2] {
             let accepted =
                 Accepted { slot: Slot::new(slot), ballot: ballot(1), batch: batch.clone() };
-            votes.keep(accepted.clone());
-            votes.choose(accepted);
-            assert!(votes.bytes <= VALUES_BYTES_MAX);
+            votes.store_proposed_value(accepted.clone());
+            votes.store_chosen_value(accepted);
+            assert!(votes.stored_value_bytes <= UNDELIVERED_VALUES_BYTES_MAX);
         }
         let kept: Vec<u64> = votes.slots.keys().map(|slot| slot.get()).collect();
         assert_eq!(kept, [1, 2, 3, 5]);
         votes.forget_through(Slot::new(1));
         assert!(votes.take_chosen(Slot::new(2), &quorum()).is_some());
-        assert_eq!(votes.bytes, VALUES_BYTES_MAX / 2);
+        assert_eq!(votes.stored_value_bytes, UNDELIVERED_VALUES_BYTES_MAX / 2);
         votes.forget_through(Slot::new(9));
-        assert_eq!(votes.bytes, 0);
+        assert_eq!(votes.stored_value_bytes, 0);
     }
 
     fn acceptor(id: u64) -> AcceptorId {

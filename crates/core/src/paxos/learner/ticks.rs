@@ -23,16 +23,16 @@ use crate::types::{
 use super::Effect;
 
 /// How long after its last tick a learner proposes the next one.
-const PERIOD: Duration = Duration::from_millis(200);
+const TICK_PERIOD: Duration = Duration::from_millis(200);
 
 /// The wait for the next tick is this much longer while no lease is about to begin or to expire
 /// (the leases are *quiet*). No time is lost, because a single tick can advance the leases' clock
 /// by the entire wait.
-const QUIET_EXTRA_WAIT: Duration = Duration::from_millis(600);
+const EXTRA_WAIT_WHILE_LEASES_QUIET: Duration = Duration::from_millis(600);
 
 /// The minimum time for which the other learners wait for a tick before they take over. Each adds a
 /// random delay of up to [`TAKEOVER_JITTER_MS`], so that one of them is first.
-const TAKEOVER_TIMEOUT: Duration = Duration::from_millis(500);
+const TICK_TAKEOVER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The maximum random delay before a takeover, in milliseconds.
 const TAKEOVER_JITTER_MS: u64 = 200;
@@ -44,11 +44,11 @@ pub struct DueTick {
     leader: ProposerId,
     learner: NodeId,
     /// The sequence number of the command in this learner's session.
-    number: u64,
+    sequence_number: u64,
     /// How many ticks the log has applied so far. This tick is ignored if another one is applied
     /// before it.
-    after: u64,
-    clock: u64,
+    preceding_tick_count: u64,
+    clock_id: u64,
 }
 
 impl DueTick {
@@ -57,15 +57,21 @@ impl DueTick {
     /// regardless of changes to the time of day.
     #[must_use]
     pub fn read_at(self, reading_us: u64) -> Outbound {
-        let Self { leader, learner, number, after, clock } = self;
+        let Self {
+            leader,
+            learner,
+            sequence_number: number,
+            preceding_tick_count: after,
+            clock_id: clock,
+        } = self;
         let request = Request::Tick(Tick { after, clock, reading_us });
-        submission(learner, leader, clock, number, &request)
+        submit_message(learner, leader, clock, number, &request)
     }
 }
 
 /// Returns the message with which `learner` submits `request` to `leader`. The session id is
 /// derived from `clock`, and `number` is the command's sequence number.
-fn submission(
+fn submit_message(
     learner: NodeId,
     leader: ProposerId,
     clock: u64,
@@ -83,82 +89,97 @@ fn submission(
 
 /// Decides when this learner proposes a tick.
 #[derive(Debug)]
-pub(super) struct Ticks {
+pub(super) struct LeaseTicks {
     /// The random number that identifies this learner's clock in the log.
-    clock: u64,
+    clock_id: u64,
     rng: ChaCha8Rng,
     /// How many commands this learner has proposed: ticks and compactions.
-    proposed: u64,
+    proposed_command_count: u64,
     /// When this learner last proposed a tick.
-    proposed_at: Instant,
+    last_tick_proposed_at: Instant,
     /// How many ticks the log had applied when the next tick was last scheduled.
-    counted: u64,
+    applied_ticks_seen: u64,
     /// When to propose the next tick. `None` while there are no leases.
-    due: Option<Instant>,
-    /// Whether `due` includes [`QUIET_EXTRA_WAIT`].
+    next_tick_at: Option<Instant>,
+    /// Whether `next_tick_at` includes [`EXTRA_WAIT_WHILE_LEASES_QUIET`].
     has_extended_wait: bool,
     /// How many ticks this learner has proposed since the log last applied one.
-    attempts: u32,
-    /// Whether some learner may run an older binary, which does not know [`QUIET_EXTRA_WAIT`]. It
-    /// would take over during the longer wait, and the time since the last tick would be lost.
-    has_older_peers: bool,
+    proposals_since_applied_tick: u32,
+    /// Whether some learner may run an older binary, which does not know
+    /// [`EXTRA_WAIT_WHILE_LEASES_QUIET`]. It would take over during the longer wait, and the time
+    /// since the last tick would be lost.
+    has_peers_with_older_binary: bool,
 }
 
-impl Ticks {
+impl LeaseTicks {
     /// `clock` is a random number that was drawn at this start.
     pub(super) fn new(clock: u64, now: Instant) -> Self {
         let rng = ChaCha8Rng::seed_from_u64(clock);
         Self {
-            clock,
+            clock_id: clock,
             rng,
-            proposed: 0,
-            proposed_at: now,
-            counted: 0,
-            due: None,
+            proposed_command_count: 0,
+            last_tick_proposed_at: now,
+            applied_ticks_seen: 0,
+            next_tick_at: None,
             has_extended_wait: false,
-            attempts: 0,
-            has_older_peers: false,
+            proposals_since_applied_tick: 0,
+            has_peers_with_older_binary: false,
         }
     }
 
-    pub(super) const fn set_has_older_peers(&mut self, has_older_peers: bool) {
-        self.has_older_peers = has_older_peers;
+    pub(super) const fn set_has_peers_with_older_binary(
+        &mut self,
+        has_peers_with_older_binary: bool,
+    ) {
+        self.has_peers_with_older_binary = has_peers_with_older_binary;
     }
 
     #[inline]
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.due
+        self.next_tick_at
     }
 
     /// Reschedules the next tick if the log has applied a tick, or if a lease is now about to begin
     /// or to expire. Call this after each change to the keys.
     pub(super) fn on_keys_changed(&mut self, now: Instant, keys: &Store) {
         if !keys.has_leases() {
-            self.due = None;
+            self.next_tick_at = None;
             return;
         }
-        let needs_schedule = self.due.is_none() || keys.ticks() != self.counted;
-        let is_quiet =
-            || !self.has_older_peers && keys.has_quiet_leases() || planted(Bug::TickSlowlyAlways);
+        let needs_schedule = self.next_tick_at.is_none() || keys.ticks() != self.applied_ticks_seen;
+        let is_quiet = || {
+            !self.has_peers_with_older_binary && keys.has_quiet_leases()
+                || planted(Bug::TickSlowlyAlways)
+        };
         if needs_schedule || self.has_extended_wait && !is_quiet() {
-            let is_mine = keys.last_tick().is_some_and(|last| last.clock == self.clock);
+            let is_mine = keys.last_tick().is_some_and(|last| last.clock == self.clock_id);
             // After a retry, the applied tick may be an earlier attempt, with a reading from before
-            // `proposed_at`. An extended wait could then exceed the time that one tick may add, and
-            // the rest would be lost.
-            let was_repeated = std::mem::take(&mut self.attempts) > 1 && is_mine;
-            self.counted = keys.ticks();
+            // `last_tick_proposed_at`. An extended wait could then exceed the time that one tick
+            // may add, and the rest would be lost.
+            let was_repeated =
+                std::mem::take(&mut self.proposals_since_applied_tick) > 1 && is_mine;
+            self.applied_ticks_seen = keys.ticks();
             self.has_extended_wait = is_quiet() && !was_repeated;
-            let due = if is_mine { self.proposed_at + PERIOD } else { self.takeover_at(now) };
-            self.due = Some(if self.has_extended_wait { due + QUIET_EXTRA_WAIT } else { due });
+            let due = if is_mine {
+                self.last_tick_proposed_at + TICK_PERIOD
+            } else {
+                self.random_takeover_time(now)
+            };
+            self.next_tick_at = Some(if self.has_extended_wait {
+                due + EXTRA_WAIT_WHILE_LEASES_QUIET
+            } else {
+                due
+            });
         }
     }
 
     pub(super) fn is_due(&self, now: Instant) -> bool {
-        self.due.is_some_and(|due| now >= due)
+        self.next_tick_at.is_some_and(|due| now >= due)
     }
 
     /// Proposes the tick that is due to `leader`. Without a leader, only schedules a retry.
-    pub(super) fn propose_to(
+    pub(super) fn propose_tick_to(
         &mut self,
         now: Instant,
         me: LearnerId,
@@ -171,39 +192,39 @@ impl Ticks {
             out.push(Effect::Tick(DueTick {
                 leader,
                 learner: me.node(),
-                number: self.proposed,
-                after: keys.ticks(),
-                clock: self.clock,
+                sequence_number: self.proposed_command_count,
+                preceding_tick_count: keys.ticks(),
+                clock_id: self.clock_id,
             }));
         }
     }
 
     /// Returns the message that submits a request other than a tick. Such requests share the
     /// session and the sequence numbers of the ticks.
-    pub(super) fn submit(
+    pub(super) fn next_submit_message(
         &mut self,
         me: LearnerId,
         leader: ProposerId,
         request: &Request,
     ) -> Outbound {
-        self.proposed += 1;
-        submission(me.node(), leader, self.clock, self.proposed, request)
+        self.proposed_command_count += 1;
+        submit_message(me.node(), leader, self.clock_id, self.proposed_command_count, request)
     }
 
     /// Records that a tick is proposed now, and schedules a retry with a new reading in case the
     /// tick is not applied.
     fn record_proposal(&mut self, now: Instant) {
-        self.proposed += 1;
-        self.attempts = self.attempts.saturating_add(1);
-        self.proposed_at = now;
+        self.proposed_command_count += 1;
+        self.proposals_since_applied_tick = self.proposals_since_applied_tick.saturating_add(1);
+        self.last_tick_proposed_at = now;
         self.has_extended_wait = false;
-        self.due = Some(self.takeover_at(now));
+        self.next_tick_at = Some(self.random_takeover_time(now));
     }
 
     /// Returns a randomized time at which to propose a tick, unless another tick is applied before
     /// then.
-    fn takeover_at(&mut self, now: Instant) -> Instant {
-        now + TAKEOVER_TIMEOUT
+    fn random_takeover_time(&mut self, now: Instant) -> Instant {
+        now + TICK_TAKEOVER_TIMEOUT
             + Duration::from_millis(self.rng.next_u64() % (TAKEOVER_JITTER_MS + 1))
     }
 }
@@ -218,7 +239,7 @@ mod tests {
 
     /// Several learners, and one log in which a tick takes `commit_ms` to be chosen.
     struct Harness {
-        ticks: Vec<Ticks>,
+        ticks: Vec<LeaseTicks>,
         keys: Store,
         now: u64,
         commit_ms: u64,
@@ -232,7 +253,7 @@ mod tests {
 
     impl Harness {
         fn new(learners: u64, commit_ms: u64) -> Self {
-            let ticks = (1..=learners).map(|clock| Ticks::new(clock, at(0))).collect();
+            let ticks = (1..=learners).map(|clock| LeaseTicks::new(clock, at(0))).collect();
             Self {
                 ticks,
                 keys: Store::default(),
@@ -265,12 +286,14 @@ mod tests {
                     self.apply(&Request::Tick(tick));
                 }
                 for (nth, ticks) in self.ticks.iter_mut().enumerate() {
-                    if ticks.due.is_none_or(|due| at(self.now) < due) || self.failed == Some(nth) {
+                    if ticks.next_tick_at.is_none_or(|due| at(self.now) < due)
+                        || self.failed == Some(nth)
+                    {
                         continue;
                     }
                     ticks.record_proposal(at(self.now));
                     self.proposals.push((nth, self.now));
-                    let clock = ticks.clock;
+                    let clock = ticks.clock_id;
                     // Each learner's clock started at a different time.
                     let reading_us = (clock * 1_000_000 + self.now) * 1_000;
                     let tick = Tick { after: self.keys.ticks(), clock, reading_us };
@@ -318,7 +341,7 @@ mod tests {
     #[test]
     fn ticks_do_not_slow_down_while_older_binaries_run() {
         let mut harness = Harness::new(1, 5);
-        harness.ticks[0].has_older_peers = true;
+        harness.ticks[0].has_peers_with_older_binary = true;
         harness.grant();
         harness.advance(2_000);
         harness.proposals.clear();

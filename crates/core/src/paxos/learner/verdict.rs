@@ -42,7 +42,7 @@ pub enum Inquiry {
 pub struct Undecided {
     /// The id to cancel, if the command is pending. `None` if the sessions have forgotten its
     /// outcome.
-    orphan: Option<CommandId>,
+    id_to_cancel: Option<CommandId>,
 }
 
 impl Inquiry {
@@ -51,8 +51,10 @@ impl Inquiry {
     pub fn of(known: Known) -> Self {
         match known {
             (Outcome::Unknown, _) => Self::NotFound,
-            (Outcome::Forgotten, _) => Self::NeedsSearch(Undecided { orphan: None }),
-            (Outcome::Pending, orphan @ Some(_)) => Self::NeedsSearch(Undecided { orphan }),
+            (Outcome::Forgotten, _) => Self::NeedsSearch(Undecided { id_to_cancel: None }),
+            (Outcome::Pending, orphan @ Some(_)) => {
+                Self::NeedsSearch(Undecided { id_to_cancel: orphan })
+            }
             // The command was a cancellation, which adds no value itself.
             (outcome, _) if outcome.is_of_target() => {
                 Self::Decided(Verdict::of(Outcome::NotApplied))
@@ -71,7 +73,7 @@ impl Undecided {
             return Verdict { chosen: Some((slot, ballot)), ..Verdict::of(outcome) };
         }
         let is_log_complete = deleted == Slot::ZERO || planted(Bug::DenyDeleted);
-        match self.orphan {
+        match self.id_to_cancel {
             // The sessions refuse a forgotten command, so it cannot be applied later.
             None if is_log_complete => Verdict::of(Outcome::NotApplied),
             // Cancel the command only if the search has covered the entire log, or if the command's

@@ -10,24 +10,29 @@ use crate::types::planted::{Bug, planted};
 use crate::types::{Epoch, FormatVersion};
 
 /// The highest machine number that a configuration file accepts.
-const NUMBER_MAX: u64 = 999_999;
+const MACHINE_NUMBER_MAX: u64 = 999_999;
 
 /// The table and the members of the next epoch, before the leader has contacted these members.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::paxos) struct Draft {
+pub(in crate::paxos) struct MembershipDraft {
     pub(in crate::paxos) table: Table,
     pub(in crate::paxos) members: Members,
     /// The machine that becomes a voting member in this change, if any.
     pub(in crate::paxos) promoted: Option<Machine>,
     /// The number of the epoch on which the draft is based.
-    epoch: u64,
+    base_epoch_number: u64,
 }
 
-impl Draft {
+impl MembershipDraft {
     /// Creates a draft without changes: the members of `epoch`, and the machines of `table`.
     pub(in crate::paxos) fn of(epoch: &Epoch, table: &Table) -> Self {
         let table = Table { removed: Vec::new(), ..table.clone() };
-        Self { table, members: Members::of(epoch), promoted: None, epoch: epoch.number() }
+        Self {
+            table,
+            members: Members::of(epoch),
+            promoted: None,
+            base_epoch_number: epoch.number(),
+        }
     }
 
     /// Applies `call` to the draft. After an error, the draft may be half changed and must be
@@ -42,10 +47,10 @@ impl Draft {
     ) -> Result<(), CallRefusal> {
         self.table.check();
         match call {
-            MemberCall::Add(new) if self.table.member(new.id).is_none() => self.add(new)?,
-            MemberCall::Start(id, name) => self.start(*id, name.as_deref())?,
+            MemberCall::Add(new) if self.table.member(new.id).is_none() => self.add_machine(new)?,
+            MemberCall::Start(id, name) => self.mark_started(*id, name.as_deref())?,
             MemberCall::Promote(id) => {
-                let entry = self.entry(*id)?.clone();
+                let entry = self.entry_mut(*id)?.clone();
                 if !entry.is_automatic
                     && !self.members.acceptors.contains(&entry.machine.acceptor())
                 {
@@ -56,7 +61,7 @@ impl Draft {
             }
             MemberCall::Update(id, address) => {
                 let is_taken = self.table.at(address).is_some_and(|other| other.id != *id);
-                let entry = self.entry(*id)?;
+                let entry = self.entry_mut(*id)?;
                 let old = std::mem::replace(&mut entry.machine.address, address.clone());
                 // Keep the last address at which the machine was known to run, until it responds at
                 // the new one.
@@ -66,14 +71,16 @@ impl Draft {
                 }
             }
             MemberCall::Arrive(id, address) => {
-                let entry = self.entry(*id)?;
+                let entry = self.entry_mut(*id)?;
                 entry.former.take_if(|_| entry.machine.address == *address);
             }
             MemberCall::Remove(id) if !is_retry || self.table.member(*id).is_some() => {
-                let number = self.entry(*id)?.machine.number;
-                self.remove(|machine| machine.number == number);
+                let number = self.entry_mut(*id)?.machine.number;
+                self.remove_machines(|machine| machine.number == number);
             }
-            MemberCall::Edit(epoch, edit) if *epoch == self.epoch => self.edit(edit)?,
+            MemberCall::Edit(epoch, edit) if *epoch == self.base_epoch_number => {
+                self.apply_file_edit(edit)?;
+            }
             // Nothing to do: a read, a repeated addition or removal, or an edit for an earlier
             // epoch.
             MemberCall::Read
@@ -95,7 +102,7 @@ impl Draft {
     }
 
     /// Removes the old addresses of moving machines, if the `format` in force cannot store them.
-    pub(in crate::paxos) fn limit_to(&mut self, format: Option<FormatVersion>) {
+    pub(in crate::paxos) fn limit_to_format(&mut self, format: Option<FormatVersion>) {
         if format < Some(FormatVersion::OPEN_MOVES) {
             self.table.entries.iter_mut().for_each(|entry| entry.former = None);
         }
@@ -103,14 +110,14 @@ impl Draft {
 
     /// Makes a machine a voting member, and removes the machines that it replaces.
     pub(in crate::paxos) fn promote(&mut self, id: MemberId) -> Result<(), CallRefusal> {
-        let entry = self.entry(id)?;
+        let entry = self.entry_mut(id)?;
         if !entry.has_started {
             return Err(CallRefusal::Behind);
         }
         entry.is_automatic = false;
         let machine = entry.machine.clone();
         let replaced = std::mem::take(&mut entry.replaces);
-        self.remove(|other| replaced.contains(&other.number));
+        self.remove_machines(|other| replaced.contains(&other.number));
         self.members.acceptors.insert(machine.acceptor());
         self.members.learners.insert(machine.learner());
         self.promoted = Some(machine);
@@ -119,7 +126,7 @@ impl Draft {
 
     /// Adds an entry for a machine that has not started yet, with an unused number, name and node
     /// ids. The machine does not vote, and no other machine connects to it yet.
-    fn add(&mut self, new: &NewMachine) -> Result<(), CallRefusal> {
+    fn add_machine(&mut self, new: &NewMachine) -> Result<(), CallRefusal> {
         let table = &mut self.table;
         // The new machine copies its ports from the machine that it replaces, or else from the
         // newest one.
@@ -132,7 +139,8 @@ impl Draft {
             return Err(CallRefusal::AddressTaken);
         }
         let last = if planted(Bug::ReuseNumber) { template.number } else { table.last_number };
-        let mut names = (new.number_min.min(NUMBER_MAX / 2).max(last + 1)..=NUMBER_MAX)
+        let mut names = (new.number_min.min(MACHINE_NUMBER_MAX / 2).max(last + 1)
+            ..=MACHINE_NUMBER_MAX)
             .map(|number| (number, format!("machine{number}")));
         let unused =
             names.find(|(_, name)| table.entries.iter().all(|entry| entry.machine.name != *name));
@@ -157,14 +165,14 @@ impl Draft {
     }
 
     /// Marks a machine as started. A repeated call changes nothing.
-    fn start(&mut self, id: MemberId, name: Option<&str>) -> Result<(), CallRefusal> {
-        let entry = self.entry(id)?;
+    fn mark_started(&mut self, id: MemberId, name: Option<&str>) -> Result<(), CallRefusal> {
+        let entry = self.entry_mut(id)?;
         if !std::mem::replace(&mut entry.has_started, true) {
             entry.machine.member_name = name.map(str::to_owned);
             // The new machine listens at this address, so a predecessor with the same address has
             // certainly stopped.
             let machine = entry.machine.clone();
-            self.remove(|other| other.clashes_with(&machine));
+            self.remove_machines(|other| other.clashes_with(&machine));
         }
         Ok(())
     }
@@ -173,15 +181,15 @@ impl Draft {
     ///
     /// If the edit also adds machines, a deleted machine stays until a new one is promoted in its
     /// place. It is removed at once only if it clashes with one of the new lines.
-    fn edit(&mut self, edit: &FileEdit) -> Result<(), CallRefusal> {
+    fn apply_file_edit(&mut self, edit: &FileEdit) -> Result<(), CallRefusal> {
         // Validate the edit again, because machines with an older binary may agree on an invalid
         // one.
-        if !edit::void_lines(edit, &self.table).is_empty() {
+        if !edit::invalid_edit_lines(edit, &self.table).is_empty() {
             return Err(CallRefusal::AddressTaken);
         }
         let is_deleted = |machine: &Machine| edit.get(&machine.number) == Some(&None);
         let lines = || edit.values().flatten();
-        self.remove(|machine| {
+        self.remove_machines(|machine| {
             is_deleted(machine) && lines().any(|line| line.clashes_with(machine))
         });
         for Entry { machine, .. } in &mut self.table.entries {
@@ -210,13 +218,13 @@ impl Draft {
         // machine is promoted. Otherwise they are removed now.
         match self.table.entries.get_mut(old_count) {
             Some(new) => new.replaces.extend(leaving),
-            None => self.remove(is_deleted),
+            None => self.remove_machines(is_deleted),
         }
         Ok(())
     }
 
     /// Removes the machines for which `leaves` returns `true`, and frees their node ids.
-    fn remove(&mut self, leaves: impl Fn(&Machine) -> bool) {
+    fn remove_machines(&mut self, leaves: impl Fn(&Machine) -> bool) {
         let Table { entries, removed, free, .. } = &mut self.table;
         for entry in entries.extract_if(.., |entry| leaves(&entry.machine)) {
             self.members.acceptors.remove(&entry.machine.acceptor());
@@ -232,7 +240,7 @@ impl Draft {
         }
     }
 
-    fn entry(&mut self, id: MemberId) -> Result<&mut Entry, CallRefusal> {
+    fn entry_mut(&mut self, id: MemberId) -> Result<&mut Entry, CallRefusal> {
         self.table.entries.iter_mut().find(|entry| entry.id == id).ok_or(CallRefusal::NotFound)
     }
 }

@@ -67,7 +67,8 @@ pub(super) fn add_file_changes(
     );
     for line in file.lines.iter().filter(|line| !before.contains(line)) {
         let address =
-            match (find_machine(before, line.number), desired_line(edit, table, line.number)) {
+            match (find_machine(before, line.number), machine_after_edit(edit, table, line.number))
+            {
                 // A change in the line of a removed machine does not bring it back.
                 (Some(_), None) => continue,
                 // A change of another field must not bring back an old address from a lagging file.
@@ -84,7 +85,7 @@ pub(super) fn add_file_changes(
 ///
 /// Returns `None` if the list has shifted names between members, as a tool does that names members
 /// by their position. Such a list describes no moves.
-pub(super) fn moves(
+pub(super) fn machines_moved_by_list(
     machines: &[Machine],
     own: &Machine,
     name: &str,
@@ -110,7 +111,7 @@ pub(super) fn moves(
 
 /// Returns the machine `number` as `edit` defines it, or else as `table` has it. A deletion in
 /// `edit` is ignored.
-pub(super) fn desired_line<'e>(
+pub(super) fn machine_after_edit<'e>(
     edit: &'e FileEdit,
     table: &'e Table,
     number: u64,
@@ -120,7 +121,7 @@ pub(super) fn desired_line<'e>(
 
 /// Removes from `edit` the changes that `table` already has, and the deletions that a pending
 /// replacement will make.
-pub(super) fn drop_applied(edit: &mut FileEdit, table: &Table) {
+pub(super) fn drop_applied_changes(edit: &mut FileEdit, table: &Table) {
     edit.retain(|number, line| {
         line.as_ref() != table.numbered(*number).map(|entry| &entry.machine)
     });
@@ -130,15 +131,15 @@ pub(super) fn drop_applied(edit: &mut FileEdit, table: &Table) {
 }
 
 /// Returns the lines of `edit` that cannot be applied to `table`, as machine number and reason.
-pub(super) fn void_lines(edit: &FileEdit, table: &Table) -> Vec<(u64, VoidLine)> {
+pub(super) fn invalid_edit_lines(edit: &FileEdit, table: &Table) -> Vec<(u64, VoidLine)> {
     edit.values()
         .flatten()
-        .filter_map(|line| Some((line.number, line_error(line, edit, table)?)))
+        .filter_map(|line| Some((line.number, why_line_is_invalid(line, edit, table)?)))
         .collect()
 }
 
 /// Returns why `line` of `edit` cannot be applied to `table`, or `None` if it can.
-fn line_error(line: &Machine, edit: &FileEdit, table: &Table) -> Option<VoidLine> {
+fn why_line_is_invalid(line: &Machine, edit: &FileEdit, table: &Table) -> Option<VoidLine> {
     let name = line.name.clone();
     let was_removed = table.has_removed(line.number);
     let conflicts = |Entry { machine, .. }: &&Entry| match edit.get(&machine.number) {

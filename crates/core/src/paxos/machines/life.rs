@@ -20,7 +20,7 @@ pub struct Life {
     /// machines, only this flag distinguishes a removed machine from one that is still joining.
     was_member: bool,
     /// The epoch of the last authenticated peer whose table lists this machine's address.
-    listed_in: Option<EpochId>,
+    peer_epoch_listing_this_machine: Option<EpochId>,
     refusal: Option<ServiceRefusal>,
 }
 
@@ -60,7 +60,7 @@ impl Life {
     /// epoch.
     #[must_use]
     pub fn is_news(&self, epoch: &Epoch) -> bool {
-        self.known_in_same_cluster(epoch).is_some_and(|known| known.number() < epoch.number())
+        self.known_epoch_if_same_cluster(epoch).is_some_and(|known| known.number() < epoch.number())
     }
 
     /// Returns whether the machine has formed an empty cluster alone, and the members have not
@@ -77,14 +77,17 @@ impl Life {
     /// Pass a peer's epoch only if [`Life::is_news`] holds: an epoch of another cluster resets the
     /// state.
     pub fn on_epoch(&mut self, own: &Machine, epoch: &Epoch) {
-        if self.known_in_same_cluster(epoch).is_none() {
-            *self = Self { listed_in: self.listed_in, ..Self::default() };
+        if self.known_epoch_if_same_cluster(epoch).is_none() {
+            *self = Self {
+                peer_epoch_listing_this_machine: self.peer_epoch_listing_this_machine,
+                ..Self::default()
+            };
         } else if !self.is_news(epoch) {
             return;
         }
         self.epoch = Some(epoch.clone());
-        self.check_removal(own);
-        self.check_second_cluster();
+        self.update_removal_refusal(own);
+        self.refuse_if_second_cluster();
     }
 
     /// Records the epoch that the local acceptor has found on its disk. Only a member stores a
@@ -93,20 +96,20 @@ impl Life {
     pub fn on_stored_epoch(&mut self, own: &Machine, epoch: &Epoch) {
         self.on_epoch(own, epoch);
         self.was_member = true;
-        self.check_removal(own);
+        self.update_removal_refusal(own);
     }
 
     /// Records that a peer, which has authenticated as a node, is in the epoch `theirs`.
     pub fn on_proven_peer(&mut self, own: &Machine, theirs: &Epoch) {
         let entry = theirs.machines.as_ref().and_then(|table| table.at(&own.address));
         if entry.is_some_and(|it| it.has_started) && !planted(Bug::ServeSecondCluster) {
-            self.listed_in = Some(theirs.id());
-            self.check_second_cluster();
+            self.peer_epoch_listing_this_machine = Some(theirs.id());
+            self.refuse_if_second_cluster();
         }
     }
 
     /// Sets or clears the refusal for a removed machine, according to the known epoch.
-    fn check_removal(&mut self, own: &Machine) {
+    fn update_removal_refusal(&mut self, own: &Machine) {
         let Some(epoch) = &self.epoch else { return };
         let is_member = own.votes_in(epoch) || epoch.learners.contains(&own.learner());
         self.was_member |= is_member;
@@ -122,8 +125,8 @@ impl Life {
 
     /// Refuses callers if the machine has formed a cluster alone, but another cluster lists it. The
     /// peer's call and the formation can happen in either order, so both run this check.
-    fn check_second_cluster(&mut self) {
-        let both = self.epoch.as_ref().zip(self.listed_in);
+    fn refuse_if_second_cluster(&mut self) {
+        let both = self.epoch.as_ref().zip(self.peer_epoch_listing_this_machine);
         if self.may_be_second_cluster()
             && both.is_some_and(|(own, theirs)| !own.id().shares_cluster(&theirs))
         {
@@ -132,7 +135,7 @@ impl Life {
     }
 
     /// Returns the known epoch, if it belongs to the same cluster as `other`.
-    fn known_in_same_cluster(&self, other: &Epoch) -> Option<&Epoch> {
+    fn known_epoch_if_same_cluster(&self, other: &Epoch) -> Option<&Epoch> {
         self.epoch.as_ref().filter(|known| known.id().shares_cluster(&other.id()))
     }
 }

@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    File, FileEdit, MemberCall, NamedAddress, Reports, VoidLine, edit, find_machine, report,
-    unconfirmed,
+    File, FileEdit, MemberCall, NamedAddress, Reports, VoidLine, edit, find_machine,
+    format_gossip_report, machines_blocking_majority,
 };
 use crate::paxos::message::{Outbound, ToAcceptor, ToLearner};
 use crate::types::machines::{Entry, Machine, PeerAddress, SealedTable, Table};
@@ -169,9 +169,11 @@ impl LocalMemberTable {
         list: &[NamedAddress],
     ) -> Option<Vec<Machine>> {
         let started = self.table.entries.iter().filter(|it| it.has_started);
-        let machines: Vec<Machine> =
-            started.filter_map(|entry| self.desired_line(entry.machine.number)).cloned().collect();
-        let moved = edit::moves(&machines, self.own(), name, before, list)?;
+        let machines: Vec<Machine> = started
+            .filter_map(|entry| self.machine_after_edit(entry.machine.number))
+            .cloned()
+            .collect();
+        let moved = edit::machines_moved_by_list(&machines, self.own(), name, before, list)?;
         self.try_add_moves(&moved).ok().map(|()| moved)
     }
 
@@ -186,7 +188,7 @@ impl LocalMemberTable {
     /// Returns the machines that are moving, with their new addresses. The caller must probe these
     /// addresses, and report success with [`LocalMemberTable::on_arrived`].
     pub fn moving(&self) -> impl Iterator<Item = &Machine> {
-        self.notes.former.keys().filter_map(|number| self.desired_line(*number))
+        self.notes.former.keys().filter_map(|number| self.machine_after_edit(*number))
     }
 
     /// Records that a moving machine has responded at its new address. Its old address is never
@@ -252,7 +254,7 @@ impl LocalMemberTable {
     /// edit.
     #[must_use]
     pub fn report(&self) -> String {
-        report(self.epoch.number(), self.edit())
+        format_gossip_report(self.epoch.number(), self.edit())
     }
 
     /// Returns the other machines that have not reported this epoch or a later one. The caller must
@@ -274,7 +276,12 @@ impl LocalMemberTable {
     #[must_use]
     pub fn unconfirmed_by(&self, edit: &FileEdit, reports: &Reports<'_>) -> Vec<&Machine> {
         let machines = self.table.entries.iter().map(|it| &it.machine);
-        unconfirmed(&self.epoch, machines, &report(self.epoch.number(), edit), reports)
+        machines_blocking_majority(
+            &self.epoch,
+            machines,
+            &format_gossip_report(self.epoch.number(), edit),
+            reports,
+        )
     }
 
     /// Returns the call that applies this machine's pending edit, once most voting machines report
@@ -304,8 +311,8 @@ impl LocalMemberTable {
     }
 
     /// Returns the machine `number` from the pending edit, or else from the table.
-    fn desired_line(&self, number: u64) -> Option<&Machine> {
-        edit::desired_line(self.edit(), &self.table, number)
+    fn machine_after_edit(&self, number: u64) -> Option<&Machine> {
+        edit::machine_after_edit(self.edit(), &self.table, number)
     }
 
     /// Adds the `moved` machines to the pending edit, unless that would make it invalid.
@@ -321,8 +328,8 @@ impl LocalMemberTable {
         let own = self.own().number;
         let dialled = self.machines();
         let moves_itself = next.get(&own) != self.edit().get(&own);
-        edit::drop_applied(&mut next, &self.table);
-        for (number, line) in edit::void_lines(&next, &self.table) {
+        edit::drop_applied_changes(&mut next, &self.table);
+        for (number, line) in edit::invalid_edit_lines(&next, &self.table) {
             if !planted(Bug::ApplyHalfAnEdit) {
                 return Err(line);
             }
@@ -343,7 +350,7 @@ impl LocalMemberTable {
     fn drop_superseded_lines(&mut self, before: &Table) {
         let table = &*self.table;
         let lines = &mut self.notes.edit;
-        edit::drop_applied(lines, table);
+        edit::drop_applied_changes(lines, table);
         let count = lines.len();
         lines.retain(|number, _| {
             let [old, new] = [before, table].map(|table| Some(&table.numbered(*number)?.machine));
@@ -352,7 +359,7 @@ impl LocalMemberTable {
         let mut has_dropped_line = lines.len() < count;
         loop {
             lines.retain(|_, line| line.is_some() || !has_dropped_line);
-            let Some((number, _)) = edit::void_lines(lines, table).pop() else { return };
+            let Some((number, _)) = edit::invalid_edit_lines(lines, table).pop() else { return };
             lines.remove(&number);
             has_dropped_line = true;
         }
@@ -364,7 +371,7 @@ impl LocalMemberTable {
         let has_moved = |machine: &&Machine| {
             self.table.numbered(machine.number).is_some()
                 && self
-                    .desired_line(machine.number)
+                    .machine_after_edit(machine.number)
                     .is_some_and(|line| !line.address.is(&machine.address))
                 && self
                     .table

@@ -27,7 +27,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-pub(super) use self::draft::Draft;
+pub(super) use self::draft::MembershipDraft;
 pub use self::edit::{File, VoidLine};
 pub use self::life::{Life, ServiceRefusal};
 pub use self::member_table::{LocalMemberTable, Notes};
@@ -155,7 +155,10 @@ impl fmt::Display for MemberCall {
 /// Returns what a machine publishes by gossip while it has no table: a digest of its `file`.
 #[must_use]
 pub fn file_report(file: &[Machine]) -> String {
-    report(0, &file.iter().map(|machine| (machine.number, Some(machine.clone()))).collect())
+    format_gossip_report(
+        0,
+        &file.iter().map(|machine| (machine.number, Some(machine.clone()))).collect(),
+    )
 }
 
 /// Builds the table for the first member call from the leader's `file`. Returns `None` unless most
@@ -167,7 +170,8 @@ pub fn first_table(
     (file, groups): (&[Machine], Vec<[NodeId; 4]>),
     reports: &Reports<'_>,
 ) -> Option<Table> {
-    let is_agreed = unconfirmed(epoch, file.iter(), &file_report(file), reports).is_empty();
+    let is_agreed =
+        machines_blocking_majority(epoch, file.iter(), &file_report(file), reports).is_empty();
     (is_agreed || planted(Bug::TableFromOneFile)).then(|| Table::of_file(file, groups))
 }
 
@@ -180,14 +184,14 @@ pub fn gets_key(entry: &Entry) -> bool {
 
 /// Formats a gossip report: the epoch number and a digest of `lines`. The epoch is included because
 /// gossip can be late, and an old report must not confirm a later edit.
-fn report(epoch: u64, lines: &FileEdit) -> String {
+fn format_gossip_report(epoch: u64, lines: &FileEdit) -> String {
     let json = serde_json::to_vec(lines).expect("lines have only texts and numbers");
     format!("{epoch} {:016x}", xxh3_64(&json))
 }
 
 /// Returns the voting `machines` whose report differs from `wanted`. Returns an empty list if they
 /// are a minority, which means that a majority has confirmed.
-fn unconfirmed<'m>(
+fn machines_blocking_majority<'m>(
     epoch: &Epoch,
     machines: impl Iterator<Item = &'m Machine>,
     wanted: &str,

@@ -59,10 +59,9 @@ pub enum Intent {
 pub enum List {
     /// The operator lists no other machine.
     Alone,
-    /// The operator lists other machines. The data directory either has a record of all of them, or
-    /// has none to compare with.
+    /// The operator lists other machines, and has not added an unknown machine to that list.
     Others,
-    /// The operator lists other machines, and the data directory has no record of some of them.
+    /// The operator has added machines to the list, and the data directory has no record of them.
     Strangers,
 }
 
@@ -132,15 +131,15 @@ impl Start {
     #[must_use]
     pub fn decide(directory: Directory, order: Order, peers: Peers) -> Self {
         if directory.has_data() {
-            Self::with_data(directory, order, peers)
+            Self::decide_with_data(directory, order, peers)
         } else {
-            Self::without_data(directory, order, peers)
+            Self::decide_without_data(directory, order, peers)
         }
     }
 
     /// Decides for a machine with data, which takes precedence over the operator's list. The quorum
     /// may need this machine, so it asks its peers at most once and never waits for them.
-    fn with_data(directory: Directory, order: Order, peers: Peers) -> Self {
+    fn decide_with_data(directory: Directory, order: Order, peers: Peers) -> Self {
         let is_told_to_join = order.intent != Intent::New && order.list != List::Alone;
         match (directory, peers) {
             _ if order.has_address_of_another => Self::Refuse(StartRefusal::AddressOfAnother),
@@ -163,7 +162,7 @@ impl Start {
     /// Decides for a machine without data. Traces of an earlier cluster in the directory override
     /// `Intent::New`. A wiped machine could form a second cluster only if it is listed alone,
     /// because several machines form a cluster only if all of them are empty.
-    fn without_data(directory: Directory, order: Order, peers: Peers) -> Self {
+    fn decide_without_data(directory: Directory, order: Order, peers: Peers) -> Self {
         let must_join = directory == Directory::Joining && !planted(Bug::ForgetJoining)
             || directory == Directory::Wiped && order.list == List::Alone;
         match (order.intent, peers) {

@@ -27,7 +27,7 @@ fn a_table_reads_back_from_seals_records_and_messages_and_needs_format_9() {
 #[test]
 fn a_machine_at_the_same_address_leaves_only_when_its_successor_listens_there() {
     let (epoch, id) = (epoch(), MemberId::from_random(0));
-    let mut draft = Draft::of(&epoch, epoch.machines.as_ref().unwrap());
+    let mut draft = MembershipDraft::of(&epoch, epoch.machines.as_ref().unwrap());
     let new = NewMachine {
         id,
         address: machine(3).address,
@@ -71,7 +71,7 @@ fn a_changed_flag_is_a_candidate_until_the_machine_answers_or_the_table_moves_it
 #[test]
 fn replacing_a_pending_replacement_also_removes_the_original_machine() {
     let epoch = epoch();
-    let mut draft = Draft::of(&epoch, epoch.machines.as_ref().unwrap());
+    let mut draft = MembershipDraft::of(&epoch, epoch.machines.as_ref().unwrap());
     for number in [4, 5] {
         draft.apply(&replacing(number - 1, number), false).unwrap();
     }
@@ -82,7 +82,7 @@ fn replacing_a_pending_replacement_also_removes_the_original_machine() {
 
 #[test]
 fn a_machine_that_seems_not_to_have_started_is_admitted_if_the_file_lists_it() {
-    let mut draft = Draft::of(&epoch(), &epoch().machines.unwrap());
+    let mut draft = MembershipDraft::of(&epoch(), &epoch().machines.unwrap());
     draft.apply(&replacing(3, 4), false).unwrap();
     let new = draft.table.numbered(4).unwrap().machine.clone();
     let mut member_table = LocalMemberTable::new(
@@ -130,12 +130,12 @@ fn a_file_replaces_a_machine_that_the_last_one_lacked_also_at_its_address() {
 
 #[test]
 fn the_table_has_an_old_address_only_from_format_10_and_until_the_arrival() {
-    let mut draft = Draft::of(&epoch(), &epoch().machines.unwrap());
+    let mut draft = MembershipDraft::of(&epoch(), &epoch().machines.unwrap());
     draft.apply(&MemberCall::Update(MemberId(4), machine(8).address), false).unwrap();
     draft.apply(&MemberCall::Arrive(MemberId(4), machine(9).address), false).unwrap();
     assert_eq!(draft.table.entries[0].former, Some(machine(1).address));
     let mut older = draft.clone();
-    older.limit_to(Some(FormatVersion::MACHINES));
+    older.limit_to_format(Some(FormatVersion::MACHINES));
     draft.apply(&MemberCall::Arrive(MemberId(4), machine(8).address), false).unwrap();
     assert_eq!(draft, older);
     assert!(!serde_json::to_string(&older.table).unwrap().contains("former"));

@@ -87,30 +87,30 @@ pub struct ChangeStatus {
 #[derive(Debug, Default)]
 pub(crate) struct ChangeHistory {
     /// The last change that this proposer gave up, until another change or epoch begins.
-    given_up: Option<ChangeStatus>,
+    abandoned_change: Option<ChangeStatus>,
     /// How many automatic promotions this proposer has attempted.
-    promotions: usize,
+    promotion_attempts: usize,
 }
 
 impl ChangeHistory {
-    pub(crate) const fn given_up(&self) -> Option<&ChangeStatus> {
-        self.given_up.as_ref()
+    pub(crate) const fn abandoned_change(&self) -> Option<&ChangeStatus> {
+        self.abandoned_change.as_ref()
     }
 
     /// Remembers how far a change had come when the leader gave it up.
-    pub(crate) fn on_given_up(&mut self, status: ChangeStatus) {
-        self.given_up = Some(ChangeStatus { is_over: true, ..status });
+    pub(crate) fn on_change_abandoned(&mut self, status: ChangeStatus) {
+        self.abandoned_change = Some(ChangeStatus { is_over: true, ..status });
     }
 
-    pub(crate) fn forget_given_up(&mut self) {
-        self.given_up = None;
+    pub(crate) fn forget_abandoned_change(&mut self) {
+        self.abandoned_change = None;
     }
 
     /// Picks one of the machines that are `due` for promotion. The machines take turns, because one
     /// of them may never catch up.
     pub(crate) fn next_to_promote<'d, T>(&mut self, due: &'d [T]) -> Option<&'d T> {
-        let next = due.get(self.promotions.checked_rem(due.len())?);
-        self.promotions += 1;
+        let next = due.get(self.promotion_attempts.checked_rem(due.len())?);
+        self.promotion_attempts += 1;
         next
     }
 }

@@ -45,7 +45,7 @@ use crate::kv::NamedQuota;
 use crate::types::{Epoch, EpochId, FormatVersion, Instant, Listing, NodeId, ProposerId};
 
 /// An adjustment of the system clock by at most this many milliseconds is ignored.
-const CLOCK_STEP_MS_MIN: u64 = 100;
+const IGNORED_CLOCK_ADJUSTMENT_MS_MAX: u64 = 100;
 
 /// An input that the host passes to [`Proposer::step`].
 #[derive(Debug, Clone)]
@@ -148,8 +148,8 @@ impl Proposer {
     pub fn set_clock(&mut self, now: Instant, clock_ms: u64) {
         let step_ms = clock_ms.wrapping_sub(self.shared.config.clock_ms(now)).cast_signed();
         // Ignore small differences, so that rounding alone never makes the timestamps decrease.
-        if step_ms.abs_diff(self.shared.clock_step_ms) > CLOCK_STEP_MS_MIN {
-            self.shared.clock_step_ms = step_ms;
+        if step_ms.abs_diff(self.shared.clock_adjustment_ms) > IGNORED_CLOCK_ADJUSTMENT_MS_MAX {
+            self.shared.clock_adjustment_ms = step_ms;
         }
     }
 
@@ -236,7 +236,7 @@ impl Proposer {
         now: Instant,
         calling: &mut Calling,
     ) -> Poll<Result<Epoch, CallRefusal>> {
-        let outcome = self.phase.step_call(&mut self.shared, now, calling);
+        let outcome = self.phase.advance_member_call(&mut self.shared, now, calling);
         calling.to_poll(now, outcome)
     }
 

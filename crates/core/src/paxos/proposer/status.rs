@@ -64,14 +64,14 @@ impl Proposer {
         let leading = phase.as_leading();
         let pipeline = leading.map(Leading::pipeline);
         let acceptors = phase.acceptors(shared);
-        let given_up = || shared.change_history.given_up().cloned();
+        let abandoned_change = || shared.change_history.abandoned_change().cloned();
         ProposerStatus {
             is_leader: leading.is_some(),
             is_settled: pipeline.is_some_and(Pipeline::has_chosen_own_slot),
             in_election: matches!(phase, Phase::Asking(_) | Phase::Preparing(_)),
             leader: leading.map(Leading::ballot).or_else(|| shared.live_leader(now)),
             epoch: self.epoch(),
-            change: leading.and_then(Leading::change_status).or_else(given_up),
+            change: leading.and_then(Leading::change_status).or_else(abandoned_change),
             highest_round: shared.leadership.highest_round(),
             first_unchosen: pipeline
                 .map_or(shared.log.chosen_through().next(), Pipeline::first_unchosen),

@@ -33,11 +33,11 @@ use crate::types::{Ballot, Instant, NodeId, Role};
 pub use self::RelayRouter as Detours;
 
 /// A leader's route through a relay expires this many election timeouts after the last `Route`.
-const ROUTE_LIFETIME_TIMEOUTS: u32 = 3;
+const ROUTE_LIFETIME_ELECTION_TIMEOUTS: u32 = 3;
 
 /// While a long message is arriving, the search for a relay is postponed for at most this many
 /// election timeouts after the last heartbeat.
-const LONG_MESSAGE_TIMEOUTS: u32 = 10;
+const LONG_MESSAGE_WAIT_ELECTION_TIMEOUTS_MAX: u32 = 10;
 
 /// Messages to send over links, each with the node at the other end.
 pub type Hops = Vec<(NodeId, Envelope)>;
@@ -57,19 +57,19 @@ pub struct RelayRouter {
     /// The election timeout.
     timeout: Duration,
     /// The nodes that can act as a relay: all other acceptors and proposers.
-    candidates: BTreeSet<NodeId>,
+    relay_candidates: BTreeSet<NodeId>,
     /// The nodes to which a link is up.
     links_up: BTreeSet<NodeId>,
     /// The leader whose heartbeats arrive directly, and the time of the last one.
     last_heartbeat: Option<(Ballot, Instant)>,
     /// When this node last sent a heartbeat as the leader.
     heartbeat_sent_at: Option<Instant>,
-    path: Path,
+    leader_path: LeaderPath,
     /// When to look for a relay, or to check the relay in use.
-    check_at: Instant,
+    next_path_check_at: Instant,
     /// The relays through which no heartbeat arrived. Their offers are ignored while other relays
     /// offer.
-    tried: BTreeSet<NodeId>,
+    failed_relays: BTreeSet<NodeId>,
     /// On the leader, the nodes that it reaches through a relay: each with the relay, and when the
     /// route expires.
     routes: BTreeMap<NodeId, (NodeId, Instant)>,
@@ -77,7 +77,7 @@ pub struct RelayRouter {
 
 /// How this node reaches the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Path {
+enum LeaderPath {
     /// Over its own link.
     Direct,
     /// The node has sent `Seek`, and waits for an offer.
@@ -103,13 +103,13 @@ impl RelayRouter {
             me,
             role,
             timeout,
-            candidates: BTreeSet::new(),
+            relay_candidates: BTreeSet::new(),
             links_up: BTreeSet::new(),
             last_heartbeat: None,
             heartbeat_sent_at: None,
-            path: Path::Direct,
-            check_at: now + timeout,
-            tried: BTreeSet::new(),
+            leader_path: LeaderPath::Direct,
+            next_path_check_at: now + timeout,
+            failed_relays: BTreeSet::new(),
             routes: BTreeMap::new(),
         }
     }
@@ -125,7 +125,7 @@ impl RelayRouter {
     /// Changes the election timeout.
     pub fn set_timeout(&mut self, now: Instant, timeout: Duration) {
         self.timeout = timeout;
-        self.check_at = self.check_at.min(now + timeout);
+        self.next_path_check_at = self.next_path_check_at.min(now + timeout);
     }
 
     /// Sets the other nodes and their roles, which determine the possible relays.
@@ -133,7 +133,7 @@ impl RelayRouter {
         let can_relay = |role| {
             role == Role::Proposer || role == Role::Acceptor && !planted(Bug::AskOnlyProposers)
         };
-        self.candidates =
+        self.relay_candidates =
             peers.into_iter().filter(|&(_, role)| can_relay(role)).map(|(node, _)| node).collect();
     }
 
@@ -146,8 +146,11 @@ impl RelayRouter {
         }
         self.links_up.remove(&node);
         self.routes.retain(|_, (relay, _)| *relay != node);
-        if matches!(self.path, Path::Trying(via) | Path::Using(via, _) if via.relay == node) {
-            self.seek(now, out);
+        if matches!(
+            self.leader_path,
+            LeaderPath::Trying(via) | LeaderPath::Using(via, _) if via.relay == node
+        ) {
+            self.seek_relay(now, out);
         }
     }
 
@@ -193,11 +196,14 @@ impl RelayRouter {
                 // Accept routes only while leading. When a leader steps down, some nodes notice the
                 // silence a moment before their relays do, and still request a route.
                 if self.heartbeat_sent_at.is_some_and(|at| now.since(at) < self.timeout) {
-                    self.routes.insert(node, (from, now + self.timeout * ROUTE_LIFETIME_TIMEOUTS));
+                    self.routes.insert(
+                        node,
+                        (from, now + self.timeout * ROUTE_LIFETIME_ELECTION_TIMEOUTS),
+                    );
                 }
             }
             ToRelay::Carry { to, envelope } if to == self.me => {
-                self.on_carried(now, from, &envelope);
+                self.on_relayed_message(now, from, &envelope);
                 return Some(*envelope);
             }
             // A relay forwards only what it got from the original sender, so no message can loop.
@@ -217,37 +223,43 @@ impl RelayRouter {
     /// Call this before [`RelayRouter::tick`].
     #[doc(hidden)]
     pub fn on_arriving(&mut self, now: Instant) {
-        let may_postpone = self.path == Path::Direct && !planted(Bug::DetourOnFullLink);
+        let may_postpone =
+            self.leader_path == LeaderPath::Direct && !planted(Bug::DetourOnFullLink);
         if let Some((_, at)) = self.last_heartbeat.filter(|_| may_postpone) {
-            let until = (now + self.timeout).min(at + self.timeout * LONG_MESSAGE_TIMEOUTS);
-            self.check_at = self.check_at.max(until);
+            let until = (now + self.timeout)
+                .min(at + self.timeout * LONG_MESSAGE_WAIT_ELECTION_TIMEOUTS_MAX);
+            self.next_path_check_at = self.next_path_check_at.max(until);
         }
     }
 
     /// Handles everything that is due at `now`.
     pub fn tick(&mut self, now: Instant, out: &mut Hops) {
         self.routes.retain(|_, (_, until)| now < *until);
-        if now < self.check_at {
+        if now < self.next_path_check_at {
             return;
         }
-        match self.path {
-            Path::Using(relayed, at) if now.since(at) < self.timeout => {
+        match self.leader_path {
+            LeaderPath::Using(relayed, at) if now.since(at) < self.timeout => {
                 // The relay works. Renew the route before it expires at the leader.
                 return self.request_route(now, relayed, out);
             }
-            Path::Direct | Path::Using(..) => {}
+            LeaderPath::Direct | LeaderPath::Using(..) => {}
             // No untried relay has made an offer, so all get another chance.
-            Path::Seeking => self.tried.clear(),
-            Path::Trying(relayed) => drop(self.tried.insert(relayed.relay)),
+            LeaderPath::Seeking => self.failed_relays.clear(),
+            LeaderPath::Trying(relayed) => drop(self.failed_relays.insert(relayed.relay)),
         }
-        self.seek(now, out);
+        self.seek_relay(now, out);
     }
 
     /// Returns when to call [`RelayRouter::tick`] next. Only a change of the timeout can move this
     /// earlier. An acceptor only acts as a relay, so it has no deadline.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
-        let first = self.routes.values().map(|&(_, until)| until).fold(self.check_at, Instant::min);
+        let first = self
+            .routes
+            .values()
+            .map(|&(_, until)| until)
+            .fold(self.next_path_check_at, Instant::min);
         (self.role != Role::Acceptor).then_some(first)
     }
 
@@ -265,9 +277,9 @@ impl RelayRouter {
 
     /// Returns this node's relayed path to the leader, once a heartbeat has confirmed it.
     fn confirmed_path(&self) -> Option<RelayedPath> {
-        match self.path {
-            Path::Using(relayed, _) => Some(relayed),
-            Path::Direct | Path::Seeking | Path::Trying(_) => None,
+        match self.leader_path {
+            LeaderPath::Using(relayed, _) => Some(relayed),
+            LeaderPath::Direct | LeaderPath::Seeking | LeaderPath::Trying(_) => None,
         }
     }
 
@@ -287,21 +299,21 @@ impl RelayRouter {
     }
 
     fn use_direct_link(&mut self, now: Instant) {
-        self.path = Path::Direct;
-        self.check_at = now + self.timeout;
-        self.tried.clear();
+        self.leader_path = LeaderPath::Direct;
+        self.next_path_check_at = now + self.timeout;
+        self.failed_relays.clear();
     }
 
     /// Asks all reachable candidates whether they can relay messages to the leader.
-    fn seek(&mut self, now: Instant, out: &mut Hops) {
-        self.path = Path::Seeking;
-        self.check_at = now + self.timeout;
+    fn seek_relay(&mut self, now: Instant, out: &mut Hops) {
+        self.leader_path = LeaderPath::Seeking;
+        self.next_path_check_at = now + self.timeout;
         if self.role == Role::Client && planted(Bug::WriteWithoutDetour)
             || self.role == Role::Learner && planted(Bug::TickWithoutDetour)
         {
             return;
         }
-        for &relay in self.candidates.intersection(&self.links_up) {
+        for &relay in self.relay_candidates.intersection(&self.links_up) {
             self.send_relay_message(relay, ToRelay::Seek, out);
         }
     }
@@ -317,8 +329,8 @@ impl RelayRouter {
 
     /// Takes the first offer from a relay that has not been tried yet.
     fn on_offer(&mut self, now: Instant, relayed: RelayedPath, out: &mut Hops) {
-        if self.path == Path::Seeking && !self.tried.contains(&relayed.relay) {
-            self.path = Path::Trying(relayed);
+        if self.leader_path == LeaderPath::Seeking && !self.failed_relays.contains(&relayed.relay) {
+            self.leader_path = LeaderPath::Trying(relayed);
             self.request_route(now, relayed, out);
         }
     }
@@ -330,19 +342,21 @@ impl RelayRouter {
         RelayedPath { relay, leader }: RelayedPath,
         out: &mut Hops,
     ) {
-        self.check_at = now + self.timeout;
+        self.next_path_check_at = now + self.timeout;
         self.send_relay_message(relay, ToRelay::Route { node: self.me, leader }, out);
     }
 
     /// Handles a relayed message. A heartbeat through the chosen relay proves that the path works
     /// in both directions, because the leader must have received the `Route`.
-    fn on_carried(&mut self, now: Instant, relay: NodeId, envelope: &Envelope) {
+    fn on_relayed_message(&mut self, now: Instant, relay: NodeId, envelope: &Envelope) {
         let relayed = RelayedPath { relay, leader: envelope.from };
-        let is_wanted =
-            matches!(self.path, Path::Trying(via) | Path::Using(via, _) if via == relayed);
+        let is_wanted = matches!(
+            self.leader_path,
+            LeaderPath::Trying(via) | LeaderPath::Using(via, _) if via == relayed
+        );
         if is_wanted && heartbeat_ballot(&envelope.message).is_some() {
-            self.path = Path::Using(relayed, now);
-            self.tried.clear();
+            self.leader_path = LeaderPath::Using(relayed, now);
+            self.failed_relays.clear();
         }
     }
 

@@ -74,7 +74,7 @@ fn no_node_offers_to_relay_to_a_silent_leader() {
     let mut network = Network::new();
     network.cut = [(LEADER, CLIENT), (LEADER, RELAYS[0]), (LEADER, RELAYS[1])].into();
     network.advance(5 * TIMEOUT_MS);
-    assert_eq!(network.nodes[&node(CLIENT)].path, Path::Seeking);
+    assert_eq!(network.nodes[&node(CLIENT)].leader_path, LeaderPath::Seeking);
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn a_leader_that_has_stepped_down_accepts_no_route() {
     network.act(RELAYS[0], |relays, now, out| drop(relays.receive(now, heartbeat, out)));
     network.now += TIMEOUT_MS - 1;
     network.act(CLIENT, RelayRouter::tick);
-    assert!(matches!(network.nodes[&node(CLIENT)].path, Path::Trying(_)));
+    assert!(matches!(network.nodes[&node(CLIENT)].leader_path, LeaderPath::Trying(_)));
     assert_eq!(network.nodes[&node(LEADER)].routes().count(), 0);
 }
 

@@ -23,15 +23,15 @@ use crate::types::planted::{Bug, planted};
 use crate::types::{Instant, LearnerId, Slot};
 
 /// How many times a part is requested before the learner turns to another sender.
-const REQUESTS_MAX: u32 = 5;
+const REQUESTS_PER_PART_MAX: u32 = 5;
 
 /// A part may be requested once more for each MiB that has already arrived, up to this many extra
 /// times. Another sender would have to start from the beginning.
-const EXTRA_REQUESTS_MAX: u64 = 40;
+const EXTRA_REQUESTS_PER_PART_MAX: u64 = 40;
 
 /// After a snapshot that was damaged or unusable, its sender's snapshots are ignored for this many
 /// resend intervals. The sender of a damaged snapshot needs that time to write a new one.
-const SHUNNED_RESENDS: u32 = 10;
+const IGNORE_SENDER_RESEND_INTERVALS: u32 = 10;
 
 /// A snapshot of which all parts have arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,10 +45,10 @@ pub struct Arrived {
 
 /// The snapshot that is being downloaded, if any, and the senders to avoid.
 #[derive(Debug, Default)]
-pub(crate) struct Download {
+pub(crate) struct SnapshotDownload {
     partial: Option<PartialSnapshot>,
     /// The learners whose snapshots are ignored, and until when.
-    shunned: BTreeMap<LearnerId, Instant>,
+    ignored_senders_until: BTreeMap<LearnerId, Instant>,
 }
 
 /// A snapshot of which some parts have arrived.
@@ -57,23 +57,24 @@ struct PartialSnapshot {
     from: LearnerId,
     slot: Slot,
     /// The size of the complete snapshot in bytes.
-    length: u64,
+    total_bytes: u64,
     /// How many bytes have arrived, which is the offset of the next part.
-    offset: u64,
+    received_bytes: u64,
     /// How many times the next part was requested.
-    requests: u32,
+    requests_for_next_part: u32,
     /// The bytes that have arrived. Empty if the parts are stored on disk instead.
     bytes: Vec<u8>,
 }
 
-impl Download {
+impl SnapshotDownload {
     /// Returns the learner that is sending a snapshot beyond `delivered`, unless it has left too
     /// many requests without a reply. In that case its parts are still kept until another download
     /// begins, so that it can resume.
-    pub(crate) fn source(&self, delivered: Slot) -> Option<LearnerId> {
+    pub(crate) fn active_sender(&self, delivered: Slot) -> Option<LearnerId> {
         let partial = self.partial.as_ref().filter(|partial| partial.slot > delivered)?;
-        let requests_max = u64::from(REQUESTS_MAX) + (partial.offset >> 20).min(EXTRA_REQUESTS_MAX);
-        (u64::from(partial.requests) < requests_max).then_some(partial.from)
+        let requests_max = u64::from(REQUESTS_PER_PART_MAX)
+            + (partial.received_bytes >> 20).min(EXTRA_REQUESTS_PER_PART_MAX);
+        (u64::from(partial.requests_for_next_part) < requests_max).then_some(partial.from)
     }
 
     /// Ends the download if it is complete, and returns the snapshot to install.
@@ -83,12 +84,12 @@ impl Download {
     }
 
     /// Ignores the snapshots of `learner` for a while.
-    pub(crate) fn shun(&mut self, now: Instant, learner: LearnerId, resend: Duration) {
-        self.shunned.insert(learner, now + resend * SHUNNED_RESENDS);
+    pub(crate) fn ignore_sender(&mut self, now: Instant, learner: LearnerId, resend: Duration) {
+        self.ignored_senders_until.insert(learner, now + resend * IGNORE_SENDER_RESEND_INTERVALS);
     }
 
     /// Drops the download if its slots have been delivered in another way.
-    pub(crate) fn drop_if_overtaken(
+    pub(crate) fn drop_if_already_delivered(
         &mut self,
         context: &Context,
         delivered: Slot,
@@ -113,15 +114,22 @@ impl Download {
     }
 
     /// Whether snapshots from `learner` are ignored now. A paused learner ignores all snapshots.
-    pub(super) fn shuns(&self, now: Instant, context: &Context, learner: LearnerId) -> bool {
-        context.disk.is_paused || self.shunned.get(&learner).is_some_and(|until| now < *until)
+    pub(super) fn is_ignoring_sender(
+        &self,
+        now: Instant,
+        context: &Context,
+        learner: LearnerId,
+    ) -> bool {
+        context.disk.is_paused
+            || self.ignored_senders_until.get(&learner).is_some_and(|until| now < *until)
     }
 
     /// Whether `reply` belongs to the current download.
-    pub(super) fn is_receiving(&self, reply: &SnapshotReply) -> bool {
+    pub(super) fn is_part_of_download(&self, reply: &SnapshotReply) -> bool {
         let partial = self.partial.as_ref();
-        partial
-            .is_some_and(|partial| partial.has_origin_of(reply) && partial.length == reply.length)
+        partial.is_some_and(|partial| {
+            partial.has_same_sender_and_slot(reply) && partial.total_bytes == reply.length
+        })
     }
 
     /// Drops the download if `reply` gives the same snapshot another length. The sender has then
@@ -133,7 +141,7 @@ impl Download {
         out: &mut Vec<Effect>,
     ) {
         let is_resized = |partial: &mut PartialSnapshot| {
-            partial.has_origin_of(reply) && partial.length != reply.length
+            partial.has_same_sender_and_slot(reply) && partial.total_bytes != reply.length
         };
         self.drop_if(context, is_resized, out);
     }
@@ -143,16 +151,16 @@ impl Download {
         self.partial = Some(PartialSnapshot {
             from: reply.from,
             slot: reply.part.slot,
-            length: reply.length,
-            offset: 0,
-            requests: 0,
+            total_bytes: reply.length,
+            received_bytes: 0,
+            requests_for_next_part: 0,
             bytes: Vec::new(),
         });
     }
 
     /// Adds the part at `offset` to the download. Returns `false`, and changes nothing, if it is
     /// empty or not the next part.
-    pub(super) fn append(
+    pub(super) fn append_part(
         &mut self,
         context: &Context,
         offset: u64,
@@ -160,10 +168,10 @@ impl Download {
         out: &mut Vec<Effect>,
     ) -> bool {
         let is_next =
-            |partial: &&mut PartialSnapshot| partial.offset == offset && !bytes.is_empty();
+            |partial: &&mut PartialSnapshot| partial.received_bytes == offset && !bytes.is_empty();
         let Some(partial) = self.partial.as_mut().filter(is_next) else { return false };
-        partial.offset += u64::try_from(bytes.len()).unwrap_or(u64::MAX);
-        partial.requests = 0;
+        partial.received_bytes += u64::try_from(bytes.len()).unwrap_or(u64::MAX);
+        partial.requests_for_next_part = 0;
         if context.keeps_parts_on_disk {
             out.push(Effect::KeepPart { offset, bytes });
         } else {
@@ -185,10 +193,13 @@ impl Download {
 
     /// Counts a request to `learner`, and returns the part that it should send next. Returns `None`
     /// if no download from that learner is running.
-    pub(super) fn request_part(&mut self, learner: LearnerId) -> Option<SnapshotPart> {
+    pub(super) fn note_request_for_next_part(
+        &mut self,
+        learner: LearnerId,
+    ) -> Option<SnapshotPart> {
         let partial = self.partial.as_mut().filter(|partial| partial.from == learner)?;
-        partial.requests = partial.requests.saturating_add(1);
-        Some(SnapshotPart { slot: partial.slot, offset: partial.offset })
+        partial.requests_for_next_part = partial.requests_for_next_part.saturating_add(1);
+        Some(SnapshotPart { slot: partial.slot, offset: partial.received_bytes })
     }
 
     fn drop_if(
@@ -205,11 +216,11 @@ impl Download {
 
 impl PartialSnapshot {
     const fn is_complete(&self) -> bool {
-        self.offset >= self.length
+        self.received_bytes >= self.total_bytes
     }
 
     /// Whether `reply` has the same sender and the same slot as this snapshot.
-    fn has_origin_of(&self, reply: &SnapshotReply) -> bool {
+    fn has_same_sender_and_slot(&self, reply: &SnapshotReply) -> bool {
         self.from == reply.from && self.slot == reply.part.slot
     }
 }

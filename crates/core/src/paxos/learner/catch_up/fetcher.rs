@@ -1,7 +1,7 @@
 //! Sends the requests for missing slots, as the plan and the current snapshot download dictate.
 
-use super::plan::Supplier;
-use super::{CatchUp, Download, PageProgress, SnapshotReply};
+use super::plan::SlotSource;
+use super::{CatchUp, PageProgress, SnapshotDownload, SnapshotReply};
 use crate::paxos::event::Event;
 use crate::paxos::learner::Effect;
 use crate::paxos::learner::context::Context;
@@ -15,7 +15,7 @@ use crate::types::{Epoch, Instant, LearnerId, Slot};
 #[derive(Debug)]
 pub(crate) struct Fetcher<'a> {
     plan: &'a mut CatchUp,
-    download: &'a mut Download,
+    download: &'a mut SnapshotDownload,
     context: &'a Context,
     /// The last delivered slot.
     delivered: Slot,
@@ -24,7 +24,7 @@ pub(crate) struct Fetcher<'a> {
 impl<'a> Fetcher<'a> {
     pub(crate) const fn new(
         plan: &'a mut CatchUp,
-        download: &'a mut Download,
+        download: &'a mut SnapshotDownload,
         context: &'a Context,
         delivered: Slot,
     ) -> Self {
@@ -40,7 +40,10 @@ impl<'a> Fetcher<'a> {
         has_next_value: bool,
         out: &mut Vec<Effect>,
     ) {
-        assert!(self.plan.target() > self.delivered, "a learner fetches only what it is missing");
+        assert!(
+            self.plan.highest_known_slot() > self.delivered,
+            "a learner fetches only what it is missing"
+        );
         if let Some(learner) = self.plan.learner_after_pause(now) {
             self.request_entries(now, learner, out);
         }
@@ -49,11 +52,12 @@ impl<'a> Fetcher<'a> {
         let awaits_only_votes = has_next_value
             && self.plan.is_unchosen(self.delivered.next())
             && !planted(Bug::FetchOwnValue);
-        if self.plan.begins_fetch(now, self.delivered, awaits_only_votes, self.context.settings()) {
-            self.request_next(now, epoch, out);
+        if self.plan.poll_fetch_due(now, self.delivered, awaits_only_votes, self.context.settings())
+        {
+            self.request_from_next_source(now, epoch, out);
         }
-        if self.plan.begins_fill(now, self.delivered, self.context) {
-            self.request_fill(out);
+        if self.plan.poll_ask_leader_due(now, self.delivered, self.context) {
+            self.ask_leader_to_decide_slots(out);
         }
     }
 
@@ -65,9 +69,9 @@ impl<'a> Fetcher<'a> {
         epoch: &Epoch,
         out: &mut Vec<Effect>,
     ) {
-        match self.plan.supplier_after_votes(now, self.context) {
-            Some(supplier) => self.request_from(now, supplier, epoch, out),
-            None => self.request_next(now, epoch, out),
+        match self.plan.source_after_votes(now, self.context) {
+            Some(source) => self.request_from(now, source, epoch, out),
+            None => self.request_from_next_source(now, epoch, out),
         }
     }
 
@@ -79,7 +83,7 @@ impl<'a> Fetcher<'a> {
         progress: &PageProgress,
         out: &mut Vec<Effect>,
     ) {
-        if self.plan.on_page(now, progress, self.context) {
+        if self.plan.on_entries_delivered(now, progress, self.context) {
             self.request_entries(now, progress.from, out);
         }
     }
@@ -97,14 +101,15 @@ impl<'a> Fetcher<'a> {
             // A snapshot may only replace an older state, or delivered slots would be undone.
             return None;
         }
-        if self.download.shuns(now, self.context, from) {
+        if self.download.is_ignoring_sender(now, self.context, from) {
             // This sender's last snapshot was unusable, or the disk has no space for any snapshot.
             return None;
         }
-        if !self.download.is_receiving(&reply) && !self.begin_download(now, &reply, out) {
+        if !self.download.is_part_of_download(&reply) && !self.try_begin_download(now, &reply, out)
+        {
             return None;
         }
-        if !self.download.append(self.context, reply.part.offset, reply.bytes, out) {
+        if !self.download.append_part(self.context, reply.part.offset, reply.bytes, out) {
             // The part is repeated, early or empty. The timer asks for the right one again.
             return None;
         }
@@ -126,7 +131,7 @@ impl<'a> Fetcher<'a> {
         self.plan.on_entries_request(now, self.context.settings().resend);
         let from_slot = self.delivered.next();
         out.push(Effect::Event(Event::Fetches { slot: from_slot, peer: Some(learner.node()) }));
-        let part = self.download.request_part(learner);
+        let part = self.download.note_request_for_next_part(learner);
         let fetch = ToLearner::FetchEntries { learner: self.context.me(), from_slot, part };
         out.push(Effect::Send(Outbound::Learner(learner, fetch)));
     }
@@ -134,19 +139,19 @@ impl<'a> Fetcher<'a> {
     /// Decides whether to download the snapshot in `reply`, which is not the current download.
     /// Either no download is running, or a sender has moved on to another snapshot. Returns whether
     /// the download has begun.
-    fn begin_download(
+    fn try_begin_download(
         &mut self,
         now: Instant,
         reply: &SnapshotReply,
         out: &mut Vec<Effect>,
     ) -> bool {
-        let source = self.download.source(self.delivered);
+        let source = self.download.active_sender(self.delivered);
         self.download.drop_if_resized(self.context, reply, out);
         let begins = reply.part.offset == 0
             && match source {
                 // Do not switch away from a sender that is still responding.
                 Some(source) => source == reply.from,
-                None => !self.asks_others_first(now, reply.from),
+                None => !self.record_offer_and_defer(now, reply.from),
             };
         if begins {
             self.download.begin(reply);
@@ -156,32 +161,33 @@ impl<'a> Fetcher<'a> {
 
     /// Records that `learner` offers a snapshot. Returns whether to ask the other learners for
     /// entries before accepting it.
-    fn asks_others_first(&mut self, now: Instant, learner: LearnerId) -> bool {
+    fn record_offer_and_defer(&mut self, now: Instant, learner: LearnerId) -> bool {
         let learners = &self.context.peers.learners;
-        let is_any_shunned =
-            learners.iter().any(|other| self.download.shuns(now, self.context, *other));
-        self.plan.on_offer(now, learner, learners, self.delivered, is_any_shunned)
+        let is_any_sender_ignored = learners
+            .iter()
+            .any(|other| self.download.is_ignoring_sender(now, self.context, *other));
+        self.plan.on_snapshot_offer(now, learner, learners, self.delivered, is_any_sender_ignored)
     }
 
     /// Continues the current download, or else asks the supplier whose turn it is.
-    fn request_next(&mut self, now: Instant, epoch: &Epoch, out: &mut Vec<Effect>) {
-        if let Some(learner) = self.download.source(self.delivered) {
+    fn request_from_next_source(&mut self, now: Instant, epoch: &Epoch, out: &mut Vec<Effect>) {
+        if let Some(learner) = self.download.active_sender(self.delivered) {
             self.request_entries(now, learner, out);
-        } else if let Some(supplier) = self.plan.next_supplier(now, self.delivered, self.context) {
-            self.request_from(now, supplier, epoch, out);
+        } else if let Some(source) = self.plan.next_source(now, self.delivered, self.context) {
+            self.request_from(now, source, epoch, out);
         }
     }
 
     fn request_from(
         &mut self,
         now: Instant,
-        supplier: Supplier,
+        source: SlotSource,
         epoch: &Epoch,
         out: &mut Vec<Effect>,
     ) {
-        match supplier {
-            Supplier::Acceptors => self.request_votes(now, epoch, out),
-            Supplier::NextLearner => {
+        match source {
+            SlotSource::Acceptors => self.request_votes(now, epoch, out),
+            SlotSource::NextLearner => {
                 if let Some(learner) = self.plan.next_learner(&self.context.peers.learners) {
                     self.request_entries(now, learner, out);
                 }
@@ -201,11 +207,12 @@ impl<'a> Fetcher<'a> {
 
     /// Asks the leader to decide the missing slots. Every proposer gets the request, because the
     /// learner may not know which one leads.
-    fn request_fill(&self, out: &mut Vec<Effect>) {
+    fn ask_leader_to_decide_slots(&self, out: &mut Vec<Effect>) {
         let from_slot = self.delivered.next();
         out.push(Effect::Event(Event::AsksFill { slot: from_slot }));
         for &proposer in &self.context.peers.proposers {
-            let fill = ToProposer::ResolveSlots { from_slot, through: self.plan.target() };
+            let fill =
+                ToProposer::ResolveSlots { from_slot, through: self.plan.highest_known_slot() };
             out.push(Effect::Send(Outbound::Proposer(proposer, fill)));
         }
     }

@@ -20,7 +20,7 @@ mod plan;
 mod replies;
 
 pub use self::download::Arrived;
-pub(super) use self::download::Download;
+pub(super) use self::download::SnapshotDownload;
 pub(super) use self::fetcher::Fetcher;
 pub(super) use self::plan::CatchUp;
 pub(super) use self::replies::{EntriesReply, PageProgress, SnapshotReply, VotesReply};

@@ -11,97 +11,100 @@ use crate::types::Instant;
 
 /// While much is missing, the learner pauses after each page for this many times as long as the
 /// page took. This leaves both learners most of their time for new writes.
-const PAUSE_FACTOR: u32 = 15;
+const PAUSE_PER_PAGE_TIME_FACTOR: u32 = 15;
 
 /// Maximum total length of all pauses while catching up.
-const PAUSED_MAX: Duration = Duration::from_secs(60);
+const TOTAL_PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// Measures the fetched pages and the concurrent writes since the learner fell behind.
 #[derive(Debug)]
-pub(super) struct Pace {
+pub(super) struct FetchThrottle {
     /// Bytes fetched from other learners.
     fetched_bytes: usize,
     /// When the last page was requested.
-    asked_at: Instant,
+    page_requested_at: Instant,
     /// When the previous page arrived.
     previous_page_at: Instant,
     /// Bytes of new values from the leader since `previous_page_at`.
     recent_write_bytes: usize,
     /// The number of new values from the leader since the learner fell behind. The acceptors keep
     /// them until it has caught up.
-    kept_slots: u64,
-    /// The total size of the values counted in `kept_slots`.
-    kept_bytes: usize,
+    new_slots_during_lag: u64,
+    /// The total size of the values counted in `new_slots_during_lag`.
+    new_bytes_during_lag: usize,
     /// Total length of all pauses so far.
-    paused: Duration,
+    total_pause_time: Duration,
 }
 
-impl Pace {
+impl FetchThrottle {
     pub(super) const fn new(now: Instant) -> Self {
         Self {
             fetched_bytes: 0,
-            asked_at: now,
+            page_requested_at: now,
             previous_page_at: now,
             recent_write_bytes: 0,
-            kept_slots: 0,
-            kept_bytes: 0,
-            paused: Duration::ZERO,
+            new_slots_during_lag: 0,
+            new_bytes_during_lag: 0,
+            total_pause_time: Duration::ZERO,
         }
     }
 
-    pub(super) const fn asked_at(&self) -> Instant {
-        self.asked_at
+    pub(super) const fn page_requested_at(&self) -> Instant {
+        self.page_requested_at
     }
 
     pub(super) const fn on_request(&mut self, now: Instant) {
-        self.asked_at = now;
+        self.page_requested_at = now;
     }
 
     /// Records that the leader has sent a new value of this many `bytes`.
     pub(super) const fn on_new_value(&mut self, bytes: usize) {
         self.recent_write_bytes = self.recent_write_bytes.saturating_add(bytes);
-        self.kept_bytes = self.kept_bytes.saturating_add(bytes);
-        self.kept_slots += 1;
+        self.new_bytes_during_lag = self.new_bytes_during_lag.saturating_add(bytes);
+        self.new_slots_during_lag += 1;
     }
 
     /// Returns how long to wait after `page` before requesting the next one.
     ///
     /// There is no pause if little was missing, if no client is writing, or if the pauses add up to
-    /// [`PAUSED_MAX`]. During a page and its pause, clients may write at most half as much as the
-    /// page contained, so the learner gets closer with each page. The learner must also catch up
-    /// before the acceptors' journals are full.
+    /// [`TOTAL_PAUSE_MAX`]. During a page and its pause, clients may write at most half as much as
+    /// the page contained, so the learner gets closer with each page. The learner must also catch
+    /// up before the acceptors' journals are full.
     pub(super) fn pause_after(
         &mut self,
         page: PageMeasurement,
         now: Instant,
         settings: &LearnerSettings,
     ) -> Duration {
-        let PageMeasurement { bytes, covered, remaining, held_slots } = page;
+        let PageMeasurement { bytes, lag_covered, lag_remaining, slots_held_by_acceptors } = page;
         let recent_write_bytes = std::mem::take(&mut self.recent_write_bytes);
         let recent_span = now.since(std::mem::replace(&mut self.previous_page_at, now));
         self.fetched_bytes = self.fetched_bytes.saturating_add(bytes);
         if self.fetched_bytes <= settings.prompt_bytes || recent_write_bytes == 0 {
             return Duration::ZERO;
         }
-        let took = now.since(self.asked_at);
+        let took = now.since(self.page_requested_at);
         // The time in which clients, at their current rate, write half the size of this page.
         let until_half = scaled(recent_span, bytes, recent_write_bytes.saturating_mul(2));
         // The slots that the acceptors already held when the lag began take space too. Assume that
         // they have the same average size as the new ones.
-        let held_bytes = u64::try_from(self.kept_bytes)
+        let held_bytes = u64::try_from(self.new_bytes_during_lag)
             .unwrap_or(u64::MAX)
-            .saturating_mul(held_slots.max(self.kept_slots))
-            / self.kept_slots.max(1);
+            .saturating_mul(slots_held_by_acceptors.max(self.new_slots_during_lag))
+            / self.new_slots_during_lag.max(1);
         let held_bytes = usize::try_from(held_bytes).unwrap_or(usize::MAX);
         let free_bytes = settings.kept_bytes_max.saturating_sub(held_bytes);
         // This page's share of the time until the journals are full.
-        let until_full =
-            scaled(scaled(recent_span, free_bytes, recent_write_bytes), covered, remaining.max(1));
-        let pause = (took * PAUSE_FACTOR)
+        let until_full = scaled(
+            scaled(recent_span, free_bytes, recent_write_bytes),
+            lag_covered,
+            lag_remaining.max(1),
+        );
+        let pause = (took * PAUSE_PER_PAGE_TIME_FACTOR)
             .min(settings.resend)
             .min(until_half.min(until_full).saturating_sub(took))
-            .min(PAUSED_MAX.saturating_sub(self.paused));
-        self.paused += pause;
+            .min(TOTAL_PAUSE_MAX.saturating_sub(self.total_pause_time));
+        self.total_pause_time += pause;
         pause
     }
 }
@@ -112,11 +115,11 @@ pub(super) struct PageMeasurement {
     pub(super) bytes: usize,
     /// How much of the lag this page has covered. Counts values of the list if their number is
     /// known, and slots otherwise.
-    pub(super) covered: u64,
-    /// How much of the lag remains, in the same unit as `covered`.
-    pub(super) remaining: u64,
+    pub(super) lag_covered: u64,
+    /// How much of the lag remains, in the same unit as `lag_covered`.
+    pub(super) lag_remaining: u64,
     /// How many slots the acceptors are known to hold for this learner.
-    pub(super) held_slots: u64,
+    pub(super) slots_held_by_acceptors: u64,
 }
 
 /// Returns `span * numerator / denominator`, saturating. `denominator` must not be zero.

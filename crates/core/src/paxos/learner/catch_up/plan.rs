@@ -10,107 +10,107 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::PageProgress;
-use super::pace::{Pace, PageMeasurement};
+use super::pace::{FetchThrottle, PageMeasurement};
 use crate::paxos::learner::LearnerSettings;
 use crate::paxos::learner::context::Context;
 use crate::types::planted::{Bug, planted};
 use crate::types::{Backoff, Ballot, Index, Instant, LearnerId, Slot};
 
 /// The timeout for a page grows to at most this many resend intervals.
-const WAIT_FACTOR_MAX: u32 = 8;
+const PAGE_TIMEOUT_RESEND_INTERVALS_MAX: u32 = 8;
 
 /// The number of attempts in one round. A round tries both the acceptors and another learner.
-const FETCHES_PER_ROUND: usize = 4;
+const FETCH_ATTEMPTS_PER_ROUND: usize = 4;
 
 /// If only the votes for the next slot are missing, and the leader is waiting for them too, the
 /// learner waits this many resend intervals before it fetches.
-const AWAIT_VOTES_RESENDS: u32 = 2;
+const AWAIT_VOTES_RESEND_INTERVALS: u32 = 2;
 
 /// If the acceptors have trimmed the next slot, and no learner supplies it for this many resend
 /// intervals, the learner is considered *stranded*: it has no source for the slot.
-const STRANDED_RESENDS: u32 = 8;
+const NO_SOURCE_AFTER_RESEND_INTERVALS: u32 = 8;
 
 /// If more slots than this are missing, the learner tries all other sources before it asks the
 /// leader. The leader would propose each slot again, and new writes would wait behind them.
-const FILL_SLOTS_MAX: u64 = 16;
+const SHORT_LAG_SLOTS_MAX: u64 = 16;
 
 /// A learner counts as far behind once it has been receiving pages of entries for this many resend
 /// intervals.
-const FAR_BEHIND_RESENDS: u32 = 16;
+const LONG_TRANSFER_RESEND_INTERVALS: u32 = 16;
 
 /// Tracks how far the learner is behind, and schedules its requests.
 ///
 /// The learner reports everything that it hears about the end of the log, and each time that it
-/// makes progress. While slots are missing, it asks [`CatchUp::begins_fetch`] and
-/// [`CatchUp::begins_fill`] on each tick.
+/// makes progress. While slots are missing, it asks [`CatchUp::poll_fetch_due`] and
+/// [`CatchUp::poll_ask_leader_due`] on each tick.
 #[derive(Debug)]
 pub(crate) struct CatchUp {
     /// The highest slot that the learner knows to exist.
-    target: Slot,
+    highest_known_slot: Slot,
     /// The highest index of the list that another learner has reported in a checkpoint.
-    target_index: Index,
+    highest_known_index: Index,
     /// The highest ballot in any heartbeat.
     leader: Option<Ballot>,
     /// The last slot that was already chosen when a new leader's first heartbeat arrived. The
     /// previous leader may have died before it announced these slots, and the new one does not send
     /// them, so waiting for them is pointless. Reset to zero when a fetch is due.
-    inherited: Slot,
+    last_slot_of_previous_leader: Slot,
     /// The first unchosen slot, according to the leader's last heartbeat. Each turn of the
     /// acceptors in the rotation of sources resets it to `None`.
     first_unchosen: Option<Slot>,
     /// Since when the next slot has been missing.
-    stuck_since: Instant,
+    next_slot_missing_since: Instant,
     /// A message that begins to arrive by this time may contain the next slot.
     reply_expected_until: Instant,
     /// When a long message that may contain the next slot was last seen arriving.
-    arriving_at: Instant,
+    long_message_seen_at: Instant,
     /// When to consider the next fetch from the acceptors or from another learner.
     fetch_at: Instant,
     /// When to consider asking the leader to decide the missing slots.
-    fill_at: Instant,
+    ask_leader_at: Instant,
     /// Some acceptor has trimmed the slots through this one, so they must come from other learners.
-    trimmed: Slot,
+    trimmed_by_acceptors_through: Slot,
     /// How many times missing slots were fetched since the last progress.
-    attempts: usize,
+    attempts_since_progress: usize,
     /// The position in the round-robin over the other learners. It advances whatever they reply.
     /// Otherwise two learners that are missing the same slots might only ever ask each other.
-    learners_asked: usize,
+    learner_round_robin: usize,
     /// The learners that have offered a snapshot since the last progress.
-    snapshot_offers: BTreeSet<LearnerId>,
+    learners_offering_snapshot: BTreeSet<LearnerId>,
     /// Lengthens the wait each time that the leader is asked to decide slots. Progress resets it.
-    fill_backoff: Backoff<3>,
-    pace: Pace,
-    pages: Pages,
+    ask_leader_backoff: Backoff<3>,
+    throttle: FetchThrottle,
+    page_requests: PageRequests,
     /// Whether the next slot is trimmed, and no learner has sent it for a while.
-    is_stranded: bool,
+    has_no_source_for_slots: bool,
 }
 
 /// What the learner has observed of its requests and their replies since it fell behind.
 #[derive(Debug, Default)]
-struct Pages {
+struct PageRequests {
     /// While the learner pauses between pages: when to request the next page, and from which
     /// learner. `None` outside a pause.
     paused_until: Option<(Instant, LearnerId)>,
     /// When the awaited page was first requested, from any source.
-    wanted_since: Option<Instant>,
+    first_requested_at: Option<Instant>,
     /// How long the previous page took, from its first request until it brought progress.
-    last_duration: Duration,
+    last_page_duration: Duration,
     /// When the awaited page was first requested from the acceptors. Time spent before that,
     /// waiting for a dead learner, says nothing about how long the acceptors' pages take.
-    votes_wanted_since: Option<Instant>,
+    first_requested_from_acceptors_at: Option<Instant>,
     /// Whether the last request to a learner is still without a reply.
-    awaits_learner: bool,
+    awaits_learner_reply: bool,
     /// Whether another learner was asked, and no link has come up since.
     has_asked_learner: bool,
     /// Whether more than one page was missing.
-    has_needed_several: bool,
+    has_needed_several_pages: bool,
     /// When the first and the latest page of entries arrived, while their sender has more to send.
-    entries_span: Option<(Instant, Instant)>,
+    first_and_last_entries_at: Option<(Instant, Instant)>,
 }
 
 /// The source from which the next slots are requested.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Supplier {
+pub(super) enum SlotSource {
     /// The next learner in the rotation.
     NextLearner,
     /// All acceptors of the epoch.
@@ -120,37 +120,37 @@ pub(super) enum Supplier {
 impl CatchUp {
     pub(crate) fn new(now: Instant) -> Self {
         Self {
-            target: Slot::ZERO,
-            target_index: Index::ZERO,
+            highest_known_slot: Slot::ZERO,
+            highest_known_index: Index::ZERO,
             leader: None,
-            inherited: Slot::ZERO,
+            last_slot_of_previous_leader: Slot::ZERO,
             first_unchosen: None,
-            stuck_since: now,
+            next_slot_missing_since: now,
             reply_expected_until: now,
-            arriving_at: now,
+            long_message_seen_at: now,
             fetch_at: now,
-            fill_at: now,
-            trimmed: Slot::ZERO,
-            attempts: 0,
-            learners_asked: 0,
-            snapshot_offers: BTreeSet::new(),
-            fill_backoff: Backoff::default(),
-            pace: Pace::new(now),
-            pages: Pages::default(),
-            is_stranded: false,
+            ask_leader_at: now,
+            trimmed_by_acceptors_through: Slot::ZERO,
+            attempts_since_progress: 0,
+            learner_round_robin: 0,
+            learners_offering_snapshot: BTreeSet::new(),
+            ask_leader_backoff: Backoff::default(),
+            throttle: FetchThrottle::new(now),
+            page_requests: PageRequests::default(),
+            has_no_source_for_slots: false,
         }
     }
 
     /// Records that `slot` exists, so that the learner must deliver at least that far.
-    pub(crate) fn raise_target(&mut self, slot: Slot) {
-        self.target = self.target.max(slot);
+    pub(crate) fn raise_highest_known_slot(&mut self, slot: Slot) {
+        self.highest_known_slot = self.highest_known_slot.max(slot);
     }
 
     /// Handles a leader's heartbeat, which says that all slots before `first_unchosen` are chosen.
     pub(crate) fn on_heartbeat(&mut self, ballot: Ballot, first_unchosen: Slot) {
-        self.raise_target(first_unchosen.previous());
+        self.raise_highest_known_slot(first_unchosen.previous());
         if self.leader.is_some_and(|before| before < ballot) && !planted(Bug::AwaitOldLeader) {
-            self.inherited = first_unchosen.previous();
+            self.last_slot_of_previous_leader = first_unchosen.previous();
         }
         if self.leader <= Some(ballot) {
             self.leader = Some(ballot);
@@ -161,102 +161,107 @@ impl CatchUp {
     /// Handles a new epoch. `seal` is the slot that ended the previous epoch. The new acceptors
     /// have no votes up to and including that slot, so these slots are treated as trimmed.
     pub(crate) fn on_epoch(&mut self, seal: Slot) {
-        self.trimmed = self.trimmed.max(seal);
-        self.raise_target(seal);
+        self.trimmed_by_acceptors_through = self.trimmed_by_acceptors_through.max(seal);
+        self.raise_highest_known_slot(seal);
     }
 
     /// Records that another learner has delivered the list through `index`.
-    pub(crate) fn raise_target_index(&mut self, index: Index) {
-        self.target_index = self.target_index.max(index);
+    pub(crate) fn raise_highest_known_index(&mut self, index: Index) {
+        self.highest_known_index = self.highest_known_index.max(index);
     }
 
     /// Returns when the next request may be due. Meaningful only while slots are missing.
     pub(crate) fn deadline(&self) -> Instant {
-        let at = self.fetch_at.min(self.fill_at);
-        self.pages.paused_until.map_or(at, |(next_page, _)| at.min(next_page))
+        let at = self.fetch_at.min(self.ask_leader_at);
+        self.page_requests.paused_until.map_or(at, |(next_page, _)| at.min(next_page))
     }
 
     /// Starts the timers, because slots have just begun to be missing. The first request waits,
     /// since the slots may still be in flight.
-    pub(crate) fn on_lag(&mut self, now: Instant, settings: &LearnerSettings) {
-        self.stuck_since = now;
+    pub(crate) fn on_fell_behind(&mut self, now: Instant, settings: &LearnerSettings) {
+        self.next_slot_missing_since = now;
         self.fetch_at = now + settings.gap;
         self.reply_expected_until = now + settings.gap;
-        self.fill_at = now + settings.fill_after;
-        self.pace = Pace::new(now);
-        self.pages = Pages::default();
+        self.ask_leader_at = now + settings.fill_after;
+        self.throttle = FetchThrottle::new(now);
+        self.page_requests = PageRequests::default();
     }
 
     /// Records that the leader has sent a new value of this many `bytes`.
     pub(crate) fn on_new_value(&mut self, bytes: usize) {
-        self.pace.on_new_value(bytes);
+        self.throttle.on_new_value(bytes);
     }
 
     /// Shortens the running waits that would exceed the new `settings`, and ends any pause.
     pub(crate) fn shorten_waits(&mut self, now: Instant, settings: &LearnerSettings) {
         self.fetch_at = self.fetch_at.min(now + settings.gap.max(settings.resend));
-        self.fill_at = self.fill_at.min(now + settings.fill_after);
-        self.stuck_since = self.stuck_since.min(now);
-        if let Some((at, _)) = &mut self.pages.paused_until {
+        self.ask_leader_at = self.ask_leader_at.min(now + settings.fill_after);
+        self.next_slot_missing_since = self.next_slot_missing_since.min(now);
+        if let Some((at, _)) = &mut self.page_requests.paused_until {
             *at = now.min(*at);
         }
     }
 
     /// Starts the timeout for a requested page. The timeout is twice as long as the last page took,
     /// and grows with each round of attempts that has failed.
-    fn on_request(&mut self, now: Instant, resend: Duration) {
-        let rounds = u32::try_from(self.attempts / FETCHES_PER_ROUND).unwrap_or(u32::MAX);
-        let wait = resend.saturating_mul(rounds.max(1)).max(self.pages.last_duration * 2);
-        self.fetch_at = now + wait.min(resend * WAIT_FACTOR_MAX);
+    fn start_page_timeout(&mut self, now: Instant, resend: Duration) {
+        let rounds = u32::try_from(self.attempts_since_progress / FETCH_ATTEMPTS_PER_ROUND)
+            .unwrap_or(u32::MAX);
+        let wait =
+            resend.saturating_mul(rounds.max(1)).max(self.page_requests.last_page_duration * 2);
+        self.fetch_at = now + wait.min(resend * PAGE_TIMEOUT_RESEND_INTERVALS_MAX);
         self.reply_expected_until = self.fetch_at;
-        self.pages.wanted_since.get_or_insert(now);
+        self.page_requests.first_requested_at.get_or_insert(now);
     }
 
     /// Resets the timeouts when a link comes up, because earlier failures say nothing about a node
     /// that is reachable again.
     pub(crate) fn on_link_up(&mut self, now: Instant, resend: Duration) {
-        self.attempts %= FETCHES_PER_ROUND;
+        self.attempts_since_progress %= FETCH_ATTEMPTS_PER_ROUND;
         self.fetch_at = self.fetch_at.min(now + resend);
-        self.pages.wanted_since = None;
-        self.pages.votes_wanted_since = None;
-        self.pages.has_asked_learner = false;
+        self.page_requests.first_requested_at = None;
+        self.page_requests.first_requested_from_acceptors_at = None;
+        self.page_requests.has_asked_learner = false;
     }
 
     /// Records that slots were delivered from votes, rather than from another learner's entries.
     pub(crate) fn on_delivered_from_votes(&mut self, now: Instant) {
-        self.pages.entries_span = None;
-        self.pages.wanted_since = self.pages.votes_wanted_since.or(self.pages.wanted_since);
+        self.page_requests.first_and_last_entries_at = None;
+        self.page_requests.first_requested_at = self
+            .page_requests
+            .first_requested_from_acceptors_at
+            .or(self.page_requests.first_requested_at);
         self.on_progress(now);
     }
 
     /// Records that slots or a part of a snapshot have arrived, and resets all counts of failures.
     pub(crate) fn on_progress(&mut self, now: Instant) {
-        if let Some(since) = self.pages.wanted_since.take() {
-            self.pages.last_duration = now.since(since);
+        if let Some(since) = self.page_requests.first_requested_at.take() {
+            self.page_requests.last_page_duration = now.since(since);
         }
-        self.pages.votes_wanted_since = None;
+        self.page_requests.first_requested_from_acceptors_at = None;
         self.reply_expected_until = self.reply_expected_until.max(self.fetch_at).max(now);
-        self.stuck_since = now;
-        self.attempts = 0;
-        self.is_stranded = false;
-        self.snapshot_offers.clear();
-        self.fill_backoff = Backoff::default();
-        self.fill_at = self.fill_at.min(now);
+        self.next_slot_missing_since = now;
+        self.attempts_since_progress = 0;
+        self.has_no_source_for_slots = false;
+        self.learners_offering_snapshot.clear();
+        self.ask_leader_backoff = Backoff::default();
+        self.ask_leader_at = self.ask_leader_at.min(now);
     }
 
     #[inline]
-    pub(crate) const fn target(&self) -> Slot {
-        self.target
+    pub(crate) const fn highest_known_slot(&self) -> Slot {
+        self.highest_known_slot
     }
 
     #[inline]
-    pub(crate) const fn is_stranded(&self) -> bool {
-        self.is_stranded
+    pub(crate) const fn has_no_source_for_slots(&self) -> bool {
+        self.has_no_source_for_slots
     }
 
     /// Whether the slot after `delivered` is trimmed, so that it must come from another learner.
-    pub(crate) fn is_next_trimmed(&self, delivered: Slot) -> bool {
-        self.trimmed > delivered
+    pub(crate) fn is_next_slot_trimmed(&self, delivered: Slot) -> bool {
+        self.trimmed_by_acceptors_through > delivered
     }
 
     /// Whether the leader's last heartbeat shows that it is still waiting for votes in `slot` too.
@@ -264,46 +269,46 @@ impl CatchUp {
         self.first_unchosen.is_some_and(|first_unchosen| first_unchosen <= slot)
     }
 
-    /// Whether pages of entries have been arriving for more than [`FAR_BEHIND_RESENDS`] resend
-    /// intervals.
+    /// Whether pages of entries have been arriving for more than [`LONG_TRANSFER_RESEND_INTERVALS`]
+    /// resend intervals.
     pub(crate) fn is_in_long_transfer(&self, resend: Duration) -> bool {
-        self.pages
-            .entries_span
-            .is_some_and(|(first, last)| last.since(first) > resend * FAR_BEHIND_RESENDS)
+        self.page_requests.first_and_last_entries_at.is_some_and(|(first, last)| {
+            last.since(first) > resend * LONG_TRANSFER_RESEND_INTERVALS
+        })
     }
 
     /// Handles a long message that began to arrive at `began_at`, and is still incomplete. If it
     /// may be the awaited page, no new request is sent while it keeps arriving.
-    pub(crate) fn on_arriving(&mut self, now: Instant, began_at: Instant) {
+    pub(crate) fn on_long_message_arriving(&mut self, now: Instant, began_at: Instant) {
         if began_at <= self.reply_expected_until && !planted(Bug::AskWhileArriving) {
-            self.arriving_at = now;
+            self.long_message_seen_at = now;
         }
     }
 
     /// Makes a fetch due at once if the missing slots were chosen under a previous leader, because
     /// no node will send them unasked.
-    pub(crate) fn hasten_if_inherited(&mut self, now: Instant, delivered: Slot) {
-        if self.is_missing_inherited(delivered) {
+    pub(crate) fn fetch_now_if_leader_changed(&mut self, now: Instant, delivered: Slot) {
+        if self.needs_slots_of_previous_leader(delivered) {
             self.fetch_at = now;
         }
     }
 
     /// Whether slots chosen under a previous leader are missing, and no fetch is running or paused.
-    fn is_missing_inherited(&self, delivered: Slot) -> bool {
-        self.inherited > delivered
-            && self.pages.wanted_since.is_none()
-            && self.pages.paused_until.is_none()
+    fn needs_slots_of_previous_leader(&self, delivered: Slot) -> bool {
+        self.last_slot_of_previous_leader > delivered
+            && self.page_requests.first_requested_at.is_none()
+            && self.page_requests.paused_until.is_none()
     }
 
     /// Returns the learner to ask for the next page, if a pause has just ended.
     pub(super) fn learner_after_pause(&self, now: Instant) -> Option<LearnerId> {
-        self.pages.paused_until.filter(|(at, _)| now >= *at).map(|(_, learner)| learner)
+        self.page_requests.paused_until.filter(|(at, _)| now >= *at).map(|(_, learner)| learner)
     }
 
     /// Returns whether to fetch now, and schedules the next check. Also updates whether the learner
     /// is left without a source for its next slot. A learner that `awaits_only_votes` waits longer
     /// before it fetches.
-    pub(super) fn begins_fetch(
+    pub(super) fn poll_fetch_due(
         &mut self,
         now: Instant,
         delivered: Slot,
@@ -311,46 +316,52 @@ impl CatchUp {
         settings: &LearnerSettings,
     ) -> bool {
         let LearnerSettings { gap, resend, .. } = *settings;
-        let stuck_for = now.since(self.stuck_since);
-        let is_arriving = now.since(self.arriving_at) < gap;
+        let stuck_for = now.since(self.next_slot_missing_since);
+        let is_arriving = now.since(self.long_message_seen_at) < gap;
         // While a message is arriving, it may still bring the slot, so do not set the flag. But
         // once the flag is set, only progress clears it. Otherwise a stream of useless pages would
         // hide the problem.
-        self.is_stranded = self.is_next_trimmed(delivered)
-            && stuck_for >= resend * STRANDED_RESENDS
-            && (self.is_stranded || !is_arriving);
+        self.has_no_source_for_slots = self.is_next_slot_trimmed(delivered)
+            && stuck_for >= resend * NO_SOURCE_AFTER_RESEND_INTERVALS
+            && (self.has_no_source_for_slots || !is_arriving);
         if now < self.fetch_at {
             return false;
         }
-        let wait = if awaits_only_votes { resend * AWAIT_VOTES_RESENDS } else { gap };
-        let is_due = stuck_for >= wait || self.is_missing_inherited(delivered);
+        let wait = if awaits_only_votes { resend * AWAIT_VOTES_RESEND_INTERVALS } else { gap };
+        let is_due = stuck_for >= wait || self.needs_slots_of_previous_leader(delivered);
         self.fetch_at = now + gap;
-        self.inherited = Slot::ZERO;
+        self.last_slot_of_previous_leader = Slot::ZERO;
         is_due && !is_arriving
     }
 
     /// Returns whether to ask the leader now to decide the missing slots, and schedules the next
     /// check.
-    pub(super) fn begins_fill(&mut self, now: Instant, delivered: Slot, context: &Context) -> bool {
+    pub(super) fn poll_ask_leader_due(
+        &mut self,
+        now: Instant,
+        delivered: Slot,
+        context: &Context,
+    ) -> bool {
         let settings = context.settings();
         let learners = context.peers.learners.len();
-        if now < self.fill_at {
+        if now < self.ask_leader_at {
             return false;
         }
         // The leader may need a new phase 1 to decide the slot. That does not help a learner which
         // the acceptors cannot reach, so the learner asks less and less often.
-        self.fill_at = now + self.fill_backoff.wait(settings.fill_after);
-        let is_long_lag =
-            self.pages.has_needed_several || self.target.beyond(delivered) > FILL_SLOTS_MAX;
-        let has_untried_sources =
-            is_long_lag && self.attempts <= 2 * learners && !planted(Bug::ResolveLongLag);
+        self.ask_leader_at = now + self.ask_leader_backoff.wait(settings.fill_after);
+        let is_long_lag = self.page_requests.has_needed_several_pages
+            || self.highest_known_slot.beyond(delivered) > SHORT_LAG_SLOTS_MAX;
+        let has_untried_sources = is_long_lag
+            && self.attempts_since_progress <= 2 * learners
+            && !planted(Bug::ResolveLongLag);
         // No leader can decide a trimmed slot, so do not disturb the leader for one.
-        let is_due = now.since(self.stuck_since) >= settings.fill_after
-            && !self.is_next_trimmed(delivered)
-            && now.since(self.arriving_at) >= settings.gap
+        let is_due = now.since(self.next_slot_missing_since) >= settings.fill_after
+            && !self.is_next_slot_trimmed(delivered)
+            && now.since(self.long_message_seen_at) >= settings.gap
             && !has_untried_sources;
         if is_due {
-            self.fill_backoff.grow();
+            self.ask_leader_backoff.grow();
         }
         is_due
     }
@@ -360,23 +371,25 @@ impl CatchUp {
     ///
     /// Another learner is preferred if the acceptors have trimmed the slots, or if many are
     /// missing. A single learner's reply is enough, whereas votes must come from several acceptors.
-    pub(super) fn next_supplier(
+    pub(super) fn next_source(
         &mut self,
         now: Instant,
         delivered: Slot,
         context: &Context,
-    ) -> Option<Supplier> {
+    ) -> Option<SlotSource> {
         let settings = context.settings();
         let learners = context.peers.learners.len();
-        self.on_request(now, settings.resend);
-        let is_long = self.target.beyond(delivered.next()) > settings.window_slots / 2;
-        let attempt = self.attempts;
-        self.attempts += 1;
-        let is_learners_turn = if self.is_next_trimmed(delivered) {
+        self.start_page_timeout(now, settings.resend);
+        let is_long = self.highest_known_slot.beyond(delivered.next()) > settings.window_slots / 2;
+        let attempt = self.attempts_since_progress;
+        self.attempts_since_progress += 1;
+        let is_learners_turn = if self.is_next_slot_trimmed(delivered) {
             // Only learners can be expected to have the slots. The acceptors get one turn per
             // round.
-            attempt % FETCHES_PER_ROUND != FETCHES_PER_ROUND - 1
-        } else if self.pages.entries_span.is_some() || !self.snapshot_offers.is_empty() {
+            attempt % FETCH_ATTEMPTS_PER_ROUND != FETCH_ATTEMPTS_PER_ROUND - 1
+        } else if self.page_requests.first_and_last_entries_at.is_some()
+            || !self.learners_offering_snapshot.is_empty()
+        {
             // A learner is supplying pages, or has offered a snapshot. Ask each learner once before
             // the acceptors.
             attempt % (learners + 1) < learners
@@ -385,32 +398,34 @@ impl CatchUp {
             attempt % 2 == usize::from(!is_long)
         };
         if is_learners_turn && learners > 0 {
-            return Some(Supplier::NextLearner);
+            return Some(SlotSource::NextLearner);
         }
         // While the leader waits for a quorum, the acceptors would only send the same votes again.
         let is_unchosen = self.first_unchosen.take() == Some(delivered.next());
-        let is_useful = !is_unchosen || attempt < FETCHES_PER_ROUND || planted(Bug::FetchUnchosen);
-        is_useful.then_some(Supplier::Acceptors)
+        let is_useful =
+            !is_unchosen || attempt < FETCH_ATTEMPTS_PER_ROUND || planted(Bug::FetchUnchosen);
+        is_useful.then_some(SlotSource::Acceptors)
     }
 
     /// Returns the source to ask after a page of votes that let the learner deliver slots, and was
     /// not the last page. `None` means that the usual rotation of sources decides.
-    pub(super) fn supplier_after_votes(
+    pub(super) fn source_after_votes(
         &mut self,
         now: Instant,
         context: &Context,
-    ) -> Option<Supplier> {
+    ) -> Option<SlotSource> {
         let settings = context.settings();
         // Switch to a learner, because each acceptor would send every page. But the learners may be
         // down, so try them only now and then.
-        let is_due = !self.pages.has_asked_learner
-            || now.since(self.pace.asked_at()) >= settings.resend * WAIT_FACTOR_MAX;
+        let is_due = !self.page_requests.has_asked_learner
+            || now.since(self.throttle.page_requested_at())
+                >= settings.resend * PAGE_TIMEOUT_RESEND_INTERVALS_MAX;
         if is_due && !context.peers.learners.is_empty() && !planted(Bug::FetchFromAll) {
-            Some(Supplier::NextLearner)
-        } else if self.pages.awaits_learner {
+            Some(SlotSource::NextLearner)
+        } else if self.page_requests.awaits_learner_reply {
             // The learner that was asked has not replied, so stay with the acceptors.
-            self.on_request(now, settings.resend);
-            Some(Supplier::Acceptors)
+            self.start_page_timeout(now, settings.resend);
+            Some(SlotSource::Acceptors)
         } else {
             None
         }
@@ -418,70 +433,70 @@ impl CatchUp {
 
     /// Returns the next of `learners` in the rotation, or `None` if there are none.
     pub(super) fn next_learner(&mut self, learners: &BTreeSet<LearnerId>) -> Option<LearnerId> {
-        let turn = self.learners_asked.checked_rem(learners.len())?;
-        self.learners_asked += 1;
+        let turn = self.learner_round_robin.checked_rem(learners.len())?;
+        self.learner_round_robin += 1;
         learners.iter().copied().nth(turn)
     }
 
     /// Records that `learner` offers a snapshot. Returns whether to ask the other `learners` for
     /// entries first. If the same learner offers a snapshot again, the others were asked in the
     /// meantime and have sent none, so the offer is accepted.
-    pub(super) fn on_offer(
+    pub(super) fn on_snapshot_offer(
         &mut self,
         now: Instant,
         learner: LearnerId,
         learners: &BTreeSet<LearnerId>,
         delivered: Slot,
-        is_any_shunned: bool,
+        is_any_sender_ignored: bool,
     ) -> bool {
-        let asks_others =
-            self.snapshot_offers.insert(learner) && !learners.is_subset(&self.snapshot_offers);
+        let asks_others = self.learners_offering_snapshot.insert(learner)
+            && !learners.is_subset(&self.learners_offering_snapshot);
         if asks_others {
             self.fetch_at = now;
             // Restart the rotation, so that the next turn is a learner's. Fetching votes would
             // transfer all the data that the snapshot saves. But if a snapshot was just put off,
             // the acceptors may be the only source that can help.
-            if self.snapshot_offers.len() == 1
-                && !self.is_next_trimmed(delivered)
-                && (!is_any_shunned || planted(Bug::TakeOffersForEver))
+            if self.learners_offering_snapshot.len() == 1
+                && !self.is_next_slot_trimmed(delivered)
+                && (!is_any_sender_ignored || planted(Bug::TakeOffersForEver))
                 && !planted(Bug::FetchDespiteOffer)
             {
-                self.attempts = 0;
+                self.attempts_since_progress = 0;
             }
         }
         asks_others
     }
 
     pub(super) fn on_votes_request(&mut self, now: Instant) {
-        self.pages.votes_wanted_since.get_or_insert(now);
+        self.page_requests.first_requested_from_acceptors_at.get_or_insert(now);
     }
 
     /// Handles a page of votes from an acceptor that has `trimmed` its journal through that slot,
     /// and has more votes from `next_slot` on.
     pub(crate) fn on_votes(&mut self, trimmed: Slot, next_slot: Option<Slot>) {
-        self.trimmed = self.trimmed.max(trimmed);
-        self.raise_target(trimmed.max(next_slot.unwrap_or(Slot::ZERO)));
-        self.pages.has_needed_several |= next_slot.is_some();
+        self.trimmed_by_acceptors_through = self.trimmed_by_acceptors_through.max(trimmed);
+        self.raise_highest_known_slot(trimmed.max(next_slot.unwrap_or(Slot::ZERO)));
+        self.page_requests.has_needed_several_pages |= next_slot.is_some();
     }
 
     /// Records a request to another learner. This also ends any pause.
     pub(super) fn on_entries_request(&mut self, now: Instant, resend: Duration) {
-        self.on_request(now, resend);
-        self.pace.on_request(now);
-        self.pages.has_asked_learner = true;
-        self.pages.awaits_learner = true;
-        self.pages.paused_until = None;
+        self.start_page_timeout(now, resend);
+        self.throttle.on_request(now);
+        self.page_requests.has_asked_learner = true;
+        self.page_requests.awaits_learner_reply = true;
+        self.page_requests.paused_until = None;
     }
 
     /// Handles a reply from a learner that can supply the slots through `slot`.
     pub(crate) fn on_entries(&mut self, slot: Slot) {
-        self.raise_target(slot);
-        self.pages.awaits_learner = false;
+        self.raise_highest_known_slot(slot);
+        self.page_requests.awaits_learner_reply = false;
     }
 
     /// Handles a page of entries that has delivered nothing. If its sender has no later slots
     /// either, the next supplier is asked at once.
-    pub(crate) fn on_useless_page(&mut self, now: Instant, progress: &PageProgress) {
+    pub(crate) fn on_page_without_progress(&mut self, now: Instant, progress: &PageProgress) {
         if !progress.sender_has_more() {
             self.fetch_at = now;
         }
@@ -489,7 +504,7 @@ impl CatchUp {
 
     /// Handles a page of entries that has delivered slots. Returns whether to ask its sender for
     /// the next page at once. If the sender has more but the result is `false`, a pause has begun.
-    pub(super) fn on_page(
+    pub(super) fn on_entries_delivered(
         &mut self,
         now: Instant,
         progress: &PageProgress,
@@ -497,42 +512,44 @@ impl CatchUp {
     ) -> bool {
         let settings = context.settings();
         self.on_progress(now);
-        let first = self.pages.entries_span.take().map_or(now, |(first, _)| first);
+        let first =
+            self.page_requests.first_and_last_entries_at.take().map_or(now, |(first, _)| first);
         if !progress.sender_has_more() {
             return false;
         }
-        self.pages.entries_span = Some((first, now));
-        self.pages.has_needed_several = true;
+        self.page_requests.first_and_last_entries_at = Some((first, now));
+        self.page_requests.has_needed_several_pages = true;
         // Do not pause after a page that only wrote keys and appended no values. Such slots are
         // soon deleted, so a learner is never far behind with them (ADR 0018).
-        if progress.after.index == progress.before.index {
+        if progress.log_end_after.index == progress.log_end_before.index {
             return true;
         }
-        let page = self.measure_page(progress, context.disk.durable);
-        let pause = self.pace.pause_after(page, now, settings);
+        let page = self.measure_page(progress, context.disk.durable_slot);
+        let pause = self.throttle.pause_after(page, now, settings);
         if !pause.is_zero() {
-            self.pages.paused_until = Some((now + pause, progress.from));
+            self.page_requests.paused_until = Some((now + pause, progress.from));
             // Ask no other source during the pause, and do not count the pause as being stuck.
             self.fetch_at = now + pause + settings.resend;
-            self.stuck_since = now + pause;
+            self.next_slot_missing_since = now + pause;
         }
         pause.is_zero()
     }
 
-    /// Returns the measurements of a page from which [`Pace`] computes the pause.
+    /// Returns the measurements of a page from which [`FetchThrottle`] computes the pause.
     fn measure_page(&self, progress: &PageProgress, durable: Slot) -> PageMeasurement {
-        let PageProgress { bytes, before, after, .. } = *progress;
+        let PageProgress { bytes, log_end_before: before, log_end_after: after, .. } = *progress;
         let values_in_page = after.index.beyond(before.index);
-        let values_left = self.target_index.beyond(after.index);
-        let (covered, remaining) = if values_in_page > 0 && values_left > 0 {
+        let values_left = self.highest_known_index.beyond(after.index);
+        let (lag_covered, lag_remaining) = if values_in_page > 0 && values_left > 0 {
             (values_in_page, values_left)
         } else {
-            (after.slot.beyond(before.slot), self.target.beyond(after.slot))
+            (after.slot.beyond(before.slot), self.highest_known_slot.beyond(after.slot))
         };
         // How many slots the acceptors hold is unknown until one of them has reported what it has
         // trimmed.
-        let trimmed = Some(self.trimmed).filter(|slot| *slot > Slot::ZERO);
-        let held_slots = trimmed.map_or(0, |slot| self.target.beyond(slot.max(durable)));
-        PageMeasurement { bytes, covered, remaining, held_slots }
+        let trimmed = Some(self.trimmed_by_acceptors_through).filter(|slot| *slot > Slot::ZERO);
+        let slots_held_by_acceptors =
+            trimmed.map_or(0, |slot| self.highest_known_slot.beyond(slot.max(durable)));
+        PageMeasurement { bytes, lag_covered, lag_remaining, slots_held_by_acceptors }
     }
 }

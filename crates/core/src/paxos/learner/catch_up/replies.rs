@@ -24,7 +24,7 @@ pub(crate) struct EntriesReply {
     pub(crate) from: LearnerId,
     pub(crate) entries: Vec<Accepted>,
     /// The last slot that the sender can supply, in this page or a later one.
-    pub(crate) sender_slot: Slot,
+    pub(crate) sender_last_slot: Slot,
 }
 
 /// One part of another learner's snapshot.
@@ -42,11 +42,11 @@ pub(crate) struct SnapshotReply {
 pub(crate) struct PageProgress {
     pub(super) from: LearnerId,
     /// The last slot that the sender can supply.
-    pub(super) sender_slot: Slot,
+    pub(super) sender_last_slot: Slot,
     /// The total size of the page's batches.
     pub(super) bytes: usize,
-    pub(super) before: LogEnd,
-    pub(super) after: LogEnd,
+    pub(super) log_end_before: LogEnd,
+    pub(super) log_end_after: LogEnd,
 }
 
 /// The last delivered slot, and the highest index of the list at that slot.
@@ -58,28 +58,34 @@ pub(super) struct LogEnd {
 
 impl PageProgress {
     /// Starts to measure `reply`, before its entries are applied to `log`.
-    pub(crate) fn before(reply: &EntriesReply, log: &StateMachine) -> Self {
+    pub(crate) fn before_applying(reply: &EntriesReply, log: &StateMachine) -> Self {
         let bytes = reply.entries.iter().map(|entry| entry.batch.len()).sum();
         let end = LogEnd::of(log);
-        Self { from: reply.from, sender_slot: reply.sender_slot, bytes, before: end, after: end }
+        Self {
+            from: reply.from,
+            sender_last_slot: reply.sender_last_slot,
+            bytes,
+            log_end_before: end,
+            log_end_after: end,
+        }
     }
 
     /// Records where `log` ends after the page. Returns whether any slot was delivered.
-    pub(crate) fn advance_to(&mut self, log: &StateMachine) -> bool {
-        self.after = LogEnd::of(log);
-        self.after.slot != self.before.slot
+    pub(crate) fn record_new_log_end(&mut self, log: &StateMachine) -> bool {
+        self.log_end_after = LogEnd::of(log);
+        self.log_end_after.slot != self.log_end_before.slot
     }
 
     /// Whether the page is close enough to the sender's last slot that gateways may still be
     /// waiting for its outcomes. For older slots, the sender has already notified the gateways, or
     /// they have repeated their commands.
-    pub(crate) fn is_recent(&self, settings: &LearnerSettings) -> bool {
-        self.sender_slot.beyond(self.after.slot) <= settings.window_slots
+    pub(crate) fn is_near_sender_last_slot(&self, settings: &LearnerSettings) -> bool {
+        self.sender_last_slot.beyond(self.log_end_after.slot) <= settings.window_slots
     }
 
     /// Whether the sender has slots that this learner has still not delivered.
     pub(super) fn sender_has_more(&self) -> bool {
-        self.sender_slot > self.after.slot
+        self.sender_last_slot > self.log_end_after.slot
     }
 }
 

@@ -22,7 +22,7 @@ pub use self::admission::{ReadKind, ReadRefusal, Readiness};
 pub use self::queue::ReadQueue;
 use super::Effect;
 use super::context::Context;
-use crate::paxos::least::{FAR_ROUND_TRIP, RecentMinimum};
+use crate::paxos::least::{FAR_ROUND_TRIP_MIN, RecentMinimum};
 use crate::paxos::message::{Outbound, ToAcceptor};
 use crate::paxos::state_machine::{Jump, StateMachine};
 use crate::types::planted::{Bug, planted};
@@ -31,22 +31,22 @@ use crate::types::{AcceptorId, Instant, Membership, Slot, Tally};
 /// Serves as two time limits. If the previous round ended less than this long ago, a new round asks
 /// only the quorum that replied to it. If that quorum does not reply within this time, the round
 /// asks the other acceptors too.
-const LAST_QUORUM_TIMEOUT: Duration = Duration::from_millis(5);
+const LAST_QUORUM_REUSE_TIME: Duration = Duration::from_millis(5);
 
 /// One in this many rounds asks all acceptors at once, to find the fastest ones again.
-const ASK_ALL_EVERY: u64 = 16;
+const ASK_ALL_ACCEPTORS_EVERY_ROUNDS: u64 = 16;
 
 /// If the quorum is far away, at most this many rounds begin within one round trip.
-const OVERLAP_MAX: u32 = 16;
+const ROUNDS_PER_ROUND_TRIP_MAX: u32 = 16;
 
 /// The maximum number of rounds that wait for replies at the same time.
-const ROUNDS_MAX: usize = 32;
+const CONCURRENT_ROUNDS_MAX: usize = 32;
 
 /// The durations of rounds during writes are normally ignored, because they include an acceptor's
 /// disk sync. After more than this many slow rounds in a row, they are recorded anyway.
-const SLOW_ROUNDS: u8 = 16;
+const IGNORED_SLOW_ROUNDS_MAX: u8 = 16;
 /// A round that takes at least this long is slow.
-const SLOW_ROUND: Duration = FAR_ROUND_TRIP.saturating_mul(10);
+const SLOW_ROUND_DURATION_MIN: Duration = FAR_ROUND_TRIP_MIN.saturating_mul(10);
 
 /// Identifies a waiting read. The caller chooses the number, which must be less than `u64::MAX`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -54,7 +54,7 @@ pub struct ReadToken(pub u64);
 
 /// The token of the read that a new learner makes itself, to find out when it has caught up. The
 /// tokens of other reads never reach this value.
-const OWN_READ: ReadToken = ReadToken(u64::MAX);
+const CATCH_UP_READ_TOKEN: ReadToken = ReadToken(u64::MAX);
 
 /// An acceptor's reply in a round: the highest `slot` that it has voted in or trimmed.
 #[derive(Debug, Clone, Copy)]
@@ -66,118 +66,118 @@ pub(super) struct HighestVote {
 
 /// One request to the acceptors for their highest votes, and the reads that wait for it.
 #[derive(Debug)]
-struct Round {
+struct ReadRound {
     nonce: u64,
-    tokens: BTreeSet<ReadToken>,
+    read_tokens: BTreeSet<ReadToken>,
     /// The acceptors that have replied.
-    replied: Tally,
+    replied_acceptors: Tally,
     /// The highest slot in any reply so far.
-    highest: Slot,
+    highest_voted_slot: Slot,
     /// When the round began.
     began_at: Instant,
     /// The last slot that was delivered when the round began.
-    delivered: Slot,
+    delivered_at_start: Slot,
     resend_at: Instant,
 }
 
-/// The linearizable reads that are waiting. A read moves from `next_round` into one of the
-/// `rounds`, and from there to `until_delivered`.
+/// The linearizable reads that are waiting. A read moves from `awaiting_next_round` into one of the
+/// `rounds`, and from there to `awaiting_delivery`.
 #[derive(Debug)]
 pub(super) struct Reads {
     /// The nonce of the newest round.
     nonce: u64,
     /// The reads that wait for the next round to begin. A running round cannot serve them, because
     /// it may have asked the acceptors before they arrived.
-    next_round: BTreeSet<ReadToken>,
+    awaiting_next_round: BTreeSet<ReadToken>,
     /// The running rounds, oldest first. Each round also serves the reads of all earlier ones.
-    rounds: VecDeque<Round>,
+    rounds: VecDeque<ReadRound>,
     /// The shortest recent duration of a round, which shows whether the quorum is far away.
-    round_time: RecentMinimum,
-    /// How many rounds in a row have taken [`SLOW_ROUND`] or longer.
-    slow_rounds: u8,
+    shortest_round_time: RecentMinimum,
+    /// How many rounds in a row have taken [`SLOW_ROUND_DURATION_MIN`] or longer.
+    slow_rounds_in_a_row: u8,
     /// The acceptors whose replies completed the last round, and when it ended.
     last_quorum: Option<(Tally, Instant)>,
     /// The reads whose round has ended, by the slot that must be delivered before they are ready.
-    until_delivered: BTreeMap<Slot, BTreeSet<ReadToken>>,
-    /// The last delivered slot at the time when the learner caught up. `None` while [`OWN_READ`] is
-    /// waiting.
-    caught_up_at: Option<Slot>,
+    awaiting_delivery: BTreeMap<Slot, BTreeSet<ReadToken>>,
+    /// The last delivered slot at the time when the learner caught up. `None` while
+    /// [`CATCH_UP_READ_TOKEN`] is waiting.
+    caught_up_at_slot: Option<Slot>,
 }
 
 impl Reads {
     pub(super) fn new(nonce: u64) -> Self {
         Self {
             nonce,
-            next_round: BTreeSet::new(),
+            awaiting_next_round: BTreeSet::new(),
             rounds: VecDeque::new(),
-            round_time: RecentMinimum::default(),
-            slow_rounds: 0,
+            shortest_round_time: RecentMinimum::default(),
+            slow_rounds_in_a_row: 0,
             last_quorum: None,
-            until_delivered: BTreeMap::new(),
-            caught_up_at: Some(Slot::ZERO),
+            awaiting_delivery: BTreeMap::new(),
+            caught_up_at_slot: Some(Slot::ZERO),
         }
     }
 
     /// Queues the learner's own read. The learner has not caught up until some read is ready.
     pub(super) fn begin_catching_up(&mut self) {
-        self.caught_up_at = None;
-        self.next_round.insert(OWN_READ);
+        self.caught_up_at_slot = None;
+        self.awaiting_next_round.insert(CATCH_UP_READ_TOKEN);
     }
 
     pub(super) const fn has_caught_up(&self) -> bool {
-        self.caught_up_at.is_some()
+        self.caught_up_at_slot.is_some()
     }
 
     /// Whether the learner had caught up by the time it delivered `slot`.
     #[inline]
     pub(super) fn has_caught_up_by(&self, slot: Slot) -> bool {
-        self.caught_up_at.is_some_and(|caught_up_at| caught_up_at <= slot)
+        self.caught_up_at_slot.is_some_and(|caught_up_at_slot| caught_up_at_slot <= slot)
     }
 
     /// Queues a read for the next round.
     pub(super) fn enqueue(&mut self, token: ReadToken) {
         match self.rounds.back_mut() {
-            Some(round) if planted(Bug::ReadJoinsRound) => round.tokens.insert(token),
-            Some(_) | None => self.next_round.insert(token),
+            Some(round) if planted(Bug::ReadJoinsRound) => round.read_tokens.insert(token),
+            Some(_) | None => self.awaiting_next_round.insert(token),
         };
     }
 
     /// Makes all reads wait for a new round, because the learner has entered a new epoch. Replies
     /// of the old acceptors do not cover what is written in the new epoch.
-    pub(super) fn restart(&mut self) {
+    pub(super) fn requeue_for_new_epoch(&mut self) {
         self.last_quorum = None;
-        self.round_time = RecentMinimum::default();
-        self.next_round.extend(self.rounds.drain(..).flat_map(|round| round.tokens));
+        self.shortest_round_time = RecentMinimum::default();
+        self.awaiting_next_round.extend(self.rounds.drain(..).flat_map(|round| round.read_tokens));
         if !planted(Bug::AnswerAtSeal) {
-            let waiting = std::mem::take(&mut self.until_delivered);
-            self.next_round.extend(waiting.into_values().flatten());
+            let waiting = std::mem::take(&mut self.awaiting_delivery);
+            self.awaiting_next_round.extend(waiting.into_values().flatten());
         }
     }
 
     /// Drops a read, wherever it is waiting.
     pub(super) fn forget(&mut self, token: ReadToken) {
-        self.next_round.remove(&token);
+        self.awaiting_next_round.remove(&token);
         for round in &mut self.rounds {
-            round.tokens.remove(&token);
+            round.read_tokens.remove(&token);
         }
-        self.until_delivered.retain(|_, tokens| {
+        self.awaiting_delivery.retain(|_, tokens| {
             tokens.remove(&token);
             !tokens.is_empty()
         });
     }
 
     /// Returns the number of waiting reads, not counting the learner's own.
-    pub(super) fn waiting(&self) -> usize {
-        self.next_round.len()
-            + self.rounds.iter().map(|round| round.tokens.len()).sum::<usize>()
-            + self.until_delivered.values().map(BTreeSet::len).sum::<usize>()
-            - usize::from(self.caught_up_at.is_none())
+    pub(super) fn waiting_count(&self) -> usize {
+        self.awaiting_next_round.len()
+            + self.rounds.iter().map(|round| round.read_tokens.len()).sum::<usize>()
+            + self.awaiting_delivery.values().map(BTreeSet::len).sum::<usize>()
+            - usize::from(self.caught_up_at_slot.is_none())
     }
 
     pub(super) fn check_invariants(&self, delivered: Slot) {
-        assert!(self.rounds.len() <= ROUNDS_MAX, "the rounds of reads are bounded");
+        assert!(self.rounds.len() <= CONCURRENT_ROUNDS_MAX, "the rounds of reads are bounded");
         assert!(self.rounds.iter().is_sorted_by_key(|it| it.nonce), "the oldest round is first");
-        let first = self.until_delivered.keys().next();
+        let first = self.awaiting_delivery.keys().next();
         assert!(first.is_none_or(|slot| *slot > delivered), "no read waits for a delivered slot");
     }
 
@@ -194,17 +194,17 @@ impl Reads {
     }
 
     /// Emits [`Effect::Ready`] for each read that waits for a slot which `log` has delivered.
-    pub(super) fn release(&mut self, log: &StateMachine, out: &mut Vec<Effect>) {
+    pub(super) fn release_ready_reads(&mut self, log: &StateMachine, out: &mut Vec<Effect>) {
         let slot = log.slot();
-        let rest = self.until_delivered.split_off(&slot.next());
-        for token in std::mem::replace(&mut self.until_delivered, rest).into_values().flatten() {
-            if self.caught_up_at.is_none() {
+        let rest = self.awaiting_delivery.split_off(&slot.next());
+        for token in std::mem::replace(&mut self.awaiting_delivery, rest).into_values().flatten() {
+            if self.caught_up_at_slot.is_none() {
                 // Any ready read proves that the learner has caught up, and a caller's read may be
                 // ready before the learner's own.
-                self.caught_up_at = Some(slot);
-                self.forget(OWN_READ);
+                self.caught_up_at_slot = Some(slot);
+                self.forget(CATCH_UP_READ_TOKEN);
             }
-            if token != OWN_READ {
+            if token != CATCH_UP_READ_TOKEN {
                 out.push(Effect::Ready { token, index: log.index() });
             }
         }
@@ -223,28 +223,29 @@ impl Reads {
             return;
         }
         if planted(Bug::ReadWithoutRound) {
-            let tokens = std::mem::take(&mut self.next_round);
-            self.until_delivered.insert(Slot::ZERO, tokens);
-            self.release(log, out);
+            let tokens = std::mem::take(&mut self.awaiting_next_round);
+            self.awaiting_delivery.insert(Slot::ZERO, tokens);
+            self.release_ready_reads(log, out);
             return;
         }
         self.nonce += 1;
         // A busy learner saves messages by asking only the quorum that has just replied. If the
         // quorum is far away, it always asks all acceptors.
-        let recent = self.last_quorum.take().filter(|(_, at)| now.since(*at) < LAST_QUORUM_TIMEOUT);
+        let recent =
+            self.last_quorum.take().filter(|(_, at)| now.since(*at) < LAST_QUORUM_REUSE_TIME);
         let quorum = recent
             .map(|(quorum, _)| quorum)
-            .filter(|_| self.round_time.confirmed_or_zero() < FAR_ROUND_TRIP)
-            .filter(|_| !self.nonce.is_multiple_of(ASK_ALL_EVERY));
+            .filter(|_| self.shortest_round_time.confirmed_min_or_zero() < FAR_ROUND_TRIP_MIN)
+            .filter(|_| !self.nonce.is_multiple_of(ASK_ALL_ACCEPTORS_EVERY_ROUNDS));
         let resend = context.settings().resend;
-        let round = Round {
+        let round = ReadRound {
             nonce: self.nonce,
-            tokens: std::mem::take(&mut self.next_round),
-            replied: Tally::default(),
-            highest: Slot::ZERO,
+            read_tokens: std::mem::take(&mut self.awaiting_next_round),
+            replied_acceptors: Tally::default(),
+            highest_voted_slot: Slot::ZERO,
             began_at: now,
-            delivered: log.slot(),
-            resend_at: now + quorum.map_or(resend, |_| resend.min(LAST_QUORUM_TIMEOUT)),
+            delivered_at_start: log.slot(),
+            resend_at: now + quorum.map_or(resend, |_| resend.min(LAST_QUORUM_REUSE_TIME)),
         };
         let is_asked = |acceptor| quorum.is_none_or(|quorum| quorum.contains(acceptor));
         ask_highest_votes(membership, round.nonce, is_asked, out);
@@ -260,14 +261,14 @@ impl Reads {
         log: &StateMachine,
         out: &mut Vec<Effect>,
     ) {
-        if self.rounds.iter().all(|round| round.tokens.is_empty()) {
+        if self.rounds.iter().all(|round| round.read_tokens.is_empty()) {
             // All callers have given up, so stop asking.
             self.rounds.clear();
         }
         // Older rounds need no repeat, because the newest round also serves their reads.
         if let Some(round) = self.rounds.back_mut().filter(|round| now >= round.resend_at) {
             round.resend_at = now + context.settings().resend;
-            let is_silent = |acceptor| !round.replied.contains(acceptor);
+            let is_silent = |acceptor| !round.replied_acceptors.contains(acceptor);
             ask_highest_votes(membership, round.nonce, is_silent, out);
         }
         self.start_round(now, context, membership, log, out);
@@ -287,39 +288,47 @@ impl Reads {
         // A reply to a finished round is useless: it may predate the reads that are waiting now.
         let (position, round) =
             self.rounds.iter_mut().enumerate().find(|(_, round)| round.nonce == nonce)?;
-        if !round.replied.insert(acceptor) {
+        if !round.replied_acceptors.insert(acceptor) {
             // The request was repeated, and each acceptor counts only once.
             return None;
         }
         // In a cluster that was restored from a backup, a read must also wait for the slot that
         // makes the revisions jump ahead, even if no acceptor has voted in it yet.
-        round.highest = round.highest.max(slot).max(Jump::slot_for_reads(membership.epoch()));
-        if !membership.quorum().is_phase1(&round.replied) && !planted(Bug::ReadFromOne) {
+        round.highest_voted_slot =
+            round.highest_voted_slot.max(slot).max(Jump::slot_for_reads(membership.epoch()));
+        if !membership.quorum().is_phase1(&round.replied_acceptors) && !planted(Bug::ReadFromOne) {
             // Only a phase-1 quorum is sure to include a voter for every chosen slot.
             return None;
         }
-        let Round { highest, replied, began_at, delivered, .. } = *round;
-        self.record_round_time(now.since(began_at), highest > delivered);
-        let until = if planted(Bug::ReadUndelivered) { Slot::ZERO } else { highest };
+        let ReadRound {
+            highest_voted_slot,
+            replied_acceptors: replied,
+            began_at,
+            delivered_at_start: delivered,
+            ..
+        } = *round;
+        self.record_round_time(now.since(began_at), highest_voted_slot > delivered);
+        let until = if planted(Bug::ReadUndelivered) { Slot::ZERO } else { highest_voted_slot };
         // This round began after the reads of all earlier rounds arrived, so it serves them too.
         let ended = if planted(Bug::CountOlderRound) { self.rounds.len() } else { position + 1 };
-        let waiting = self.until_delivered.entry(until).or_default();
-        self.rounds.drain(..ended).for_each(|round| waiting.extend(round.tokens));
-        self.release(log, out);
+        let waiting = self.awaiting_delivery.entry(until).or_default();
+        self.rounds.drain(..ended).for_each(|round| waiting.extend(round.read_tokens));
+        self.release_ready_reads(log, out);
         self.last_quorum = Some((replied, now));
         self.start_round(now, context, membership, log, out);
-        Some(highest)
+        Some(highest_voted_slot)
     }
 
     /// Returns when the next round may begin. Returns `None` if no read needs one, or if it must
     /// wait for a running round to end.
     fn next_round_at(&self) -> Option<Instant> {
-        self.next_round.first()?;
+        self.awaiting_next_round.first()?;
         let Some(last) = self.rounds.back() else { return Some(Instant::default()) };
-        let time = self.round_time.confirmed_or_zero();
-        let overlaps =
-            time >= FAR_ROUND_TRIP && self.rounds.len() < ROUNDS_MAX && !planted(Bug::ReadInTurn);
-        overlaps.then(|| last.began_at + time / OVERLAP_MAX)
+        let time = self.shortest_round_time.confirmed_min_or_zero();
+        let overlaps = time >= FAR_ROUND_TRIP_MIN
+            && self.rounds.len() < CONCURRENT_ROUNDS_MAX
+            && !planted(Bug::ReadInTurn);
+        overlaps.then(|| last.began_at + time / ROUNDS_PER_ROUND_TRIP_MAX)
     }
 
     /// Records how long a round `took`. A round that overlaps writes is normally ignored: acceptors
@@ -327,13 +336,21 @@ impl Reads {
     /// recorded anyway if the rounds stay slow, because the near acceptor may be gone and the
     /// writes may never pause.
     fn record_round_time(&mut self, took: Duration, overlaps_writes: bool) {
-        self.slow_rounds = if took >= SLOW_ROUND { self.slow_rounds.saturating_add(1) } else { 0 };
-        let stays_slow = self.slow_rounds > SLOW_ROUNDS && !planted(Bug::StayNearBesideWrites);
+        self.slow_rounds_in_a_row = if took >= SLOW_ROUND_DURATION_MIN {
+            self.slow_rounds_in_a_row.saturating_add(1)
+        } else {
+            0
+        };
+        let stays_slow = self.slow_rounds_in_a_row > IGNORED_SLOW_ROUNDS_MAX
+            && !planted(Bug::StayNearBesideWrites);
         if !overlaps_writes
             || stays_slow
-            || self.round_time.provisional().is_none_or(|time| time >= FAR_ROUND_TRIP)
+            || self
+                .shortest_round_time
+                .provisional_min()
+                .is_none_or(|time| time >= FAR_ROUND_TRIP_MIN)
         {
-            self.round_time.add(took);
+            self.shortest_round_time.add(took);
         }
     }
 }

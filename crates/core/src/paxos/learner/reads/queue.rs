@@ -18,15 +18,19 @@ use crate::types::planted::{Bug, planted};
 #[derive(Debug)]
 pub struct ReadQueue<T> {
     /// The reads that wait for `Effect::Ready`, each with the index that its result must contain.
-    until_ready: BTreeMap<ReadToken, (Index, T)>,
+    awaiting_quorum_round: BTreeMap<ReadToken, (Index, T)>,
     /// The reads that wait only until their index is delivered, lowest index first.
-    until_delivered: BTreeMap<(Index, ReadToken), T>,
+    awaiting_index: BTreeMap<(Index, ReadToken), T>,
     last_token: u64,
 }
 
 impl<T> Default for ReadQueue<T> {
     fn default() -> Self {
-        Self { until_ready: BTreeMap::new(), until_delivered: BTreeMap::new(), last_token: 0 }
+        Self {
+            awaiting_quorum_round: BTreeMap::new(),
+            awaiting_index: BTreeMap::new(),
+            last_token: 0,
+        }
     }
 }
 
@@ -36,7 +40,7 @@ impl<T> ReadQueue<T> {
     #[must_use]
     pub fn push_linearizable(&mut self, after: Index, read: T) -> Input {
         let token = self.next_token();
-        self.until_ready.insert(token, (after, read));
+        self.awaiting_quorum_round.insert(token, (after, read));
         Input::Read(token)
     }
 
@@ -45,23 +49,23 @@ impl<T> ReadQueue<T> {
     pub fn push_stale(&mut self, after: Index, read: T) {
         let after = if planted(Bug::IgnoreAfter) { Index::ZERO } else { after };
         let token = self.next_token();
-        self.until_delivered.insert((after, token), read);
+        self.awaiting_index.insert((after, token), read);
     }
 
     /// Handles `Effect::Ready`. Returns the read if it may be served now. Returns `None` if it was
     /// forgotten, or must still wait for its index.
     pub fn on_ready(&mut self, token: ReadToken, index: Index) -> Option<T> {
-        let (after, read) = self.until_ready.remove(&token)?;
+        let (after, read) = self.awaiting_quorum_round.remove(&token)?;
         if after <= index {
             return Some(read);
         }
-        self.until_delivered.insert((after, token), read);
+        self.awaiting_index.insert((after, token), read);
         None
     }
 
     /// Takes the next read that may be served, now that the list is delivered through `delivered`.
     pub fn pop_delivered(&mut self, delivered: Index) -> Option<T> {
-        let first = self.until_delivered.first_entry()?;
+        let first = self.awaiting_index.first_entry()?;
         (first.key().0 <= delivered).then(|| first.remove())
     }
 
@@ -69,9 +73,9 @@ impl<T> ReadQueue<T> {
     /// them too.
     #[must_use]
     pub fn forget(&mut self, is_abandoned: impl Fn(&T) -> bool) -> Vec<Input> {
-        self.until_delivered.retain(|_, read| !is_abandoned(read));
+        self.awaiting_index.retain(|_, read| !is_abandoned(read));
         let mut inputs = Vec::new();
-        self.until_ready.retain(|&token, (_, read)| {
+        self.awaiting_quorum_round.retain(|&token, (_, read)| {
             let is_gone = is_abandoned(read);
             inputs.extend(is_gone.then_some(Input::Forget(token)));
             !is_gone
@@ -82,7 +86,7 @@ impl<T> ReadQueue<T> {
     /// Returns the number of waiting reads.
     #[must_use]
     pub fn waiting(&self) -> usize {
-        self.until_ready.len() + self.until_delivered.len()
+        self.awaiting_quorum_round.len() + self.awaiting_index.len()
     }
 
     fn next_token(&mut self) -> ReadToken {

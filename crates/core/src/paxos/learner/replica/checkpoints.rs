@@ -14,7 +14,7 @@ use crate::types::{Index, LearnerId};
 
 /// The maximum number of this learner's checkpoints to keep. The same limit applies to checkpoints
 /// that other learners have sent ahead of this learner's position.
-const CHECKPOINTS_KEPT: usize = 16;
+const CHECKPOINTS_KEPT_MAX: usize = 16;
 
 /// The newest checkpoints (state hashes), by their [position](StateMachine::position): the number
 /// of values and key-value requests that had been delivered.
@@ -22,39 +22,39 @@ const CHECKPOINTS_KEPT: usize = 16;
 pub(super) struct Checkpoints {
     /// This learner's checkpoints. The key counts the delivered values and key-value requests
     /// together. Each entry holds the number of values alone, and the state hash.
-    own: BTreeMap<Index, (Index, u128)>,
+    own_hashes: BTreeMap<Index, (Index, u128)>,
     /// The position of the last checkpoint that was sent to the other learners.
-    last_sent: Index,
+    last_sent_position: Index,
     /// The hashes of other learners, for positions that this learner has not reached yet.
-    early: BTreeMap<Index, (LearnerId, u128)>,
+    peer_hashes_ahead: BTreeMap<Index, (LearnerId, u128)>,
 }
 
 impl Checkpoints {
     /// Takes a checkpoint if the position of `log` has passed a multiple of `interval` since it was
     /// at `before`. So all learners have checkpoints at the same positions, wherever they started.
-    pub(super) fn note(&mut self, interval: u64, before: Index, log: &StateMachine) {
+    pub(super) fn take_if_due(&mut self, interval: u64, before: Index, log: &StateMachine) {
         let interval = interval.max(1);
         if log.position().get() / interval == before.get() / interval {
             return;
         }
-        self.own.insert(log.position(), (log.index(), log.hash()));
-        if self.own.len() > CHECKPOINTS_KEPT {
-            self.own.pop_first();
+        self.own_hashes.insert(log.position(), (log.index(), log.hash()));
+        if self.own_hashes.len() > CHECKPOINTS_KEPT_MAX {
+            self.own_hashes.pop_first();
         }
     }
 
     /// Forgets this learner's checkpoints, because it has replaced its state with a snapshot.
-    pub(super) fn forget_own(&mut self) {
-        self.own.clear();
+    pub(super) fn forget_own_hashes(&mut self) {
+        self.own_hashes.clear();
     }
 
     /// Sends the newest checkpoint to the other learners, unless it was already sent.
     pub(super) fn send_newest(&mut self, context: &Context, out: &mut Vec<Effect>) {
-        let Some((&position, &(index, hash))) = self.own.last_key_value() else { return };
-        if position == self.last_sent {
+        let Some((&position, &(index, hash))) = self.own_hashes.last_key_value() else { return };
+        if position == self.last_sent_position {
             return;
         }
-        self.last_sent = position;
+        self.last_sent_position = position;
         let requests = position.beyond(index);
         for &learner in &context.peers.learners {
             let checkpoint = ToLearner::Checkpoint { learner: context.me(), index, requests, hash };
@@ -63,20 +63,20 @@ impl Checkpoints {
     }
 
     /// Keeps another learner's hash until this learner reaches `position`, if there is space.
-    pub(super) fn keep_early(&mut self, learner: LearnerId, position: Index, hash: u128) {
-        if self.early.len() < CHECKPOINTS_KEPT {
-            self.early.insert(position, (learner, hash));
+    pub(super) fn keep_hash_for_later(&mut self, learner: LearnerId, position: Index, hash: u128) {
+        if self.peer_hashes_ahead.len() < CHECKPOINTS_KEPT_MAX {
+            self.peer_hashes_ahead.insert(position, (learner, hash));
         }
     }
 
-    pub(super) fn take_early(&mut self) -> BTreeMap<Index, (LearnerId, u128)> {
-        std::mem::take(&mut self.early)
+    pub(super) fn take_hashes_kept_for_later(&mut self) -> BTreeMap<Index, (LearnerId, u128)> {
+        std::mem::take(&mut self.peer_hashes_ahead)
     }
 
     /// Compares `hash` with this learner's checkpoint at `position`. If they differ, returns the
     /// index of the last value that was delivered at that checkpoint.
     pub(super) fn find_mismatch(&self, position: Index, hash: u128) -> Option<Index> {
-        let &(index, own_hash) = self.own.get(&position)?;
+        let &(index, own_hash) = self.own_hashes.get(&position)?;
         (own_hash != hash).then_some(index)
     }
 }

@@ -7,7 +7,7 @@ use crate::paxos::state_machine::StateMachine;
 use crate::types::Slot;
 
 /// The number of slots for which the hash is remembered.
-const HASHES_KEPT: usize = 4096;
+const RECENT_HASHES_MAX: usize = 4096;
 
 /// The hashes after the newest slots, in ascending order of the slots.
 #[derive(Debug, Default)]
@@ -15,11 +15,11 @@ pub(super) struct RecentHashes(VecDeque<(Slot, u128)>);
 
 impl RecentHashes {
     /// Remembers the hash of `log`, which has just reached a later slot.
-    pub(super) fn note(&mut self, log: &StateMachine) {
-        if self.0.len() == HASHES_KEPT {
+    pub(super) fn record_hash(&mut self, log: &StateMachine) {
+        if self.0.len() == RECENT_HASHES_MAX {
             self.0.pop_front();
         }
-        self.0.push_back((log.slot(), hash_of(log)));
+        self.0.push_back((log.slot(), audit_hash_of(log)));
     }
 
     /// Returns the hash after `slot`, if it is remembered.
@@ -32,6 +32,6 @@ impl RecentHashes {
 /// Returns the hash that learners compare in an audit. It combines the chained hash of everything
 /// that was written with a checksum of what the store really contains, which could differ after
 /// loading a file.
-pub(crate) fn hash_of(log: &StateMachine) -> u128 {
+pub(crate) fn audit_hash_of(log: &StateMachine) -> u128 {
     log.hash() ^ u128::from(log.store().sum())
 }

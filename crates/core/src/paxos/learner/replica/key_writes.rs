@@ -7,58 +7,59 @@ use crate::paxos::state_machine::{Delivered, StateMachine};
 use crate::types::Slot;
 
 /// The resolution of the estimate: one slot number is recorded for this many bytes.
-const STEP_BYTES: usize = 1 << 20;
+const BYTES_PER_MILESTONE: usize = 1 << 20;
 
 /// The maximum number of recorded steps. Older ones are forgotten.
-const STEPS_MAX: usize = 1 << 14;
+const MILESTONES_MAX: usize = 1 << 14;
 
 /// A coarse record of the delivered slots that contain requests to the keys.
 #[derive(Debug)]
-pub(crate) struct KeyWrites {
+pub(crate) struct KeyWriteSizes {
     /// No slot after this one contains a request to the keys.
-    last_request: Slot,
-    /// A slot number for every [`STEP_BYTES`] of slots with key-value requests: the slot in which
-    /// that total was reached. Oldest first.
-    steps: VecDeque<Slot>,
-    /// The bytes of slots with key-value requests since the last entry of `steps`.
-    step_bytes: usize,
+    last_key_request_slot: Slot,
+    /// A slot number for every [`BYTES_PER_MILESTONE`] of slots with key-value requests: the slot
+    /// in which that total was reached. Oldest first.
+    milestone_slots: VecDeque<Slot>,
+    /// The bytes of slots with key-value requests since the last entry of `milestone_slots`.
+    bytes_since_milestone: usize,
 }
 
-impl KeyWrites {
+impl KeyWriteSizes {
     /// Starts counting after `log`. Its past slots are unknown, so if it has had any request, the
     /// last one is assumed to be in its last slot.
     pub(super) fn new(log: &StateMachine) -> Self {
-        let last_request = if log.has_requests() { log.slot() } else { Slot::ZERO };
-        Self { last_request, steps: VecDeque::new(), step_bytes: 0 }
+        let last_key_request_slot = if log.has_requests() { log.slot() } else { Slot::ZERO };
+        Self { last_key_request_slot, milestone_slots: VecDeque::new(), bytes_since_milestone: 0 }
     }
 
     /// Records a delivered slot, if it contains a request to the keys.
-    pub(super) fn count(&mut self, delivered: &Delivered) {
+    pub(super) fn record_slot(&mut self, delivered: &Delivered) {
         if !delivered.deliveries.iter().any(|delivery| delivery.outcome.is_of_keys()) {
             return;
         }
-        self.last_request = delivered.slot;
-        self.step_bytes += delivered.batch.len();
-        while self.step_bytes >= STEP_BYTES {
-            self.step_bytes -= STEP_BYTES;
-            self.steps.push_back(delivered.slot);
-            self.steps.drain(..self.steps.len().saturating_sub(STEPS_MAX));
+        self.last_key_request_slot = delivered.slot;
+        self.bytes_since_milestone += delivered.batch.len();
+        while self.bytes_since_milestone >= BYTES_PER_MILESTONE {
+            self.bytes_since_milestone -= BYTES_PER_MILESTONE;
+            self.milestone_slots.push_back(delivered.slot);
+            self.milestone_slots.drain(..self.milestone_slots.len().saturating_sub(MILESTONES_MAX));
         }
     }
 
     /// Forgets the last request, because a snapshot is about to replace all delivered slots.
     pub(super) const fn forget_last_request(&mut self) {
-        self.last_request = Slot::ZERO;
+        self.last_key_request_slot = Slot::ZERO;
     }
 
     /// Whether a slot after `slot` may contain a request to the keys.
     pub(crate) fn has_request_after(&self, slot: Slot) -> bool {
-        self.last_request > slot
+        self.last_key_request_slot > slot
     }
 
     /// Returns a rough lower bound for the bytes of the slots with requests, from `slot` on.
     pub(crate) fn bytes_from(&self, slot: Slot) -> usize {
-        let earlier_steps = self.steps.partition_point(|step| *step < slot);
-        (self.steps.len() - earlier_steps).saturating_mul(STEP_BYTES)
+        let earlier_milestones =
+            self.milestone_slots.partition_point(|milestone| *milestone < slot);
+        (self.milestone_slots.len() - earlier_milestones).saturating_mul(BYTES_PER_MILESTONE)
     }
 }

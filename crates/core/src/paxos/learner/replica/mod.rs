@@ -12,8 +12,8 @@ use bytes::Bytes;
 
 use self::checkpoints::Checkpoints;
 use self::hashes::RecentHashes;
-pub(super) use self::hashes::hash_of;
-use self::key_writes::KeyWrites;
+pub(super) use self::hashes::audit_hash_of;
+use self::key_writes::KeyWriteSizes;
 use super::Effect;
 use super::context::Context;
 use super::notices::Notices;
@@ -32,7 +32,7 @@ pub(super) struct Replica {
     log: StateMachine,
     recent_hashes: RecentHashes,
     checkpoints: Checkpoints,
-    key_writes: KeyWrites,
+    key_writes: KeyWriteSizes,
     /// Whether a checkpoint differed from another learner's, or the state comes from a foreign
     /// backup. Unlike a dispute in an audit, this lasts until the learner restarts.
     has_diverged: bool,
@@ -45,7 +45,7 @@ pub(super) enum Applied {
     /// The slot was applied, and the effect that stores it was emitted.
     Done,
     /// The slot was applied. It ends the current epoch, and begins `epoch`. The caller must handle
-    /// the epoch, and then pass `delivered` to [`hand_to_host`].
+    /// the epoch, and then pass `delivered` to [`emit_delivered`].
     Seal { epoch: Box<Epoch>, delivered: Delivered },
     /// The slot needs a newer binary. The replica is unusable, and an effect that stops the process
     /// was emitted.
@@ -57,7 +57,7 @@ impl Replica {
         Self {
             recent_hashes: RecentHashes::default(),
             checkpoints: Checkpoints::default(),
-            key_writes: KeyWrites::new(&log),
+            key_writes: KeyWriteSizes::new(&log),
             has_diverged: false,
             log,
         }
@@ -68,7 +68,7 @@ impl Replica {
         &self.log
     }
 
-    pub(super) const fn key_writes(&self) -> &KeyWrites {
+    pub(super) const fn key_writes(&self) -> &KeyWriteSizes {
         &self.key_writes
     }
 
@@ -78,18 +78,18 @@ impl Replica {
     }
 
     /// Whether the format version in force has audits, which replace the checkpoint comparison.
-    pub(super) fn is_audited(&self) -> bool {
+    pub(super) fn format_has_audits(&self) -> bool {
         self.log.format() >= FormatVersion::REPAIRS
     }
 
     /// Whether an entry for `slot` can be applied now, without repeating a slot or leaving a gap.
-    pub(super) fn is_next(&self, slot: Slot) -> bool {
+    pub(super) fn is_next_slot(&self, slot: Slot) -> bool {
         slot == self.log.slot().next() || planted(Bug::TakeAnyEntry)
     }
 
     /// Returns the audit hash after `slot`, or `None` if the slot is too old or not delivered yet.
     pub(super) fn hash_after(&self, slot: Slot) -> Option<u128> {
-        let current = || (slot == self.log.slot()).then(|| hash_of(&self.log));
+        let current = || (slot == self.log.slot()).then(|| audit_hash_of(&self.log));
         self.recent_hashes.get(slot).or_else(current)
     }
 
@@ -121,11 +121,11 @@ impl Replica {
         assert!(log.format() >= format_before, "the format version only rises");
         if log.format() > format_before {
             // Requests may be waiting at the leader until a learner reports the new version.
-            report_timer.hasten(now);
+            report_timer.make_due_by(now);
         }
-        self.checkpoints.note(context.settings().checkpoint_indices, position_before, log);
-        self.recent_hashes.note(log);
-        self.key_writes.count(&delivered);
+        self.checkpoints.take_if_due(context.settings().checkpoint_indices, position_before, log);
+        self.recent_hashes.record_hash(log);
+        self.key_writes.record_slot(&delivered);
         for delivery in &mut delivered.deliveries {
             // A large result is left out, or every learner would send a copy of it. The gateway
             // fetches it from one learner instead.
@@ -139,12 +139,12 @@ impl Replica {
         if let Some(epoch) = delivered.begins.take() {
             return Applied::Seal { epoch, delivered };
         }
-        hand_to_host(delivered, out);
+        emit_delivered(delivered, out);
         Applied::Done
     }
 
     /// Frees some of the memory of compacted history. The state stays the same.
-    pub(super) fn free(&mut self, steps: u64) {
+    pub(super) fn free_compacted_history(&mut self, steps: u64) {
         self.log.free(steps);
     }
 
@@ -156,8 +156,8 @@ impl Replica {
 
     /// Continues with the state from another learner's snapshot.
     pub(super) fn replace_log(&mut self, log: StateMachine) {
-        self.recent_hashes.note(&log);
-        self.checkpoints.forget_own();
+        self.recent_hashes.record_hash(&log);
+        self.checkpoints.forget_own_hashes();
         self.log = log;
     }
 
@@ -169,8 +169,12 @@ impl Replica {
     /// Compares the hashes that other learners sent for positions which this learner had not
     /// reached yet. Then sends them this learner's newest checkpoint. Call this after slots were
     /// applied.
-    pub(super) fn share_checkpoints(&mut self, context: &Context, out: &mut Vec<Effect>) {
-        for (position, (learner, hash)) in self.checkpoints.take_early() {
+    pub(super) fn compare_and_send_checkpoints(
+        &mut self,
+        context: &Context,
+        out: &mut Vec<Effect>,
+    ) {
+        for (position, (learner, hash)) in self.checkpoints.take_hashes_kept_for_later() {
             self.on_checkpoint(learner, position, hash, out);
         }
         self.checkpoints.send_newest(context, out);
@@ -185,9 +189,9 @@ impl Replica {
         out: &mut Vec<Effect>,
     ) {
         if position > self.log.position() {
-            self.checkpoints.keep_early(learner, position, hash);
+            self.checkpoints.keep_hash_for_later(learner, position, hash);
         } else if let Some(index) = self.checkpoints.find_mismatch(position, hash)
-            && !self.is_audited()
+            && !self.format_has_audits()
             && self.mark_diverged()
         {
             out.push(Effect::Event(Event::Diverged { learner, index }));
@@ -198,7 +202,7 @@ impl Replica {
 
 /// Emits the effects that report an applied slot and have it stored.
 #[inline]
-pub(super) fn hand_to_host(delivered: Delivered, out: &mut Vec<Effect>) {
+pub(super) fn emit_delivered(delivered: Delivered, out: &mut Vec<Effect>) {
     let Delivered { slot, ballot, last_index, .. } = delivered;
     out.push(Effect::Event(Event::Delivered { slot, ballot, index: last_index }));
     out.push(Effect::Deliver(delivered));

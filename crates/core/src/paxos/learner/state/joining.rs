@@ -7,9 +7,9 @@
 
 use std::collections::BTreeSet;
 
-use super::{Common, Member};
+use super::{CommonState, Member};
 use crate::kv::Store;
-use crate::paxos::epochs::{self, Discovery};
+use crate::paxos::epochs::{self, EpochDiscovery};
 use crate::paxos::event::Event;
 use crate::paxos::learner::Effect;
 use crate::paxos::learner::catch_up::{EntriesReply, PageProgress};
@@ -27,12 +27,12 @@ use crate::types::{
 /// The state of a learner that is looking for its epoch.
 #[derive(Debug, Default)]
 pub(crate) struct Joining {
-    discovery: Discovery,
+    discovery: EpochDiscovery,
     /// Whether any message has arrived from a node that is in an epoch.
     has_heard_of_epoch: bool,
     /// Whether the learner must not help to form an empty cluster. It may still join an existing
     /// cluster, or one that begins with a backup.
-    only_joins: bool,
+    must_not_form_empty_cluster: bool,
     /// `None` if the learner has no data. It cannot create an empty state machine yet, because the
     /// memory limits of a state machine come from the epoch.
     backup: Option<Box<Backup>>,
@@ -57,7 +57,7 @@ impl Joining {
     }
 
     pub(crate) const fn only_join(&mut self) {
-        self.only_joins = true;
+        self.must_not_form_empty_cluster = true;
     }
 
     /// Takes the keys out of the restored state, if there is one.
@@ -68,7 +68,7 @@ impl Joining {
     /// Handles a message. Returns the next state of the learner, if the message settles its epoch.
     pub(crate) fn receive(
         &mut self,
-        common: &mut Common,
+        common: &mut CommonState,
         from: NodeId,
         sender_epoch: Option<EpochId>,
         message: ToLearner,
@@ -80,7 +80,7 @@ impl Joining {
         if let ToLearner::Epoch(epoch) = &message {
             // A single node proves nothing, but the acceptors that it names are worth asking.
             if let Some(epoch) = epoch {
-                self.discovery.hint(epoch);
+                self.discovery.add_hinted_epoch(epoch);
             }
         } else if matches!(message, ToLearner::AskEpoch) {
             out.extend(self.reply_to_ask_epoch(&common.context, from).map(Effect::Send));
@@ -97,11 +97,11 @@ impl Joining {
     /// Asks an acceptor for the epoch as soon as it is reachable.
     pub(crate) fn on_link_up(&self, context: &Context, node: NodeId, out: &mut Vec<Effect>) {
         if self.acceptors_to_ask(context).contains(&AcceptorId(node)) {
-            out.extend(epochs::ask(Role::Acceptor, node).map(Effect::Send));
+            out.extend(epochs::epoch_request(Role::Acceptor, node).map(Effect::Send));
         }
     }
 
-    pub(crate) fn flush(&self, common: &mut Common, now: Instant) {
+    pub(crate) fn flush(&self, common: &mut CommonState, now: Instant) {
         common.report_caught_up();
         let log = self.replica().map(Replica::log);
         if let Some(log) = log {
@@ -110,18 +110,18 @@ impl Joining {
         common.context.disk.assert_invariants(log.map_or(Slot::ZERO, StateMachine::slot));
     }
 
-    pub(crate) fn tick(&mut self, common: &mut Common, now: Instant, out: &mut Vec<Effect>) {
-        let Common { context, report_timer, catch_up, repair, ticks, history, .. } = common;
-        if report_timer.begin_if_due(now, context.settings().report) {
+    pub(crate) fn tick(&mut self, common: &mut CommonState, now: Instant, out: &mut Vec<Effect>) {
+        let CommonState { context, report_timer, catch_up, repair, ticks, history, .. } = common;
+        if report_timer.restart_if_due(now, context.settings().report) {
             self.ask_for_epoch(context, out);
             if let Some(replica) = self.replica() {
                 // There is no leader to propose to, but the restored revisions begin to age.
                 history.tick(now, context, replica.log().store(), None, ticks, out);
             }
-            repair.tick(now, context, catch_up.is_stranded(), out);
+            repair.tick(now, context, catch_up.has_no_source_for_slots(), out);
         }
         if let Some(backup) = &mut self.backup {
-            history.free_if_due(now, &mut backup.replica);
+            history.free_memory_if_due(now, &mut backup.replica);
         }
     }
 
@@ -132,53 +132,53 @@ impl Joining {
     /// This is [`Member::on_entries`] without the votes, snapshots and read rounds of a member.
     pub(crate) fn on_salvaged(
         &mut self,
-        common: &mut Common,
+        common: &mut CommonState,
         now: Instant,
         reply: EntriesReply,
         out: &mut Vec<Effect>,
     ) {
-        common.catch_up.on_entries(reply.sender_slot);
+        common.catch_up.on_entries(reply.sender_last_slot);
         // There is no state to apply the slots to. The learner fetches them after it has joined.
         let Some(Backup { replica, .. }) = self.backup.as_deref_mut() else { return };
-        let mut progress = PageProgress::before(&reply, replica.log());
+        let mut progress = PageProgress::before_applying(&reply, replica.log());
         let mut notices = Notices::default();
         for Accepted { slot, ballot, batch } in reply.entries {
-            if !replica.is_next(slot) {
+            if !replica.is_next_slot(slot) {
                 continue;
             }
             let chosen = Chosen { ballot, batch };
-            let Common { context, report_timer, .. } = common;
+            let CommonState { context, report_timer, .. } = common;
             match replica.apply(now, context, chosen, report_timer, &mut notices, out) {
                 Applied::Done => {}
                 Applied::Seal { epoch, delivered } => {
-                    self.discovery.hint(&epoch);
-                    replica::hand_to_host(delivered, out);
+                    self.discovery.add_hinted_epoch(&epoch);
+                    replica::emit_delivered(delivered, out);
                 }
                 Applied::Unreadable => return,
             }
         }
-        if !progress.advance_to(replica.log()) {
-            common.catch_up.on_useless_page(now, &progress);
+        if !progress.record_new_log_end(replica.log()) {
+            common.catch_up.on_page_without_progress(now, &progress);
             return;
         }
-        if progress.is_recent(common.context.settings()) {
+        if progress.is_near_sender_last_slot(common.context.settings()) {
             notices.send_unless_faulty(common.context.me(), replica.has_diverged(), out);
         }
-        replica.share_checkpoints(&common.context, out);
+        replica.compare_and_send_checkpoints(&common.context, out);
         common.fetcher(replica.log().slot()).continue_after_entries(now, &progress, out);
     }
 
     /// Handles an acceptor's statement of its epoch. Returns the next state if the learner joins.
     fn on_identity(
         &mut self,
-        common: &mut Common,
+        common: &mut CommonState,
         identity: Identity,
         out: &mut Vec<Effect>,
     ) -> Option<Box<Member>> {
-        self.discovery.hear(identity);
-        let membership = self.discovery.found(&common.context.config.cluster)?;
+        self.discovery.record_identity(identity);
+        let membership = self.discovery.confirmed_membership(&common.context.config.cluster)?;
         if let Some(backup) = &mut self.backup
-            && backup.is_foreign_to(membership.epoch(), common.reads.has_caught_up())
+            && backup.may_not_be_origin_of(membership.epoch(), common.reads.has_caught_up())
         {
             // The backup was restored into a cluster that already exists, or that began with other
             // data. The cluster's slots do not continue this state, so the learner stays out.
@@ -210,7 +210,7 @@ impl Joining {
         }
         Some(if context.peers.learners.contains(&LearnerId(from)) {
             Outbound::Learner(LearnerId(from), ToLearner::Epoch(epoch))
-        } else if epoch.is_none() && self.only_joins {
+        } else if epoch.is_none() && self.must_not_form_empty_cluster {
             // `Joins` is never sent to an older binary. Such a proposer gets no reply, and so forms
             // no cluster either.
             Outbound::Proposer(ProposerId(from), ToProposer::Joins)
@@ -222,18 +222,18 @@ impl Joining {
     /// Asks all known acceptors and learners for their epoch.
     fn ask_for_epoch(&self, context: &Context, out: &mut Vec<Effect>) {
         for acceptor in self.acceptors_to_ask(context) {
-            out.extend(epochs::ask(Role::Acceptor, acceptor.node()).map(Effect::Send));
+            out.extend(epochs::epoch_request(Role::Acceptor, acceptor.node()).map(Effect::Send));
         }
         // The learners may know acceptors that neither the configuration nor gossip names.
         for learner in &context.peers.learners {
-            out.extend(epochs::ask(Role::Learner, learner.node()).map(Effect::Send));
+            out.extend(epochs::epoch_request(Role::Learner, learner.node()).map(Effect::Send));
         }
     }
 
     /// Returns the acceptors that may know the epoch.
     fn acceptors_to_ask(&self, context: &Context) -> BTreeSet<AcceptorId> {
         let known = context.config.acceptors.iter().chain(&context.peers.acceptors);
-        known.chain(self.discovery.hinted()).copied().collect()
+        known.chain(self.discovery.hinted_acceptors()).copied().collect()
     }
 }
 
@@ -244,7 +244,7 @@ impl Backup {
     /// Only the first epoch of a cluster names its backup. A learner that has lost its segments to
     /// damage is back at the checkpoint of its restore, and may have the only copy of it. So such a
     /// learner joins any later epoch that is plausible, and the comparison of state hashes decides.
-    fn is_foreign_to(&self, found: &Epoch, has_caught_up: bool) -> bool {
+    fn may_not_be_origin_of(&self, found: &Epoch, has_caught_up: bool) -> bool {
         if found.number() > 1 && !has_caught_up && !planted(Bug::DisownRestored) {
             return found.limits != self.epoch.limits || found.seal() <= self.epoch.seal();
         }

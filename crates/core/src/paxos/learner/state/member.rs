@@ -8,11 +8,11 @@
 //! This module routes each message to its component, and contains the handlers that involve
 //! several components at once: changing the epoch, delivering slots, and installing a snapshot.
 
-use super::Common;
+use super::CommonState;
 use crate::kv::Store;
 use crate::paxos::epochs::{self, EpochAnnouncer};
 use crate::paxos::event::Event;
-use crate::paxos::learner::audit::Audit;
+use crate::paxos::learner::audit::StateAudit;
 use crate::paxos::learner::catch_up::{EntriesReply, PageProgress, SnapshotReply, VotesReply};
 use crate::paxos::learner::context::Context;
 use crate::paxos::learner::notices::Notices;
@@ -45,10 +45,10 @@ pub(crate) struct Member {
     leader: Option<Ballot>,
     /// The highest vote of each acceptor in this epoch. An acceptor is reminded of it, so that it
     /// notices if it has restarted from an old copy of its directory.
-    high_water: HighWaterMarks,
-    announcer: EpochAnnouncer,
+    acceptor_high_water_marks: HighWaterMarks,
+    epoch_announcer: EpochAnnouncer,
     reports: Reports,
-    audit: Audit,
+    audit: StateAudit,
     uploads: Uploads,
 }
 
@@ -61,24 +61,24 @@ impl Member {
             replica,
             votes: Votes::default(),
             leader: None,
-            high_water: HighWaterMarks::default(),
-            announcer: EpochAnnouncer::default(),
+            acceptor_high_water_marks: HighWaterMarks::default(),
+            epoch_announcer: EpochAnnouncer::default(),
             reports: Reports::new(),
-            audit: Audit::default(),
+            audit: StateAudit::default(),
             uploads: Uploads::default(),
         })
     }
 
     /// Returns the state of a learner that has just found its epoch, and sends its first report.
     pub(super) fn join(
-        common: &mut Common,
+        common: &mut CommonState,
         membership: Membership,
         replica: Replica,
         out: &mut Vec<Effect>,
     ) -> Box<Self> {
         let mut member = Self::new(membership, replica);
         member.begin_epoch(common, out);
-        member.report(&common.context, out);
+        member.send_progress_reports(&common.context, out);
         member
     }
 
@@ -111,20 +111,22 @@ impl Member {
 
     /// Whether the learner knows of an undelivered slot, and has the disk space to take it.
     #[inline]
-    pub(crate) fn is_lagging(&self, common: &Common) -> bool {
-        !common.context.disk.is_paused && common.catch_up.target() > self.delivered()
+    pub(crate) fn is_lagging(&self, common: &CommonState) -> bool {
+        !common.context.disk.is_paused
+            && common.catch_up.highest_known_slot() > self.delivered_slot()
     }
 
     /// See [`Learner::is_far_behind`](crate::paxos::learner::Learner::is_far_behind).
-    pub(crate) fn is_far_behind(&self, common: &Common) -> bool {
-        let Common { context, catch_up, download, .. } = common;
-        if context.disk.is_paused || catch_up.is_stranded() {
+    pub(crate) fn is_far_behind(&self, common: &CommonState) -> bool {
+        let CommonState { context, catch_up, download, .. } = common;
+        if context.disk.is_paused || catch_up.has_no_source_for_slots() {
             return true;
         }
         // Count long transfers too, because the missing slots can be few but large.
         self.is_lagging(common)
-            && (catch_up.target().beyond(self.delivered()) > context.settings().window_slots
-                || download.source(self.delivered()).is_some()
+            && (catch_up.highest_known_slot().beyond(self.delivered_slot())
+                > context.settings().window_slots
+                || download.active_sender(self.delivered_slot()).is_some()
                 || catch_up.is_in_long_transfer(context.settings().resend))
     }
 
@@ -132,30 +134,30 @@ impl Member {
     pub(crate) fn renewal_responder(&self, context: &Context) -> Option<RenewalResponder> {
         // The responder can only count this epoch's votes. Those exist only for the slots after the
         // seal, the slot that ended the previous epoch.
-        let is_past_seal = self.delivered() >= self.membership.epoch().seal();
+        let is_past_seal = self.delivered_slot() >= self.membership.epoch().seal();
         (is_past_seal && self.log().store().has_leases() && !self.is_faulty())
             .then(|| RenewalResponder::new(context, &self.membership, &self.votes, self.log()))
     }
 
     pub(crate) fn check_invariants(&self) {
-        self.votes.check_invariants(self.delivered());
+        self.votes.check_invariants(self.delivered_slot());
     }
 
     /// Returns the last delivered slot.
-    fn delivered(&self) -> Slot {
+    fn delivered_slot(&self) -> Slot {
         self.log().slot()
     }
 
     /// Whether the learner keeps votes and values for `slot`. Earlier slots are already delivered.
     /// Later slots are fetched when their turn comes, which bounds the memory for votes.
-    fn is_in_window(&self, context: &Context, slot: Slot) -> bool {
-        let next = self.delivered().next();
+    fn is_in_vote_window(&self, context: &Context, slot: Slot) -> bool {
+        let next = self.delivered_slot().next();
         (next..next.plus(context.window_slots())).contains(&slot)
     }
 
     /// Returns the leader to which this learner may submit its own commands (ticks and
     /// compactions). A learner that is far behind submits none: they would refer to an old state.
-    fn leader_for_commands(&self, common: &Common) -> Option<ProposerId> {
+    fn leader_for_commands(&self, common: &CommonState) -> Option<ProposerId> {
         self.leader.filter(|_| !self.is_far_behind(common)).map(|ballot| ballot.proposer)
     }
 }
@@ -166,7 +168,7 @@ impl Member {
     #[inline]
     pub(crate) fn receive(
         &mut self,
-        common: &mut Common,
+        common: &mut CommonState,
         now: Instant,
         from: NodeId,
         sender_epoch: Option<EpochId>,
@@ -174,7 +176,7 @@ impl Member {
         out: &mut Vec<Effect>,
     ) {
         let relation = self.membership.relation(sender_epoch);
-        if !is_valid_from(relation, &message) {
+        if !should_handle_message(relation, &message) {
             if let Some(role) = message.sender() {
                 self.reconcile_epochs(&common.context, now, relation, role, from, out);
             }
@@ -185,7 +187,7 @@ impl Member {
             ToLearner::Proposed(accepted) => self.on_proposed(common, accepted),
             ToLearner::Chosen(accepted) => self.on_chosen(common, accepted),
             ToLearner::Heartbeat { ballot, first_unchosen } => {
-                self.see_leader(ballot);
+                self.observe_leader_ballot(ballot);
                 common.catch_up.on_heartbeat(ballot, first_unchosen);
             }
             ToLearner::HighestVote { acceptor, nonce, slot } => {
@@ -196,7 +198,8 @@ impl Member {
                 self.on_votes(common, now, reply, out);
             }
             ToLearner::Entries { learner, entries, delivered_slot } => {
-                let reply = EntriesReply { from: learner, entries, sender_slot: delivered_slot };
+                let reply =
+                    EntriesReply { from: learner, entries, sender_last_slot: delivered_slot };
                 self.on_entries(common, now, reply, out);
             }
             ToLearner::Snapshot { learner, part, length, bytes } => {
@@ -210,12 +213,12 @@ impl Member {
                 out.push(uploads.on_fetch(now, &common.context, epoch, replica, audit, request));
             }
             ToLearner::AwaitStored { nonce, slot, leaving } => {
-                common.catch_up.raise_target(slot);
-                self.reports.await_stored(ProposerId(from), nonce, slot, leaving);
-                self.report_stored(common, out);
+                common.catch_up.raise_highest_known_slot(slot);
+                self.reports.on_await_stored(ProposerId(from), nonce, slot, leaving);
+                self.reply_to_waiting_leaders(common, out);
             }
             ToLearner::Checkpoint { learner, index, requests, hash } => {
-                common.catch_up.raise_target_index(index);
+                common.catch_up.raise_highest_known_index(index);
                 self.replica.on_checkpoint(learner, index.plus(requests), hash, out);
             }
             ToLearner::Repair(repair) => self.on_repair(common, now, LearnerId(from), repair, out),
@@ -231,11 +234,11 @@ impl Member {
     pub(crate) fn on_link_up(&self, context: &Context, node: NodeId, out: &mut Vec<Effect>) {
         let acceptor = AcceptorId(node);
         if self.membership.epoch().acceptors.contains_key(&acceptor) {
-            out.extend(self.high_water.remind(acceptor).map(Effect::Send));
+            out.extend(self.acceptor_high_water_marks.reminder_for(acceptor).map(Effect::Send));
             let report = reports::durable_report(context, self.log(), self.safe_slot(context));
             out.push(Effect::Send(Outbound::Acceptor(acceptor, report)));
             // The acceptor's votes may have been lost as well.
-            let fetch = ToAcceptor::Fetch { from_slot: self.delivered().next() };
+            let fetch = ToAcceptor::Fetch { from_slot: self.delivered_slot().next() };
             out.push(Effect::Send(Outbound::Acceptor(acceptor, fetch)));
         }
         let proposer = ProposerId(node);
@@ -250,11 +253,11 @@ impl Member {
     }
 
     #[inline]
-    pub(crate) fn flush(&mut self, common: &mut Common, now: Instant, out: &mut Vec<Effect>) {
+    pub(crate) fn flush(&mut self, common: &mut CommonState, now: Instant, out: &mut Vec<Effect>) {
         self.deliver_chosen(common, now, out);
         let log = self.replica.log();
-        common.catch_up.hasten_if_inherited(now, log.slot());
-        common.download.drop_if_overtaken(&common.context, log.slot(), out);
+        common.catch_up.fetch_now_if_leader_changed(now, log.slot());
+        common.download.drop_if_already_delivered(&common.context, log.slot(), out);
         self.audit.send_requested_hashes(&self.replica, out);
         common.report_caught_up();
         common.reads.start_round(now, &common.context, &self.membership, log, out);
@@ -262,28 +265,36 @@ impl Member {
 
         let disk = &common.context.disk;
         disk.assert_invariants(log.slot());
-        assert!(self.reports.last_durable() <= disk.durable, "only durable slots are reported");
+        assert!(
+            self.reports.last_reported_durable() <= disk.durable_slot,
+            "only durable slots are reported"
+        );
     }
 
-    pub(crate) fn tick(&mut self, common: &mut Common, now: Instant, out: &mut Vec<Effect>) {
-        if common.report_timer.begin_if_due(now, common.context.settings().report) {
-            self.do_periodic_work(common, now, out);
+    pub(crate) fn tick(&mut self, common: &mut CommonState, now: Instant, out: &mut Vec<Effect>) {
+        if common.report_timer.restart_if_due(now, common.context.settings().report) {
+            self.run_reports_audit_and_repairs(common, now, out);
         }
-        common.history.free_if_due(now, &mut self.replica);
+        common.history.free_memory_if_due(now, &mut self.replica);
         common.reads.tick(now, &common.context, &self.membership, self.log(), out);
         if self.is_lagging(common) {
-            let next = self.delivered().next();
+            let next = self.delivered_slot().next();
             let has_value = self.leader.is_some_and(|ballot| self.votes.has_value(next, ballot));
-            common.fetcher(self.delivered()).tick(now, self.membership.epoch(), has_value, out);
+            common.fetcher(self.delivered_slot()).tick(
+                now,
+                self.membership.epoch(),
+                has_value,
+                out,
+            );
         }
         if common.ticks.is_due(now) {
             let leader = self.leader_for_commands(common);
-            common.ticks.propose_to(now, common.context.me(), leader, self.log().store(), out);
+            common.ticks.propose_tick_to(now, common.context.me(), leader, self.log().store(), out);
         }
     }
 
     #[inline]
-    pub(crate) fn deadline(&self, common: &Common) -> Instant {
+    pub(crate) fn deadline(&self, common: &CommonState) -> Instant {
         let mut deadline = common.deadline();
         if let Some(round_at) = common.reads.deadline() {
             deadline = deadline.min(round_at);
@@ -295,18 +306,23 @@ impl Member {
     }
 
     /// Does the work that shares the timer of the reports.
-    fn do_periodic_work(&mut self, common: &mut Common, now: Instant, out: &mut Vec<Effect>) {
+    fn run_reports_audit_and_repairs(
+        &mut self,
+        common: &mut CommonState,
+        now: Instant,
+        out: &mut Vec<Effect>,
+    ) {
         let leader = self.leader_for_commands(common);
-        let Common { context, catch_up, repair, ticks, history, .. } = common;
-        if self.audit.is_due(now) && self.replica.is_audited() {
+        let CommonState { context, catch_up, repair, ticks, history, .. } = common;
+        if self.audit.is_due(now) && self.replica.format_has_audits() {
             let epoch = self.membership.epoch();
-            self.audit.next_round(now, context, epoch, self.replica.log(), repair, out);
+            self.audit.start_next_round(now, context, epoch, self.replica.log(), repair, out);
             // The repeated reports then leave in the same network write as the audit's requests.
-            self.reports.repeat_next();
+            self.reports.force_next_report();
         }
-        self.report(context, out);
+        self.send_progress_reports(context, out);
         history.tick(now, context, self.log().store(), leader, ticks, out);
-        repair.tick(now, context, catch_up.is_stranded(), out);
+        repair.tick(now, context, catch_up.has_no_source_for_slots(), out);
         self.uploads.expire_offers(now, context.settings());
     }
 }
@@ -325,23 +341,31 @@ impl Member {
         out: &mut Vec<Effect>,
     ) {
         let pause = context.settings().resend;
-        let reply = self.announcer.answer(now, pause, &self.membership, relation, (role, node));
+        let reply = self.epoch_announcer.react_to_other_epoch(
+            now,
+            pause,
+            &self.membership,
+            relation,
+            (role, node),
+        );
         if let Some(reply) = reply {
-            out.extend(self.high_water.with_reminder(reply).map(Effect::Send));
+            out.extend(self.acceptor_high_water_marks.with_reminder(reply).map(Effect::Send));
         }
     }
 
     /// Handles an acceptor's statement of its epoch.
     fn on_identity(
         &mut self,
-        common: &mut Common,
+        common: &mut CommonState,
         now: Instant,
         identity: Identity,
         out: &mut Vec<Effect>,
     ) {
         if identity.epoch.as_ref() == Some(self.membership.epoch()) {
             // The acceptor may have joined this epoch with an old copy of its directory.
-            out.extend(self.high_water.remind(identity.acceptor).map(Effect::Send));
+            out.extend(
+                self.acceptor_high_water_marks.reminder_for(identity.acceptor).map(Effect::Send),
+            );
         }
         // An epoch that is not in force yet may never begin.
         if let Some(epoch) = identity.epoch.filter(|_| identity.active) {
@@ -354,8 +378,8 @@ impl Member {
         let epoch = self.membership.epoch();
         let acceptor = AcceptorId(from);
         if context.peers.acceptors.contains(&acceptor) || epoch.acceptors.contains_key(&acceptor) {
-            if let Some(reply) = epochs::tell(Role::Acceptor, from, epoch) {
-                out.extend(self.high_water.with_reminder(reply).map(Effect::Send));
+            if let Some(reply) = epochs::epoch_announcement(Role::Acceptor, from, epoch) {
+                out.extend(self.acceptor_high_water_marks.with_reminder(reply).map(Effect::Send));
             }
             return;
         }
@@ -369,16 +393,27 @@ impl Member {
 
     /// Handles the news that `epoch` has begun, from another node or from the delivered slot that
     /// ended the previous epoch.
-    fn on_epoch(&mut self, common: &mut Common, now: Instant, epoch: Epoch, out: &mut Vec<Effect>) {
-        if self.enter_if_later(common, epoch, out) {
+    fn on_epoch(
+        &mut self,
+        common: &mut CommonState,
+        now: Instant,
+        epoch: Epoch,
+        out: &mut Vec<Effect>,
+    ) {
+        if self.enter_epoch_if_later(common, epoch, out) {
             // The waiting reads must start over with the new acceptors.
             common.reads.start_round(now, &common.context, &self.membership, self.log(), out);
-            common.report_timer.hasten(now);
+            common.report_timer.make_due_by(now);
         }
     }
 
     /// Enters `epoch` if it is a later epoch of the same cluster. Returns whether it did.
-    fn enter_if_later(&mut self, common: &mut Common, epoch: Epoch, out: &mut Vec<Effect>) -> bool {
+    fn enter_epoch_if_later(
+        &mut self,
+        common: &mut CommonState,
+        epoch: Epoch,
+        out: &mut Vec<Effect>,
+    ) -> bool {
         if !self.membership.precedes(&epoch) {
             return false;
         }
@@ -394,7 +429,7 @@ impl Member {
     /// Emits the effect that stores the current epoch, and discards everything that was valid only
     /// in the previous one. Any missing slots of earlier epochs must now come from other learners,
     /// because the new acceptors have no votes for them.
-    fn begin_epoch(&mut self, common: &mut Common, out: &mut Vec<Effect>) {
+    fn begin_epoch(&mut self, common: &mut CommonState, out: &mut Vec<Effect>) {
         out.push(Effect::Event(Event::EpochKnown { epoch: self.membership.id() }));
         out.push(Effect::Epoch(self.membership.epoch().clone()));
         // Votes of the old acceptors must not count towards a quorum of the new ones.
@@ -402,9 +437,9 @@ impl Member {
             self.votes = Votes::default();
         }
         common.catch_up.on_epoch(self.membership.epoch().seal());
-        common.reads.restart();
+        common.reads.requeue_for_new_epoch();
         self.reports.on_epoch();
-        self.high_water = HighWaterMarks::default();
+        self.acceptor_high_water_marks = HighWaterMarks::default();
     }
 }
 
@@ -412,62 +447,62 @@ impl Member {
 impl Member {
     /// Counts an acceptor's vote. Delivery waits for the flush, so that all slots that are chosen
     /// in one iteration of the event loop share their notices.
-    fn on_vote(&mut self, common: &mut Common, vote: Vote) {
-        self.high_water.note(vote.acceptor, vote.ballot, vote.slot);
-        self.see_leader(vote.ballot);
+    fn on_vote(&mut self, common: &mut CommonState, vote: Vote) {
+        self.acceptor_high_water_marks.record_reply(vote.acceptor, vote.ballot, vote.slot);
+        self.observe_leader_ballot(vote.ballot);
         // Even a vote outside the window shows how far the log has grown.
-        common.catch_up.raise_target(vote.slot);
-        if self.is_in_window(&common.context, vote.slot) {
-            self.votes.count(vote);
+        common.catch_up.raise_highest_known_slot(vote.slot);
+        if self.is_in_vote_window(&common.context, vote.slot) {
+            self.votes.count_vote(vote);
         }
     }
 
     /// Keeps a value that the leader has proposed, because votes carry only its digest. The slot
     /// does not count as missing yet: no acceptor may have voted in it.
-    fn on_proposed(&mut self, common: &mut Common, accepted: Accepted) {
+    fn on_proposed(&mut self, common: &mut CommonState, accepted: Accepted) {
         common.catch_up.on_new_value(accepted.batch.len());
-        if self.is_in_window(&common.context, accepted.slot) {
-            self.votes.keep(accepted);
+        if self.is_in_vote_window(&common.context, accepted.slot) {
+            self.votes.store_proposed_value(accepted);
         }
     }
 
     /// Keeps a value for which the leader has counted a quorum.
-    fn on_chosen(&mut self, common: &mut Common, accepted: Accepted) {
-        self.see_leader(accepted.ballot);
-        common.catch_up.raise_target(accepted.slot);
+    fn on_chosen(&mut self, common: &mut CommonState, accepted: Accepted) {
+        self.observe_leader_ballot(accepted.ballot);
+        common.catch_up.raise_highest_known_slot(accepted.slot);
         common.catch_up.on_new_value(accepted.batch.len());
-        if self.is_in_window(&common.context, accepted.slot) {
-            self.votes.choose(accepted);
+        if self.is_in_vote_window(&common.context, accepted.slot) {
+            self.votes.store_chosen_value(accepted);
         }
     }
 
-    fn see_leader(&mut self, ballot: Ballot) {
+    fn observe_leader_ballot(&mut self, ballot: Ballot) {
         self.leader = self.leader.max(Some(ballot));
     }
 
     /// Delivers the chosen slots in order, up to the first slot that is not known to be chosen.
-    fn deliver_chosen(&mut self, common: &mut Common, now: Instant, out: &mut Vec<Effect>) {
-        let before = self.delivered();
+    fn deliver_chosen(&mut self, common: &mut CommonState, now: Instant, out: &mut Vec<Effect>) {
+        let before = self.delivered_slot();
         let mut notices = Notices::default();
         while let Some(chosen) = self.take_next_chosen() {
             if !self.deliver(common, now, chosen, &mut notices, out) {
                 return;
             }
         }
-        if self.delivered() == before {
+        if self.delivered_slot() == before {
             // Without progress, the timers for fetching the next slot must keep running.
             return;
         }
         notices.send_unless_faulty(common.context.me(), self.is_faulty(), out);
         common.catch_up.on_delivered_from_votes(now);
-        common.reads.release(self.log(), out);
-        self.replica.share_checkpoints(&common.context, out);
+        common.reads.release_ready_reads(self.log(), out);
+        self.replica.compare_and_send_checkpoints(&common.context, out);
     }
 
     /// Takes the chosen value of the next slot, if the learner has it.
     fn take_next_chosen(&mut self) -> Option<Chosen> {
         let epoch = self.membership.epoch();
-        let next = self.delivered().next();
+        let next = self.delivered_slot().next();
         if let Some(succession) = epoch.succession
             && next <= succession.seal
         {
@@ -491,20 +526,20 @@ impl Member {
     /// caller must then deliver nothing more, because the process is about to stop.
     fn deliver(
         &mut self,
-        common: &mut Common,
+        common: &mut CommonState,
         now: Instant,
         chosen: Chosen,
         notices: &mut Notices,
         out: &mut Vec<Effect>,
     ) -> bool {
-        let Common { context, report_timer, .. } = common;
+        let CommonState { context, report_timer, .. } = common;
         match self.replica.apply(now, context, chosen, report_timer, notices, out) {
             Applied::Done => {}
             Applied::Seal { epoch, delivered } => {
                 // This slot begins a new epoch. Store the epoch before the slot, so that a learner
                 // that restarts with the slot on disk is in the right epoch.
                 self.on_epoch(common, now, *epoch, out);
-                replica::hand_to_host(delivered, out);
+                replica::emit_delivered(delivered, out);
             }
             Applied::Unreadable => return false,
         }
@@ -514,16 +549,16 @@ impl Member {
     /// Handles an acceptor's reply in a quorum round for reads.
     fn on_highest_vote(
         &self,
-        common: &mut Common,
+        common: &mut CommonState,
         now: Instant,
         reply: HighestVote,
         out: &mut Vec<Effect>,
     ) {
-        let Common { context, reads, catch_up, .. } = common;
+        let CommonState { context, reads, catch_up, .. } = common;
         let awaited = reads.on_highest_vote(now, context, &self.membership, self.log(), reply, out);
         if let Some(slot) = awaited {
             // The reads now wait for this slot, so fetch it if it does not arrive by itself.
-            catch_up.raise_target(slot);
+            catch_up.raise_highest_known_slot(slot);
         }
     }
 }
@@ -533,33 +568,33 @@ impl Member {
     /// Counts a page of votes that was fetched from an acceptor, just like new votes.
     fn on_votes(
         &mut self,
-        common: &mut Common,
+        common: &mut CommonState,
         now: Instant,
         reply: VotesReply,
         out: &mut Vec<Effect>,
     ) {
         let VotesReply { acceptor, votes, next_slot, trimmed_slot } = reply;
         common.catch_up.on_votes(trimmed_slot, next_slot);
-        let before = self.delivered();
+        let before = self.delivered_slot();
         // Keep votes beyond the window too, because a page has a limited size and they would only
         // be fetched again. The exception is a learner that cannot deliver, because of a gap or a
         // pause: its pages would pile up.
         let ignores_window = trimmed_slot <= before && !common.context.disk.is_paused;
         let window_end = before.next().plus(common.context.window_slots());
         for accepted in votes {
-            common.catch_up.raise_target(accepted.slot);
+            common.catch_up.raise_highest_known_slot(accepted.slot);
             if accepted.slot <= before || accepted.slot >= window_end && !ignores_window {
                 continue;
             }
             let Accepted { slot, ballot, ref batch } = accepted;
-            self.votes.count(Vote { acceptor, slot, ballot, digest: batch.digest() });
-            self.votes.keep(accepted);
+            self.votes.count_vote(Vote { acceptor, slot, ballot, digest: batch.digest() });
+            self.votes.store_proposed_value(accepted);
         }
         self.deliver_chosen(common, now, out);
         // If the page helped and there are more, request the next one at once.
-        if next_slot.is_some() && self.delivered() > before {
+        if next_slot.is_some() && self.delivered_slot() > before {
             let epoch = self.membership.epoch();
-            common.fetcher(self.delivered()).continue_after_votes(now, epoch, out);
+            common.fetcher(self.delivered_slot()).continue_after_votes(now, epoch, out);
         }
     }
 
@@ -567,64 +602,66 @@ impl Member {
     /// The entries need no votes, because a learner delivers only chosen values.
     pub(crate) fn on_entries(
         &mut self,
-        common: &mut Common,
+        common: &mut CommonState,
         now: Instant,
         reply: EntriesReply,
         out: &mut Vec<Effect>,
     ) {
-        common.catch_up.on_entries(reply.sender_slot);
+        common.catch_up.on_entries(reply.sender_last_slot);
         if common.context.disk.is_paused && reply.from != common.context.me() {
             // The disk has no space for these slots. They are fetched again after the pause.
             return;
         }
-        let mut progress = PageProgress::before(&reply, self.log());
+        let mut progress = PageProgress::before_applying(&reply, self.log());
         let mut notices = Notices::default();
         for Accepted { slot, ballot, batch } in reply.entries {
             let chosen = Chosen { ballot, batch };
-            if self.replica.is_next(slot) && !self.deliver(common, now, chosen, &mut notices, out) {
+            if self.replica.is_next_slot(slot)
+                && !self.deliver(common, now, chosen, &mut notices, out)
+            {
                 return;
             }
         }
-        if !progress.advance_to(self.log()) {
-            common.catch_up.on_useless_page(now, &progress);
+        if !progress.record_new_log_end(self.log()) {
+            common.catch_up.on_page_without_progress(now, &progress);
             return;
         }
-        if progress.is_recent(common.context.settings()) {
+        if progress.is_near_sender_last_slot(common.context.settings()) {
             notices.send_unless_faulty(common.context.me(), self.is_faulty(), out);
         }
         // The sender still has the missing slots, so no snapshot is needed.
         common.download.abandon(out);
-        self.votes.forget_through(self.delivered());
-        common.reads.release(self.log(), out);
-        self.replica.share_checkpoints(&common.context, out);
-        common.fetcher(self.delivered()).continue_after_entries(now, &progress, out);
+        self.votes.forget_through(self.delivered_slot());
+        common.reads.release_ready_reads(self.log(), out);
+        self.replica.compare_and_send_checkpoints(&common.context, out);
+        common.fetcher(self.delivered_slot()).continue_after_entries(now, &progress, out);
     }
 
     /// Handles a part of a snapshot. Installs the snapshot if it is now complete in memory.
     fn on_snapshot(
         &mut self,
-        common: &mut Common,
+        common: &mut CommonState,
         now: Instant,
         reply: SnapshotReply,
         out: &mut Vec<Effect>,
     ) {
         let from = reply.from;
-        if let Some(unpacked) = common.fetcher(self.delivered()).on_snapshot(now, reply, out) {
-            self.install(common, now, from, unpacked, out);
+        if let Some(unpacked) = common.fetcher(self.delivered_slot()).on_snapshot(now, reply, out) {
+            self.install_snapshot(common, now, from, unpacked, out);
         }
     }
 
     /// Takes the keys out of the state machine, and drops the copies of them that were offered to
     /// other learners.
     pub(crate) fn begin_install(&mut self) -> Store {
-        self.uploads.offers_mut().clear();
+        self.uploads.state_offers_mut().clear();
         self.replica.take_store()
     }
 
     /// Replaces the state machine with a snapshot that the learner `from` has sent.
-    pub(crate) fn install(
+    pub(crate) fn install_snapshot(
         &mut self,
-        common: &mut Common,
+        common: &mut CommonState,
         now: Instant,
         from: LearnerId,
         Unpacked { epoch, log, start }: Unpacked,
@@ -632,7 +669,7 @@ impl Member {
     ) {
         // The snapshot may be from a later epoch. This learner will now never deliver the slot that
         // began that epoch, so enter it here.
-        self.enter_if_later(common, epoch, out);
+        self.enter_epoch_if_later(common, epoch, out);
         let slot = log.slot();
         out.push(Effect::Event(Event::Restores { slot, learner: from }));
         out.push(Effect::Restore(Box::new(log.snapshot())));
@@ -641,11 +678,11 @@ impl Member {
         // while they are still on disk.
         common.context.disk.on_deleted(slot, start.deleted_index());
         if planted(Bug::ReportReceived) {
-            common.context.disk.durable = slot;
+            common.context.disk.durable_slot = slot;
         }
         self.votes.forget_through(slot);
         common.catch_up.on_progress(now);
-        common.reads.release(self.log(), out);
+        common.reads.release_ready_reads(self.log(), out);
         if self.is_lagging(common) {
             common.fetcher(slot).request_entries(now, from, out);
         }
@@ -659,33 +696,33 @@ impl Member {
     /// lose slots, or while the state is disputed.
     fn safe_slot(&self, context: &Context) -> Slot {
         let is_at_risk = context.disk.condition.is_at_risk && !planted(Bug::DurableWhileDamaged);
-        if is_at_risk || self.audit.is_disputed() { Slot::ZERO } else { context.disk.durable }
+        if is_at_risk || self.audit.is_disputed() { Slot::ZERO } else { context.disk.durable_slot }
     }
 
     /// Sends the periodic progress reports to the acceptors and proposers.
-    fn report(&mut self, context: &Context, out: &mut Vec<Effect>) {
+    fn send_progress_reports(&mut self, context: &Context, out: &mut Vec<Effect>) {
         let safe_slot = self.safe_slot(context);
         let epoch = self.membership.epoch();
         self.reports.send(context, epoch, self.replica.log(), safe_slot, self.leader, out);
     }
 
     /// Replies to the leaders that are waiting for a slot which is now durable.
-    pub(crate) fn report_stored(&mut self, common: &Common, out: &mut Vec<Effect>) {
+    pub(crate) fn reply_to_waiting_leaders(&mut self, common: &CommonState, out: &mut Vec<Effect>) {
         let safe_slot = self.safe_slot(&common.context);
-        self.reports.send_stored(&common.context, safe_slot, &common.repair, out);
+        self.reports.send_stored_replies(&common.context, safe_slot, &common.repair, out);
     }
 
     /// Routes a message from another learner that looks for damage, or repairs it.
     fn on_repair(
         &mut self,
-        common: &mut Common,
+        common: &mut CommonState,
         now: Instant,
         from: LearnerId,
         message: Repair,
         out: &mut Vec<Effect>,
     ) {
-        let Common { context, repair, .. } = common;
-        repair.limit_actions();
+        let CommonState { context, repair, .. } = common;
+        repair.drop_excess_actions();
         match message {
             Repair::AskHash(slot) => self.audit.on_hash_request(from, slot),
             Repair::Hash(slot, hash) => {
@@ -697,11 +734,11 @@ impl Member {
                 repair.queue_action(RepairAction::SendValues(from, first, last));
             }
             Repair::Values { from: first, deleted, entries } => {
-                repair.on_deleted_elsewhere(context, from, deleted);
+                repair.on_values_deleted_by(context, from, deleted);
                 repair.on_values(now, context, from, first, entries, out);
             }
             Repair::BadSnapshot => {
-                self.uploads.offers_mut().withdraw(now, from);
+                self.uploads.state_offers_mut().mark_failed(now, from);
                 repair.queue_action(RepairAction::Scrub);
             }
         }
@@ -709,7 +746,7 @@ impl Member {
 }
 
 /// Whether a member acts on `message`, if the sender's epoch has this `relation` to its own.
-fn is_valid_from(relation: Relation, message: &ToLearner) -> bool {
+fn should_handle_message(relation: Relation, message: &ToLearner) -> bool {
     // Nodes find out about each other's epochs with these messages.
     let is_about_epochs =
         || matches!(message, ToLearner::Identity(_) | ToLearner::Epoch(_) | ToLearner::AskEpoch);

@@ -17,14 +17,14 @@ mod member;
 
 use self::joining::Joining;
 pub(super) use self::member::Member;
-use super::catch_up::{CatchUp, Download, Fetcher};
+use super::catch_up::{CatchUp, Fetcher, SnapshotDownload};
 use super::context::Context;
-use super::history::History;
+use super::history::HistoryCompactor;
 use super::reads::Reads;
 use super::repair::Repairs;
 use super::replica::Replica;
 use super::reports::ReportTimer;
-use super::ticks::Ticks;
+use super::ticks::LeaseTicks;
 use super::{LearnerConfig, LearnerSettings};
 use crate::kv::Store;
 use crate::paxos::state_machine::StateMachine;
@@ -96,34 +96,34 @@ impl State {
 /// Even a joining learner queues reads, hears of damage, and may have a restored state to look
 /// after.
 #[derive(Debug)]
-pub(super) struct Common {
+pub(super) struct CommonState {
     pub(super) context: Context,
     pub(super) report_timer: ReportTimer,
     pub(super) reads: Reads,
     pub(super) catch_up: CatchUp,
-    pub(super) download: Download,
+    pub(super) download: SnapshotDownload,
     pub(super) repair: Repairs,
-    pub(super) ticks: Ticks,
-    pub(super) history: History,
+    pub(super) ticks: LeaseTicks,
+    pub(super) history: HistoryCompactor,
 }
 
-impl Common {
+impl CommonState {
     pub(super) fn new(config: LearnerConfig, now: Instant) -> Self {
         Self {
             report_timer: ReportTimer::new(now),
             reads: Reads::new(config.first_nonce),
             catch_up: CatchUp::new(now),
-            download: Download::default(),
+            download: SnapshotDownload::default(),
             repair: Repairs::default(),
-            ticks: Ticks::new(config.clock, now),
-            history: History::default(),
+            ticks: LeaseTicks::new(config.clock, now),
+            history: HistoryCompactor::default(),
             context: Context::new(config),
         }
     }
 
     /// Applies new settings, and shortens the running waits that would exceed them.
     pub(super) fn on_settings(&mut self, now: Instant, settings: LearnerSettings) {
-        self.report_timer.hasten(now + settings.report);
+        self.report_timer.make_due_by(now + settings.report);
         self.reads.shorten_waits(now + settings.resend);
         self.catch_up.shorten_waits(now, &settings);
         self.context.config.settings = settings;
@@ -139,7 +139,7 @@ impl Common {
     /// Whether a new learner has caught up, and the slots that it needed for that are durable.
     #[inline]
     pub(super) fn has_stored_catch_up(&self) -> bool {
-        self.reads.has_caught_up_by(self.context.disk.durable)
+        self.reads.has_caught_up_by(self.context.disk.durable_slot)
     }
 
     /// Borrows the components that request missing slots. `delivered` is the last delivered slot.

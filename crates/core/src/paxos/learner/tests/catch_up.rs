@@ -170,7 +170,7 @@ fn notices_for_a_long_page_are_split_into_messages() {
     };
     let lengths: Vec<usize> = outgoing.iter().filter_map(length).collect();
     assert!(lengths.iter().sum::<usize>() >= 5000, "{lengths:?}");
-    assert!(lengths.iter().all(|&length| length <= NOTICES_PER_MESSAGE), "{lengths:?}");
+    assert!(lengths.iter().all(|&length| length <= NOTICES_PER_MESSAGE_MAX), "{lengths:?}");
 }
 
 #[test]

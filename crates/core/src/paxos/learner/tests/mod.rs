@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::notices::NOTICES_PER_MESSAGE;
+use super::notices::NOTICES_PER_MESSAGE_MAX;
 use super::{
     Effect, EntriesSource, Input, Learner, LearnerConfig, LearnerSettings, LearnerStatus, ReadToken,
 };

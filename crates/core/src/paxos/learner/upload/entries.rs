@@ -10,7 +10,7 @@ use crate::types::Slot;
 use crate::types::planted::{Bug, planted};
 
 /// The bytes that an entry takes in a message, in addition to its batch.
-const ENTRY_BYTES: usize = 64;
+const ENTRY_OVERHEAD_BYTES: usize = 64;
 
 /// Where to find the entries for `Effect::SendEntries`.
 #[derive(Debug)]
@@ -28,7 +28,7 @@ pub struct DiskEntries {
     pub mark: Mark,
     from_slot: Slot,
     /// The last durable slot. The scan stops there.
-    durable: Slot,
+    last_durable_slot: Slot,
     bytes_max: usize,
 }
 
@@ -44,11 +44,16 @@ impl EntriesSource {
     ) -> Option<Self> {
         let Ok(first) = tail.binary_search_by_key(&from_slot, |entry| entry.slot) else {
             let mark = marks.before(from_slot)?;
-            return Some(Self::Disk(DiskEntries { mark, from_slot, durable, bytes_max }));
+            return Some(Self::Disk(DiskEntries {
+                mark,
+                from_slot,
+                last_durable_slot: durable,
+                bytes_max,
+            }));
         };
         let mut page = PageBuilder::new(bytes_max);
         for entry in tail.range(first..) {
-            if !page.add(entry) {
+            if !page.try_add(entry) {
                 break;
             }
         }
@@ -68,7 +73,9 @@ impl DiskEntries {
             // Stop early if another entry of this size would not fit. The next entry is probably as
             // large, and would be read for nothing.
             entry.slot < self.from_slot
-                || page.add(&entry) && page.has_room_for(&entry) && entry.slot < self.durable
+                || page.try_add(&entry)
+                    && page.has_space_for(&entry)
+                    && entry.slot < self.last_durable_slot
         })?;
         Ok((page.entries, passed))
     }
@@ -86,18 +93,18 @@ impl PageBuilder {
         Self { entries: Vec::new(), bytes: 0, bytes_max }
     }
 
-    fn has_room_for(&self, entry: &StoredEntry) -> bool {
-        self.bytes + entry.batch.len() + ENTRY_BYTES <= self.bytes_max
+    fn has_space_for(&self, entry: &StoredEntry) -> bool {
+        self.bytes + entry.batch.len() + ENTRY_OVERHEAD_BYTES <= self.bytes_max
     }
 
     /// Adds `entry`, unless the page would become too long. Returns whether it was added.
-    fn add(&mut self, entry: &StoredEntry) -> bool {
+    fn try_add(&mut self, entry: &StoredEntry) -> bool {
         // The first entry is always added, or the other learner would never get past a large one.
         let is_first = self.entries.is_empty() && !planted(Bug::StallAtLargeEntry);
-        if !self.has_room_for(entry) && !is_first {
+        if !self.has_space_for(entry) && !is_first {
             return false;
         }
-        self.bytes += entry.batch.len() + ENTRY_BYTES;
+        self.bytes += entry.batch.len() + ENTRY_OVERHEAD_BYTES;
         let batch = entry.batch.clone();
         self.entries.push(Accepted { slot: entry.slot, ballot: entry.ballot, batch });
         true

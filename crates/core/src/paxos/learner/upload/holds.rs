@@ -13,7 +13,7 @@ use crate::types::{Instant, LearnerId, Slot};
 
 /// The log is kept for a downloading learner until it has made no progress for this many resend
 /// intervals.
-const HOLD_RESENDS: u32 = 60;
+const HOLD_EXPIRY_RESEND_INTERVALS: u32 = 60;
 
 /// The assumed speed at which a receiver installs a snapshot. It sends no requests while it
 /// installs, so the log is kept for that much longer.
@@ -26,35 +26,35 @@ const INSTALL_SECONDS_MAX: u64 = 6 * 3600;
 /// For each learner that has requested a snapshot, a *hold* that keeps the log from being deleted.
 /// Expired holds stay in the map, so that only further progress renews them.
 #[derive(Debug, Default)]
-pub(super) struct Holds(BTreeMap<LearnerId, Hold>);
+pub(super) struct LogHolds(BTreeMap<LearnerId, LogHold>);
 
 #[derive(Debug)]
-struct Hold {
+struct LogHold {
     /// The furthest point that the learner has requested.
-    reached: Progress,
+    furthest_progress: TransferProgress,
     expires_at: Instant,
 }
 
 /// How far a learner has come in a transfer. A greater value is further.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Progress {
+struct TransferProgress {
     /// The learner needs the log after this slot.
     slot: Slot,
-    asked: Asked,
+    requested: RequestedData,
 }
 
 /// What a learner has requested. The variants are in the order of a transfer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Asked {
+enum RequestedData {
     /// The learner has requested the part of the snapshot that begins at this byte offset.
     Part(u64),
     /// The learner has requested the slots after the snapshot.
     Slots,
 }
 
-impl Holds {
+impl LogHolds {
     /// Extends the hold of `learner`, unless it has expired.
-    pub(super) fn prolong(&mut self, now: Instant, learner: LearnerId, by: Duration) {
+    pub(super) fn extend_hold(&mut self, now: Instant, learner: LearnerId, by: Duration) {
         if let Some(hold) = self.0.get_mut(&learner).filter(|hold| now < hold.expires_at) {
             hold.expires_at = hold.expires_at + by;
         }
@@ -64,24 +64,28 @@ impl Holds {
     /// active.
     pub(super) fn held_slot(&self, now: Instant) -> Option<Slot> {
         let active = self.0.values().filter(|hold| now < hold.expires_at);
-        active.map(|hold| hold.reached.slot).min().filter(|_| !planted(Bug::DeleteFetched))
+        active
+            .map(|hold| hold.furthest_progress.slot)
+            .min()
+            .filter(|_| !planted(Bug::DeleteFetched))
     }
 
     /// Creates or renews a hold, because `part` of a snapshot is being sent to `learner`.
-    pub(super) fn hold_part(
+    pub(super) fn hold_log_for_part(
         &mut self,
         now: Instant,
         resend: Duration,
         learner: LearnerId,
         part: SnapshotPart,
     ) {
-        let progress = Progress { slot: part.slot, asked: Asked::Part(part.offset) };
-        self.renew(now, resend, learner, progress);
+        let progress =
+            TransferProgress { slot: part.slot, requested: RequestedData::Part(part.offset) };
+        self.renew_on_progress(now, resend, learner, progress);
     }
 
     /// Moves the hold of `learner` forward, because it requests the slots from `from_slot` on. A
     /// learner that has not just fetched a snapshot gets no hold.
-    pub(super) fn hold_slots(
+    pub(super) fn hold_log_for_slots(
         &mut self,
         now: Instant,
         resend: Duration,
@@ -89,24 +93,34 @@ impl Holds {
         from_slot: Slot,
     ) {
         if self.0.get(&learner).is_some_and(|hold| now < hold.expires_at) {
-            let progress = Progress { slot: from_slot.previous(), asked: Asked::Slots };
-            self.renew(now, resend, learner, progress);
+            let progress =
+                TransferProgress { slot: from_slot.previous(), requested: RequestedData::Slots };
+            self.renew_on_progress(now, resend, learner, progress);
         }
     }
 
     /// Replaces the hold of `learner`, if it has none or has made progress.
-    fn renew(&mut self, now: Instant, resend: Duration, learner: LearnerId, progress: Progress) {
+    fn renew_on_progress(
+        &mut self,
+        now: Instant,
+        resend: Duration,
+        learner: LearnerId,
+        progress: TransferProgress,
+    ) {
         // A learner that was fetching slots and needs a snapshot again has lost its directory. That
         // is a new transfer, which gets a new hold.
-        let is_further = |Hold { reached, .. }: &Hold| {
-            progress > *reached || progress.asked != Asked::Slots && reached.asked == Asked::Slots
+        let is_further = |LogHold { furthest_progress, .. }: &LogHold| {
+            progress > *furthest_progress
+                || progress.requested != RequestedData::Slots
+                    && furthest_progress.requested == RequestedData::Slots
         };
         if self.0.get(&learner).is_none_or(is_further) {
-            let received = if let Asked::Part(offset) = progress.asked { offset } else { 0 };
+            let received =
+                if let RequestedData::Part(offset) = progress.requested { offset } else { 0 };
             let install =
                 Duration::from_secs((received / INSTALL_BYTES_PER_SECOND).min(INSTALL_SECONDS_MAX));
-            let expires_at = now + resend * HOLD_RESENDS + install;
-            self.0.insert(learner, Hold { reached: progress, expires_at });
+            let expires_at = now + resend * HOLD_EXPIRY_RESEND_INTERVALS + install;
+            self.0.insert(learner, LogHold { furthest_progress: progress, expires_at });
         }
     }
 }

@@ -11,9 +11,9 @@ mod holds;
 mod offers;
 
 pub use self::entries::{DiskEntries, EntriesSource};
-use self::holds::Holds;
-use self::offers::Offers;
-use super::audit::Audit;
+use self::holds::LogHolds;
+use self::offers::StateOffers;
+use super::audit::StateAudit;
 use super::context::Context;
 use super::replica::Replica;
 use super::{Effect, LearnerSettings};
@@ -33,8 +33,8 @@ pub(super) struct FetchRequest {
 /// The transfers of snapshots to other learners.
 #[derive(Debug, Default)]
 pub(super) struct Uploads {
-    offers: Offers,
-    holds: Holds,
+    state_offers: StateOffers,
+    log_holds: LogHolds,
 }
 
 impl Uploads {
@@ -45,7 +45,7 @@ impl Uploads {
         context: &Context,
         epoch: &Epoch,
         replica: &Replica,
-        audit: &Audit,
+        audit: &StateAudit,
         request: FetchRequest,
     ) -> Effect {
         let FetchRequest { learner: to, from_slot, part } = request;
@@ -60,13 +60,19 @@ impl Uploads {
             // could then no longer tell that their cluster began with its backup.
             return empty_page();
         }
-        let may_copy_state = audit.may_copy_to(to);
+        let may_copy_state = audit.may_send_state_to(to);
         if may_copy_state
-            && let Some(part) = self.offers.offer(now, context, epoch, replica, request)
+            && let Some(part) =
+                self.state_offers.offer_state_part(now, context, epoch, replica, request)
         {
             // The stream of the current state reads its values from the entire log, so keep all of
             // the log from being deleted.
-            self.holds.hold_part(now, resend, to, SnapshotPart { slot: disk.deleted_slot, ..part });
+            self.log_holds.hold_log_for_part(
+                now,
+                resend,
+                to,
+                SnapshotPart { slot: disk.deleted_slot, ..part },
+            );
             return Effect::SendSnapshot { to, part };
         }
         // Send a snapshot in place of deleted slots. Value files may still have the values of those
@@ -81,20 +87,24 @@ impl Uploads {
             // If the requested part belongs to another snapshot, the transfer starts over.
             let part = part.filter(|part| part.slot == disk.deleted_slot);
             let part = part.unwrap_or(SnapshotPart { slot: disk.deleted_slot, offset: 0 });
-            self.holds.hold_part(now, resend, to, part);
+            self.log_holds.hold_log_for_part(now, resend, to, part);
             return Effect::SendSnapshot { to, part };
         }
-        self.holds.hold_slots(now, resend, to, from_slot);
-        if from_slot <= disk.durable { Effect::SendEntries { to, from_slot } } else { empty_page() }
+        self.log_holds.hold_log_for_slots(now, resend, to, from_slot);
+        if from_slot <= disk.durable_slot {
+            Effect::SendEntries { to, from_slot }
+        } else {
+            empty_page()
+        }
     }
 
     /// Returns the slot after which the log must be kept for other learners, if any need it.
     pub(super) fn held_slot(&self, now: Instant) -> Option<Slot> {
-        self.holds.held_slot(now)
+        self.log_holds.held_slot(now)
     }
 
-    pub(super) const fn offers_mut(&mut self) -> &mut Offers {
-        &mut self.offers
+    pub(super) const fn state_offers_mut(&mut self) -> &mut StateOffers {
+        &mut self.state_offers
     }
 
     /// Drops the offers that have stalled. Call this once per report interval.
@@ -102,14 +112,14 @@ impl Uploads {
         // Before the first part is sent, the size of the state is measured, which takes a while if
         // it is large. The receiver cannot make progress meanwhile, so keep the log for it that
         // much longer.
-        for learner in self.offers.being_measured() {
-            self.holds.prolong(now, learner, settings.report);
+        for learner in self.state_offers.learners_awaiting_first_part() {
+            self.log_holds.extend_hold(now, learner, settings.report);
         }
-        self.offers.expire(now, settings.resend);
+        self.state_offers.drop_stalled(now, settings.resend);
     }
 }
 
 /// Returns the message that carries `entries`, and names the last slot that this learner can send.
 pub(super) fn entries_message(context: &Context, entries: Vec<Accepted>) -> ToLearner {
-    ToLearner::Entries { learner: context.me(), entries, delivered_slot: context.disk.durable }
+    ToLearner::Entries { learner: context.me(), entries, delivered_slot: context.disk.durable_slot }
 }

@@ -19,29 +19,29 @@ use crate::types::{Epoch, FormatVersion, Index, Instant, LearnerId, Slot};
 
 /// An offer expires after this many resend intervals if the other learner does not request a second
 /// part. It must expire, because it keeps overwritten values in memory.
-const UNTAKEN_RESENDS: u32 = 60;
+const UNUSED_OFFER_EXPIRY_RESEND_INTERVALS: u32 = 60;
 
 /// An offer that is being downloaded, or has failed, expires after this many resend intervals
 /// without progress.
-const TAKEN_RESENDS: u32 = 400;
+const STALLED_OFFER_EXPIRY_RESEND_INTERVALS: u32 = 400;
 
 /// The copies of the state that are offered to other learners, at most one for each learner.
 #[derive(Debug, Default)]
-pub(crate) struct Offers(BTreeMap<LearnerId, Offer>);
+pub(crate) struct StateOffers(BTreeMap<LearnerId, StateOffer>);
 
 /// A copy of the state after `slot`, and how far its transfer has come.
 #[derive(Debug)]
-struct Offer {
+struct StateOffer {
     slot: Slot,
     /// The highest offset that the other learner has requested.
-    offset: u64,
+    highest_requested_offset: u64,
     /// When the offer was made, last advanced, or failed. Its expiry counts from then.
-    progress_at: Instant,
-    stage: Stage,
+    last_progress_at: Instant,
+    stage: StreamStage,
 }
 
 #[derive(Debug)]
-enum Stage {
+enum StreamStage {
     /// No part has been read yet, so there is no stream, only the copy of the state.
     New(Box<(Epoch, Snapshot)>),
     /// The stream was lent out at this time, so that a part can be read from it.
@@ -53,10 +53,10 @@ enum Stage {
     Failed,
 }
 
-impl Offers {
+impl StateOffers {
     /// Returns the part of the current state with which to reply to `request`. Returns `None` if
     /// entries or the oldest snapshot are the better reply.
-    pub(super) fn offer(
+    pub(super) fn offer_state_part(
         &mut self,
         now: Instant,
         context: &Context,
@@ -72,26 +72,28 @@ impl Offers {
         let offer = match previous {
             Some(offer) if is_downloading(offer.slot) => offer,
             // Do not interrupt a download of the oldest snapshot either.
-            _ if !is_worth_offering(context, replica, from_slot) || is_downloading(deleted) => {
+            _ if !should_offer_current_state(context, replica, from_slot)
+                || is_downloading(deleted) =>
+            {
                 return None;
             }
-            Some(offer) if offer.offset == 0 => offer,
+            Some(offer) if offer.highest_requested_offset == 0 => offer,
             // A learner that starts over gets the newest state.
             Some(_) | None => {
                 let snapshot = replica.log().snapshot();
                 let slot = snapshot.slot();
-                let stage = Stage::New(Box::new((epoch.clone(), snapshot)));
-                Offer { slot, offset: 0, progress_at: now, stage }
+                let stage = StreamStage::New(Box::new((epoch.clone(), snapshot)));
+                StateOffer { slot, highest_requested_offset: 0, last_progress_at: now, stage }
             }
         };
         let offer = self.0.entry(learner).or_insert(offer);
-        if matches!(offer.stage, Stage::Failed) {
+        if matches!(offer.stage, StreamStage::Failed) {
             return None;
         }
         let offset = part.filter(|part| part.slot == offer.slot).map_or(0, |part| part.offset);
-        if offset > offer.offset {
-            offer.offset = offset;
-            offer.progress_at = now;
+        if offset > offer.highest_requested_offset {
+            offer.highest_requested_offset = offset;
+            offer.last_progress_at = now;
         }
         Some(SnapshotPart { slot: offer.slot, offset })
     }
@@ -107,10 +109,10 @@ impl Offers {
         open: impl FnOnce((Epoch, Snapshot)) -> StateStream,
     ) -> Option<Box<StateStream>> {
         let offer = self.0.get_mut(&learner).filter(|offer| offer.slot == slot)?;
-        match std::mem::replace(&mut offer.stage, Stage::Lent(now)) {
-            Stage::New(state) => Some(Box::new(open(*state))),
-            Stage::Ready(stream) => Some(stream),
-            stage @ (Stage::Lent(_) | Stage::Failed) => {
+        match std::mem::replace(&mut offer.stage, StreamStage::Lent(now)) {
+            StreamStage::New(state) => Some(Box::new(open(*state))),
+            StreamStage::Ready(stream) => Some(stream),
+            stage @ (StreamStage::Lent(_) | StreamStage::Failed) => {
                 offer.stage = stage;
                 None
             }
@@ -126,21 +128,21 @@ impl Offers {
     ) {
         // The offer may have been dropped, replaced or withdrawn while the stream was lent out.
         let Some(offer) = self.0.get_mut(&learner) else { return };
-        let Stage::Lent(since) = offer.stage else { return };
+        let StreamStage::Lent(since) = offer.stage else { return };
         // The time that the sender spent reading does not count as a stall of the receiver.
-        offer.progress_at = offer.progress_at + now.since(since);
+        offer.last_progress_at = offer.last_progress_at + now.since(since);
         match stream {
-            Some(stream) => offer.stage = Stage::Ready(stream),
-            None => self.withdraw(now, learner),
+            Some(stream) => offer.stage = StreamStage::Ready(stream),
+            None => self.mark_failed(now, learner),
         }
     }
 
     /// Marks the offer to `learner` as failed, because it was unreadable or arrived damaged.
-    pub(crate) fn withdraw(&mut self, now: Instant, learner: LearnerId) {
+    pub(crate) fn mark_failed(&mut self, now: Instant, learner: LearnerId) {
         if let Some(offer) = self.0.get_mut(&learner) {
-            offer.offset = 0;
-            offer.progress_at = now;
-            offer.stage = Stage::Failed;
+            offer.highest_requested_offset = 0;
+            offer.last_progress_at = now;
+            offer.stage = StreamStage::Failed;
         }
     }
 
@@ -149,24 +151,31 @@ impl Offers {
     }
 
     /// Returns the learners whose first part is still being prepared.
-    pub(super) fn being_measured(&self) -> impl Iterator<Item = LearnerId> {
-        let is_measured =
-            |offer: &Offer| offer.offset == 0 && matches!(offer.stage, Stage::Lent(_));
+    pub(super) fn learners_awaiting_first_part(&self) -> impl Iterator<Item = LearnerId> {
+        let is_measured = |offer: &StateOffer| {
+            offer.highest_requested_offset == 0 && matches!(offer.stage, StreamStage::Lent(_))
+        };
         self.0.iter().filter(move |(_, offer)| is_measured(offer)).map(|(learner, _)| *learner)
     }
 
     /// Drops the offers that have made no progress for too long, unless their stream is lent.
-    pub(super) fn expire(&mut self, now: Instant, resend: Duration) {
+    pub(super) fn drop_stalled(&mut self, now: Instant, resend: Duration) {
         self.0.retain(|_, offer| {
-            let is_untaken = offer.offset == 0 && !matches!(offer.stage, Stage::Failed);
-            let resends = if is_untaken { UNTAKEN_RESENDS } else { TAKEN_RESENDS };
-            matches!(offer.stage, Stage::Lent(_)) || now < offer.progress_at + resend * resends
+            let is_untaken =
+                offer.highest_requested_offset == 0 && !matches!(offer.stage, StreamStage::Failed);
+            let resends = if is_untaken {
+                UNUSED_OFFER_EXPIRY_RESEND_INTERVALS
+            } else {
+                STALLED_OFFER_EXPIRY_RESEND_INTERVALS
+            };
+            matches!(offer.stage, StreamStage::Lent(_))
+                || now < offer.last_progress_at + resend * resends
         });
     }
 }
 
 /// Whether a learner that needs the slots from `from_slot` on should get the current state.
-fn is_worth_offering(context: &Context, replica: &Replica, from_slot: Slot) -> bool {
+fn should_offer_current_state(context: &Context, replica: &Replica, from_slot: Slot) -> bool {
     let log = replica.log();
     let deleted = context.disk.deleted_slot;
     let state_bytes =

@@ -16,7 +16,7 @@ use crate::types::planted::{Bug, planted};
 use crate::types::{AcceptorId, Instant, Tally};
 
 /// The shortest wait before a pre-vote is repeated.
-const REPEAT_WAIT_MIN: Duration = Duration::from_millis(1);
+const PRE_VOTE_REPEAT_WAIT_MIN: Duration = Duration::from_millis(1);
 
 /// One round of the pre-vote.
 ///
@@ -27,11 +27,11 @@ pub(crate) struct Asking {
     /// Identifies the replies to this round.
     nonce: u64,
     /// The acceptors that have reported no leader.
-    leaderless: Tally,
+    acceptors_without_leader: Tally,
     give_up_at: Instant,
     /// When to begin a new round early, because a responder may not have noticed yet that the
     /// leader is gone.
-    repeat_at: Option<Instant>,
+    repeat_pre_vote_at: Option<Instant>,
 }
 
 impl Asking {
@@ -46,12 +46,21 @@ impl Asking {
         }
         out.push(Effect::Event(Event::Asks));
         let half = shared.config.settings.timeout / 2;
-        let give_up_at = now + shared.distance.extra_timeout() + half + shared.random.jitter(half);
-        Self { nonce, leaderless: Tally::default(), give_up_at, repeat_at: None }
+        let give_up_at = now
+            + shared.distance.extra_timeout_for_round_trip()
+            + half
+            + shared.random.jitter(half);
+        Self {
+            nonce,
+            acceptors_without_leader: Tally::default(),
+            give_up_at,
+            repeat_pre_vote_at: None,
+        }
     }
 
     pub(super) fn deadline(&self) -> Instant {
-        self.repeat_at.map_or(self.give_up_at, |repeat_at| repeat_at.min(self.give_up_at))
+        self.repeat_pre_vote_at
+            .map_or(self.give_up_at, |repeat_pre_vote_at| repeat_pre_vote_at.min(self.give_up_at))
     }
 
     pub(super) fn on_settings(&mut self, now: Instant, settings: &ProposerSettings) {
@@ -67,12 +76,12 @@ impl Asking {
         if now >= self.give_up_at {
             return Some(Transition::GiveUp { extra_wait: Duration::ZERO });
         }
-        if self.repeat_at.is_some_and(|repeat_at| now >= repeat_at) {
+        if self.repeat_pre_vote_at.is_some_and(|repeat_pre_vote_at| now >= repeat_pre_vote_at) {
             // All responders must reply again, because those that had lost the leader may hear it
             // again by now.
             let earlier = std::mem::replace(self, Self::start(shared, now, out));
             if planted(Bug::AddOldAnswers) {
-                self.leaderless = earlier.leaderless;
+                self.acceptors_without_leader = earlier.acceptors_without_leader;
             }
         }
         None
@@ -94,12 +103,19 @@ impl Asking {
         if has_leader {
             // The links of a killed process break one after the other, so this responder may notice
             // the loss in a moment. Ask again whenever the time since the loss has doubled.
-            if let Some(lost_at) = shared.leadership.lost_at().filter(|_| !planted(Bug::AskOnce)) {
-                self.repeat_at.get_or_insert(now + now.since(lost_at).max(REPEAT_WAIT_MIN));
+            if let Some(leader_link_lost_at) =
+                shared.leadership.leader_link_lost_at().filter(|_| !planted(Bug::AskOnce))
+            {
+                self.repeat_pre_vote_at.get_or_insert(
+                    now + now.since(leader_link_lost_at).max(PRE_VOTE_REPEAT_WAIT_MIN),
+                );
             }
             return None;
         }
-        self.leaderless.insert(acceptor);
-        shared.cluster.is_phase1_quorum(&self.leaderless).then_some(Transition::Prepare)
+        self.acceptors_without_leader.insert(acceptor);
+        shared
+            .cluster
+            .is_phase1_quorum(&self.acceptors_without_leader)
+            .then_some(Transition::Prepare)
     }
 }

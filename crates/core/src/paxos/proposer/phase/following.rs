@@ -20,7 +20,7 @@ use crate::types::planted::{Bug, planted};
 #[derive(Debug)]
 pub(crate) struct Following {
     /// When to ask the acceptors whether there is a leader.
-    ask_at: Instant,
+    start_pre_vote_at: Instant,
 }
 
 impl Following {
@@ -31,56 +31,57 @@ impl Following {
             Some(_) => shared.election_timeout(now) + jitter,
             None => jitter,
         };
-        Self { ask_at: now + wait }
+        Self { start_pre_vote_at: now + wait }
     }
 
     /// Waits after the start. Proposers that start together ask in the order of their ids.
     pub(super) fn after_formation(shared: &Shared, now: Instant) -> Self {
-        let earlier = shared.cluster.proposers_before(shared.config.me);
+        let earlier = shared.cluster.connected_proposers_with_lower_id(shared.config.me);
         let earlier = earlier.filter(|_| !planted(Bug::StartTogether));
         let wait: Duration = earlier.map(|_| shared.config.settings.timeout / 3).sum();
-        Self { ask_at: now + wait }
+        Self { start_pre_vote_at: now + wait }
     }
 
     /// Waits after the link to the leader has broken. The proposer with the lowest id asks at once,
     /// and each further proposer one heartbeat interval later.
     pub(super) fn after_leader_loss(shared: &Shared, now: Instant) -> Self {
-        let earlier = shared.cluster.proposers_before(shared.config.me).filter(|&node| {
-            shared.cluster.is_on_voting_machine(node) && !planted(Bug::SucceedTogether)
-        });
+        let earlier =
+            shared.cluster.connected_proposers_with_lower_id(shared.config.me).filter(|&node| {
+                shared.cluster.is_on_voting_machine(node) && !planted(Bug::SucceedTogether)
+            });
         let wait: Duration = earlier.map(|_| shared.config.settings.heartbeat).sum();
-        Self { ask_at: now + wait }
+        Self { start_pre_vote_at: now + wait }
     }
 
     /// Waits at least a full timeout, because another proposer is expected to run phase 1 now. That
     /// is the successor after a handover, or the leader that has begun a new epoch.
     pub(super) fn awaiting_election(shared: &mut Shared, now: Instant) -> Self {
         let timeout = shared.config.settings.timeout;
-        Self { ask_at: now + timeout + shared.random.jitter(timeout / 2) }
+        Self { start_pre_vote_at: now + timeout + shared.random.jitter(timeout / 2) }
     }
 
     pub(super) const fn deadline(&self) -> Instant {
-        self.ask_at
+        self.start_pre_vote_at
     }
 
-    pub(super) fn postpone(&mut self, delay: Duration) {
-        self.ask_at = self.ask_at + delay;
+    pub(super) fn postpone_pre_vote(&mut self, delay: Duration) {
+        self.start_pre_vote_at = self.start_pre_vote_at + delay;
     }
 
     /// Shortens the wait to the longest that the new `settings` could have produced.
     pub(super) fn on_settings(&mut self, now: Instant, settings: &ProposerSettings) {
-        self.ask_at = self.ask_at.min(now + settings.timeout * 3 / 2);
+        self.start_pre_vote_at = self.start_pre_vote_at.min(now + settings.timeout * 3 / 2);
     }
 
     pub(super) fn tick(&mut self, shared: &mut Shared, now: Instant) -> Option<Transition> {
-        if now < self.ask_at {
+        if now < self.start_pre_vote_at {
             return None;
         }
         // If this process was stalled, the leader's heartbeats may be waiting in its sockets.
-        let has_stalled = shared.leadership.followed().is_some()
-            && shared.stalls.should_postpone_election(now, self.ask_at);
+        let has_stalled = shared.leadership.followed_leader().is_some()
+            && shared.stalls.should_postpone_election(now, self.start_pre_vote_at);
         if has_stalled || !shared.may_lead() {
-            self.ask_at = now + shared.config.settings.timeout / 2;
+            self.start_pre_vote_at = now + shared.config.settings.timeout / 2;
             return None;
         }
         Some(Transition::Ask)

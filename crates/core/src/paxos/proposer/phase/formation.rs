@@ -20,7 +20,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Transition;
-use crate::paxos::epochs::{Discovery, ask};
+use crate::paxos::epochs::{EpochDiscovery, epoch_request};
 use crate::paxos::event::Event;
 use crate::paxos::message::{Identity, Outbound, RejectReason, ToAcceptor};
 use crate::paxos::proposer::shared::Shared;
@@ -30,7 +30,7 @@ use crate::types::{AcceptorId, Epoch, FormatVersion, Instant, LearnerId, Members
 
 /// Within one round of queries, an acceptor that keeps replying without an epoch is sent `Form` at
 /// most this many times.
-const REPLIES_PER_ROUND_MAX: u32 = 4;
+const FORM_REQUESTS_PER_ROUND_MAX: u32 = 4;
 
 /// A proposer that does not know the epoch yet.
 ///
@@ -39,33 +39,33 @@ const REPLIES_PER_ROUND_MAX: u32 = 4;
 /// ignores the messages that belong to an epoch.
 #[derive(Debug)]
 pub(crate) struct Formation {
-    discovery: Discovery,
+    discovery: EpochDiscovery,
     /// The learners that have reported that they know no epoch.
     learners_without_epoch: BTreeSet<LearnerId>,
     /// The learners that were restored from a backup, each with an epoch that has no members and
     /// describes that backup.
-    restored: BTreeMap<LearnerId, Epoch>,
+    restored_learners: BTreeMap<LearnerId, Epoch>,
     /// The learners that were told to join an existing cluster.
-    joining: BTreeSet<LearnerId>,
+    joining_learners: BTreeSet<LearnerId>,
     /// How often each acceptor has replied in this round.
     reply_counts: BTreeMap<AcceptorId, u32>,
     next_round_at: Instant,
-    rounds: u64,
+    query_rounds_begun: u64,
     /// The last reported event, so that the same event is not reported again.
-    last_reported: Option<Event>,
+    last_reported_event: Option<Event>,
 }
 
 impl Formation {
     pub(super) fn new(now: Instant) -> Self {
         Self {
-            discovery: Discovery::default(),
+            discovery: EpochDiscovery::default(),
             learners_without_epoch: BTreeSet::new(),
-            restored: BTreeMap::new(),
-            joining: BTreeSet::new(),
+            restored_learners: BTreeMap::new(),
+            joining_learners: BTreeSet::new(),
             reply_counts: BTreeMap::new(),
             next_round_at: now,
-            rounds: 0,
-            last_reported: None,
+            query_rounds_begun: 0,
+            last_reported_event: None,
         }
     }
 
@@ -81,7 +81,7 @@ impl Formation {
     /// Returns the acceptors of the newest epoch that any acceptor has reported, or else the
     /// acceptors of the configuration.
     pub(super) fn presumed_acceptors(&self, config: &ProposerConfig) -> BTreeSet<AcceptorId> {
-        match self.discovery.heard(&config.cluster) {
+        match self.discovery.newest_reported_epoch(&config.cluster) {
             Some(epoch) => epoch.acceptors.keys().copied().collect(),
             None => config.acceptors.clone(),
         }
@@ -90,7 +90,7 @@ impl Formation {
     /// Returns why commands are refused. Forming a cluster takes all of its acceptors.
     pub(super) fn reject_reason(&self, shared: &Shared, now: Instant) -> RejectReason {
         let acceptors = self.presumed_acceptors(&shared.config);
-        shared.leaderless_reason(now, &acceptors, acceptors.len())
+        shared.leaderless_reject_reason(now, &acceptors, acceptors.len())
     }
 
     pub(super) fn on_settings(&mut self, now: Instant, settings: &ProposerSettings) {
@@ -102,24 +102,26 @@ impl Formation {
         if now < self.next_round_at {
             return;
         }
-        self.next_round_at = now + shared.random.around(shared.config.settings.resend);
+        self.next_round_at = now + shared.random.duration_around(shared.config.settings.resend);
         let known = shared.config.acceptors.iter().chain(&shared.cluster.peers().acceptors);
-        let acceptors: BTreeSet<_> = known.chain(self.discovery.hinted()).copied().collect();
+        let acceptors: BTreeSet<_> =
+            known.chain(self.discovery.hinted_acceptors()).copied().collect();
         let learners = learners_to_ask(shared);
         for acceptor in acceptors {
-            out.extend(ask(Role::Acceptor, acceptor.node()).map(Effect::Send));
+            out.extend(epoch_request(Role::Acceptor, acceptor.node()).map(Effect::Send));
         }
         for learner in &learners {
-            out.extend(ask(Role::Learner, learner.node()).map(Effect::Send));
+            out.extend(epoch_request(Role::Learner, learner.node()).map(Effect::Send));
         }
-        let to_late_members = self.discovery.tell_late_members(&shared.config.cluster);
+        let to_late_members =
+            self.discovery.announcements_for_late_acceptors(&shared.config.cluster);
         out.extend(to_late_members.into_iter().map(Effect::Send));
-        self.rounds += 1;
+        self.query_rounds_begun += 1;
         self.reply_counts.clear();
         // The first replies may still be on their way, so report missing nodes only from the third
         // round on.
-        if self.rounds > 2 {
-            self.report_missing(&shared.config, &learners, out);
+        if self.query_rounds_begun > 2 {
+            self.report_missing_nodes(&shared.config, &learners, out);
         }
     }
 
@@ -127,7 +129,7 @@ impl Formation {
     /// next round.
     pub(super) fn on_link_up(shared: &Shared, learner: LearnerId, out: &mut Vec<Effect>) {
         if learners_to_ask(shared).contains(&learner) && !planted(Bug::AskLearnerLate) {
-            out.extend(ask(Role::Learner, learner.node()).map(Effect::Send));
+            out.extend(epoch_request(Role::Learner, learner.node()).map(Effect::Send));
         }
     }
 
@@ -139,8 +141,8 @@ impl Formation {
         out: &mut Vec<Effect>,
     ) -> Option<Transition> {
         *self.reply_counts.entry(identity.acceptor).or_default() += 1;
-        self.discovery.hear(identity);
-        self.advance(shared, out)
+        self.discovery.record_identity(identity);
+        self.adopt_or_form_epoch(shared, out)
     }
 
     /// Handles a learner's statement of its epoch. `None` means that the learner knows no epoch.
@@ -152,7 +154,7 @@ impl Formation {
         out: &mut Vec<Effect>,
     ) -> Option<Transition> {
         self.record_learner_epoch(learner, epoch);
-        self.advance(shared, out)
+        self.adopt_or_form_epoch(shared, out)
     }
 
     /// Handles a learner that knows no epoch, and was told to join an existing cluster.
@@ -163,34 +165,38 @@ impl Formation {
         out: &mut Vec<Effect>,
     ) -> Option<Transition> {
         self.record_learner_epoch(learner, None);
-        self.joining.insert(learner);
-        self.advance(shared, out)
+        self.joining_learners.insert(learner);
+        self.adopt_or_form_epoch(shared, out)
     }
 
     /// Replaces everything that `learner` has reported before.
     fn record_learner_epoch(&mut self, learner: LearnerId, epoch: Option<&Epoch>) {
-        self.restored.remove(&learner);
-        self.joining.remove(&learner);
+        self.restored_learners.remove(&learner);
+        self.joining_learners.remove(&learner);
         if let Some(epoch) = epoch.filter(|epoch| epoch.has_members()) {
             self.learners_without_epoch.remove(&learner);
-            self.discovery.hint(epoch);
+            self.discovery.add_hinted_epoch(epoch);
         } else {
             self.learners_without_epoch.insert(learner);
-            self.restored.extend(epoch.map(|epoch| (learner, epoch.clone())));
+            self.restored_learners.extend(epoch.map(|epoch| (learner, epoch.clone())));
         }
     }
 
     /// Adopts an existing epoch if the replies prove one. Otherwise takes the next step towards a
     /// new cluster, if the replies prove that none exists.
-    fn advance(&mut self, shared: &Shared, out: &mut Vec<Effect>) -> Option<Transition> {
+    fn adopt_or_form_epoch(
+        &mut self,
+        shared: &Shared,
+        out: &mut Vec<Effect>,
+    ) -> Option<Transition> {
         let config = &shared.config;
-        if let Some(existing) = self.discovery.found(&config.cluster) {
+        if let Some(existing) = self.discovery.confirmed_membership(&config.cluster) {
             return Some(Transition::Adopt(existing));
         }
         let identities = self.discovery.identities();
         let identities: Vec<&Identity> =
             config.acceptors.iter().filter_map(|id| identities.get(id)).collect();
-        let is_new_cluster = self.discovery.heard(&config.cluster).is_none()
+        let is_new_cluster = self.discovery.newest_reported_epoch(&config.cluster).is_none()
             && (learners_to_ask(shared).is_subset(&self.learners_without_epoch)
                 || planted(Bug::FormWithoutLearners));
         if identities.len() < config.acceptors.len() || !is_new_cluster {
@@ -204,7 +210,7 @@ impl Formation {
         match outcome {
             Ok(membership) => membership.map(Transition::Adopt),
             Err(obstacle) => {
-                self.report(obstacle, out);
+                self.report_if_changed(obstacle, out);
                 None
             }
         }
@@ -233,7 +239,7 @@ impl Formation {
             machines: None,
         });
         let begins_empty = epoch.succession.is_none() && !planted(Bug::FormWhileJoining);
-        match self.joining.first() {
+        match self.joining_learners.first() {
             Some(&learner) if begins_empty => Err(Event::LearnerJoins { learner }),
             Some(_) | None => Ok(epoch),
         }
@@ -256,7 +262,8 @@ impl Formation {
                 None if epoch.names(acceptor, identity.storage) => {
                     // An acceptor that has lost its votes refuses to join. Its reply leads here
                     // again, so without a limit the exchange would never pause.
-                    let refuses = self.reply_counts.get(&acceptor) > Some(&REPLIES_PER_ROUND_MAX);
+                    let refuses =
+                        self.reply_counts.get(&acceptor) > Some(&FORM_REQUESTS_PER_ROUND_MAX);
                     if !refuses || planted(Bug::FormAtEachAnswer) {
                         let form = ToAcceptor::Form { epoch: epoch.clone() };
                         out.push(Effect::Send(Outbound::Acceptor(acceptor, form)));
@@ -275,8 +282,8 @@ impl Formation {
     /// Returns the backup with which the cluster begins, if a learner was restored. The error names
     /// a learner that has restored a different backup.
     fn restored_backup(&self) -> Result<Option<&Epoch>, LearnerId> {
-        let Some((_, first)) = self.restored.first_key_value() else { return Ok(None) };
-        match self.restored.iter().find(|(_, epoch)| *epoch != first) {
+        let Some((_, first)) = self.restored_learners.first_key_value() else { return Ok(None) };
+        match self.restored_learners.iter().find(|(_, epoch)| *epoch != first) {
             Some((learner, _)) => Err(*learner),
             None => Ok(Some(first).filter(|_| !planted(Bug::FormBesideRestored))),
         }
@@ -284,7 +291,7 @@ impl Formation {
 
     /// Reports the acceptors that have not replied or, if all have, the `learners` that keep a new
     /// cluster from being formed.
-    fn report_missing(
+    fn report_missing_nodes(
         &mut self,
         config: &ProposerConfig,
         learners: &BTreeSet<LearnerId>,
@@ -294,20 +301,20 @@ impl Formation {
         let acceptors = self.presumed_acceptors(config);
         let silent = acceptors.iter().filter(|id| !replied.contains_key(id));
         let mut missing: Vec<_> = silent.map(|id| id.node()).collect();
-        if missing.is_empty() && self.discovery.heard(&config.cluster).is_none() {
+        if missing.is_empty() && self.discovery.newest_reported_epoch(&config.cluster).is_none() {
             missing =
                 learners.difference(&self.learners_without_epoch).map(|id| id.node()).collect();
         }
         if !missing.is_empty() {
-            self.report(Event::FormationWaits { missing }, out);
+            self.report_if_changed(Event::FormationWaits { missing }, out);
         }
     }
 
     /// Reports `event`, unless it equals the last reported event.
-    fn report(&mut self, event: Event, out: &mut Vec<Effect>) {
-        if self.last_reported.as_ref() != Some(&event) {
+    fn report_if_changed(&mut self, event: Event, out: &mut Vec<Effect>) {
+        if self.last_reported_event.as_ref() != Some(&event) {
             out.push(Effect::Event(event.clone()));
-            self.last_reported = Some(event);
+            self.last_reported_event = Some(event);
         }
     }
 }

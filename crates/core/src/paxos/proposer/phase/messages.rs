@@ -8,10 +8,10 @@
 use super::preparing::Preparing;
 use super::promises::PromisePage;
 use super::{Phase, Transition};
-use crate::paxos::epochs::tell;
+use crate::paxos::epochs::epoch_announcement;
 use crate::paxos::event::Event;
 use crate::paxos::message::{Identity, Outbound, Refusal, Submission, ToLearner, ToProposer};
-use crate::paxos::pre_vote::UNASKED;
+use crate::paxos::pre_vote::UNSOLICITED_REPLY_NONCE;
 use crate::paxos::proposer::Effect;
 use crate::paxos::proposer::shared::{MessageId, Shared};
 use crate::types::{
@@ -58,19 +58,19 @@ impl Phase {
             | ToProposer::Delivered { .. }
             | ToProposer::Stored { .. } => {
                 if !shared.cluster.is_current_epoch(epoch) {
-                    return on_other_epoch(shared, now, from, epoch, &message, out);
+                    return on_other_epoch_message(shared, now, from, epoch, &message, out);
                 }
-                self.on_message_of_epoch(shared, now, from, message, out)
+                self.on_current_epoch_message(shared, now, from, message, out)
             }
         };
         if let Some(transition) = transition {
-            self.apply(shared, now, transition, out);
+            self.apply_transition(shared, now, transition, out);
         }
     }
 
     /// Handles a message from the current epoch. The `match` lists every message that each phase
     /// reacts to.
-    fn on_message_of_epoch(
+    fn on_current_epoch_message(
         &mut self,
         shared: &mut Shared,
         now: Instant,
@@ -84,10 +84,10 @@ impl Phase {
         };
 
         let format_before = shared.log.format();
-        self.observe(shared, now, from, &message, out);
+        self.update_shared_state(shared, now, from, &message, out);
         match (self, message) {
             // The sender has been replaced by the leader that this proposer follows.
-            (_, Heartbeat { ballot }) if Some(ballot) < shared.leadership.followed() => None,
+            (_, Heartbeat { ballot }) if Some(ballot) < shared.leadership.followed_leader() => None,
 
             (Self::Following(_) | Self::Asking(_), Heartbeat { ballot }) => {
                 Some(Transition::FollowLeader(ballot))
@@ -103,7 +103,13 @@ impl Phase {
                 Self::Preparing(preparing),
                 Promise { acceptor, ballot, from_slot, accepted, next_slot, trimmed_slot, led },
             ) => {
-                let page = PromisePage { from_slot, accepted, next_slot, trimmed_slot, led };
+                let page = PromisePage {
+                    from_slot,
+                    accepted,
+                    next_slot,
+                    trimmed_slot,
+                    replaced_leader_ballots: led,
+                };
                 preparing.on_promise(shared, now, acceptor, ballot, page, out)
             }
             (Self::Preparing(preparing), Nack { ballot, .. }) => preparing.on_nack(ballot),
@@ -118,7 +124,12 @@ impl Phase {
             }
             (
                 Self::Leading(leading),
-                LeaderAlive { nonce: UNASKED, led: true, promised: Some(promised), .. },
+                LeaderAlive {
+                    nonce: UNSOLICITED_REPLY_NONCE,
+                    led: true,
+                    promised: Some(promised),
+                    ..
+                },
             ) => leading.on_other_leader_heard(promised),
             (Self::Leading(leading), ResolveSlots { from_slot, through }) => {
                 leading.on_resolve_slots(shared, now, LearnerId(from), from_slot, through)
@@ -139,7 +150,7 @@ impl Phase {
             // A promise after the end of phase 1 is useless. The unused random timeout keeps the
             // sequence of random numbers unchanged, on which the simulator's recorded seeds depend.
             (_, Promise { .. }) => {
-                Preparing::draw_timeout(shared);
+                Preparing::random_phase1_timeout(shared);
                 None
             }
             // Everything else is late, or was meant for the leader.
@@ -148,7 +159,7 @@ impl Phase {
     }
 
     /// Records what a message from the current epoch says about the cluster, in any phase.
-    fn observe(
+    fn update_shared_state(
         &self,
         shared: &mut Shared,
         now: Instant,
@@ -161,17 +172,17 @@ impl Phase {
             ToProposer::Promise { acceptor, ballot, .. } => {
                 shared.voters.on_reply(now, acceptor);
                 shared.voters.on_promise(acceptor);
-                shared.high_water.note(acceptor, ballot, Slot::ZERO);
+                shared.high_water.record_reply(acceptor, ballot, Slot::ZERO);
             }
             ToProposer::Vote(ref vote) => {
                 shared.voters.on_reply(now, vote.acceptor);
-                shared.high_water.note(vote.acceptor, vote.ballot, vote.slot);
+                shared.high_water.record_reply(vote.acceptor, vote.ballot, vote.slot);
             }
             ToProposer::Nack { acceptor, ballot, slot, refusal } => {
                 shared.voters.on_reply(now, acceptor);
                 out.push(Effect::Event(Event::Refused { ballot, slot, peer: acceptor.node() }));
                 if let Refusal::Promised(promised) = refusal {
-                    shared.leadership.observe(promised);
+                    shared.leadership.observe_ballot(promised);
                 }
             }
             ToProposer::LeaderAlive { acceptor, nonce, led, promised } => {
@@ -179,23 +190,23 @@ impl Phase {
                 let is_busy = self.as_leading().is_some_and(|leading| leading.is_busy(shared));
                 shared.distance.on_reply(now, acceptor, nonce, is_busy, &shared.cluster);
                 if let Some(promised) = promised {
-                    shared.leadership.observe(promised);
-                    if led && nonce == UNASKED {
+                    shared.leadership.observe_ballot(promised);
+                    if led && nonce == UNSOLICITED_REPLY_NONCE {
                         // This replies to a heartbeat, in place of a `HeartbeatAck`.
-                        shared.stalls.on_heard_without_ballot(now, acceptor.node(), settings);
+                        shared.stalls.on_ack_without_ballot(now, acceptor.node(), settings);
                     }
                 }
             }
             ToProposer::HeartbeatAck { acceptor, ballot, .. } => {
                 shared.voters.on_reply(now, acceptor);
-                shared.stalls.on_heard(now, acceptor.node(), ballot, settings);
+                shared.stalls.on_heartbeat_or_ack(now, acceptor.node(), ballot, settings);
             }
             ToProposer::Heartbeat { ballot } => {
-                shared.leadership.observe(ballot);
-                shared.stalls.on_heard(now, ballot.proposer.node(), ballot, settings);
+                shared.leadership.observe_ballot(ballot);
+                shared.stalls.on_heartbeat_or_ack(now, ballot.proposer.node(), ballot, settings);
             }
             ToProposer::Resign { ballot } => {
-                shared.leadership.observe(ballot);
+                shared.leadership.observe_ballot(ballot);
                 shared.leadership.on_resign(ballot);
             }
             ToProposer::ResolveSlots { from_slot, .. } => {
@@ -231,7 +242,7 @@ impl Phase {
         }
         if !session.is_by_hand() {
             let admission = self.admission(shared, now);
-            shared.submissions.admit(source, commands, &admission, out);
+            shared.submissions.queue_or_refuse(source, commands, &admission, out);
         } else if let Self::Leading(leading) = self {
             // A session that no gateway owns belongs to a learner, which expects no refusal.
             leading.on_learner_commands(shared, now, source, commands);
@@ -252,7 +263,7 @@ impl Phase {
             Self::Leading(leading) => leading.on_identity(shared, &identity),
             Self::Following(_) | Self::Asking(_) | Self::Preparing(_) | Self::Left => {}
         }
-        shared.check_identity(now, &identity, out).map(Transition::NextEpoch)
+        shared.reconcile_acceptor_identity(now, &identity, out).map(Transition::NextEpoch)
     }
 
     /// Handles another node's statement of its epoch. `None` means that the node knows no epoch.
@@ -268,7 +279,7 @@ impl Phase {
         }
         // Even a leader can first hear of the next epoch here. A learner may count the votes for
         // the seal, which ends the current epoch, before the leader does.
-        shared.cluster.later_membership(epoch?).map(Transition::NextEpoch)
+        shared.cluster.membership_if_later_epoch(epoch?).map(Transition::NextEpoch)
     }
 
     /// Replies to a node that asks for the epoch. The request does not name the sender's role.
@@ -277,7 +288,10 @@ impl Phase {
         let peers = shared.cluster.peers();
         let acceptor = AcceptorId(from);
         if peers.acceptors.contains(&acceptor) || self.acceptors(shared).contains(&acceptor) {
-            shared.send_epoch(epoch.and_then(|epoch| tell(Role::Acceptor, from, &epoch)), out);
+            shared.send_epoch_with_reminder(
+                epoch.and_then(|epoch| epoch_announcement(Role::Acceptor, from, &epoch)),
+                out,
+            );
         } else if peers.learners.contains(&LearnerId(from)) {
             out.push(Effect::Send(Outbound::Learner(LearnerId(from), ToLearner::Epoch(epoch))));
         } else {
@@ -287,7 +301,7 @@ impl Phase {
 }
 
 /// Drops a `message` from another epoch, and helps whichever side is behind to catch up.
-fn on_other_epoch(
+fn on_other_epoch_message(
     shared: &mut Shared,
     now: Instant,
     from: NodeId,
@@ -298,6 +312,6 @@ fn on_other_epoch(
     if let Some(role) = message.sender() {
         let interval = shared.config.settings.resend;
         let reply = shared.cluster.reply_to_other_epoch(now, interval, role, from, epoch);
-        shared.send_epoch(reply, out);
+        shared.send_epoch_with_reminder(reply, out);
     }
 }

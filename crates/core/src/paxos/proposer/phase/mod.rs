@@ -26,7 +26,7 @@ use self::asking::Asking;
 use self::following::Following;
 use self::formation::Formation;
 #[cfg(test)]
-pub(super) use self::leading::LINKS_TIMEOUT;
+pub(super) use self::leading::WAIT_FOR_LINKS_AFTER_ELECTION;
 pub use self::leading::{Calling, HandOverRefusal};
 pub(super) use self::leading::{Leading, Pipeline};
 use self::preparing::Preparing;
@@ -99,22 +99,22 @@ impl Phase {
             Self::Left => None,
         };
         if let Some(transition) = transition {
-            self.apply(shared, now, transition, out);
+            self.apply_transition(shared, now, transition, out);
         }
     }
 
     pub(super) fn flush(&mut self, shared: &mut Shared, now: Instant, out: &mut Vec<Effect>) {
-        if shared.distance.is_check_due(now) {
+        if shared.distance.is_probe_check_due(now) {
             let Shared { distance, config, cluster, random, .. } = shared;
             distance.send_probes(now, config.settings.heartbeat, cluster, random, out);
         }
         if let Self::Leading(leading) = self {
             if let Some(transition) = leading.flush(shared, now, out) {
-                self.apply(shared, now, transition, out);
+                self.apply_transition(shared, now, transition, out);
             }
-        } else if shared.submissions.has_held() {
+        } else if shared.submissions.has_commands_awaiting_format() {
             let admission = self.admission(shared, now);
-            shared.submissions.release_held(&admission, out);
+            shared.submissions.release_commands_awaiting_format(&admission, out);
         }
     }
 
@@ -125,7 +125,7 @@ impl Phase {
         if self.acceptors(shared).contains(&acceptor) {
             // The acceptor may have restarted with an old or empty directory. Remind it of its
             // earlier votes first, so that it notices the loss before it replies to anything.
-            out.extend(shared.high_water.remind(acceptor).map(Effect::Send));
+            out.extend(shared.high_water.reminder_for(acceptor).map(Effect::Send));
             out.push(Effect::Send(Outbound::Acceptor(acceptor, ToAcceptor::Identify { nonce: 0 })));
         }
         match self {
@@ -156,37 +156,37 @@ impl Phase {
         // would let repeated changes keep a leader in office that no acceptor replies to.
         let old_timeout = shared.config.settings.timeout;
         let is_shorter = settings.timeout < old_timeout;
-        let renew = |heard_at: &mut Instant| {
+        let adjust_time = |heard_at: &mut Instant| {
             if is_shorter && now.since(*heard_at) <= old_timeout {
                 *heard_at = now;
             }
         };
-        shared.on_settings(settings, renew);
+        shared.on_settings(settings, adjust_time);
         let settings = &shared.config.settings;
         match self {
             Self::Forming(formation) => formation.on_settings(now, settings),
             Self::Following(following) => following.on_settings(now, settings),
             Self::Asking(asking) => asking.on_settings(now, settings),
             Self::Preparing(preparing) => preparing.on_settings(now, settings),
-            Self::Leading(leading) => leading.on_settings(now, settings, renew),
+            Self::Leading(leading) => leading.on_settings(now, settings, adjust_time),
             Self::Left => {}
         }
     }
 
     /// Shuts the proposer down. Only a leader has work to finish first.
     pub(super) fn on_leave(&mut self, shared: &mut Shared, now: Instant, out: &mut Vec<Effect>) {
-        shared.is_leaving = true;
+        shared.is_shutting_down = true;
         let transition = match self.as_leading_mut() {
             Some(leading) => leading.on_leave(shared, now, out),
             None => Some(Transition::Leave),
         };
         if let Some(transition) = transition {
-            self.apply(shared, now, transition, out);
+            self.apply_transition(shared, now, transition, out);
         }
     }
 
     /// Takes the next step of a call. Returns `Ok(None)` while the call is still under way.
-    pub(super) fn step_call(
+    pub(super) fn advance_member_call(
         &mut self,
         shared: &mut Shared,
         now: Instant,
@@ -194,12 +194,12 @@ impl Phase {
     ) -> Result<Option<Epoch>, CallRefusal> {
         if planted(Bug::AnswerRemoveAtSeal)
             && let Some(membership) = shared.cluster.known_membership()
-            && calling.is_sealed_in(membership.epoch())
+            && calling.is_table_applied_in(membership.epoch())
         {
             return Ok(Some(membership.epoch().clone()));
         }
         match self {
-            Self::Leading(leading) => leading.step_call(shared, now, calling),
+            Self::Leading(leading) => leading.advance_member_call(shared, now, calling),
             // A leader runs phase 1 again in each new epoch, and the call continues afterwards.
             Self::Preparing(_) => Ok(None),
             Self::Forming(_) | Self::Following(_) | Self::Asking(_) | Self::Left => {
@@ -232,7 +232,9 @@ impl Phase {
     fn admission(&self, shared: &Shared, now: Instant) -> Admission<'_> {
         match self {
             Self::Leading(leading) => leading.admission(shared, now),
-            _ if shared.is_leaving => Admission::Refuse(RejectReason::NotLeader { leader: None }),
+            _ if shared.is_shutting_down => {
+                Admission::Refuse(RejectReason::NotLeader { leader: None })
+            }
             Self::Preparing(_) => Preparing::admission(shared),
             Self::Forming(formation) => Admission::Refuse(formation.reject_reason(shared, now)),
             Self::Following(_) | Self::Asking(_) | Self::Left => {

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use super::Transition;
 use super::leading::Election;
-use super::promises::{PromisePage, Promises, Recovered};
+use super::promises::{PromisePage, Promises, RecoveredSlots};
 use crate::paxos::event::Event;
 use crate::paxos::message::{Accepted, Outbound, ToAcceptor, ToPreVoteResponder};
 use crate::paxos::proposer::shared::{Admission, Shared};
@@ -25,7 +25,7 @@ use crate::types::planted::{Bug, planted};
 use crate::types::{AcceptorId, Backoff, Ballot, Epoch, FormatVersion, Instant, Slot, Tally};
 
 /// Phase 1 waits this many election timeouts for a promise, before any extension.
-const PHASE1_TIMEOUTS: u32 = 4;
+const PHASE1_WAIT_ELECTION_TIMEOUTS: u32 = 4;
 
 /// One attempt at phase 1, with one ballot.
 ///
@@ -40,9 +40,9 @@ pub(crate) struct Preparing {
     /// The acceptors that the prepare request is sent to: those of the epoch.
     acceptors: BTreeSet<AcceptorId>,
     /// For each acceptor that has sent only a part of its promise, where its next page begins.
-    next_pages: BTreeMap<AcceptorId, Slot>,
+    next_page_slots: BTreeMap<AcceptorId, Slot>,
     /// The acceptors that have sent their last page.
-    promised: Tally,
+    promised_by: Tally,
     promises: Promises,
     began_at: Instant,
     resend_at: Instant,
@@ -52,27 +52,28 @@ pub(crate) struct Preparing {
     /// When to check again whether a quorum of the pre-vote responders replies.
     check_responders_at: Instant,
     /// How often the timeout has been extended because only the disks seemed to be slow.
-    extensions: Backoff<3>,
+    timeout_extensions: Backoff<3>,
 }
 
 impl Preparing {
     /// Sends prepare requests with a higher ballot than any seen so far.
     pub(super) fn start(shared: &mut Shared, now: Instant, out: &mut Vec<Effect>) -> Self {
         let ballot = shared.leadership.next_ballot(now, &shared.config);
-        let from_slot = shared.log.first_slot_to_prepare().max(shared.cluster.first_slot());
+        let from_slot =
+            shared.log.first_slot_to_prepare().max(shared.cluster.first_slot_of_epoch());
         let preparing = Self {
             ballot,
             from_slot,
             acceptors: shared.cluster.acceptors().clone(),
-            next_pages: BTreeMap::new(),
-            promised: Tally::default(),
+            next_page_slots: BTreeMap::new(),
+            promised_by: Tally::default(),
             promises: Promises::default(),
             began_at: now,
             resend_at: now + shared.config.settings.resend,
-            give_up_at: now + Self::draw_timeout(shared),
+            give_up_at: now + Self::random_phase1_timeout(shared),
             heartbeat_at: now,
             check_responders_at: now + shared.config.settings.heartbeat,
-            extensions: Backoff::default(),
+            timeout_extensions: Backoff::default(),
         };
         out.push(Effect::Event(Event::Prepares { ballot, from_slot }));
         preparing.request_missing_pages(out);
@@ -80,16 +81,16 @@ impl Preparing {
     }
 
     /// Returns how long phase 1 may continue without a new page. A part of that time is random.
-    pub(super) fn draw_timeout(shared: &mut Shared) -> Duration {
+    pub(super) fn random_phase1_timeout(shared: &mut Shared) -> Duration {
         let timeout = shared.config.settings.timeout;
-        timeout * PHASE1_TIMEOUTS + shared.random.jitter(timeout)
+        timeout * PHASE1_WAIT_ELECTION_TIMEOUTS + shared.random.jitter(timeout)
     }
 
     /// Returns how commands are treated during phase 1: they are queued until it ends. Only a
     /// leader can tell that disk space is short, or that a format version cannot be put in force.
     pub(super) fn admission(shared: &Shared) -> Admission<'static> {
         let keys = shared.format_support(FormatVersion::KEYS, || true);
-        Admission::Queue { shortage: None, keys, proposed: None }
+        Admission::Queue { space_shortage: None, key_value_support: keys, already_proposed: None }
     }
 
     pub(super) fn check_invariants(&self, seal: Slot) {
@@ -103,7 +104,8 @@ impl Preparing {
     /// Shortens each wait to the longest that the new `settings` allow at the start of phase 1.
     pub(super) fn on_settings(&mut self, now: Instant, settings: &ProposerSettings) {
         self.resend_at = self.resend_at.min(now + settings.resend);
-        self.give_up_at = self.give_up_at.min(now + settings.timeout * (PHASE1_TIMEOUTS + 1));
+        self.give_up_at =
+            self.give_up_at.min(now + settings.timeout * (PHASE1_WAIT_ELECTION_TIMEOUTS + 1));
         self.heartbeat_at = self.heartbeat_at.min(now + settings.heartbeat);
         self.check_responders_at = self.check_responders_at.min(now + settings.heartbeat);
     }
@@ -122,19 +124,22 @@ impl Preparing {
         let has_quorum = shared.cluster.is_phase1_quorum(&responsive);
         let may_extend = !planted(Bug::KeepShortPhase1);
         if now >= self.give_up_at {
-            if self.extensions.is_longest() && !planted(Bug::HoldElectionAgain) {
+            if self.timeout_extensions.is_longest() && !planted(Bug::HoldElectionAgain) {
                 // An acceptor's disk hangs. Stand back, because another proposer may reach a quorum
                 // without that acceptor.
-                return Some(Transition::GiveUp { extra_wait: timeout * PHASE1_TIMEOUTS });
+                return Some(Transition::GiveUp {
+                    extra_wait: timeout * PHASE1_WAIT_ELECTION_TIMEOUTS,
+                });
             }
-            if self.extensions.is_longest() || !has_quorum || !may_extend {
+            if self.timeout_extensions.is_longest() || !has_quorum || !may_extend {
                 return Some(Transition::GiveUp { extra_wait: Duration::ZERO });
             }
-            self.extensions.grow();
-            self.give_up_at = now + self.extensions.wait(timeout * PHASE1_TIMEOUTS);
+            self.timeout_extensions.grow();
+            self.give_up_at =
+                now + self.timeout_extensions.wait(timeout * PHASE1_WAIT_ELECTION_TIMEOUTS);
         }
         if now >= self.resend_at {
-            self.resend_at = now + self.extensions.wait(resend);
+            self.resend_at = now + self.timeout_extensions.wait(resend);
             self.request_missing_pages(out);
         }
         if now >= self.check_responders_at {
@@ -158,33 +163,33 @@ impl Preparing {
         page: PromisePage,
         out: &mut Vec<Effect>,
     ) -> Option<Transition> {
-        let give_up_at = now + Self::draw_timeout(shared);
+        let give_up_at = now + Self::random_phase1_timeout(shared);
         if ballot != self.ballot && !planted(Bug::LatePromise) {
             // A promise for an earlier ballot does not report the votes that were cast since.
             return None;
         }
-        if self.next_page(acceptor) != Some(page.from_slot) {
+        if self.expected_page_slot(acceptor) != Some(page.from_slot) {
             // The page is a duplicate, or its sender is not an acceptor of the epoch.
             return None;
         }
         let next_slot = page.next_slot;
-        self.promises.merge(acceptor, page);
+        self.promises.merge_page(acceptor, page);
         if let Some(next_slot) = next_slot {
-            self.next_pages.insert(acceptor, next_slot);
+            self.next_page_slots.insert(acceptor, next_slot);
             self.request_next_page(acceptor, out);
             // A promise may have many pages, so only silence ends phase 1.
             self.resend_at = now + shared.config.settings.resend;
             self.give_up_at = give_up_at;
         } else {
-            self.next_pages.remove(&acceptor);
-            self.promised.insert(acceptor);
+            self.next_page_slots.remove(&acceptor);
+            self.promised_by.insert(acceptor);
             out.push(Effect::Event(Event::Promised { ballot, acceptor }));
         }
-        if shared.cluster.is_phase1_quorum(&self.promised) {
+        if shared.cluster.is_phase1_quorum(&self.promised_by) {
             return Some(Transition::Lead);
         }
         if next_slot.is_some() {
-            self.keep_alive(shared, now, out);
+            self.extend_timeout_and_send_heartbeats(shared, now, out);
         }
         None
     }
@@ -204,14 +209,19 @@ impl Preparing {
 
     /// Restarts the timeout, and sends heartbeats to the pre-vote responders. Without them, the
     /// other proposers would start elections of their own, and a long phase 1 would never finish.
-    pub(super) fn keep_alive(&mut self, shared: &mut Shared, now: Instant, out: &mut Vec<Effect>) {
-        self.give_up_at = now + Self::draw_timeout(shared);
+    pub(super) fn extend_timeout_and_send_heartbeats(
+        &mut self,
+        shared: &mut Shared,
+        now: Instant,
+        out: &mut Vec<Effect>,
+    ) {
+        self.give_up_at = now + Self::random_phase1_timeout(shared);
         self.send_heartbeats(now, shared.config.settings.heartbeat, out);
     }
 
     /// Asks `acceptor` for the next page of its promise, unless the promise is complete.
     pub(super) fn request_next_page(&self, acceptor: AcceptorId, out: &mut Vec<Effect>) {
-        if let Some(from_slot) = self.next_page(acceptor) {
+        if let Some(from_slot) = self.expected_page_slot(acceptor) {
             let prepare = ToAcceptor::Prepare { ballot: self.ballot, from_slot };
             out.push(Effect::Send(Outbound::Acceptor(acceptor, prepare)));
         }
@@ -233,25 +243,35 @@ impl Preparing {
             let batch = jump.batch(shared.config.me.node(), shared.config.clock_ms(now));
             self.promises.insert_if_vacant(Accepted { slot, ballot, batch });
         }
-        let first = self.from_slot.max(self.promises.first_untrimmed());
+        let first = self.from_slot.max(self.promises.first_untrimmed_slot());
         shared.log.on_chosen_through(first.previous());
-        let Recovered { to_propose, chosen, next_slot, is_sealed, next_epoch } =
-            self.promises.recover(first, shared.cluster.quorum());
+        let RecoveredSlots { to_propose, chosen, next_slot, is_epoch_sealed, next_epoch } =
+            self.promises.recover_slots(first, shared.cluster.quorum());
         out.push(Effect::Event(Event::Elected { ballot, next_slot }));
-        shared.stuck_learners.send_recovered(now, chosen, out);
+        shared.stuck_learners.send_recovered_slots(now, chosen, out);
         let duration =
             if planted(Bug::FightFarRival) { Duration::ZERO } else { now.since(self.began_at) };
-        let promised = self.promised;
-        (Election { ballot, promised, duration, to_propose, next_slot, is_sealed }, next_epoch)
+        let promised = self.promised_by;
+        (
+            Election {
+                ballot,
+                promised_by: promised,
+                phase1_duration: duration,
+                to_propose,
+                next_slot,
+                is_epoch_sealed,
+            },
+            next_epoch,
+        )
     }
 
     /// Returns the first slot of the page that `acceptor` must send next, or `None` if nothing more
     /// is expected from it.
-    fn next_page(&self, acceptor: AcceptorId) -> Option<Slot> {
-        if self.promised.contains(acceptor) || !self.acceptors.contains(&acceptor) {
+    fn expected_page_slot(&self, acceptor: AcceptorId) -> Option<Slot> {
+        if self.promised_by.contains(acceptor) || !self.acceptors.contains(&acceptor) {
             return None;
         }
-        Some(self.next_pages.get(&acceptor).copied().unwrap_or(self.from_slot))
+        Some(self.next_page_slots.get(&acceptor).copied().unwrap_or(self.from_slot))
     }
 
     fn request_missing_pages(&self, out: &mut Vec<Effect>) {

@@ -18,7 +18,7 @@ pub(super) struct PromisePage {
     pub(super) accepted: Vec<Accepted>,
     pub(super) next_slot: Option<Slot>,
     pub(super) trimmed_slot: Slot,
-    pub(super) led: Vec<(Slot, Ballot)>,
+    pub(super) replaced_leader_ballots: Vec<(Slot, Ballot)>,
 }
 
 /// The votes that the acceptors have reported in their promises for one ballot.
@@ -26,7 +26,7 @@ pub(super) struct PromisePage {
 pub(super) struct Promises {
     /// For each slot, the accepted proposal with the highest ballot, and the acceptors that have
     /// reported that proposal.
-    highest: BTreeMap<Slot, (Accepted, Tally)>,
+    highest_accepted: BTreeMap<Slot, (Accepted, Tally)>,
     /// For each slot, the highest ballot of a real leader that any acceptor has accepted there.
     /// Ballots that an operator has written by hand are left out.
     leader_ballots: BTreeMap<Slot, Ballot>,
@@ -36,7 +36,7 @@ pub(super) struct Promises {
 
 /// What a new leader concludes from the promises about the slots of earlier leaders.
 #[derive(Debug)]
-pub(super) struct Recovered {
+pub(super) struct RecoveredSlots {
     /// The values that the new leader must propose again, and no-ops for the gaps between them.
     pub(super) to_propose: BTreeMap<Slot, Batch>,
     /// The proposals that a full quorum has accepted already, in the order of their slots.
@@ -45,24 +45,26 @@ pub(super) struct Recovered {
     pub(super) next_slot: Slot,
     /// Whether the slot before `next_slot` holds a seal, which ends the epoch. No new command may
     /// follow a seal.
-    pub(super) is_sealed: bool,
+    pub(super) is_epoch_sealed: bool,
     /// The next epoch, if the command that ends the current one is already chosen.
     pub(super) next_epoch: Option<Epoch>,
 }
 
 impl Promises {
     /// Adds one page of the promise of `acceptor`.
-    pub(super) fn merge(&mut self, acceptor: AcceptorId, page: PromisePage) {
+    pub(super) fn merge_page(&mut self, acceptor: AcceptorId, page: PromisePage) {
         if !planted(Bug::ProposeBelowTrimmed) {
             self.trimmed_through = self.trimmed_through.max(page.trimmed_slot);
         }
         let ballots = page.accepted.iter().map(|accepted| (accepted.slot, accepted.ballot));
-        for (slot, ballot) in ballots.filter(|(_, ballot)| !ballot.is_manual()).chain(page.led) {
+        for (slot, ballot) in
+            ballots.filter(|(_, ballot)| !ballot.is_manual()).chain(page.replaced_leader_ballots)
+        {
             let highest = self.leader_ballots.entry(slot).or_insert(ballot);
             *highest = ballot.max(*highest);
         }
         for accepted in page.accepted {
-            match self.highest.get_mut(&accepted.slot) {
+            match self.highest_accepted.get_mut(&accepted.slot) {
                 Some((highest, voters)) if highest.ballot == accepted.ballot => {
                     // An operator can give acceptors different values under one ballot. Those votes
                     // must not add up to a quorum.
@@ -74,7 +76,7 @@ impl Promises {
                 Some(_) if planted(Bug::SkipHighestAccepted) => {}
                 Some(_) | None => {
                     let voters = Tally::from_iter([acceptor]);
-                    self.highest.insert(accepted.slot, (accepted, voters));
+                    self.highest_accepted.insert(accepted.slot, (accepted, voters));
                 }
             }
         }
@@ -82,12 +84,12 @@ impl Promises {
 
     /// Makes `proposal` the value of its slot, unless an acceptor has reported a vote there.
     pub(super) fn insert_if_vacant(&mut self, proposal: Accepted) {
-        self.highest.entry(proposal.slot).or_insert((proposal, Tally::default()));
+        self.highest_accepted.entry(proposal.slot).or_insert((proposal, Tally::default()));
     }
 
     /// Returns the first slot that no reporting acceptor has trimmed. A leader must propose nothing
     /// below it, because the votes that reveal the chosen values may be gone there.
-    pub(super) fn first_untrimmed(&self) -> Slot {
+    pub(super) fn first_untrimmed_slot(&self) -> Slot {
         self.trimmed_through.next()
     }
 
@@ -97,10 +99,10 @@ impl Promises {
     ///
     /// A seal (the command that ends the epoch) is proposed again if it may be chosen, and nothing
     /// is proposed above it. A seal that cannot have been chosen is replaced by a no-op.
-    pub(super) fn recover(mut self, first: Slot, quorum: &Quorum) -> Recovered {
+    pub(super) fn recover_slots(mut self, first: Slot, quorum: &Quorum) -> RecoveredSlots {
         let seal = self.standing_seal(first);
         let last_voted =
-            self.highest.keys().next_back().filter(|_| !planted(Bug::StartInOpenSlots));
+            self.highest_accepted.keys().next_back().filter(|_| !planted(Bug::StartInOpenSlots));
         let last = seal.as_ref().map(|(slot, _)| slot).or(last_voted);
         let next_slot = last.map_or(first, |&last| first.max(last.next()));
         let mut to_propose = BTreeMap::new();
@@ -109,7 +111,7 @@ impl Promises {
         let mut slot = first;
         while slot < next_slot {
             let is_seal = seal.as_ref().is_some_and(|(seal_slot, _)| *seal_slot == slot);
-            match self.highest.remove(&slot) {
+            match self.highest_accepted.remove(&slot) {
                 Some((accepted, voters)) if quorum.is_phase2(&voters) => {
                     next_epoch = seal.as_ref().filter(|_| is_seal).map(|(_, epoch)| epoch.clone());
                     chosen.push(accepted);
@@ -126,7 +128,13 @@ impl Promises {
             }
             slot = slot.next();
         }
-        Recovered { to_propose, chosen, next_slot, is_sealed: seal.is_some(), next_epoch }
+        RecoveredSlots {
+            to_propose,
+            chosen,
+            next_slot,
+            is_epoch_sealed: seal.is_some(),
+            next_epoch,
+        }
     }
 
     /// Returns the first seal (a command that ends the epoch) from slot `first` on that may be
@@ -137,7 +145,7 @@ impl Promises {
     /// chosen.
     fn standing_seal(&self, first: Slot) -> Option<(Slot, Epoch)> {
         let first = if planted(Bug::ProposeTrimmedSeal) { Slot::ZERO } else { first };
-        self.highest.range(first..).find_map(|(&slot, (accepted, _))| {
+        self.highest_accepted.range(first..).find_map(|(&slot, (accepted, _))| {
             let epoch = accepted.batch.sealed()?;
             let mut above = self.leader_ballots.range(slot.next()..);
             let is_void = above.any(|(_, &ballot)| ballot > accepted.ballot)

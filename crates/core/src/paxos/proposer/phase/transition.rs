@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use super::{Asking, Following, Leading, Phase, Preparing};
-use crate::paxos::epochs::tell;
+use crate::paxos::epochs::epoch_announcement;
 use crate::paxos::event::{Event, StepDown};
 use crate::paxos::proposer::Effect;
 use crate::paxos::proposer::shared::Shared;
@@ -46,7 +46,7 @@ pub(crate) enum Transition {
 
 impl Phase {
     /// Ends the current phase, and begins the phase that `transition` leads to.
-    pub(super) fn apply(
+    pub(super) fn apply_transition(
         &mut self,
         shared: &mut Shared,
         now: Instant,
@@ -61,46 +61,46 @@ impl Phase {
                 // When the leader's link breaks, the proposers ask one after the other. On slow
                 // disks, the next one would ask before the promises are written, and interrupt.
                 if shared.leadership.on_pre_vote_won() && !planted(Bug::SucceedInSilence) {
-                    preparing.keep_alive(shared, now, out);
+                    preparing.extend_timeout_and_send_heartbeats(shared, now, out);
                 }
                 *self = Self::Preparing(preparing);
             }
             Transition::TakeOver => {
-                self.prepare(shared, now, out);
+                self.start_phase1(shared, now, out);
                 if planted(Bug::HandOverWithoutPhase1) {
-                    self.lead(shared, now, out);
+                    self.become_leader(shared, now, out);
                 }
             }
-            Transition::Lead => self.lead(shared, now, out),
+            Transition::Lead => self.become_leader(shared, now, out),
             Transition::GiveUp { extra_wait } => {
-                self.follow(shared, now, out);
+                self.become_follower(shared, now, out);
                 if let Self::Following(following) = self {
-                    following.postpone(extra_wait);
+                    following.postpone_pre_vote(extra_wait);
                 }
             }
             Transition::FollowLeader(ballot) => {
-                let is_new_leader = Some(ballot) > shared.leadership.followed();
+                let is_new_leader = Some(ballot) > shared.leadership.followed_leader();
                 // Record the leader first, so that the gateways are redirected to it.
                 shared.leadership.on_heartbeat(now, ballot);
-                self.step_down(shared, now, StepDown::Deposed(ballot), out);
-                self.follow(shared, now, out);
+                self.step_down_if_leading(shared, now, StepDown::Deposed(ballot), out);
+                self.become_follower(shared, now, out);
                 if is_new_leader {
                     out.push(Effect::Event(Event::Follows { ballot }));
                 }
             }
             Transition::StepDown(cause) => {
-                self.step_down(shared, now, cause, out);
-                self.follow(shared, now, out);
+                self.step_down_if_leading(shared, now, cause, out);
+                self.become_follower(shared, now, out);
             }
             Transition::PrepareAgain(cause) => {
-                self.step_down(shared, now, cause, out);
-                self.prepare(shared, now, out);
+                self.step_down_if_leading(shared, now, cause, out);
+                self.start_phase1(shared, now, out);
             }
             Transition::Resigned => {
-                self.step_down(shared, now, StepDown::Resigned, out);
+                self.step_down_if_leading(shared, now, StepDown::Resigned, out);
                 shared.refuse_queued(now, out);
-                if shared.is_leaving {
-                    self.leave(out);
+                if shared.is_shutting_down {
+                    self.shut_down(out);
                 } else if planted(Bug::RestAfterHandOver) {
                     *self = Self::Left;
                 } else {
@@ -110,14 +110,20 @@ impl Phase {
             Transition::NextEpoch(membership) => self.enter_epoch(shared, now, membership, out),
             Transition::Leave => {
                 shared.refuse_queued(now, out);
-                self.leave(out);
+                self.shut_down(out);
             }
         }
     }
 
     /// If this proposer leads, emits the event for the end of its leadership, and notifies the
     /// gateways. The caller must then set the next phase.
-    fn step_down(&self, shared: &mut Shared, now: Instant, cause: StepDown, out: &mut Vec<Effect>) {
+    fn step_down_if_leading(
+        &self,
+        shared: &mut Shared,
+        now: Instant,
+        cause: StepDown,
+        out: &mut Vec<Effect>,
+    ) {
         if let Self::Leading(leading) = self {
             leading.on_step_down(shared, now, cause, out);
         }
@@ -125,21 +131,21 @@ impl Phase {
 
     /// Becomes a follower, and returns the commands that were queued for this proposer's own
     /// leadership.
-    fn follow(&mut self, shared: &mut Shared, now: Instant, out: &mut Vec<Effect>) {
+    fn become_follower(&mut self, shared: &mut Shared, now: Instant, out: &mut Vec<Effect>) {
         shared.refuse_queued(now, out);
-        if shared.is_leaving {
+        if shared.is_shutting_down {
             // The leader was replaced while it was shutting down, so there is nothing to hand over.
-            self.leave(out);
+            self.shut_down(out);
         } else {
             *self = Self::Following(Following::new(shared, now));
         }
     }
 
-    fn prepare(&mut self, shared: &mut Shared, now: Instant, out: &mut Vec<Effect>) {
+    fn start_phase1(&mut self, shared: &mut Shared, now: Instant, out: &mut Vec<Effect>) {
         *self = Self::Preparing(Preparing::start(shared, now, out));
     }
 
-    fn lead(&mut self, shared: &mut Shared, now: Instant, out: &mut Vec<Effect>) {
+    fn become_leader(&mut self, shared: &mut Shared, now: Instant, out: &mut Vec<Effect>) {
         let Self::Preparing(preparing) = std::mem::replace(self, Self::Left) else {
             unreachable!("only a proposer in phase 1 becomes leader")
         };
@@ -150,12 +156,14 @@ impl Phase {
         }
         *self = Self::Leading(leading);
         // Phase 1 may have found that the command which ends this epoch is already chosen.
-        if let Some(next) = next_epoch.and_then(|epoch| shared.cluster.later_membership(epoch)) {
+        if let Some(next) =
+            next_epoch.and_then(|epoch| shared.cluster.membership_if_later_epoch(epoch))
+        {
             self.enter_epoch(shared, now, next, out);
         }
     }
 
-    fn leave(&mut self, out: &mut Vec<Effect>) {
+    fn shut_down(&mut self, out: &mut Vec<Effect>) {
         *self = Self::Left;
         out.push(Effect::Left);
     }
@@ -175,7 +183,7 @@ impl Phase {
         shared.set_epoch(membership, out);
         // Only now can the identities that have arrived be compared with the epoch.
         for identity in formation.identities() {
-            if let Some(later) = shared.check_identity(now, identity, out) {
+            if let Some(later) = shared.reconcile_acceptor_identity(now, identity, out) {
                 self.enter_epoch(shared, now, later, out);
             }
         }
@@ -197,24 +205,24 @@ impl Phase {
         let previous = shared.cluster.membership().clone();
         assert!(previous.id().number < next.id().number, "epochs only advance");
         let was_leader = matches!(self, Self::Leading(_));
-        self.step_down(shared, now, StepDown::NewEpoch, out);
-        shared.forget_epoch();
+        self.step_down_if_leading(shared, now, StepDown::NewEpoch, out);
+        shared.clear_epoch_state();
         shared.set_epoch(next, out);
         *self = Self::Following(Following::awaiting_election(shared, now));
         if !was_leader {
             return shared.refuse_queued(now, out);
         }
         announce_epoch(shared, &previous, out);
-        if shared.is_leaving {
-            self.follow(shared, now, out);
+        if shared.is_shutting_down {
+            self.become_follower(shared, now, out);
         } else if let Some(succession) = shared.cluster.epoch().succession
             && !shared.may_lead()
         {
             // This proposer's machine has no vote in the new epoch.
             shared.appoint_successor(None, succession.ballot, out);
-            self.follow(shared, now, out);
+            self.become_follower(shared, now, out);
         } else {
-            self.prepare(shared, now, out);
+            self.start_phase1(shared, now, out);
         }
     }
 }
@@ -229,6 +237,6 @@ fn announce_epoch(shared: &Shared, previous: &Membership, out: &mut Vec<Effect>)
     let others = peers.proposers.iter().filter(|&&id| id != shared.config.me);
     let proposers = others.map(|id| (Role::Proposer, id.node()));
     for (role, node) in acceptors.chain(learners).chain(proposers) {
-        out.extend(tell(role, node, shared.cluster.epoch()).map(Effect::Send));
+        out.extend(epoch_announcement(role, node, shared.cluster.epoch()).map(Effect::Send));
     }
 }

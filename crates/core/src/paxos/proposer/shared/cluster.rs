@@ -25,7 +25,7 @@ pub(crate) struct Cluster {
     readable_formats: BTreeMap<NodeId, FormatVersion>,
     /// The current epoch. `None` until the proposer has found or formed one.
     membership: Option<Membership>,
-    announcer: EpochAnnouncer,
+    epoch_announcer: EpochAnnouncer,
 }
 
 impl Cluster {
@@ -83,7 +83,7 @@ impl Cluster {
     }
 
     /// Returns the membership of `epoch`, if it is a valid later epoch of this cluster.
-    pub(crate) fn later_membership(&self, epoch: Epoch) -> Option<Membership> {
+    pub(crate) fn membership_if_later_epoch(&self, epoch: Epoch) -> Option<Membership> {
         if !self.known_membership()?.precedes(&epoch) {
             return None;
         }
@@ -112,12 +112,18 @@ impl Cluster {
         epoch: Option<EpochId>,
     ) -> Option<Outbound> {
         let membership = self.membership.as_ref()?;
-        self.announcer.answer(now, interval, membership, membership.relation(epoch), (role, node))
+        self.epoch_announcer.react_to_other_epoch(
+            now,
+            interval,
+            membership,
+            membership.relation(epoch),
+            (role, node),
+        )
     }
 
     /// Returns the first slot that the current epoch can decide. It follows the seal, which is the
     /// slot that ended the previous epoch.
-    pub(crate) fn first_slot(&self) -> Slot {
+    pub(crate) fn first_slot_of_epoch(&self) -> Slot {
         if planted(Bug::PrepareBelowSeal) {
             return Slot::FIRST;
         }
@@ -145,12 +151,15 @@ impl Cluster {
     }
 
     /// Returns whether leadership can be handed over to `proposer`.
-    pub(crate) fn can_take_over(&self, proposer: ProposerId) -> bool {
+    pub(crate) fn can_take_over_leadership(&self, proposer: ProposerId) -> bool {
         self.is_connected(proposer.node()) && self.is_on_voting_machine(proposer.node())
     }
 
     /// Returns the connected proposers with a lower id than `me`. They start an election first.
-    pub(crate) fn proposers_before(&self, me: ProposerId) -> impl Iterator<Item = NodeId> {
+    pub(crate) fn connected_proposers_with_lower_id(
+        &self,
+        me: ProposerId,
+    ) -> impl Iterator<Item = NodeId> {
         let lower = self.peers.proposers.range(..me).map(|it| it.node());
         lower.filter(|&node| self.is_connected(node))
     }
@@ -161,7 +170,7 @@ impl Cluster {
     /// Callers wait for this learner, so a learner near the leader is preferred. The next choice is
     /// a learner of the epoch, because one that joined later may be far away. Returns `None`, so
     /// that all learners count, if the leader cannot reach them all.
-    pub(crate) fn counting_learner(&self) -> Option<LearnerId> {
+    pub(crate) fn vote_counting_learner(&self) -> Option<LearnerId> {
         let Peers { learners, near, .. } = &self.peers;
         let nearby = learners.iter().find(|learner| near.contains(&learner.node()));
         let of_epoch = learners.intersection(&self.epoch().learners).next();
@@ -182,7 +191,7 @@ impl Cluster {
     /// Returns the highest format version that all other voting members, proposers and learners can
     /// read, and that the settings allow. A node without a link is assumed to read
     /// `if_disconnected`. Returns `None` without an epoch, or without any such node.
-    pub(crate) fn common_format(
+    pub(crate) fn highest_common_format(
         &self,
         config: &ProposerConfig,
         if_disconnected: FormatVersion,

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{Cluster, Random};
-use crate::paxos::least::{FAR_ROUND_TRIP, RecentMinimum};
+use crate::paxos::least::{FAR_ROUND_TRIP_MIN, RecentMinimum};
 use crate::paxos::message::{Outbound, ToPreVoteResponder};
 use crate::paxos::proposer::{Effect, ProposerSettings};
 use crate::types::planted::{Bug, planted};
@@ -27,11 +27,11 @@ const DEFAULT_WINDOW_SLOTS: usize = 8;
 
 /// A leader that is far from its quorum may have one slot in flight for each millisecond of the
 /// round trip, up to this many slots.
-const WINDOW_SLOTS_MAX: u8 = 32;
+const ADAPTIVE_WINDOW_SLOTS_MAX: u8 = 32;
 
 /// An acceptor counts as far away only if the time to choose a slot is at most this many round
 /// trips to that acceptor. If it is longer, the disks dominate and the distance hardly matters.
-const SLOT_ROUND_TRIPS_MAX: u32 = 4;
+const FAR_SLOT_TIME_ROUND_TRIPS_MAX: u32 = 4;
 
 /// A timeout is extended by the measured round trip, but by no more than this. For a longer round
 /// trip, the operator must configure a longer timeout.
@@ -40,37 +40,37 @@ const EXTRA_TIMEOUT_MAX: Duration = Duration::from_secs(1);
 /// The measured distance to the acceptors. The default value measures nothing, and treats every
 /// acceptor as near.
 #[derive(Debug, Default)]
-pub(crate) struct Distance {
+pub(crate) struct AcceptorDistances {
     is_measuring: bool,
-    paths: BTreeMap<AcceptorId, Path>,
+    probes: BTreeMap<AcceptorId, RoundTripProbe>,
     /// When to check next whether a probe is due on any path.
-    check_at: Instant,
+    next_probe_check_at: Instant,
     /// The time from a proposal to its quorum without load: one round trip and one disk sync.
-    slot_time: RecentMinimum,
+    time_to_choose_slot: RecentMinimum,
     /// The round trip to the nearest phase-2 quorum.
     quorum_round_trip: Duration,
     /// Whether any acceptor is far.
-    is_any_far: bool,
+    is_any_acceptor_far: bool,
     /// Whether every quorum contains a far acceptor.
     is_quorum_far: bool,
 }
 
 /// The measurements of the round trip to one acceptor.
 #[derive(Debug, Default)]
-struct Path {
+struct RoundTripProbe {
     round_trip: RecentMinimum,
     /// The round trip of the last probe, until it is collected for the metrics.
-    unreported: Option<Duration>,
+    unreported_round_trip: Option<Duration>,
     /// The nonce of the probe that awaits its reply, and when that probe was sent.
-    pending: Option<(u64, Instant)>,
-    probe_at: Instant,
+    nonce_and_sent_at: Option<(u64, Instant)>,
+    next_probe_at: Instant,
     /// How many extra probes in a row have followed an unexpectedly slow probe.
-    rechecks: u32,
+    extra_probes_in_a_row: u32,
     /// No extra probe is sent before this time.
-    recheck_from: Instant,
+    no_extra_probe_before: Instant,
 }
 
-impl Distance {
+impl AcceptorDistances {
     /// Starts to measure, and discards earlier measurements.
     pub(crate) fn start_measuring(&mut self) {
         *self = Self { is_measuring: true, ..Self::default() };
@@ -87,15 +87,18 @@ impl Distance {
     ) -> impl Iterator<Item = (AcceptorId, Duration)> {
         // A few slow probes may only show that a machine was busy while it started, so a long round
         // trip is reported only once there are enough samples.
-        self.connected_paths(cluster).filter_map(|(id, samples)| {
-            let least = samples.provisional()?;
-            (least < FAR_ROUND_TRIP || least == samples.confirmed_or_zero()).then_some((id, least))
+        self.connected_round_trips(cluster).filter_map(|(id, samples)| {
+            let least = samples.provisional_min()?;
+            (least < FAR_ROUND_TRIP_MIN || least == samples.confirmed_min_or_zero())
+                .then_some((id, least))
         })
     }
 
     /// Returns the round trip of each acceptor's last probe, if it is new since the last call.
     pub(crate) fn take_probes(&mut self) -> impl Iterator<Item = (AcceptorId, Duration)> {
-        self.paths.iter_mut().filter_map(|(id, path)| Some((*id, path.unreported.take()?)))
+        self.probes
+            .iter_mut()
+            .filter_map(|(id, probe)| Some((*id, probe.unreported_round_trip.take()?)))
     }
 
     /// Returns whether every quorum contains a far acceptor.
@@ -104,7 +107,7 @@ impl Distance {
     }
 
     /// Returns how much longer than its timeout a proposer waits for the replies of a quorum.
-    pub(crate) fn extra_timeout(&self) -> Duration {
+    pub(crate) fn extra_timeout_for_round_trip(&self) -> Duration {
         if planted(Bug::ElectOnlyNearby) {
             return Duration::ZERO;
         }
@@ -116,7 +119,9 @@ impl Distance {
     /// while a near one is a spare.
     pub(crate) fn spare_delay(&self, settings: &ProposerSettings) -> Duration {
         match settings.spare_delay {
-            DEFAULT_SPARE_DELAY if self.is_any_far && !planted(Bug::WaitForFarAcceptor) => {
+            DEFAULT_SPARE_DELAY
+                if self.is_any_acceptor_far && !planted(Bug::WaitForFarAcceptor) =>
+            {
                 Duration::ZERO
             }
             configured => configured,
@@ -124,16 +129,16 @@ impl Distance {
     }
 
     /// Returns whether any write, however small, gets a new slot while other slots are in flight.
-    pub(crate) fn overlaps_slots(&self, settings: &ProposerSettings) -> bool {
+    pub(crate) fn opens_slot_for_any_write(&self, settings: &ProposerSettings) -> bool {
         self.is_quorum_far() && settings.batch_bytes_min == DEFAULT_BATCH_BYTES_MIN
     }
 
     /// Returns how many slots may be in flight.
     pub(crate) fn window_slots(&self, settings: &ProposerSettings) -> usize {
         match settings.window_slots {
-            DEFAULT_WINDOW_SLOTS if self.overlaps_slots(settings) => {
+            DEFAULT_WINDOW_SLOTS if self.opens_slot_for_any_write(settings) => {
                 let ms = u8::try_from(self.quorum_round_trip.as_millis()).unwrap_or(u8::MAX);
-                DEFAULT_WINDOW_SLOTS.max(ms.min(WINDOW_SLOTS_MAX).into())
+                DEFAULT_WINDOW_SLOTS.max(ms.min(ADAPTIVE_WINDOW_SLOTS_MAX).into())
             }
             configured => configured,
         }
@@ -141,13 +146,13 @@ impl Distance {
 
     /// Records the time from the proposal of a slot to its quorum, measured without load.
     pub(crate) fn record_slot_time(&mut self, elapsed: Duration) {
-        self.slot_time.add(elapsed);
+        self.time_to_choose_slot.add(elapsed);
     }
 
     /// Returns whether it is time to call [`Self::send_probes`]. Heartbeats wake every proposer
     /// regularly, so probes need no deadline of their own.
-    pub(crate) fn is_check_due(&self, now: Instant) -> bool {
-        self.is_measuring && self.check_at <= now
+    pub(crate) fn is_probe_check_due(&self, now: Instant) -> bool {
+        self.is_measuring && self.next_probe_check_at <= now
     }
 
     /// Sends the probes that are due. `heartbeat` is the interval between two heartbeats.
@@ -162,20 +167,24 @@ impl Distance {
         // Only the acceptors of the epoch are probed.
         let Some(membership) = cluster.known_membership() else { return };
         let acceptors = membership.quorum().acceptors();
-        self.paths.retain(|id, _| acceptors.contains(id));
-        self.check_at = now + heartbeat / 2;
+        self.probes.retain(|id, _| acceptors.contains(id));
+        self.next_probe_check_at = now + heartbeat / 2;
         for &id in acceptors {
             // Delay the first probe on a link: a machine that starts is busy, and would seem far.
-            let probe_at = now + PROBE_PERIOD / 10;
-            let path = self.paths.entry(id).or_insert(Path { probe_at, ..Path::default() });
+            let next_probe_at = now + PROBE_PERIOD / 10;
+            let probe = self
+                .probes
+                .entry(id)
+                .or_insert(RoundTripProbe { next_probe_at, ..RoundTripProbe::default() });
             if !cluster.is_connected(id.node()) {
-                path.probe_at = probe_at;
-            } else if path.probe_at <= now {
+                probe.next_probe_at = next_probe_at;
+            } else if probe.next_probe_at <= now {
                 let nonce = random.next_nonce();
                 // An acceptor that is still starting does not reply, so retry sooner at first.
-                let has_replied = path.round_trip.provisional().is_some();
-                path.probe_at = now + if has_replied { PROBE_PERIOD } else { PROBE_PERIOD / 4 };
-                path.pending = Some((nonce, now));
+                let has_replied = probe.round_trip.provisional_min().is_some();
+                probe.next_probe_at =
+                    now + if has_replied { PROBE_PERIOD } else { PROBE_PERIOD / 4 };
+                probe.nonce_and_sent_at = Some((nonce, now));
                 out.push(Effect::Send(Outbound::Witness(
                     id,
                     ToPreVoteResponder::IsLeaderAlive { nonce },
@@ -194,66 +203,76 @@ impl Distance {
         is_busy: bool,
         cluster: &Cluster,
     ) {
-        let Some(path) = self.paths.get_mut(&acceptor) else { return };
+        let Some(probe) = self.probes.get_mut(&acceptor) else { return };
         // Any other nonce belongs to a pre-vote, or to a probe that has been replaced.
-        let Some((_, sent_at)) = path.pending.take_if(|(sent, _)| *sent == nonce) else { return };
+        let Some((_, sent_at)) = probe.nonce_and_sent_at.take_if(|(sent, _)| *sent == nonce) else {
+            return;
+        };
         let elapsed = now.since(sent_at);
-        path.probe_at = sent_at + PROBE_PERIOD;
-        path.unreported = Some(elapsed);
+        probe.next_probe_at = sent_at + PROBE_PERIOD;
+        probe.unreported_round_trip = Some(elapsed);
         // Under load, a probe waits for the CPUs. That must not make a near acceptor seem far,
         // because the additional messages would only add to the load.
-        if !is_busy || path.round_trip.provisional().is_none_or(|least| least >= FAR_ROUND_TRIP) {
-            path.add_sample(now, elapsed);
+        if !is_busy
+            || probe.round_trip.provisional_min().is_none_or(|least| least >= FAR_ROUND_TRIP_MIN)
+        {
+            probe.add_sample(now, elapsed);
         }
-        self.classify(cluster);
+        self.update_far_flags(cluster);
     }
 
     /// Decides from the samples whether any acceptor, and whether the nearest quorum, is far.
-    fn classify(&mut self, cluster: &Cluster) {
-        let mut round_trips: Vec<Duration> =
-            self.connected_paths(cluster).map(|(_, samples)| samples.confirmed_or_zero()).collect();
+    fn update_far_flags(&mut self, cluster: &Cluster) {
+        let mut round_trips: Vec<Duration> = self
+            .connected_round_trips(cluster)
+            .map(|(_, samples)| samples.confirmed_min_or_zero())
+            .collect();
         round_trips.sort_unstable();
-        let slot_time = self.slot_time.confirmed_or_zero();
+        let time_to_choose_slot = self.time_to_choose_slot.confirmed_min_or_zero();
         let is_far = |was_far: bool, round_trip: Option<Duration>| {
             // Hysteresis: once far, a round trip counts one and a half times.
             let halves = if was_far && !planted(Bug::FlapWithDistance) { 3 } else { 2 };
             round_trip.is_some_and(|round_trip| {
                 let weighted = round_trip * halves / 2;
-                weighted >= FAR_ROUND_TRIP && weighted * SLOT_ROUND_TRIPS_MAX >= slot_time
+                weighted >= FAR_ROUND_TRIP_MIN
+                    && weighted * FAR_SLOT_TIME_ROUND_TRIPS_MAX >= time_to_choose_slot
             })
         };
         let to_quorum = round_trips.get(cluster.quorum().phase2() - 1).copied();
-        self.is_any_far = is_far(self.is_any_far, round_trips.last().copied());
+        self.is_any_acceptor_far = is_far(self.is_any_acceptor_far, round_trips.last().copied());
         self.is_quorum_far = is_far(self.is_quorum_far, to_quorum);
         self.quorum_round_trip = to_quorum.unwrap_or_default();
     }
 
-    fn connected_paths(
+    fn connected_round_trips(
         &self,
         cluster: &Cluster,
     ) -> impl Iterator<Item = (AcceptorId, RecentMinimum)> {
-        let connected = self.paths.iter().filter(|(id, _)| cluster.is_connected(id.node()));
-        connected.map(|(id, path)| (*id, path.round_trip))
+        let connected = self.probes.iter().filter(|(id, _)| cluster.is_connected(id.node()));
+        connected.map(|(id, probe)| (*id, probe.round_trip))
     }
 }
 
-impl Path {
+impl RoundTripProbe {
     /// Adds a round-trip sample. If it is unexpectedly slow, an extra probe is due at once, so that
     /// a real change of the distance is confirmed quickly. After a false alarm, extra probes are
     /// suspended for one `PROBE_PERIOD` for each one that was sent. So jitter at most doubles the
     /// number of probes.
     fn add_sample(&mut self, now: Instant, elapsed: Duration) {
         let is_unexpected = |known: Duration| {
-            elapsed >= FAR_ROUND_TRIP && (known < FAR_ROUND_TRIP || elapsed >= known * 2)
+            elapsed >= FAR_ROUND_TRIP_MIN && (known < FAR_ROUND_TRIP_MIN || elapsed >= known * 2)
         };
-        let rechecks = std::mem::take(&mut self.rechecks);
-        if !is_unexpected(self.round_trip.confirmed_or_zero()) {
-            self.recheck_from = self.recheck_from.max(now + PROBE_PERIOD * rechecks);
+        let extra_probes_in_a_row = std::mem::take(&mut self.extra_probes_in_a_row);
+        if !is_unexpected(self.round_trip.confirmed_min_or_zero()) {
+            self.no_extra_probe_before =
+                self.no_extra_probe_before.max(now + PROBE_PERIOD * extra_probes_in_a_row);
         }
         self.round_trip.add(elapsed);
-        if is_unexpected(self.round_trip.confirmed_or_zero()) && now >= self.recheck_from {
-            self.probe_at = now;
-            self.rechecks = rechecks + 1;
+        if is_unexpected(self.round_trip.confirmed_min_or_zero())
+            && now >= self.no_extra_probe_before
+        {
+            self.next_probe_at = now;
+            self.extra_probes_in_a_row = extra_probes_in_a_row + 1;
         }
     }
 }
@@ -264,15 +283,15 @@ mod tests {
 
     #[test]
     fn jitter_at_most_doubles_the_probes() {
-        let mut path = Path::default();
+        let mut probe = RoundTripProbe::default();
         for number in 0..1000 {
-            let now = path.probe_at;
-            path.probe_at = now + PROBE_PERIOD;
-            path.add_sample(
+            let now = probe.next_probe_at;
+            probe.next_probe_at = now + PROBE_PERIOD;
+            probe.add_sample(
                 now,
-                if number % 10 == 0 { FAR_ROUND_TRIP / 2 } else { FAR_ROUND_TRIP * 2 },
+                if number % 10 == 0 { FAR_ROUND_TRIP_MIN / 2 } else { FAR_ROUND_TRIP_MIN * 2 },
             );
         }
-        assert!(path.probe_at >= Instant::default() + PROBE_PERIOD * 490);
+        assert!(probe.next_probe_at >= Instant::default() + PROBE_PERIOD * 490);
     }
 }

@@ -9,7 +9,7 @@ pub(crate) struct ConfigFile {
     /// The nodes that the file lists now. `None` until `Proposer::set_file` is called.
     listing: Option<Listing>,
     /// The nodes that the file listed at the start, and whether its proposers have changed since.
-    initial: Option<(Listing, bool)>,
+    listing_at_start: Option<(Listing, bool)>,
     quota: NamedQuota,
 }
 
@@ -20,13 +20,13 @@ impl ConfigFile {
 
     /// Returns the nodes that the file listed at the start, if it lists other proposers now.
     pub(super) fn initial_listing_if_proposers_differ(&self) -> Option<Listing> {
-        let (initial, proposers_differ) = self.initial?;
+        let (initial, proposers_differ) = self.listing_at_start?;
         proposers_differ.then_some(initial)
     }
 
     pub(crate) fn set_listing(&mut self, listing: Listing) {
         self.listing = Some(listing);
-        let (initial, proposers_differ) = self.initial.get_or_insert((listing, false));
+        let (initial, proposers_differ) = self.listing_at_start.get_or_insert((listing, false));
         *proposers_differ = initial.with_role(Role::Proposer) != listing.with_role(Role::Proposer);
     }
 

@@ -16,9 +16,9 @@ pub(crate) struct Leadership {
     /// The highest round of any ballot that this proposer has seen or used.
     highest_round: u64,
     /// The highest ballot of another leader, and the time of its last heartbeat.
-    followed: Option<(Ballot, Instant)>,
+    followed_leader: Option<(Ballot, Instant)>,
     /// When the link to the leader broke. Cleared when a leader is heard or a pre-vote succeeds.
-    lost_at: Option<Instant>,
+    leader_link_lost_at: Option<Instant>,
     /// When this proposer last gave up its leadership because of a refusal or a learner's request.
     deposed_at: Option<Instant>,
 }
@@ -29,7 +29,7 @@ impl Leadership {
     }
 
     /// Records a ballot from another node, so that this proposer's next ballot is higher.
-    pub(crate) fn observe(&mut self, ballot: Ballot) {
+    pub(crate) fn observe_ballot(&mut self, ballot: Ballot) {
         self.highest_round = self.highest_round.max(ballot.round);
     }
 
@@ -52,19 +52,19 @@ impl Leadership {
 
     /// Returns the ballot of the leader that this proposer follows, however long that leader has
     /// been silent.
-    pub(crate) fn followed(&self) -> Option<Ballot> {
-        self.followed.map(|(ballot, _)| ballot)
+    pub(crate) fn followed_leader(&self) -> Option<Ballot> {
+        self.followed_leader.map(|(ballot, _)| ballot)
     }
 
     /// Returns the ballot of the followed leader, if its last heartbeat arrived within `timeout`.
-    pub(crate) fn heard_within(&self, now: Instant, timeout: Duration) -> Option<Ballot> {
-        let (ballot, at) = self.followed?;
+    pub(crate) fn leader_heard_within(&self, now: Instant, timeout: Duration) -> Option<Ballot> {
+        let (ballot, at) = self.followed_leader?;
         (now.since(at) <= timeout).then_some(ballot)
     }
 
     /// Returns when the link to the leader broke, if no leader has been heard since.
-    pub(crate) const fn lost_at(&self) -> Option<Instant> {
-        self.lost_at
+    pub(crate) const fn leader_link_lost_at(&self) -> Option<Instant> {
+        self.leader_link_lost_at
     }
 
     pub(crate) fn was_deposed_within(&self, now: Instant, span: Duration) -> bool {
@@ -73,31 +73,32 @@ impl Leadership {
 
     /// Follows the leader with `ballot`, whose heartbeat has just arrived.
     pub(crate) const fn on_heartbeat(&mut self, now: Instant, ballot: Ballot) {
-        self.followed = Some((ballot, now));
-        self.lost_at = None;
+        self.followed_leader = Some((ballot, now));
+        self.leader_link_lost_at = None;
     }
 
     /// Stops following the leader with `ballot`, or any earlier leader.
     pub(crate) fn on_resign(&mut self, ballot: Ballot) {
-        self.followed.take_if(|(followed, _)| *followed <= ballot);
+        self.followed_leader.take_if(|(followed_leader, _)| *followed_leader <= ballot);
     }
 
     /// Stops following the leader if `node` is the leader. Returns `true` in that case.
     pub(crate) fn on_link_down(&mut self, now: Instant, node: NodeId) -> bool {
-        let is_lost = self.followed.take_if(|(ballot, _)| ballot.proposer.node() == node).is_some();
-        self.lost_at = is_lost.then_some(now).or(self.lost_at);
+        let is_lost =
+            self.followed_leader.take_if(|(ballot, _)| ballot.proposer.node() == node).is_some();
+        self.leader_link_lost_at = is_lost.then_some(now).or(self.leader_link_lost_at);
         is_lost
     }
 
     /// Records that a pre-vote has succeeded. Returns whether the pre-vote was caused by a broken
     /// link to the leader.
     pub(crate) const fn on_pre_vote_won(&mut self) -> bool {
-        self.lost_at.take().is_some()
+        self.leader_link_lost_at.take().is_some()
     }
 
     /// Records that this proposer has become the leader.
     pub(crate) const fn on_elected(&mut self) {
-        self.followed = None;
+        self.followed_leader = None;
     }
 
     pub(crate) const fn on_deposed(&mut self, now: Instant) {
@@ -106,14 +107,14 @@ impl Leadership {
 
     /// Forgets the leaders of the epoch that has ended.
     pub(crate) const fn on_epoch(&mut self) {
-        self.followed = None;
+        self.followed_leader = None;
         self.deposed_at = None;
     }
 
-    /// Applies `renew` to the time of the leader's last heartbeat.
-    pub(crate) fn renew(&mut self, renew: impl Fn(&mut Instant)) {
-        if let Some((_, at)) = &mut self.followed {
-            renew(at);
+    /// Applies `adjust_time` to the time of the leader's last heartbeat.
+    pub(crate) fn adjust_heartbeat_time(&mut self, adjust_time: impl Fn(&mut Instant)) {
+        if let Some((_, at)) = &mut self.followed_leader {
+            adjust_time(at);
         }
     }
 }

@@ -14,14 +14,14 @@ pub(crate) struct LogState {
     chosen_through: Slot,
     /// The first slot whose value a learner could not determine. The next phase 1 must cover it,
     /// even though it is chosen.
-    first_unresolved: Option<Slot>,
+    first_unresolved_slot: Option<Slot>,
     /// The format version in force. `None` until a learner has reported it.
     format: Option<FormatVersion>,
     /// The newest reported quota of the keys, with the slot of that report.
     quota: Option<(Slot, Quota)>,
     /// The highest slot that a learner has reported as delivered.
-    reported_through: Slot,
-    /// The last record of the configuration file in the slots through `reported_through`.
+    reported_delivered_through: Slot,
+    /// The last record of the configuration file in the slots through `reported_delivered_through`.
     file_record: Option<FileRecord>,
 }
 
@@ -35,13 +35,13 @@ impl LogState {
     }
 
     /// Returns the quota in force, if a learner has reported it for `slot` or a later slot.
-    pub(crate) fn quota_since(&self, slot: Slot) -> Option<Quota> {
+    pub(crate) fn quota_reported_since(&self, slot: Slot) -> Option<Quota> {
         let (reported_at, quota) = self.quota?;
         (reported_at >= slot).then_some(quota)
     }
 
-    pub(crate) const fn reported_through(&self) -> Slot {
-        self.reported_through
+    pub(crate) const fn reported_delivered_through(&self) -> Slot {
+        self.reported_delivered_through
     }
 
     pub(crate) const fn file_record(&self) -> Option<FileRecord> {
@@ -68,8 +68,8 @@ impl LogState {
         {
             self.quota = Some((slot, quota));
         }
-        if slot >= self.reported_through {
-            self.reported_through = slot;
+        if slot >= self.reported_delivered_through {
+            self.reported_delivered_through = slot;
             self.file_record = file_record;
         }
     }
@@ -77,19 +77,19 @@ impl LogState {
     /// Returns the first slot that the next phase 1 must cover.
     pub(crate) fn first_slot_to_prepare(&self) -> Slot {
         let first_unchosen = self.chosen_through.next();
-        self.first_unresolved.map_or(first_unchosen, |slot| slot.min(first_unchosen))
+        self.first_unresolved_slot.map_or(first_unchosen, |slot| slot.min(first_unchosen))
     }
 
-    /// Makes every phase 1 cover the slots from `slot` on, until [`Self::clear_unresolved`].
-    pub(crate) const fn mark_unresolved(&mut self, slot: Slot) {
-        self.first_unresolved = Some(slot);
+    /// Makes every phase 1 cover the slots from `slot` on, until [`Self::clear_unresolved_slot`].
+    pub(crate) const fn mark_unresolved_from(&mut self, slot: Slot) {
+        self.first_unresolved_slot = Some(slot);
     }
 
-    pub(crate) const fn has_unresolved(&self) -> bool {
-        self.first_unresolved.is_some()
+    pub(crate) const fn has_unresolved_slot(&self) -> bool {
+        self.first_unresolved_slot.is_some()
     }
 
-    pub(crate) const fn clear_unresolved(&mut self) {
-        self.first_unresolved = None;
+    pub(crate) const fn clear_unresolved_slot(&mut self) {
+        self.first_unresolved_slot = None;
     }
 }

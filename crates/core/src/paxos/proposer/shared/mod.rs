@@ -22,7 +22,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 pub(crate) use self::cluster::Cluster;
-use self::distance::Distance;
+use self::distance::AcceptorDistances;
 use self::file::ConfigFile;
 use self::leadership::Leadership;
 use self::log::LogState;
@@ -30,18 +30,18 @@ pub(crate) use self::queue::{MessageId, PackedBatch, SubmissionId, group_by_mess
 use self::random::Random;
 use self::space::DiskSpace;
 use self::stalls::Stalls;
-pub(crate) use self::stalls::stall;
-pub(crate) use self::stuck::SLOW_TIMEOUTS;
+pub(crate) use self::stalls::stall_duration;
+pub(crate) use self::stuck::SLOW_LEARNER_ELECTION_TIMEOUTS;
 use self::stuck::StuckLearners;
 #[cfg(test)]
-pub(crate) use self::stuck::{RECOVERED_SLOTS_MAX, STUCK_TIMEOUTS};
+pub(crate) use self::stuck::{RECOVERED_SLOTS_SENT_MAX, STUCK_FOR_ELECTION_TIMEOUTS};
 pub(crate) use self::submissions::Admission;
 use self::submissions::Submissions;
 pub(crate) use self::voters::Voters;
 use super::members::ChangeHistory;
 use super::{Effect, ProposerConfig, ProposerSettings};
 use crate::paxos::edits::KnownFile;
-use crate::paxos::epochs::tell;
+use crate::paxos::epochs::epoch_announcement;
 use crate::paxos::event::Event;
 use crate::paxos::message::{Identity, Outbound, RejectReason, ToAcceptor, ToProposer};
 use crate::paxos::reminders::HighWaterMarks;
@@ -51,7 +51,7 @@ use crate::types::{
 };
 
 /// An acceptor counts as missing when it has not replied for this many election timeouts.
-const MISSING_AFTER_TIMEOUTS: u32 = 3;
+const ACCEPTOR_MISSING_AFTER_TIMEOUTS: u32 = 3;
 
 /// The state that outlives the phases. Every handler of a phase borrows it.
 #[derive(Debug)]
@@ -60,9 +60,9 @@ pub(crate) struct Shared {
     pub(crate) file: ConfigFile,
     /// By how much the system clock has been adjusted since the start. The timestamps of batches
     /// follow the adjustment, and ballots do not.
-    pub(crate) clock_step_ms: i64,
+    pub(crate) clock_adjustment_ms: i64,
     /// Whether this proposer has been told to shut down.
-    pub(crate) is_leaving: bool,
+    pub(crate) is_shutting_down: bool,
     pub(crate) random: Random,
     pub(crate) cluster: Cluster,
     // The model checker compares proposers by their `Debug` output, from which it cuts everything
@@ -70,7 +70,7 @@ pub(crate) struct Shared {
     /// The highest ballot and slot that each acceptor has replied with in this epoch.
     pub(crate) high_water: HighWaterMarks,
     pub(crate) voters: Voters,
-    pub(crate) distance: Distance,
+    pub(crate) distance: AcceptorDistances,
     pub(crate) disk_space: DiskSpace,
     pub(crate) leadership: Leadership,
     pub(crate) stalls: Stalls,
@@ -97,13 +97,13 @@ impl Shared {
             submissions: Submissions::new(config.me, &config.settings),
             config,
             file: ConfigFile::default(),
-            clock_step_ms: 0,
-            is_leaving: false,
+            clock_adjustment_ms: 0,
+            is_shutting_down: false,
             random: Random::new(seed),
             cluster: Cluster::default(),
             high_water: HighWaterMarks::default(),
             voters: Voters::default(),
-            distance: Distance::default(),
+            distance: AcceptorDistances::default(),
             disk_space: DiskSpace::default(),
             leadership: Leadership::default(),
             stalls: Stalls::default(),
@@ -113,11 +113,15 @@ impl Shared {
         }
     }
 
-    /// Applies new settings. `renew` may move the recorded times of the last replies and heartbeats
-    /// forward, so that a shorter timeout does not expire at once.
-    pub(crate) fn on_settings(&mut self, settings: ProposerSettings, renew: impl Fn(&mut Instant)) {
-        self.voters.renew(&renew);
-        self.leadership.renew(&renew);
+    /// Applies new settings. `adjust_time` may move the recorded times of the last replies and
+    /// heartbeats forward, so that a shorter timeout does not expire at once.
+    pub(crate) fn on_settings(
+        &mut self,
+        settings: ProposerSettings,
+        adjust_time: impl Fn(&mut Instant),
+    ) {
+        self.voters.adjust_reply_times(&adjust_time);
+        self.leadership.adjust_heartbeat_time(&adjust_time);
         self.submissions.on_settings(&settings);
         self.config.settings = settings;
     }
@@ -137,22 +141,22 @@ impl Shared {
     }
 
     /// Forgets everything that was valid only within the epoch that has ended.
-    pub(crate) fn forget_epoch(&mut self) {
-        self.log.clear_unresolved();
+    pub(crate) fn clear_epoch_state(&mut self) {
+        self.log.clear_unresolved_slot();
         self.leadership.on_epoch();
         self.voters.on_epoch();
         self.high_water = HighWaterMarks::default();
-        self.change_history.forget_given_up();
+        self.change_history.forget_abandoned_change();
     }
 
     /// Returns how long the leader, or its quorum, may be silent.
     pub(crate) fn election_timeout(&self, now: Instant) -> Duration {
-        self.stalls.timeout(now, &self.config.settings)
+        self.stalls.election_timeout(now, &self.config.settings)
     }
 
     /// Returns the ballot of another leader, if its last heartbeat arrived within the timeout.
     pub(crate) fn live_leader(&self, now: Instant) -> Option<Ballot> {
-        self.leadership.heard_within(now, self.election_timeout(now))
+        self.leadership.leader_heard_within(now, self.election_timeout(now))
     }
 
     /// Returns whether this proposer may start phase 1. Only a machine that votes may lead.
@@ -170,7 +174,9 @@ impl Shared {
     ) {
         let proposers = self.cluster.peers().proposers.iter().copied();
         let mut candidates = preferred.into_iter().chain(proposers);
-        if let Some(successor) = candidates.find(|&other| self.cluster.can_take_over(other)) {
+        if let Some(successor) =
+            candidates.find(|&other| self.cluster.can_take_over_leadership(other))
+        {
             out.push(Effect::Send(Outbound::Proposer(successor, ToProposer::Resign { ballot })));
         }
     }
@@ -181,7 +187,7 @@ impl Shared {
         now: Instant,
         acceptors: &BTreeSet<AcceptorId>,
     ) -> BTreeSet<AcceptorId> {
-        let timeout = self.config.settings.timeout * MISSING_AFTER_TIMEOUTS;
+        let timeout = self.config.settings.timeout * ACCEPTOR_MISSING_AFTER_TIMEOUTS;
         let is_missing = |acceptor: &AcceptorId| !self.is_responsive(now, *acceptor, timeout);
         acceptors.iter().copied().filter(is_missing).collect()
     }
@@ -203,11 +209,11 @@ impl Shared {
             return RejectReason::NotLeader { leader: Some(leader.proposer) };
         }
         let quorum = self.cluster.quorum();
-        self.leaderless_reason(now, quorum.acceptors(), quorum.phase1())
+        self.leaderless_reject_reason(now, quorum.acceptors(), quorum.phase1())
     }
 
     /// Returns why there is no leader, given that an election takes `need` of `acceptors`.
-    pub(crate) fn leaderless_reason(
+    pub(crate) fn leaderless_reject_reason(
         &self,
         now: Instant,
         acceptors: &BTreeSet<AcceptorId>,
@@ -230,9 +236,9 @@ impl Shared {
     }
 
     /// Returns the highest format version that all nodes can read, if it is not in force yet.
-    pub(crate) fn next_format(&self) -> Option<FormatVersion> {
+    pub(crate) fn format_to_raise_to(&self) -> Option<FormatVersion> {
         let in_force = self.log.format()?;
-        let readable = self.cluster.common_format(&self.config, FormatVersion::FIRST);
+        let readable = self.cluster.highest_common_format(&self.config, FormatVersion::FIRST);
         readable.filter(|version| *version > in_force)
     }
 
@@ -247,7 +253,7 @@ impl Shared {
             return FormatSupport::InForce;
         }
         let is_expected = if planted(Bug::RefuseUnknownFormat) {
-            self.cluster.common_format(&self.config, FormatVersion::FIRST) >= Some(version)
+            self.cluster.highest_common_format(&self.config, FormatVersion::FIRST) >= Some(version)
         } else {
             is_expected()
         };
@@ -267,7 +273,7 @@ impl Shared {
             me: self.config.me.node(),
             listed: self.file.listing()?,
             record: self.log.file_record().filter(|record| record.founded == founded),
-            first: self.file.initial_listing_if_proposers_differ(),
+            listing_at_start: self.file.initial_listing_if_proposers_differ(),
         })
     }
 
@@ -277,7 +283,7 @@ impl Shared {
     /// Returns the acceptor's epoch if that is later than the current one. The caller must enter
     /// it.
     #[must_use]
-    pub(crate) fn check_identity(
+    pub(crate) fn reconcile_acceptor_identity(
         &mut self,
         now: Instant,
         identity: &Identity,
@@ -287,7 +293,7 @@ impl Shared {
         let membership = self.cluster.known_membership()?;
         let their_epoch = identity.epoch.as_ref().filter(|_| identity.active);
         if let Some(later) = their_epoch.filter(|theirs| membership.precedes(theirs)) {
-            return self.cluster.later_membership(later.clone());
+            return self.cluster.membership_if_later_epoch(later.clone());
         }
         let acceptor = identity.acceptor;
         let is_behind = their_epoch.is_some_and(|theirs| theirs.number() < membership.id().number);
@@ -299,24 +305,29 @@ impl Shared {
         let is_first_epoch = membership.id().number == 1;
         let asks_to_rejoin = identity.epoch.is_none() && identity.active;
         let has_joined = their_epoch.is_some_and(|theirs| theirs.id() == membership.id());
-        let is_wiped = !membership.epoch().names(acceptor, identity.storage);
-        if !is_wiped && (has_joined || is_first_epoch && !asks_to_rejoin) {
-            self.voters.on_voting(acceptor);
+        let has_lost_directory = !membership.epoch().names(acceptor, identity.storage);
+        if !has_lost_directory && (has_joined || is_first_epoch && !asks_to_rejoin) {
+            self.voters.mark_voting(acceptor);
             // The acceptor may have joined with an old copy of its directory. The reminder lets it
             // notice that it has forgotten votes.
-            out.extend(self.high_water.remind(acceptor).filter(|_| has_joined).map(Effect::Send));
+            out.extend(
+                self.high_water.reminder_for(acceptor).filter(|_| has_joined).map(Effect::Send),
+            );
             return None;
         }
         // Send the epoch only once per connection. The acceptor replies with its identity again,
         // so the exchange would never end.
-        if self.voters.on_non_voting(now, acceptor, asks_to_rejoin, is_wiped) {
+        if self.voters.mark_non_voting(now, acceptor, asks_to_rejoin, has_lost_directory) {
             if is_first_epoch {
                 let form = ToAcceptor::Form { epoch: membership.epoch().clone() };
                 out.push(Effect::Send(Outbound::Acceptor(acceptor, form)));
             } else {
-                self.send_epoch(tell(Role::Acceptor, acceptor.node(), membership.epoch()), out);
+                self.send_epoch_with_reminder(
+                    epoch_announcement(Role::Acceptor, acceptor.node(), membership.epoch()),
+                    out,
+                );
             }
-            if asks_to_rejoin || is_wiped {
+            if asks_to_rejoin || has_lost_directory {
                 out.push(Effect::Event(Event::NotMember { acceptor }));
             }
         }
@@ -325,7 +336,11 @@ impl Shared {
 
     /// Sends a `message` about the epoch, if there is one. A message that lets an acceptor join the
     /// epoch is followed by a reminder of that acceptor's earlier replies.
-    pub(crate) fn send_epoch(&self, message: Option<Outbound>, out: &mut Vec<Effect>) {
+    pub(crate) fn send_epoch_with_reminder(
+        &self,
+        message: Option<Outbound>,
+        out: &mut Vec<Effect>,
+    ) {
         if let Some(message) = message {
             out.extend(self.high_water.with_reminder(message).map(Effect::Send));
         }

@@ -29,12 +29,12 @@ pub(crate) type SubmissionId = (MessageId, CommandId);
 #[derive(Debug)]
 pub(crate) struct Queue {
     /// Lease renewals and the commands of learners.
-    urgent: Lane,
+    urgent_lane: Lane,
     /// All other commands.
-    writes: Lane,
+    write_lane: Lane,
     /// Whether urgent commands left no space for any write in the last batch. The next batch then
     /// skips the urgent lane.
-    is_write_due: bool,
+    is_write_lane_starved: bool,
     /// The ids of the commands in both lanes.
     ids: BTreeSet<CommandId>,
     commands_max: usize,
@@ -59,9 +59,9 @@ pub(crate) struct PackedBatch {
 impl Queue {
     pub(crate) fn new(commands_max: usize, bytes_max: usize) -> Self {
         Self {
-            urgent: Lane::default(),
-            writes: Lane::default(),
-            is_write_due: false,
+            urgent_lane: Lane::default(),
+            write_lane: Lane::default(),
+            is_write_lane_starved: false,
             ids: BTreeSet::new(),
             commands_max,
             bytes_max,
@@ -74,13 +74,13 @@ impl Queue {
     }
 
     /// Changes the limits. Commands that are already in the queue stay.
-    pub(crate) fn set_bounds(&mut self, commands_max: usize, bytes_max: usize) {
+    pub(crate) fn set_limits(&mut self, commands_max: usize, bytes_max: usize) {
         self.commands_max = commands_max;
         self.bytes_max = bytes_max;
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.urgent.waiting.len() + self.writes.waiting.len()
+        self.urgent_lane.waiting.len() + self.write_lane.waiting.len()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -95,14 +95,18 @@ impl Queue {
     /// the other, so a small second slot mostly waits for their disks. Holding a slot back on a
     /// timer would save CPU time too, but needs a finer timer than the runtime has, and only adds
     /// latency on a machine with CPUs to spare.
-    pub(crate) fn justifies_slot(
+    pub(crate) fn has_enough_for_new_slot(
         &self,
         settings: &ProposerSettings,
         in_flight: usize,
         window: &Window,
     ) -> bool {
-        if self.writes.first_command_bytes().is_some_and(|bytes| !window.has_capacity_for(bytes)) {
-            return !self.urgent.waiting.is_empty();
+        if self
+            .write_lane
+            .first_command_bytes()
+            .is_some_and(|bytes| !window.has_capacity_for(bytes))
+        {
+            return !self.urgent_lane.waiting.is_empty();
         }
         let bytes_min = settings
             .batch_bytes_min
@@ -125,7 +129,7 @@ impl Queue {
         command: Bytes,
     ) -> Result<(), SubmissionId> {
         let is_urgent = submission_id.1.session.is_by_hand() || is_urgent(&command);
-        let lane = if is_urgent { &mut self.urgent } else { &mut self.writes };
+        let lane = if is_urgent { &mut self.urgent_lane } else { &mut self.write_lane };
         let fits = lane.waiting.len() < self.commands_max
             && (lane.bytes + command.len() <= self.bytes_max || lane.waiting.is_empty());
         if !fits {
@@ -177,12 +181,12 @@ impl Queue {
             taken
         };
         let first =
-            self.writes.first_command_bytes().filter(|bytes| window.has_capacity_for(*bytes));
-        if first.is_none() || !self.is_write_due {
-            take(&mut self.urgent, usize::MAX);
+            self.write_lane.first_command_bytes().filter(|bytes| window.has_capacity_for(*bytes));
+        if first.is_none() || !self.is_write_lane_starved {
+            take(&mut self.urgent_lane, usize::MAX);
         }
-        let write_bytes = take(&mut self.writes, window.free_bytes().max(first.unwrap_or(0)));
-        self.is_write_due = first.is_some() && write_bytes == 0;
+        let write_bytes = take(&mut self.write_lane, window.free_bytes().max(first.unwrap_or(0)));
+        self.is_write_lane_starved = first.is_some() && write_bytes == 0;
         PackedBatch {
             batch: builder.finish_at(appends.then(timestamp_ms).flatten()),
             submission_ids,
@@ -192,7 +196,7 @@ impl Queue {
 
     /// Removes the first command from the queue. Urgent commands come first.
     pub(crate) fn pop(&mut self) -> Option<(MessageId, Submission)> {
-        let ((source, id), command) = self.urgent.pop().or_else(|| self.writes.pop())?;
+        let ((source, id), command) = self.urgent_lane.pop().or_else(|| self.write_lane.pop())?;
         self.ids.remove(&id);
         Some((source, Submission { id, command }))
     }
@@ -205,7 +209,7 @@ impl Queue {
     }
 
     const fn bytes(&self) -> usize {
-        self.urgent.bytes + self.writes.bytes
+        self.urgent_lane.bytes + self.write_lane.bytes
     }
 }
 

@@ -35,7 +35,7 @@ impl Random {
     }
 
     /// Returns a random duration that differs from `mean` by at most a quarter.
-    pub(crate) fn around(&mut self, mean: Duration) -> Duration {
+    pub(crate) fn duration_around(&mut self, mean: Duration) -> Duration {
         mean.mul_f64(self.rng.random_range(0.75..1.25))
     }
 }

@@ -16,7 +16,7 @@ use crate::types::{Command, Instant, NodeId, Operation, Tally};
 
 /// How long a report of a shortage is valid. It must expire, because the report that the shortage
 /// is over may be lost.
-const REPORT_LIFETIME: Duration = Duration::from_secs(3);
+const SHORTAGE_REPORT_LIFETIME: Duration = Duration::from_secs(3);
 
 /// The nodes that are short of space, each with the level and the time of its last report.
 #[derive(Debug, Default)]
@@ -25,7 +25,9 @@ pub(crate) struct DiskSpace(BTreeMap<NodeId, (Space, Instant)>);
 impl DiskSpace {
     pub(crate) fn on_report(&mut self, now: Instant, node: NodeId, space: Space) {
         self.0.insert(node, (space, now));
-        self.0.retain(|_, (space, at)| *space > Space::Enough && now.since(*at) < REPORT_LIFETIME);
+        self.0.retain(|_, (space, at)| {
+            *space > Space::Enough && now.since(*at) < SHORTAGE_REPORT_LIFETIME
+        });
     }
 
     /// Returns whether any node has reported a shortage on its disk, as opposed to a full journal.
@@ -36,12 +38,17 @@ impl DiskSpace {
     /// Returns whether, without the members whose shortage has reached `level`, too few acceptors
     /// or too few learners are left for a majority. Disconnected members do not count towards that
     /// majority.
-    pub(crate) fn blocks_majority(&self, now: Instant, level: Space, cluster: &Cluster) -> bool {
+    pub(crate) fn does_shortage_block_majority(
+        &self,
+        now: Instant,
+        level: Space,
+        cluster: &Cluster,
+    ) -> bool {
         if self.0.is_empty() {
             return false;
         }
         let epoch = cluster.epoch();
-        let is_full = |node| self.has_reached(now, node, level);
+        let is_full = |node| self.has_shortage_of_level(now, node, level);
         let can_store = |node| !is_full(node) && cluster.is_connected(node);
         let acceptors: Tally =
             epoch.acceptors.keys().copied().filter(|id| can_store(id.node())).collect();
@@ -53,9 +60,10 @@ impl DiskSpace {
                 && learners < epoch.learner_majority()
     }
 
-    fn has_reached(&self, now: Instant, node: NodeId, level: Space) -> bool {
+    fn has_shortage_of_level(&self, now: Instant, node: NodeId, level: Space) -> bool {
         let report = self.0.get(&node);
-        report.is_some_and(|(space, at)| *space >= level && now.since(*at) < REPORT_LIFETIME)
+        report
+            .is_some_and(|(space, at)| *space >= level && now.since(*at) < SHORTAGE_REPORT_LIFETIME)
     }
 }
 

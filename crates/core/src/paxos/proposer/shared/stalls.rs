@@ -13,13 +13,13 @@ use crate::types::planted::{Bug, planted};
 use crate::types::{Ballot, Instant, NodeId};
 
 /// A timer that fires at least this late shows that the process was stalled.
-const STALL_MIN: Duration = Duration::from_millis(20);
+const STALL_DURATION_MIN: Duration = Duration::from_millis(20);
 
 /// A longer silence than this is a real outage, and does not make the timeout grow.
-const SILENCE_MAX: Duration = Duration::from_secs(2);
+const STALL_SILENCE_MAX: Duration = Duration::from_secs(2);
 
 /// The timeout grows at most by this factor, and at most to [`GROWN_TIMEOUT_MAX`].
-const GROWTH_FACTOR_MAX: u32 = 4;
+const TIMEOUT_GROWTH_FACTOR_MAX: u32 = 4;
 
 /// The limit of a grown timeout. A failover must still finish before the gateways consider
 /// themselves cut off.
@@ -33,72 +33,75 @@ const GROWN_TIMEOUT_LIFETIME: Duration = Duration::from_secs(600);
 pub(crate) struct Stalls {
     /// The ballot and the arrival time of the last heartbeat, or reply to a heartbeat, from each
     /// node. A node's entry is removed when its link breaks.
-    heard: BTreeMap<NodeId, (Ballot, Instant)>,
+    last_heartbeats: BTreeMap<NodeId, (Ballot, Instant)>,
     /// The election timeout that applies until `grown_until`.
     grown_timeout: Duration,
     grown_until: Instant,
     /// Whether this follower has postponed an election since the last heartbeat.
-    has_postponed: bool,
+    has_postponed_election: bool,
 }
 
 impl Stalls {
     /// Returns the election timeout at `now`.
-    pub(crate) fn timeout(&self, now: Instant, settings: &ProposerSettings) -> Duration {
+    pub(crate) fn election_timeout(&self, now: Instant, settings: &ProposerSettings) -> Duration {
         if now >= self.grown_until || planted(Bug::KeepShortTimeout) {
             return settings.timeout;
         }
-        self.grown_timeout.clamp(settings.timeout, settings.timeout * GROWTH_FACTOR_MAX)
+        self.grown_timeout.clamp(settings.timeout, settings.timeout * TIMEOUT_GROWTH_FACTOR_MAX)
     }
 
     /// Records that `node` has sent a heartbeat with `ballot`, or has replied to one. If that ends
     /// a long silence under the same ballot, the timeout grows to twice that silence.
-    pub(crate) fn on_heard(
+    pub(crate) fn on_heartbeat_or_ack(
         &mut self,
         now: Instant,
         node: NodeId,
         ballot: Ballot,
         settings: &ProposerSettings,
     ) {
-        self.has_postponed = false;
-        let previous =
-            self.heard.insert(node, (ballot, now)).filter(|(earlier, _)| *earlier == ballot);
+        self.has_postponed_election = false;
+        let previous = self
+            .last_heartbeats
+            .insert(node, (ballot, now))
+            .filter(|(earlier, _)| *earlier == ballot);
         let silence = previous.map_or(Duration::ZERO, |(_, at)| now.since(at));
-        if silence > settings.timeout * 2 / 3 && silence <= SILENCE_MAX {
+        if silence > settings.timeout * 2 / 3 && silence <= STALL_SILENCE_MAX {
             self.grown_timeout =
-                self.timeout(now, settings).max(silence * 2).min(GROWN_TIMEOUT_MAX);
+                self.election_timeout(now, settings).max(silence * 2).min(GROWN_TIMEOUT_MAX);
             self.grown_until = now + GROWN_TIMEOUT_LIFETIME;
         }
     }
 
-    /// Like [`Self::on_heard`], for a reply that does not name the ballot of the heartbeat.
-    pub(crate) fn on_heard_without_ballot(
+    /// Like [`Self::on_heartbeat_or_ack`], for a reply that does not name the ballot of the
+    /// heartbeat.
+    pub(crate) fn on_ack_without_ballot(
         &mut self,
         now: Instant,
         node: NodeId,
         settings: &ProposerSettings,
     ) {
-        if let Some(&(ballot, _)) = self.heard.get(&node) {
-            self.on_heard(now, node, ballot, settings);
+        if let Some(&(ballot, _)) = self.last_heartbeats.get(&node) {
+            self.on_heartbeat_or_ack(now, node, ballot, settings);
         }
     }
 
     /// Forgets `node`, because silence on a broken link is not a stall.
     pub(crate) fn on_link_down(&mut self, node: NodeId) {
-        self.heard.remove(&node);
+        self.last_heartbeats.remove(&node);
     }
 
     /// Returns whether a follower should postpone the election that was `due`, because its own
     /// process was stalled and heartbeats may be waiting in its sockets. Returns `true` only once
     /// after each heartbeat, or a slow process would never start an election.
     pub(crate) fn should_postpone_election(&mut self, now: Instant, due: Instant) -> bool {
-        stall(now, due).is_some()
-            && !std::mem::replace(&mut self.has_postponed, true)
+        stall_duration(now, due).is_some()
+            && !std::mem::replace(&mut self.has_postponed_election, true)
             && !planted(Bug::BlameLeader)
     }
 }
 
 /// Returns for how long the process was stalled, given that it handles at `now` a timer that was
 /// `due` earlier. Returns `None` for an ordinary delay.
-pub(crate) fn stall(now: Instant, due: Instant) -> Option<Duration> {
-    Some(now.since(due)).filter(|late| *late >= STALL_MIN)
+pub(crate) fn stall_duration(now: Instant, due: Instant) -> Option<Duration> {
+    Some(now.since(due)).filter(|late| *late >= STALL_DURATION_MIN)
 }

@@ -16,15 +16,15 @@ use crate::paxos::window;
 
 /// A learner is considered stuck for this many election timeouts after its request. Meanwhile it
 /// may receive each value twice. If its links are still cut after that, it sends another request.
-pub(crate) const STUCK_TIMEOUTS: u32 = 100;
+pub(crate) const STUCK_FOR_ELECTION_TIMEOUTS: u32 = 100;
 
 /// While all acceptors are up, a learner must keep asking for the same slot for this many election
 /// timeouts before the leader repeats phase 1. A learner that is only slow has the slot by then.
-pub(crate) const SLOW_TIMEOUTS: u32 = 4;
+pub(crate) const SLOW_LEARNER_ELECTION_TIMEOUTS: u32 = 4;
 
 /// After one phase 1, a stuck learner is sent at most this many chosen slots, so that they fit into
 /// the queue of its link. The learner requests the rest again.
-pub(crate) const RECOVERED_SLOTS_MAX: usize = 256;
+pub(crate) const RECOVERED_SLOTS_SENT_MAX: usize = 256;
 
 /// The learners that have sent `ResolveSlots`, each with its last request.
 #[derive(Debug, Default)]
@@ -35,9 +35,9 @@ struct ResolveRequest {
     /// The first slot that the learner could not determine.
     slot: Slot,
     /// When the learner first asked for this slot.
-    since: Instant,
+    first_asked_at: Instant,
     /// When the learner stops being considered stuck.
-    expires: Instant,
+    stuck_until: Instant,
 }
 
 impl StuckLearners {
@@ -54,41 +54,45 @@ impl StuckLearners {
             .0
             .get(&learner)
             .filter(|request| request.slot == slot)
-            .map_or(now, |request| request.since);
-        let expires =
-            if planted(Bug::LeaveLearnerStuck) { now } else { now + timeout * STUCK_TIMEOUTS };
-        self.0.insert(learner, ResolveRequest { slot, since, expires });
+            .map_or(now, |request| request.first_asked_at);
+        let expires = if planted(Bug::LeaveLearnerStuck) {
+            now
+        } else {
+            now + timeout * STUCK_FOR_ELECTION_TIMEOUTS
+        };
+        self.0
+            .insert(learner, ResolveRequest { slot, first_asked_at: since, stuck_until: expires });
     }
 
     /// Returns whether `learner` may only be slow, because it has not been asking for the same slot
     /// for long. `timeout` is the election timeout.
     pub(crate) fn may_be_slow(&self, now: Instant, learner: LearnerId, timeout: Duration) -> bool {
-        self.0
-            .get(&learner)
-            .is_some_and(|request| now.since(request.since) < timeout * SLOW_TIMEOUTS)
+        self.0.get(&learner).is_some_and(|request| {
+            now.since(request.first_asked_at) < timeout * SLOW_LEARNER_ELECTION_TIMEOUTS
+        })
     }
 
     /// Returns whether `learner` is still considered stuck.
     pub(crate) fn is_stuck(&self, now: Instant, learner: LearnerId) -> bool {
-        self.0.get(&learner).is_some_and(|request| now < request.expires)
+        self.0.get(&learner).is_some_and(|request| now < request.stuck_until)
     }
 
     /// Sends the stuck learners the slots that phase 1 has found to be `chosen`, up to a limit on
     /// slots and bytes.
-    pub(crate) fn send_recovered(
+    pub(crate) fn send_recovered_slots(
         &self,
         now: Instant,
         chosen: Vec<Accepted>,
         out: &mut Vec<Effect>,
     ) {
         let mut bytes = 0;
-        for accepted in chosen.into_iter().take(RECOVERED_SLOTS_MAX) {
+        for accepted in chosen.into_iter().take(RECOVERED_SLOTS_SENT_MAX) {
             for &learner in self.0.keys().filter(|&&learner| self.is_stuck(now, learner)) {
                 let message = ToLearner::Chosen(accepted.clone());
                 out.push(Effect::Send(Outbound::Learner(learner, message)));
             }
             bytes += accepted.batch.len();
-            if bytes >= window::BYTES_MAX {
+            if bytes >= window::WINDOW_BYTES_MAX {
                 return;
             }
         }

@@ -23,7 +23,7 @@ use crate::types::{CommandId, NodeId, ProposerId, SessionId};
 /// A gateway is notified of an outdated message if the message's number is at least this far below
 /// the highest number seen from that gateway. A smaller gap closes by itself, because each retry
 /// has a higher number.
-const NOTIFY_GAP_MIN: u64 = 8;
+const MESSAGE_NUMBER_GAP_TO_NOTIFY: u64 = 8;
 
 /// How the current phase treats new commands.
 #[derive(Debug)]
@@ -33,11 +33,11 @@ pub(crate) enum Admission<'a> {
     /// Queue the commands, with these exceptions.
     Queue {
         /// If set, commands that add data are refused for this reason.
-        shortage: Option<RejectReason>,
+        space_shortage: Option<RejectReason>,
         /// Whether requests to the key-value store are queued, held back or refused.
-        keys: FormatSupport,
+        key_value_support: FormatSupport,
         /// The commands that the leader has proposed already. Their retries are dropped.
-        proposed: Option<&'a BTreeSet<CommandId>>,
+        already_proposed: Option<&'a BTreeSet<CommandId>>,
     },
 }
 
@@ -48,7 +48,7 @@ pub(crate) struct Submissions {
     me: ProposerId,
     queue: Queue,
     /// Requests to the key-value store that wait until their format version is in force.
-    held: Queue,
+    awaiting_format: Queue,
     /// The size of the longest encoded command that fits into a message and into a journal.
     command_bytes_max: usize,
     /// The session and the number of the newest message of each gateway.
@@ -60,7 +60,7 @@ impl Submissions {
         Self {
             me,
             queue: Queue::new(settings.queue_commands_max, settings.queue_bytes_max),
-            held: Queue::new(settings.queue_commands_max, settings.queue_bytes_max),
+            awaiting_format: Queue::new(settings.queue_commands_max, settings.queue_bytes_max),
             command_bytes_max: usize::MAX,
             newest_messages: BTreeMap::new(),
         }
@@ -68,12 +68,12 @@ impl Submissions {
 
     pub(crate) fn check_invariants(&self) {
         self.queue.check_invariants();
-        self.held.check_invariants();
+        self.awaiting_format.check_invariants();
     }
 
     pub(super) fn on_settings(&mut self, settings: &ProposerSettings) {
-        self.queue.set_bounds(settings.queue_commands_max, settings.queue_bytes_max);
-        self.held.set_bounds(settings.queue_commands_max, settings.queue_bytes_max);
+        self.queue.set_limits(settings.queue_commands_max, settings.queue_bytes_max);
+        self.awaiting_format.set_limits(settings.queue_commands_max, settings.queue_bytes_max);
     }
 
     pub(crate) const fn command_bytes_max(&self) -> usize {
@@ -95,12 +95,12 @@ impl Submissions {
 
     /// Returns the number of commands that wait, including those that are held back.
     pub(crate) fn len(&self) -> usize {
-        self.queue.len() + self.held.len()
+        self.queue.len() + self.awaiting_format.len()
     }
 
     /// Returns whether any command is held back until its format version is in force.
-    pub(crate) fn has_held(&self) -> bool {
-        !self.held.is_empty()
+    pub(crate) fn has_commands_awaiting_format(&self) -> bool {
+        !self.awaiting_format.is_empty()
     }
 
     /// Records the number of a gateway's message. Returns `false` if the message must be dropped,
@@ -117,7 +117,7 @@ impl Submissions {
             && newest >= number
             && !planted(Bug::TakeMessageTwice)
         {
-            if newest - number >= NOTIFY_GAP_MIN && !session.is_by_hand() {
+            if newest - number >= MESSAGE_NUMBER_GAP_TO_NOTIFY && !session.is_by_hand() {
                 // The gateway may have been rolled back to an earlier state. Only the gateway can
                 // tell whether it has sent that many messages, so send it the newest number.
                 let notice = ToGateway::Abandoned {
@@ -135,7 +135,7 @@ impl Submissions {
     }
 
     /// Queues, holds back or refuses each command of one message, according to `admission`.
-    pub(crate) fn admit(
+    pub(crate) fn queue_or_refuse(
         &mut self,
         source: MessageId,
         commands: Vec<Submission>,
@@ -146,9 +146,13 @@ impl Submissions {
             Admission::Refuse(reason) => {
                 // An empty message is refused too: that is how a gateway asks for the reason.
                 let ids = commands.iter().map(|it| it.id).collect();
-                return self.refuse(source, ids, reason.clone(), out);
+                return self.send_refusal(source, ids, reason.clone(), out);
             }
-            Admission::Queue { shortage, keys, proposed } => (shortage, *keys, *proposed),
+            Admission::Queue {
+                space_shortage: shortage,
+                key_value_support: keys,
+                already_proposed: proposed,
+            } => (shortage, *keys, *proposed),
         };
         let mut queue_full = Vec::new();
         let mut unreadable = Vec::new();
@@ -169,7 +173,7 @@ impl Submissions {
                 unreadable.push(id);
                 continue;
             }
-            let queue = if lacks_format { &mut self.held } else { &mut self.queue };
+            let queue = if lacks_format { &mut self.awaiting_format } else { &mut self.queue };
             if proposed.is_some_and(|ids| ids.contains(&id)) || queue.contains(id) {
                 // This is a retry, and the first attempt is still under way.
                 continue;
@@ -185,22 +189,27 @@ impl Submissions {
         ];
         for (ids, reason) in refusals {
             if !ids.is_empty() {
-                self.refuse(source, ids, reason, out);
+                self.send_refusal(source, ids, reason, out);
             }
         }
         if let Some(reason) = shortage.as_ref().filter(|_| !adding_data.is_empty()) {
-            self.refuse(source, adding_data, reason.clone(), out);
+            self.send_refusal(source, adding_data, reason.clone(), out);
         }
     }
 
     /// Queues or refuses the commands that were held back, unless their format version is still
     /// expected.
-    pub(crate) fn release_held(&mut self, admission: &Admission<'_>, out: &mut Vec<Effect>) {
-        if matches!(admission, Admission::Queue { keys: FormatSupport::Expected, .. }) {
+    pub(crate) fn release_commands_awaiting_format(
+        &mut self,
+        admission: &Admission<'_>,
+        out: &mut Vec<Effect>,
+    ) {
+        if matches!(admission, Admission::Queue { key_value_support: FormatSupport::Expected, .. })
+        {
             return;
         }
-        while let Some((source, command)) = self.held.pop() {
-            self.admit(source, vec![command], admission, out);
+        while let Some((source, command)) = self.awaiting_format.pop() {
+            self.queue_or_refuse(source, vec![command], admission, out);
         }
     }
 
@@ -213,11 +222,11 @@ impl Submissions {
     /// Empties the queue, and refuses its commands for `reason`.
     pub(super) fn refuse_queued(&mut self, reason: &RejectReason, out: &mut Vec<Effect>) {
         for (source, ids) in self.queue.drain() {
-            self.refuse(source, ids, reason.clone(), out);
+            self.send_refusal(source, ids, reason.clone(), out);
         }
     }
 
-    fn refuse(
+    fn send_refusal(
         &self,
         source: MessageId,
         ids: Vec<CommandId>,

@@ -21,12 +21,12 @@ pub(crate) struct Voters {
 #[derive(Debug, Clone, Copy)]
 struct NonVoting {
     /// When this was first noticed, or when the last attempt to readmit the acceptor began.
-    since: Instant,
+    waiting_since: Instant,
     /// Whether the acceptor has lost its votes, and asks to become a voter again.
     asks_to_rejoin: bool,
     /// Whether the acceptor has lost the directory that the epoch names, and so cannot vote in this
     /// epoch.
-    is_wiped: bool,
+    has_lost_directory: bool,
 }
 
 impl Voters {
@@ -47,12 +47,12 @@ impl Voters {
     }
 
     /// Returns whether `acceptor` has lost the directory that the epoch names.
-    pub(crate) fn is_wiped(&self, acceptor: AcceptorId) -> bool {
-        self.non_voting.get(&acceptor).is_some_and(|it| it.is_wiped)
+    pub(crate) fn has_lost_directory(&self, acceptor: AcceptorId) -> bool {
+        self.non_voting.get(&acceptor).is_some_and(|it| it.has_lost_directory)
     }
 
     /// Returns the time of each acceptor's last reply.
-    pub(crate) fn last_replies(&self) -> impl Iterator<Item = (AcceptorId, Instant)> {
+    pub(crate) fn last_reply_times(&self) -> impl Iterator<Item = (AcceptorId, Instant)> {
         self.replied_at.iter().map(|(&acceptor, &at)| (acceptor, at))
     }
 
@@ -63,7 +63,7 @@ impl Voters {
         span: Duration,
     ) -> impl Iterator<Item = AcceptorId> {
         let is_due =
-            move |state: &NonVoting| state.asks_to_rejoin && now.since(state.since) >= span;
+            move |state: &NonVoting| state.asks_to_rejoin && now.since(state.waiting_since) >= span;
         self.non_voting
             .iter()
             .filter(move |(_, state)| is_due(state))
@@ -77,33 +77,40 @@ impl Voters {
     /// Records a promise. Only a member promises, so an acceptor that seemed to be wiped has been
     /// able to read its journal after all.
     pub(crate) fn on_promise(&mut self, acceptor: AcceptorId) {
-        if self.is_wiped(acceptor) {
-            self.on_voting(acceptor);
+        if self.has_lost_directory(acceptor) {
+            self.mark_voting(acceptor);
         }
     }
 
     /// Records that `acceptor` can vote.
-    pub(crate) fn on_voting(&mut self, acceptor: AcceptorId) {
+    pub(crate) fn mark_voting(&mut self, acceptor: AcceptorId) {
         self.non_voting.remove(&acceptor);
     }
 
     /// Records that `acceptor` cannot vote. Returns `true` if that was not known before.
-    pub(crate) fn on_non_voting(
+    pub(crate) fn mark_non_voting(
         &mut self,
         now: Instant,
         acceptor: AcceptorId,
         asks_to_rejoin: bool,
-        is_wiped: bool,
+        has_lost_directory: bool,
     ) -> bool {
-        let since = self.non_voting.get(&acceptor).map_or(now, |it| it.since);
-        self.non_voting.insert(acceptor, NonVoting { since, asks_to_rejoin, is_wiped }).is_none()
+        let since = self.non_voting.get(&acceptor).map_or(now, |it| it.waiting_since);
+        self.non_voting
+            .insert(
+                acceptor,
+                NonVoting { waiting_since: since, asks_to_rejoin, has_lost_directory },
+            )
+            .is_none()
     }
 
     /// Records that a change has begun that lets `acceptor` vote again. If that change fails, the
     /// next attempt waits as long as the first one did.
-    pub(crate) fn on_readmission(&mut self, now: Instant, acceptor: AcceptorId) {
-        self.non_voting
-            .insert(acceptor, NonVoting { since: now, asks_to_rejoin: true, is_wiped: true });
+    pub(crate) fn on_readmission_begun(&mut self, now: Instant, acceptor: AcceptorId) {
+        self.non_voting.insert(
+            acceptor,
+            NonVoting { waiting_since: now, asks_to_rejoin: true, has_lost_directory: true },
+        );
     }
 
     pub(crate) fn on_link_down(&mut self, acceptor: AcceptorId) {
@@ -116,8 +123,8 @@ impl Voters {
         self.non_voting.clear();
     }
 
-    /// Applies `renew` to the time of each acceptor's last reply.
-    pub(crate) fn renew(&mut self, renew: impl Fn(&mut Instant)) {
-        self.replied_at.values_mut().for_each(renew);
+    /// Applies `adjust_time` to the time of each acceptor's last reply.
+    pub(crate) fn adjust_reply_times(&mut self, adjust_time: impl Fn(&mut Instant)) {
+        self.replied_at.values_mut().for_each(adjust_time);
     }
 }

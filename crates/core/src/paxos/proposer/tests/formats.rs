@@ -176,7 +176,7 @@ fn a_format_version_begins_when_all_nodes_can_read_it() {
         lab.step(Input::Readable(node(id), newest));
     }
     assert_eq!(
-        lab.proposer.shared.next_format(),
+        lab.proposer.shared.format_to_raise_to(),
         None,
         "no learner has said which version is in force"
     );
@@ -190,22 +190,22 @@ fn a_format_version_begins_when_all_nodes_can_read_it() {
     lab.receive(in_force(first));
     for id in 2..=8 {
         lab.step(Input::Readable(node(id), first));
-        assert_eq!(lab.proposer.shared.next_format(), None, "node {id} cannot read it");
+        assert_eq!(lab.proposer.shared.format_to_raise_to(), None, "node {id} cannot read it");
         lab.step(Input::Readable(node(id), newest));
     }
-    assert_eq!(lab.proposer.shared.next_format(), Some(newest));
+    assert_eq!(lab.proposer.shared.format_to_raise_to(), Some(newest));
     lab.advance(2 * HEARTBEAT);
     let proposals = lab.proposals();
     let commands: Vec<_> = proposals.iter().flat_map(|(_, batch)| batch.commands()).collect();
     let [Ok(command)] = &commands[..] else { panic!("the version is proposed once, and alone") };
     assert_eq!(command.operation, Operation::RaiseFormat { version: newest });
     lab.receive(in_force(newest));
-    assert_eq!(lab.proposer.shared.next_format(), None);
+    assert_eq!(lab.proposer.shared.format_to_raise_to(), None);
 }
 
 /// Advances the clock beyond the time for which a new leader expects further links.
 fn wait_for_links(lab: &mut Lab) {
-    for _ in 0..=LINKS_TIMEOUT.as_millis() / u128::from(HEARTBEAT) {
+    for _ in 0..=WAIT_FOR_LINKS_AFTER_ELECTION.as_millis() / u128::from(HEARTBEAT) {
         lab.advance_with_acks(HEARTBEAT);
     }
 }

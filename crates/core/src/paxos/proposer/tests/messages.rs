@@ -132,7 +132,7 @@ pub(super) fn accepts(effects: &[Effect]) -> Vec<(u64, u64)> {
 }
 
 /// Returns the learner that must count the votes, according to the accept request.
-pub(super) fn counting_learner(accept: &ToAcceptor) -> Option<LearnerId> {
+pub(super) fn vote_counting_learner(accept: &ToAcceptor) -> Option<LearnerId> {
     let ToAcceptor::Accept { learner, .. } = accept else { panic!("an accept") };
     *learner
 }

@@ -24,8 +24,10 @@ use std::time::Duration;
 
 use self::lab::{Lab, config};
 use self::messages::*;
-use super::phase::LINKS_TIMEOUT;
-use super::shared::{RECOVERED_SLOTS_MAX, SLOW_TIMEOUTS, STUCK_TIMEOUTS};
+use super::phase::WAIT_FOR_LINKS_AFTER_ELECTION;
+use super::shared::{
+    RECOVERED_SLOTS_SENT_MAX, SLOW_LEARNER_ELECTION_TIMEOUTS, STUCK_FOR_ELECTION_TIMEOUTS,
+};
 use super::{
     Effect, Input, Members, Peers, Proposer, ProposerConfig, ProposerSettings, ProposerStatus,
 };

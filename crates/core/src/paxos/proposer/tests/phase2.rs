@@ -33,7 +33,7 @@ fn learners_of_the_epoch_are_preferred_for_counting_the_votes() {
         Input::Peers(Peers { learners, ..Peers::default() })
     };
     let named = |sent: &[Effect]| -> BTreeSet<_> {
-        to_acceptors(sent).iter().map(|(_, accept)| counting_learner(accept)).collect()
+        to_acceptors(sent).iter().map(|(_, accept)| vote_counting_learner(accept)).collect()
     };
     lab.step(Input::LinkUp(node(2)));
     lab.step(with(&[2, 7, 8]));
@@ -51,7 +51,7 @@ fn while_a_learner_cannot_be_reached_all_learners_count() {
     let mut lab = Lab::leading();
     lab.link_down(8);
     let sent = lab.submit(1, &[write(1, 1, &["a"])]);
-    assert!(to_acceptors(&sent).into_iter().all(|(_, it)| counting_learner(&it).is_none()));
+    assert!(to_acceptors(&sent).into_iter().all(|(_, it)| vote_counting_learner(&it).is_none()));
     assert_eq!(to_learners(&sent).len(), LEARNERS.len());
     assert_eq!(to_learners(&lab.choose(1)), []);
 }

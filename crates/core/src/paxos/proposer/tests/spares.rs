@@ -14,8 +14,10 @@ fn nodes_near_the_leader_count_and_vote_first() {
     lab.step(Input::Settings(settings_with_spares()));
     let sent = lab.submit(1, &[write(1, 1, &["a"])]);
     assert_eq!(accepts(&sent), [(4, 1), (6, 1)], "although 4 and 5 have promised first");
-    assert!(to_acceptors(&sent).iter().all(|(_, it)| counting_learner(it) == Some(learner(8))));
-    // Like any other acceptor, a near one leaves the front if it cannot be reached.
+    assert!(
+        to_acceptors(&sent).iter().all(|(_, it)| vote_counting_learner(it) == Some(learner(8)))
+    );
+    // Like any other acceptor, a near one leaves the primary quorum if it cannot be reached.
     assert_eq!(accepts(&lab.step(Input::LinkDown(node(6)))), [(5, 1)]);
 }
 
@@ -80,7 +82,7 @@ fn a_spare_replaces_a_slow_acceptor() {
     lab.submit(3, &[write(1, 3, &["a"])]);
     lab.advance(1);
     lab.receive(ToProposer::Vote(lab.vote(4, 1)));
-    // When the spare moves to the front, it also gets the requests that were deferred for it.
+    // When the spare joins the primary quorum, it also gets the requests that were deferred for it.
     let chosen = lab.receive(ToProposer::Vote(lab.vote(6, 1)));
     assert_eq!(accepts(&chosen), [(6, 3)]);
     assert_eq!(accepts(&lab.submit(4, &[write(1, 4, &["a"])])), [(4, 4), (6, 4)]);
@@ -152,7 +154,7 @@ fn a_leader_sends_all_waiting_requests_before_it_stops() {
     assert_eq!(accepts(&lab.step(Input::Leave)), [(6, 1)]);
 }
 
-/// Returns a leader with acceptors 4 and 5 in the front, and acceptor 6 as a spare.
+/// Returns a leader with acceptors 4 and 5 in the primary quorum, and acceptor 6 as a spare.
 fn leader_with_spare() -> Lab {
     let mut lab = Lab::leading();
     lab.step(Input::Settings(settings_with_spares()));

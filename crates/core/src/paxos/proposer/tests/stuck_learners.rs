@@ -19,7 +19,7 @@ fn a_slot_whose_votes_are_lost_is_decided_again() {
 #[test]
 fn a_learner_that_is_only_slow_does_not_depose_the_leader() {
     let mut lab = Lab::leading();
-    for number in 1..=3 * u64::from(SLOW_TIMEOUTS) {
+    for number in 1..=3 * u64::from(SLOW_LEARNER_ELECTION_TIMEOUTS) {
         lab.submit(number, &[write(1, number, &["a"])]);
         lab.choose(number);
         lab.advance_with_acks(TIMEOUT);
@@ -32,11 +32,11 @@ fn a_learner_that_stays_at_one_slot_gets_a_new_phase_1() {
     let mut lab = Lab::leading();
     lab.submit(1, &[write(1, 1, &["a"])]);
     lab.choose(1);
-    for timeouts in 0..=SLOW_TIMEOUTS {
+    for timeouts in 0..=SLOW_LEARNER_ELECTION_TIMEOUTS {
         lab.advance_with_acks(TIMEOUT);
         assert_eq!(
             lab.steps_down_for_slot(1),
-            timeouts == SLOW_TIMEOUTS,
+            timeouts == SLOW_LEARNER_ELECTION_TIMEOUTS,
             "after {timeouts} timeouts"
         );
     }
@@ -54,8 +54,8 @@ fn without_an_acceptor_a_learner_gets_a_new_phase_1_at_once() {
 
 #[test]
 fn a_learner_that_sees_too_few_votes_is_told_what_phase_1_finds_chosen() {
-    let large = "x".repeat(window::BYTES_MAX / 2);
-    let many = u64::try_from(RECOVERED_SLOTS_MAX).unwrap();
+    let large = "x".repeat(window::WINDOW_BYTES_MAX / 2);
+    let many = u64::try_from(RECOVERED_SLOTS_SENT_MAX).unwrap();
     for (value, found, sent) in [("x", 2, 2), ("x", many + 1, many), (large.as_str(), 3, 2)] {
         let mut lab = Lab::following();
         lab.receive(ToProposer::Delivered {
@@ -111,7 +111,7 @@ fn a_learner_that_sees_too_few_votes_is_told_what_is_chosen_for_a_while() {
     assert_eq!(chosen_notices(&lab.choose(2)), [(7, slot(2), lab.ballot())]);
 
     lab.submit(3, &[write(1, 3, &["c"])]);
-    lab.now += TIMEOUT * u64::from(STUCK_TIMEOUTS);
+    lab.now += TIMEOUT * u64::from(STUCK_FOR_ELECTION_TIMEOUTS);
     let effects = lab.choose(3);
     assert!(events(&effects).contains(&Event::Chosen { ballot: lab.ballot(), slot: slot(3) }));
     assert_eq!(chosen_notices(&effects), []);

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use super::spares::{CHOSEN_DELAY_FACTOR, Delays};
+use super::spares::{CHOSEN_SLOT_DELAY_FACTOR, SpareDelays};
 use super::{Leading, Transition};
 use crate::paxos::event::{Event, StepDown};
 use crate::paxos::message::{Outbound, ToLearner, Vote};
@@ -18,13 +18,18 @@ use crate::types::{AcceptorId, Batch, FormatVersion, Instant, LearnerId, Slot};
 impl Leading {
     /// Proposes batches until the window is full: first the reserved slots, and then commands from
     /// the queue.
-    pub(super) fn propose(&mut self, shared: &mut Shared, now: Instant, out: &mut Vec<Effect>) {
+    pub(super) fn propose_batches(
+        &mut self,
+        shared: &mut Shared,
+        now: Instant,
+        out: &mut Vec<Effect>,
+    ) {
         let slots_max = shared.distance.window_slots(&shared.config.settings);
         while self.pipeline.in_flight_count() < slots_max {
-            let next = if self.pipeline.has_reserved() {
-                self.pipeline.take_reserved()
+            let next = if self.pipeline.has_reserved_slots() {
+                self.pipeline.take_reserved_batch()
             } else {
-                self.take_from_queue(shared, now)
+                self.take_batch_from_queue(shared, now)
             };
             let Some((slot, taken)) = next else { return };
             self.send_proposal(shared, now, slot, taken, out);
@@ -32,7 +37,7 @@ impl Leading {
     }
 
     /// Takes the next batch from the queue and gives it a slot, unless the commands should wait.
-    fn take_from_queue(
+    fn take_batch_from_queue(
         &mut self,
         shared: &mut Shared,
         now: Instant,
@@ -42,10 +47,10 @@ impl Leading {
             return None;
         }
         let settings = &shared.config.settings;
-        let overlaps = shared.distance.overlaps_slots(settings);
+        let overlaps = shared.distance.opens_slot_for_any_write(settings);
         let slots_ahead = if overlaps { 0 } else { self.pipeline.in_flight_count() };
         let window = self.pipeline.window();
-        if !shared.submissions.queue().justifies_slot(settings, slots_ahead, window) {
+        if !shared.submissions.queue().has_enough_for_new_slot(settings, slots_ahead, window) {
             return None;
         }
         let bytes_max = if planted(Bug::OverfillBatch) {
@@ -53,10 +58,11 @@ impl Leading {
         } else {
             settings.batch_bytes_max.min(shared.submissions.command_bytes_max())
         };
-        let has_timestamp = self.stamps_batches(shared);
+        let has_timestamp = self.should_timestamp_batches(shared);
         let timestamp_ms = || {
-            has_timestamp
-                .then(|| shared.config.clock_ms(now).saturating_add_signed(shared.clock_step_ms))
+            has_timestamp.then(|| {
+                shared.config.clock_ms(now).saturating_add_signed(shared.clock_adjustment_ms)
+            })
         };
         let queue = shared.submissions.queue_mut();
         let taken = queue.take_batch(bytes_max, settings.batch_commands_max, window, timestamp_ms);
@@ -66,10 +72,11 @@ impl Leading {
     /// Returns whether new batches carry the leader's time. Until a learner has reported the format
     /// version in force, it is enough that all nodes can read the time. Older binaries would only
     /// ignore it.
-    fn stamps_batches(&self, shared: &Shared) -> bool {
-        let readable = || shared.cluster.common_format(&shared.config, FormatVersion::FIRST);
+    fn should_timestamp_batches(&self, shared: &Shared) -> bool {
+        let readable =
+            || shared.cluster.highest_common_format(&shared.config, FormatVersion::FIRST);
         let known = shared.log.format().or_else(readable).unwrap_or_default();
-        known.max(self.control.proposed_format()) >= FormatVersion::EVENTS
+        known.max(self.control_commands.proposed_format()) >= FormatVersion::EVENTS
     }
 
     /// Sends the accept requests for a new slot (phase 2a).
@@ -86,9 +93,9 @@ impl Leading {
         // If the quorum is far away, all learners count the votes themselves. Waiting for the
         // leader to forward the result would take too long.
         let counting =
-            shared.cluster.counting_learner().filter(|_| !shared.distance.is_quorum_far());
+            shared.cluster.vote_counting_learner().filter(|_| !shared.distance.is_quorum_far());
         let first_unchosen = self.pipeline.first_unchosen().min(slot);
-        let proposal = self.pipeline.launch(now, slot, taken, counting);
+        let proposal = self.pipeline.put_in_flight(now, slot, taken, counting);
         out.push(Effect::Event(Event::Proposed { ballot, slot, bytes: proposal.bytes() }));
         let defers_spares = !spare_delay(shared).is_zero() && self.spares.has_spares(quorum);
         for &acceptor in quorum.acceptors() {
@@ -99,11 +106,11 @@ impl Leading {
         }
         if defers_spares {
             let accept = proposal.accept_request(ballot, slot, first_unchosen);
-            self.spares.defer(slot, accept, proposal.bytes(), now);
+            self.spares.defer_accept(slot, accept, proposal.bytes(), now);
         }
         // Votes carry only a digest, so a learner that counts them needs the value from the leader.
         let learners = shared.cluster.peers().learners.iter().copied();
-        let counters = learners.filter(|&learner| proposal.is_counted_by(learner));
+        let counters = learners.filter(|&learner| proposal.are_votes_counted_by(learner));
         proposal.send_to_learners(counters, ToLearner::Proposed, ballot, slot, out);
     }
 
@@ -127,7 +134,8 @@ impl Leading {
         let is_chosen = quorum.is_phase2(&votes);
         if is_chosen || planted(Bug::TellBeforeChosen) {
             let needs_value = |&learner: &LearnerId| {
-                !proposal.is_counted_by(learner) || shared.stuck_learners.is_stuck(now, learner)
+                !proposal.are_votes_counted_by(learner)
+                    || shared.stuck_learners.is_stuck(now, learner)
             };
             let learners = shared.cluster.peers().learners.iter().copied().filter(needs_value);
             proposal.send_to_learners(learners, ToLearner::Chosen, ballot, slot, out);
@@ -141,17 +149,19 @@ impl Leading {
             shared.distance.record_slot_time(now.since(sent_at));
         }
         let delay = spare_delay(shared);
-        if !delay.is_zero() && self.spares.is_front_late(&votes, sent_at, now, delay) {
-            // A spare acceptor has been faster for a while. So this slot's voters become the front,
-            // the quorum that gets requests at once.
-            self.spares.send_deferred(quorum, out);
-            self.spares.choose_front(quorum, |acceptor| votes.contains(acceptor));
+        if !delay.is_zero()
+            && self.spares.track_primary_quorum_lateness(&votes, sent_at, now, delay)
+        {
+            // A spare acceptor has been faster for a while. So this slot's voters become the
+            // primary quorum, which gets requests at once.
+            self.spares.send_deferred_accepts(quorum, out);
+            self.spares.choose_primary_quorum(quorum, |acceptor| votes.contains(acceptor));
         }
         let next_epoch = self.pipeline.on_chosen(now, slot);
         out.push(Effect::Event(Event::Chosen { ballot, slot }));
         shared.log.on_chosen_through(self.pipeline.first_unchosen().previous());
         // The leadership ends only if the chosen slot has ended the epoch.
-        shared.cluster.later_membership(next_epoch?).map(Transition::NextEpoch)
+        shared.cluster.membership_if_later_epoch(next_epoch?).map(Transition::NextEpoch)
     }
 
     /// Handles a learner that cannot determine what was chosen in the slots `from_slot` to
@@ -167,7 +177,7 @@ impl Leading {
         self.fill_with_noops(through, shared.config.settings.fill_slots_max);
         // The leader no longer has the values below its first unchosen slot, and the acceptors that
         // voted for them may be gone. Only a new phase 1 can find those values.
-        let from_slot = from_slot.max(shared.cluster.first_slot());
+        let from_slot = from_slot.max(shared.cluster.first_slot_of_epoch());
         if from_slot >= self.pipeline.first_unchosen() {
             // These slots are still in the pipeline, and are sent again until they are chosen.
             return None;
@@ -177,7 +187,9 @@ impl Leading {
             return None;
         }
         let timeout = shared.config.settings.timeout;
-        if now < self.keep_ballot_until || shared.leadership.was_deposed_within(now, timeout) {
+        if now < self.no_phase1_for_learners_until
+            || shared.leadership.was_deposed_within(now, timeout)
+        {
             // Phase 1 interrupts the writes, so it must not run back to back.
             return None;
         }
@@ -189,7 +201,7 @@ impl Leading {
             // it. On a busy machine that takes a while, and phase 1 would only add to the load.
             return None;
         }
-        shared.log.mark_unresolved(from_slot);
+        shared.log.mark_unresolved_from(from_slot);
         shared.leadership.on_deposed(now);
         Some(Transition::PrepareAgain(StepDown::Fill))
     }
@@ -197,38 +209,42 @@ impl Leading {
     /// Reserves no-ops in the unused slots through `through`, but in at most `slots_max` slots. An
     /// earlier leader may have left votes there, for which a learner is waiting.
     fn fill_with_noops(&mut self, through: Slot, slots_max: u64) {
-        if self.pipeline.is_sealed() && !planted(Bug::FillAboveSeal) {
+        if self.pipeline.is_epoch_sealed() && !planted(Bug::FillAboveSeal) {
             // This leader has proposed to end the epoch, so all further slots belong to the next
             // one.
             return;
         }
         let limit = self.pipeline.next_slot().plus(slots_max);
         while self.pipeline.next_slot() <= through && self.pipeline.next_slot() < limit {
-            self.pipeline.append(Batch::noop());
+            self.pipeline.reserve_slot_for(Batch::noop());
         }
     }
 
     /// Sends the deferred requests to the spare acceptors if they are due. Sends them early if the
-    /// leader is winding down, or if an acceptor of the front (the quorum that gets requests at
-    /// once) cannot vote. A spare then takes that acceptor's place.
+    /// leader is winding down, or if an acceptor of the primary quorum, which gets requests at
+    /// once, cannot vote. A spare then takes that acceptor's place.
     pub(super) fn send_to_spares(&mut self, shared: &Shared, now: Instant, out: &mut Vec<Effect>) {
         let quorum = shared.cluster.quorum();
         let can_vote = |acceptor: AcceptorId| {
             shared.cluster.is_connected(acceptor.node()) && shared.voters.can_vote(acceptor)
         };
         let is_due = self.spares_due_at(shared).is_some_and(|due_at| due_at <= now);
-        let mut front = quorum.acceptors().iter().copied().filter(|&id| !self.spares.is_spare(id));
-        if is_due || self.is_winding_down() || !front.all(can_vote) {
-            self.spares.send_deferred(quorum, out);
+        let mut primary_quorum =
+            quorum.acceptors().iter().copied().filter(|&id| !self.spares.is_spare(id));
+        if is_due || self.is_resigning_or_epoch_ending() || !primary_quorum.all(can_vote) {
+            self.spares.send_deferred_accepts(quorum, out);
         }
-        self.spares.choose_front(quorum, can_vote);
+        self.spares.choose_primary_quorum(quorum, can_vote);
     }
 
     /// Returns when the deferred requests must be sent to the spares, or `None` if there are none.
     pub(super) fn spares_due_at(&self, shared: &Shared) -> Option<Instant> {
         let unchosen = spare_delay(shared);
-        let chosen = shared.config.settings.heartbeat.min(unchosen * CHOSEN_DELAY_FACTOR);
-        self.spares.due_at(Delays { unchosen, chosen }, |slot| self.pipeline.first_sent_at(slot))
+        let chosen = shared.config.settings.heartbeat.min(unchosen * CHOSEN_SLOT_DELAY_FACTOR);
+        self.spares
+            .due_at(SpareDelays { for_unchosen_slot: unchosen, for_chosen_slot: chosen }, |slot| {
+                self.pipeline.next_in_flight_sent_at(slot)
+            })
     }
 }
 

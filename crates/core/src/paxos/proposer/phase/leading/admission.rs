@@ -17,7 +17,7 @@ use crate::types::{FormatVersion, Instant};
 
 /// For this long after its election, a leader expects that nodes without a link will still connect.
 /// Links are dialled at shorter intervals than this.
-pub(crate) const LINKS_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const WAIT_FOR_LINKS_AFTER_ELECTION: Duration = Duration::from_secs(2);
 
 impl Leading {
     /// Returns how the leader treats the commands of gateways now.
@@ -26,9 +26,9 @@ impl Leading {
             return Admission::Refuse(reason);
         }
         Admission::Queue {
-            shortage: self.space_shortage(shared, now, Space::Short),
-            keys: self.format_support(shared, now, FormatVersion::KEYS),
-            proposed: Some(self.pipeline.command_ids()),
+            space_shortage: self.space_shortage(shared, now, Space::Short),
+            key_value_support: self.format_support(shared, now, FormatVersion::KEYS),
+            already_proposed: Some(self.pipeline.pending_command_ids()),
         }
     }
 
@@ -46,12 +46,13 @@ impl Leading {
             // These commands are key-value requests, which some nodes may be unable to read.
             return;
         }
-        if self.reason_to_refuse_all(shared, now).is_some() || self.is_winding_down() {
+        if self.reason_to_refuse_all(shared, now).is_some() || self.is_resigning_or_epoch_ending() {
             // Time must not pass for the leases while their renewals cannot be proposed.
             return;
         }
         self.learner_commands.retain(|_, id| {
-            self.pipeline.command_ids().contains(id) || shared.submissions.queue().contains(*id)
+            self.pipeline.pending_command_ids().contains(id)
+                || shared.submissions.queue().contains(*id)
         });
         for Submission { id, command } in commands {
             // Each tick (a clock reading) names its predecessor. Of several ticks with the same
@@ -61,7 +62,7 @@ impl Leading {
             if planted(Bug::TickAtOnce) {
                 let mut batch = BatchBuilder::default();
                 batch.push(&command);
-                self.pipeline.append(batch.finish());
+                self.pipeline.reserve_slot_for(batch.finish());
             } else if (!is_redundant || planted(Bug::KeepEveryTick))
                 && shared.submissions.try_queue((source, id), command)
             {
@@ -79,12 +80,12 @@ impl Leading {
         version: FormatVersion,
     ) -> FormatSupport {
         shared.format_support(version, || {
-            let expects_links = now.since(self.elected_at) < LINKS_TIMEOUT;
+            let expects_links = now.since(self.elected_at) < WAIT_FOR_LINKS_AFTER_ELECTION;
             let assumed = if expects_links { FormatVersion::NEWEST } else { FormatVersion::FIRST };
             // A learner that is behind reports an earlier version than the one in force.
             !self.pipeline.are_earlier_slots_delivered()
-                || self.control.proposed_format() >= version
-                || shared.cluster.common_format(&shared.config, assumed) >= Some(version)
+                || self.control_commands.proposed_format() >= version
+                || shared.cluster.highest_common_format(&shared.config, assumed) >= Some(version)
         })
     }
 
@@ -99,7 +100,7 @@ impl Leading {
     /// `Space::Short` the reason applies to commands that add data, and above it to all commands.
     fn space_shortage(&self, shared: &Shared, now: Instant, level: Space) -> Option<RejectReason> {
         let lagging = self.heartbeats.learners_blocking_journals(shared.cluster.quorum());
-        if shared.disk_space.blocks_majority(now, level, &shared.cluster) {
+        if shared.disk_space.does_shortage_block_majority(now, level, &shared.cluster) {
             if shared.disk_space.has_disk_shortage() {
                 return Some(RejectReason::NoSpace);
             }

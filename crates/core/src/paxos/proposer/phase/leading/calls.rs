@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::task::Poll;
 
 use super::Leading;
-use crate::paxos::machines::{CallRefusal, Draft, MemberCall};
+use crate::paxos::machines::{CallRefusal, MemberCall, MembershipDraft};
 use crate::paxos::proposer::shared::{FormatSupport, Shared};
 use crate::paxos::proposer::{ChangeMembers, Members};
 use crate::types::machines::{Machine, SealedTable, Table};
@@ -35,16 +35,16 @@ pub struct Calling {
     /// outside the cluster.
     pub exposed_key: Option<u32>,
     /// How far the call has come, and under which ballot. A new ballot starts the call over.
-    progress: Option<(Ballot, Stage)>,
+    progress: Option<(Ballot, CallStage)>,
 }
 
 /// What a call is waiting for.
 #[derive(Debug, Clone)]
-enum Stage {
+enum CallStage {
     /// A quorum must confirm the leader, by voting in this slot or in a later one.
-    Confirm(Slot),
+    ConfirmingLeader(Slot),
     /// The leader is preparing to end the epoch, so that the next epoch has this table.
-    Seal(SealedTable),
+    SealingTable(SealedTable),
 }
 
 impl Calling {
@@ -69,45 +69,49 @@ impl Calling {
     }
 
     /// Returns whether `epoch` has the table of machines that this call has begun to put in force.
-    pub(crate) fn is_sealed_in(&self, epoch: &Epoch) -> bool {
-        let Some((_, Stage::Seal(table))) = &self.progress else { return false };
+    pub(crate) fn is_table_applied_in(&self, epoch: &Epoch) -> bool {
+        let Some((_, CallStage::SealingTable(table))) = &self.progress else { return false };
         epoch.machines.as_ref() == Some(table)
     }
 }
 
 impl Leading {
     /// Takes the next step of a call. Returns `Ok(None)` while the call is still under way.
-    pub(crate) fn step_call(
+    pub(crate) fn advance_member_call(
         &mut self,
         shared: &mut Shared,
         now: Instant,
         calling: &mut Calling,
     ) -> Result<Option<Epoch>, CallRefusal> {
-        if self.is_winding_down() {
+        if self.is_resigning_or_epoch_ending() {
             // The call continues in the next epoch, or is refused once this leader has resigned.
             return Ok(None);
         }
         let progress = calling.progress.as_ref().filter(|(ballot, _)| *ballot == self.ballot);
-        let pending_table = self.change.as_ref().and_then(|change| change.table());
+        let pending_table =
+            self.member_change.as_ref().and_then(|change| change.next_machine_table());
         match progress.map(|(_, stage)| stage) {
-            Some(Stage::Seal(table)) if pending_table == Some(table) => {}
+            Some(CallStage::SealingTable(table)) if pending_table == Some(table) => {}
             // The change was dropped. For a promotion, that means that the machine is too slow.
-            Some(Stage::Seal(_)) if matches!(calling.call, MemberCall::Promote(_)) => {
+            Some(CallStage::SealingTable(_)) if matches!(calling.call, MemberCall::Promote(_)) => {
                 return Err(CallRefusal::Behind);
             }
-            Some(Stage::Seal(_)) | None => {
-                let slot = self.pipeline.append(Batch::noop());
-                calling.progress = Some((self.ballot, Stage::Confirm(slot)));
+            Some(CallStage::SealingTable(_)) | None => {
+                let slot = self.pipeline.reserve_slot_for(Batch::noop());
+                calling.progress = Some((self.ballot, CallStage::ConfirmingLeader(slot)));
             }
-            Some(Stage::Confirm(slot))
-                if !self.pipeline.has_confirmed(*slot) && !planted(Bug::JoinFromOldTable) => {}
-            Some(Stage::Confirm(_)) => return self.decide_call(shared, now, calling),
+            Some(CallStage::ConfirmingLeader(slot))
+                if !self.pipeline.has_quorum_at_or_after(*slot)
+                    && !planted(Bug::JoinFromOldTable) => {}
+            Some(CallStage::ConfirmingLeader(_)) => {
+                return self.finish_call_or_begin_change(shared, now, calling);
+            }
         }
         Ok(None)
     }
 
     /// Returns the current epoch if it satisfies the call. Otherwise tries to begin the change.
-    fn decide_call(
+    fn finish_call_or_begin_change(
         &mut self,
         shared: &mut Shared,
         now: Instant,
@@ -125,7 +129,11 @@ impl Leading {
             FormatSupport::Expected | FormatSupport::Unavailable => return Ok(None),
         }
         let Some(next) = draft_for_call(shared, calling)? else { return Ok(Some(epoch.clone())) };
-        if next.promoted.as_ref().is_some_and(|machine| !is_ready(shared, machine)) {
+        if next
+            .promoted
+            .as_ref()
+            .is_some_and(|machine| !is_connected_and_compatible(shared, machine))
+        {
             return Err(CallRefusal::Behind);
         }
         let acceptors = &next.members.acceptors;
@@ -137,7 +145,9 @@ impl Leading {
         if next.table.of_node(shared.config.me.node()).is_none() {
             // The call removes the leader's own machine, so another leader should carry it out.
             let mut remaining = next.table.entries.iter().map(|entry| entry.machine.proposer());
-            if let Some(successor) = remaining.find(|&other| cluster.can_take_over(other)) {
+            if let Some(successor) =
+                remaining.find(|&other| cluster.can_take_over_leadership(other))
+            {
                 // If the leader is busy, the next poll tries again.
                 self.hand_over(shared, now, successor).ok();
                 return Ok(None);
@@ -145,21 +155,23 @@ impl Leading {
         }
         if let Some(table) = self.begin_table_change(shared, now, next, Some(calling.deadline)) {
             calling.has_begun = true;
-            calling.progress = Some((self.ballot, Stage::Seal(table)));
+            calling.progress = Some((self.ballot, CallStage::SealingTable(table)));
         }
         Ok(None)
     }
 
     /// Begins to give a vote to a machine that is marked for automatic promotion, unless a change
     /// is under way.
-    pub(super) fn promote_machine(&mut self, shared: &mut Shared, now: Instant) {
+    pub(super) fn begin_automatic_promotion(&mut self, shared: &mut Shared, now: Instant) {
         let epoch = shared.cluster.epoch();
-        let Some(table) = epoch.machines.as_ref().filter(|_| self.change.is_none()) else { return };
+        let Some(table) = epoch.machines.as_ref().filter(|_| self.member_change.is_none()) else {
+            return;
+        };
         let automatic = table.entries.iter().filter(|entry| entry.is_automatic);
-        let ready = automatic.filter(|entry| is_ready(shared, &entry.machine));
+        let ready = automatic.filter(|entry| is_connected_and_compatible(shared, &entry.machine));
         let ready: Vec<_> = ready.map(|entry| entry.id).collect();
         let Some(id) = shared.change_history.next_to_promote(&ready) else { return };
-        let mut next = Draft::of(epoch, table);
+        let mut next = MembershipDraft::of(epoch, table);
         if next.promote(*id).is_ok() {
             self.begin_table_change(shared, now, next, None);
         }
@@ -171,25 +183,32 @@ impl Leading {
         &mut self,
         shared: &mut Shared,
         now: Instant,
-        next: Draft,
+        next: MembershipDraft,
         deadline: Option<Instant>,
     ) -> Option<SealedTable> {
         let epoch = shared.cluster.membership().id().number;
         let table = SealedTable::from(next.table);
         let request = ChangeMembers { epoch, members: next.members, renewed: BTreeSet::new() };
         let change = self.begin_change(shared, now, request).ok()?;
-        change.set_table(table.clone(), next.promoted.map(|machine| machine.learner()), deadline);
+        change.set_machine_table(
+            table.clone(),
+            next.promoted.map(|machine| machine.learner()),
+            deadline,
+        );
         Some(table)
     }
 }
 
 /// Applies a call to the current members and table. Returns `None` if that changes nothing.
-fn draft_for_call(shared: &Shared, calling: &Calling) -> Result<Option<Draft>, CallRefusal> {
+fn draft_for_call(
+    shared: &Shared,
+    calling: &Calling,
+) -> Result<Option<MembershipDraft>, CallRefusal> {
     let epoch = shared.cluster.epoch();
     let first_table =
         calling.first.as_ref().filter(|table| Members::of(epoch).are_on_joined_machines(table));
     let table = epoch.machines.as_deref().or(first_table).ok_or(CallRefusal::FilesDiffer)?;
-    let current = Draft::of(epoch, table);
+    let current = MembershipDraft::of(epoch, table);
     let mut next = current.clone();
     next.apply(&calling.call, calling.has_begun)?;
     if next == current {
@@ -198,7 +217,7 @@ fn draft_for_call(shared: &Shared, calling: &Calling) -> Result<Option<Draft>, C
     // If the table already stores an old address of some machine, format version 10 is in force,
     // whatever the learners report.
     if current.table.entries.iter().all(|entry| entry.former.is_none()) {
-        next.limit_to(shared.log.format());
+        next.limit_to_format(shared.log.format());
     }
     // An edit of the configuration file may still be waiting for its new machines. The cluster's
     // first table completes that edit, by marking those machines for automatic promotion.
@@ -215,7 +234,7 @@ fn draft_for_call(shared: &Shared, calling: &Calling) -> Result<Option<Draft>, C
 
 /// Returns whether the acceptor and the learner of `machine` are connected, and can read both the
 /// format version in force and a table of machines.
-fn is_ready(shared: &Shared, machine: &Machine) -> bool {
+fn is_connected_and_compatible(shared: &Shared, machine: &Machine) -> bool {
     let needed = shared.log.format().max(Some(FormatVersion::MACHINES));
     let nodes = [machine.acceptor().node(), machine.learner().node()];
     nodes.iter().all(|node| shared.cluster.readable_format(*node) >= needed)

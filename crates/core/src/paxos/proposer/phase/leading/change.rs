@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::paxos::machines::Draft;
+use crate::paxos::machines::MembershipDraft;
 use crate::paxos::message::Identity;
 use crate::paxos::proposer::{ChangeStatus, Members};
 use crate::types::machines::SealedTable;
@@ -21,37 +21,38 @@ use crate::types::{
 /// The duration of the first drain, which is a pause in which the leader opens no slot. If the
 /// change is not ready by then, the leader resumes writing, and later tries again with twice the
 /// duration, because disks and links may be slow.
-const DRAIN_MIN: Duration = Duration::from_millis(100);
+const FIRST_DRAIN_DURATION: Duration = Duration::from_millis(100);
 
 /// How long new acceptors may take to reply before the change is given up. A change also blocks
 /// other changes for at most this long.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
+const NEW_ACCEPTOR_REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a call that promotes a machine waits for the first reply from that machine's learner.
-const PROMOTED_REPLY_TIMEOUT: Duration = Duration::from_secs(2);
+const PROMOTED_LEARNER_REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long one attempt at an automatic promotion lasts.
-const PROMOTION_TIMEOUT: Duration = Duration::from_secs(30);
+const AUTOMATIC_PROMOTION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A change of the members that is in preparation. It ends with the proposal of a *seal*, the
 /// command that ends the current epoch.
 ///
-/// The leader calls [`Self::advance`] after each round of inputs and carries out the [`Step`] that
-/// it returns. Replies go to [`Self::on_acceptor`] and [`Self::on_stored`]. A change sends nothing
-/// itself, so it can be dropped at any time before its seal.
+/// The leader calls [`Self::next_step`] after each round of inputs and carries out the
+/// [`ChangeStep`] that it returns. Replies go to [`Self::on_acceptor_identity`] and
+/// [`Self::on_stored`]. A change sends nothing itself, so it can be dropped at any time before its
+/// seal.
 #[derive(Debug)]
-pub(crate) struct Change {
+pub(crate) struct MemberChange {
     /// The members of the next epoch.
-    members: Members,
+    next_members: Members,
     /// The current acceptors that have a new directory. They must reply, like new acceptors.
-    renewed: BTreeSet<AcceptorId>,
+    renewed_acceptors: BTreeSet<AcceptorId>,
     /// The configuration file to record in the log with this change, if any.
-    file: Option<Listing>,
+    file_to_record: Option<Listing>,
     /// The next table of machines, if it changes.
-    table: Option<SealedTable>,
+    next_machine_table: Option<SealedTable>,
     /// For a promotion: the learner of the machine that gets a vote, and whether that learner has
     /// replied in any round.
-    promoted: Option<(LearnerId, bool)>,
+    promoted_learner: Option<(LearnerId, bool)>,
     /// The deadline of the call that waits for this change, if there is such a call.
     call_deadline: Option<Instant>,
     began_at: Instant,
@@ -61,28 +62,28 @@ pub(crate) struct Change {
     /// When the current round began.
     round_began_at: Instant,
     /// When the next step is due at the latest, whether or not replies arrive.
-    due_at: Instant,
+    next_step_at: Instant,
     /// The acceptors of the next epoch that have replied in this round, with their storage
     /// identities.
     replied_acceptors: BTreeMap<AcceptorId, StorageId>,
     /// The learners of the next epoch that have stored every slot that this round asked for.
-    ready_learners: BTreeSet<LearnerId>,
+    caught_up_learners: BTreeSet<LearnerId>,
     /// When the current drain (a pause in writing) ends. While this is set, no further slot opens.
-    draining_until: Option<Instant>,
+    writes_paused_until: Option<Instant>,
     /// The earliest time for the next drain.
     next_drain_at: Instant,
     /// Lengthens the pause between drains with each drain that has failed.
-    drain_pauses: Backoff<6>,
+    drain_pause_backoff: Backoff<6>,
     /// Determines how long the next drain may take.
-    drain_length: Backoff<5>,
+    drain_duration_backoff: Backoff<5>,
     /// Lengthens the rounds while they end without enough replies. Each new round discards the
     /// replies so far, so slow members need longer rounds.
-    round_length: Backoff<3>,
+    round_duration_backoff: Backoff<3>,
 }
 
 /// The leader's next action for a change.
 #[derive(Debug)]
-pub(super) enum Step {
+pub(super) enum ChangeStep {
     /// Nothing is due.
     Wait,
     /// Begin another round of requests.
@@ -94,7 +95,7 @@ pub(super) enum Step {
     GiveUp,
 }
 
-impl Change {
+impl MemberChange {
     pub(super) fn new(
         now: Instant,
         members: Members,
@@ -102,68 +103,68 @@ impl Change {
         file: Option<Listing>,
     ) -> Self {
         Self {
-            members,
-            renewed,
-            file,
-            table: None,
-            promoted: None,
+            next_members: members,
+            renewed_acceptors: renewed,
+            file_to_record: file,
+            next_machine_table: None,
+            promoted_learner: None,
             call_deadline: None,
             began_at: now,
             nonce: 0,
             round_began_at: now,
-            due_at: now,
+            next_step_at: now,
             replied_acceptors: BTreeMap::new(),
-            ready_learners: BTreeSet::new(),
-            draining_until: None,
+            caught_up_learners: BTreeSet::new(),
+            writes_paused_until: None,
             next_drain_at: now,
-            drain_pauses: Backoff::default(),
-            drain_length: Backoff::default(),
-            round_length: Backoff::default(),
+            drain_pause_backoff: Backoff::default(),
+            drain_duration_backoff: Backoff::default(),
+            round_duration_backoff: Backoff::default(),
         }
     }
 
     /// Returns whether the leader must not open further slots at the moment.
-    pub(super) const fn is_draining(&self) -> bool {
-        self.draining_until.is_some()
+    pub(super) const fn are_writes_paused(&self) -> bool {
+        self.writes_paused_until.is_some()
     }
 
-    pub(super) const fn members(&self) -> &Members {
-        &self.members
+    pub(super) const fn next_members(&self) -> &Members {
+        &self.next_members
     }
 
-    pub(super) const fn table(&self) -> Option<&SealedTable> {
-        self.table.as_ref()
+    pub(super) const fn next_machine_table(&self) -> Option<&SealedTable> {
+        self.next_machine_table.as_ref()
     }
 
-    pub(super) const fn set_file(&mut self, file: Option<Listing>) {
-        self.file = file;
+    pub(super) const fn set_file_to_record(&mut self, file: Option<Listing>) {
+        self.file_to_record = file;
     }
 
     /// Makes this a change of the table of machines, which replaces any record of the configuration
     /// file. `promoted` is the learner of a machine that gets a vote.
-    pub(super) fn set_table(
+    pub(super) fn set_machine_table(
         &mut self,
         table: SealedTable,
         promoted: Option<LearnerId>,
         deadline: Option<Instant>,
     ) {
-        self.file = None;
-        self.table = Some(table);
+        self.file_to_record = None;
+        self.next_machine_table = Some(table);
         self.call_deadline = deadline;
-        self.promoted =
+        self.promoted_learner =
             promoted.filter(|_| !planted(Bug::PromoteBehind)).map(|learner| (learner, false));
     }
 
     /// Returns whether any other change may replace this one. Only an automatic promotion that is
     /// still waiting for its machine to catch up may be replaced.
     pub(super) const fn is_replaceable(&self) -> bool {
-        matches!(self.promoted, Some((_, false))) && self.call_deadline.is_none()
+        matches!(self.promoted_learner, Some((_, false))) && self.call_deadline.is_none()
     }
 
     /// Returns whether other changes must be refused. A change blocks others only for a limited
     /// time, because it may be waiting for a node that never replies.
-    pub(super) fn blocks_others(&self, now: Instant) -> bool {
-        now.since(self.began_at) <= REPLY_TIMEOUT && !self.is_replaceable()
+    pub(super) fn blocks_other_changes(&self, now: Instant) -> bool {
+        now.since(self.began_at) <= NEW_ACCEPTOR_REPLY_TIMEOUT && !self.is_replaceable()
     }
 
     /// Returns whether the change should be dropped, because its call has timed out or its
@@ -173,9 +174,10 @@ impl Change {
         match self.call_deadline {
             Some(deadline) => {
                 now >= deadline
-                    || matches!(self.promoted, Some((_, false))) && age > PROMOTED_REPLY_TIMEOUT
+                    || matches!(self.promoted_learner, Some((_, false)))
+                        && age > PROMOTED_LEARNER_REPLY_TIMEOUT
             }
-            None => self.promoted.is_some() && age > PROMOTION_TIMEOUT,
+            None => self.promoted_learner.is_some() && age > AUTOMATIC_PROMOTION_TIMEOUT,
         }
     }
 
@@ -183,16 +185,16 @@ impl Change {
     pub(super) fn begin_round(&mut self, now: Instant, nonce: u64, resend: Duration) {
         self.nonce = nonce;
         self.round_began_at = now;
-        self.due_at = now + self.round_length.wait(resend);
+        self.next_step_at = now + self.round_duration_backoff.wait(resend);
         self.replied_acceptors.clear();
         if !planted(Bug::CountOldReports) {
-            self.ready_learners.clear();
+            self.caught_up_learners.clear();
         }
     }
 
     /// Handles an acceptor's identity. `format` is the highest version that its binary can read, if
     /// known. The reply counts only if that acceptor could join the next epoch.
-    pub(super) fn on_acceptor(
+    pub(super) fn on_acceptor_identity(
         &mut self,
         identity: &Identity,
         format: Option<FormatVersion>,
@@ -202,10 +204,10 @@ impl Change {
         let is_own_cluster =
             identity.epoch.as_ref().is_none_or(|epoch| epoch.id().shares_cluster(&current.id()));
         // An older binary cannot join an epoch that it cannot read.
-        let needed = if self.table.is_some() || current.epoch().machines.is_some() {
+        let needed = if self.next_machine_table.is_some() || current.epoch().machines.is_some() {
             Some(FormatVersion::MACHINES)
         } else {
-            self.file.map(|_| FormatVersion::RECORDS)
+            self.file_to_record.map(|_| FormatVersion::RECORDS)
         };
         let is_too_old = format.is_some() && format < needed;
         // An acceptor that has missed its readmission is about to switch to the directory that the
@@ -217,7 +219,7 @@ impl Change {
             && !is_replaced
             && is_own_cluster
             && !is_too_old
-            && self.members.acceptors.contains(&identity.acceptor)
+            && self.next_members.acceptors.contains(&identity.acceptor)
         {
             self.replied_acceptors.insert(identity.acceptor, identity.storage);
         }
@@ -226,73 +228,76 @@ impl Change {
     /// Handles a learner's reply that it has stored the slots that the round with `nonce` asked
     /// for.
     pub(super) fn on_stored(&mut self, learner: LearnerId, nonce: u64) {
-        if self.nonce == nonce && self.members.learners.contains(&learner) {
-            self.ready_learners.insert(learner);
-            if let Some((promoted, has_replied)) = &mut self.promoted {
+        if self.nonce == nonce && self.next_members.learners.contains(&learner) {
+            self.caught_up_learners.insert(learner);
+            if let Some((promoted, has_replied)) = &mut self.promoted_learner {
                 *has_replied |= *promoted == learner;
             }
         }
     }
 
     /// Decides the next step. `is_idle` says whether all slots of the leader are chosen.
-    pub(super) fn advance(&mut self, now: Instant, epoch: &Epoch, is_idle: bool) -> Step {
-        let next = self.next_acceptors(epoch).filter(|_| self.are_learners_ready());
-        match (self.draining_until, next) {
+    pub(super) fn next_step(&mut self, now: Instant, epoch: &Epoch, is_idle: bool) -> ChangeStep {
+        let next = self.next_acceptors(epoch).filter(|_| self.are_learners_caught_up());
+        match (self.writes_paused_until, next) {
             // During a drain, the learners are asked to store every slot. So they now have all
             // slots of this epoch, and the seal can end it.
-            (Some(_), Some(acceptors)) if is_idle => Step::Seal(acceptors),
-            (Some(until), _) if now < until => Step::Wait,
-            (Some(_), _) => self.end_drain(now),
-            (None, Some(_)) => self.try_to_drain(now),
-            (None, None) if now < self.due_at => Step::Wait,
+            (Some(_), Some(acceptors)) if is_idle => ChangeStep::Seal(acceptors),
+            (Some(until), _) if now < until => ChangeStep::Wait,
+            (Some(_), _) => self.resume_writes_and_back_off(now),
+            (None, Some(_)) => self.try_to_pause_writes(now),
+            (None, None) if now < self.next_step_at => ChangeStep::Wait,
             // Learners may take any time to catch up, but an acceptor only has to reply.
             (None, None)
-                if now.since(self.began_at) > REPLY_TIMEOUT
+                if now.since(self.began_at) > NEW_ACCEPTOR_REPLY_TIMEOUT
                     && self.next_acceptors(epoch).is_none() =>
             {
-                Step::GiveUp
+                ChangeStep::GiveUp
             }
             (None, None) => {
                 if self.nonce > 0 {
-                    self.round_length.grow();
+                    self.round_duration_backoff.grow();
                 }
-                Step::Ask
+                ChangeStep::Ask
             }
         }
     }
 
     /// Begins a drain (a pause in writing) if it is likely to succeed. Callers wait during a drain,
     /// so it begins only if the last round of requests took no longer than the drain may last.
-    fn try_to_drain(&mut self, now: Instant) -> Step {
+    fn try_to_pause_writes(&mut self, now: Instant) -> ChangeStep {
         if now < self.next_drain_at {
-            self.due_at = self.next_drain_at;
-            return Step::Wait;
+            self.next_step_at = self.next_drain_at;
+            return ChangeStep::Wait;
         }
-        let drain = self.drain_length.wait(DRAIN_MIN);
+        let drain = self.drain_duration_backoff.wait(FIRST_DRAIN_DURATION);
         if now.since(self.round_began_at) <= drain {
-            self.draining_until = Some(now + drain);
+            self.writes_paused_until = Some(now + drain);
         } else if self.round_began_at >= self.next_drain_at {
             // This round's duration includes no pause between drains, so the disks or links really
             // are slow.
             self.lengthen_drain();
         }
-        Step::Ask
+        ChangeStep::Ask
     }
 
     /// Ends a drain that was too short. Writes then resume for at least as long as the next drain
     /// may last.
-    fn end_drain(&mut self, now: Instant) -> Step {
-        self.draining_until = None;
-        self.drain_pauses.grow();
+    fn resume_writes_and_back_off(&mut self, now: Instant) -> ChangeStep {
+        self.writes_paused_until = None;
+        self.drain_pause_backoff.grow();
         self.lengthen_drain();
-        self.next_drain_at =
-            now + self.drain_length.wait(DRAIN_MIN).max(self.drain_pauses.wait(DRAIN_MIN));
-        Step::Ask
+        self.next_drain_at = now
+            + self
+                .drain_duration_backoff
+                .wait(FIRST_DRAIN_DURATION)
+                .max(self.drain_pause_backoff.wait(FIRST_DRAIN_DURATION));
+        ChangeStep::Ask
     }
 
     /// Returns the epoch that follows `current`. The leader with `ballot` proposes the command that
     /// ends `current` in the slot `seal`.
-    pub(super) fn into_epoch(
+    pub(super) fn into_next_epoch(
         self,
         current: &Membership,
         acceptors: BTreeMap<AcceptorId, StorageId>,
@@ -303,35 +308,43 @@ impl Change {
         let current = current.epoch();
         let number = id.number + 1;
         let founded = id.founded;
-        let updated_table = || Some(Draft::of(current, current.machines.as_ref()?).table.into());
+        let updated_table =
+            || Some(MembershipDraft::of(current, current.machines.as_ref()?).table.into());
         Epoch {
             cluster: current.cluster.clone(),
             acceptors,
-            learners: self.members.learners,
+            learners: self.next_members.learners,
             limits: current.limits,
-            succession: Some(Succession { number, founded, seal, ballot, file: self.file }),
-            machines: self.table.or_else(updated_table),
+            succession: Some(Succession {
+                number,
+                founded,
+                seal,
+                ballot,
+                file: self.file_to_record,
+            }),
+            machines: self.next_machine_table.or_else(updated_table),
         }
     }
 
     fn lengthen_drain(&mut self) {
         if !planted(Bug::KeepShortDrain) {
-            self.drain_length.grow();
+            self.drain_duration_backoff.grow();
         }
     }
 
-    /// Returns when [`Self::advance`] must be called at the latest.
+    /// Returns when [`Self::next_step`] must be called at the latest.
     pub(super) fn deadline(&self) -> Instant {
-        self.draining_until.unwrap_or(self.due_at)
+        self.writes_paused_until.unwrap_or(self.next_step_at)
     }
 
     /// Returns the acceptors of the next epoch with their directories, once enough of them have
     /// replied: every new or renewed acceptor, and a phase-2 quorum. The others keep the
     /// directories that `epoch` names.
     fn next_acceptors(&self, epoch: &Epoch) -> Option<BTreeMap<AcceptorId, StorageId>> {
-        let unchanged = |id| epoch.acceptors.get(id).filter(|_| !self.renewed.contains(id));
+        let unchanged =
+            |id| epoch.acceptors.get(id).filter(|_| !self.renewed_acceptors.contains(id));
         let directory = |id| self.replied_acceptors.get(id).or_else(|| unchanged(id));
-        let next = self.members.acceptors.iter().map(|id| Some((*id, *directory(id)?)));
+        let next = self.next_members.acceptors.iter().map(|id| Some((*id, *directory(id)?)));
         let next: BTreeMap<AcceptorId, StorageId> = next.collect::<Option<_>>()?;
         let replied = self.replied_acceptors.keys().copied().collect();
         let quorum = Quorum::majority(next.keys().copied().collect()).ok()?;
@@ -340,18 +353,25 @@ impl Change {
 
     /// Returns whether a majority of the next learners has everything on disk that this round asked
     /// for. The learner of a promoted machine must be among them.
-    fn are_learners_ready(&self) -> bool {
-        self.ready_learners.len() > self.members.learners.len() / 2
-            && self.promoted.is_none_or(|(learner, _)| self.ready_learners.contains(&learner))
+    fn are_learners_caught_up(&self) -> bool {
+        self.caught_up_learners.len() > self.next_members.learners.len() / 2
+            && self
+                .promoted_learner
+                .is_none_or(|(learner, _)| self.caught_up_learners.contains(&learner))
             || planted(Bug::SealBeforeStored)
     }
 
     pub(super) fn status(&self) -> ChangeStatus {
         let replied = |id: &AcceptorId| self.replied_acceptors.contains_key(id);
         ChangeStatus {
-            members: self.members.clone(),
-            silent: self.members.acceptors.iter().copied().filter(|id| !replied(id)).collect(),
-            behind: self.members.learners.difference(&self.ready_learners).copied().collect(),
+            members: self.next_members.clone(),
+            silent: self.next_members.acceptors.iter().copied().filter(|id| !replied(id)).collect(),
+            behind: self
+                .next_members
+                .learners
+                .difference(&self.caught_up_learners)
+                .copied()
+                .collect(),
             is_over: false,
         }
     }

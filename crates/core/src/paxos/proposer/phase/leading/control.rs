@@ -19,37 +19,37 @@ use crate::types::{
 
 // The numbers from which the session ids of control commands are derived. `RaiseFormat` uses its
 // format version, so these two numbers differ from every version.
-const QUOTA_SESSION: u128 = 0x7369_7a65 << 96;
-const FILE_SESSION: u128 = 0x6669_6c65 << 96;
+const QUOTA_COMMAND_SESSION: u128 = 0x7369_7a65 << 96;
+const FILE_RECORD_COMMAND_SESSION: u128 = 0x6669_6c65 << 96;
 
 /// The control commands that this leader has proposed since its election.
 #[derive(Debug)]
 pub(super) struct ControlCommands {
     /// The highest format version that was proposed.
-    format: FormatVersion,
+    highest_proposed_format: FormatVersion,
     has_begun_term: bool,
     /// The slot of the last proposed quota. A report of an earlier slot cannot show its effect.
-    quota_slot: Slot,
+    last_quota_proposal_slot: Slot,
     /// No slot after this one holds a record of the configuration file.
-    last_record_slot: Slot,
+    last_file_record_slot: Slot,
     /// Whether the cluster's first record of the configuration file was proposed.
-    has_proposed_first_record: bool,
+    has_proposed_first_file_record: bool,
 }
 
 impl ControlCommands {
     /// Creates the state of a new leader. No earlier leader had a value chosen after `last_slot`.
     pub(super) fn new(last_slot: Slot) -> Self {
         Self {
-            format: FormatVersion::default(),
+            highest_proposed_format: FormatVersion::default(),
             has_begun_term: false,
-            quota_slot: Slot::ZERO,
-            last_record_slot: last_slot,
-            has_proposed_first_record: false,
+            last_quota_proposal_slot: Slot::ZERO,
+            last_file_record_slot: last_slot,
+            has_proposed_first_file_record: false,
         }
     }
 
     pub(super) const fn proposed_format(&self) -> FormatVersion {
-        self.format
+        self.highest_proposed_format
     }
 }
 
@@ -57,57 +57,70 @@ impl Leading {
     /// Proposes the highest format version that all voting members, proposers and learners can
     /// read. Nodes send each other nothing that the receiver cannot read, so an older binary that
     /// comes back later waits instead of misreading anything.
-    pub(super) fn raise_format(&mut self, shared: &Shared) {
-        let Some(version) = shared.next_format() else { return };
-        if self.is_winding_down() || self.control.format >= version {
+    pub(super) fn propose_format_raise(&mut self, shared: &Shared) {
+        let Some(version) = shared.format_to_raise_to() else { return };
+        if self.is_resigning_or_epoch_ending()
+            || self.control_commands.highest_proposed_format >= version
+        {
             return;
         }
-        self.control.format = version;
-        self.propose_control(shared, version.get().into(), Operation::RaiseFormat { version });
+        self.control_commands.highest_proposed_format = version;
+        self.propose_control_command(
+            shared,
+            version.get().into(),
+            Operation::RaiseFormat { version },
+        );
     }
 
     /// Proposes the command that begins this leader's term (etcd's `raft_term`), once a format
     /// version with terms is in force. Returns whether this call has proposed it.
-    pub(super) fn begin_term(&mut self, shared: &Shared, now: Instant) -> bool {
-        if self.control.has_begun_term || shared.log.format() < Some(FormatVersion::TERMS) {
+    pub(super) fn propose_new_term(&mut self, shared: &Shared, now: Instant) -> bool {
+        if self.control_commands.has_begun_term || shared.log.format() < Some(FormatVersion::TERMS)
+        {
             return false;
         }
         let epoch = shared.cluster.epoch();
         // Putting this format version in force begins the first term. So the leader that did so
         // needs no further command.
-        let has_first_term = self.control.format >= FormatVersion::TERMS
+        let has_first_term = self.control_commands.highest_proposed_format >= FormatVersion::TERMS
             && Term::first_slot_after_restore(epoch).is_none();
         let is_silent = planted(Bug::KeepTerm) || planted(Bug::LeadInSilence);
-        if has_first_term || self.is_winding_down() || is_silent {
+        if has_first_term || self.is_resigning_or_epoch_ending() || is_silent {
             return false;
         }
         let clock_ms = shared.config.clock_ms(now);
-        self.pipeline.append(Term::batch(shared.config.me.node(), epoch, clock_ms));
-        self.control.has_begun_term = true;
+        self.pipeline.reserve_slot_for(Term::batch(shared.config.me.node(), epoch, clock_ms));
+        self.control_commands.has_begun_term = true;
         true
     }
 
     /// Proposes the quota of this proposer's configuration file, if another quota is in force.
     /// Learners report no quota before format version 7, so all of them can read the request.
-    pub(super) fn apply_quota(&mut self, shared: &Shared) {
+    pub(super) fn propose_quota_if_changed(&mut self, shared: &Shared) {
         // Wait for a report that includes the last proposal.
-        let Some(from) = shared.log.quota_since(self.control.quota_slot) else { return };
+        let Some(from) =
+            shared.log.quota_reported_since(self.control_commands.last_quota_proposal_slot)
+        else {
+            return;
+        };
         let base = if planted(Bug::ProposeUnnamedQuota) { Quota::NEW } else { from };
         let to = shared.file.quota().over(base);
-        if to == from || self.is_winding_down() {
+        if to == from || self.is_resigning_or_epoch_ending() {
             return;
         }
         let operation = Operation::Keys { request: Request::Resize { from, to }.to_bytes() };
-        self.control.quota_slot = self.propose_control(shared, QUOTA_SESSION, operation);
+        self.control_commands.last_quota_proposal_slot =
+            self.propose_control_command(shared, QUOTA_COMMAND_SESSION, operation);
     }
 
     /// Records this proposer's configuration file if the cluster has no record yet. That changes no
     /// member. The leader waits for no other proposer, so that the record precedes the first write
     /// to the keys.
-    pub(super) fn record_first_file(&mut self, shared: &Shared) {
+    pub(super) fn propose_first_file_record(&mut self, shared: &Shared) {
         let Some(KnownFile { me, listed, record: None, .. }) = shared.known_file() else { return };
         let is_due = shared.log.format() >= Some(FormatVersion::RECORDS)
-            && (!self.control.has_proposed_first_record || self.is_file_record_current(shared));
+            && (!self.control_commands.has_proposed_first_file_record
+                || self.is_file_record_current(shared));
         // Record the file only if it lists this proposer and most acceptors. A proposer that has
         // joined by gossip, or has a wrong file, may list only a part of the cluster. The proposers
         // in that part would then decide alone on all later edits.
@@ -116,34 +129,42 @@ impl Leading {
             acceptors.iter().filter(|id| listed.role_of(id.node()).is_some()).count();
         let covers_cluster =
             listed.role_of(me) == Some(Role::Proposer) && 2 * listed_count > acceptors.len();
-        if is_due && covers_cluster && self.record_file(shared, listed) {
-            self.control.has_proposed_first_record = true;
+        if is_due && covers_cluster && self.propose_file_record(shared, listed) {
+            self.control_commands.has_proposed_first_file_record = true;
         }
     }
 
     /// Proposes `listing` as the next record of the configuration file. Returns `false` if the
     /// leader may not use a further slot.
-    pub(super) fn record_file(&mut self, shared: &Shared, listing: Listing) -> bool {
-        if self.is_winding_down() {
+    pub(super) fn propose_file_record(&mut self, shared: &Shared, listing: Listing) -> bool {
+        if self.is_resigning_or_epoch_ending() {
             return false;
         }
         let founded = shared.cluster.membership().id().founded;
         let record = FileRecord::after(shared.log.file_record(), founded, listing);
-        self.control.last_record_slot =
-            self.propose_control(shared, FILE_SESSION, Operation::RecordFile { record });
+        self.control_commands.last_file_record_slot = self.propose_control_command(
+            shared,
+            FILE_RECORD_COMMAND_SESSION,
+            Operation::RecordFile { record },
+        );
         true
     }
 
     /// Returns whether the learners have reported every slot that could hold a record of the
     /// configuration file, so that the known record is the newest.
     pub(super) fn is_file_record_current(&self, shared: &Shared) -> bool {
-        shared.log.reported_through() >= self.control.last_record_slot
+        shared.log.reported_delivered_through() >= self.control_commands.last_file_record_slot
     }
 
     /// Reserves the next slot for `operation` alone, and returns that slot. The command's session
     /// is derived from `session`, and belongs to no gateway.
-    fn propose_control(&mut self, shared: &Shared, session: u128, operation: Operation) -> Slot {
-        self.pipeline.append(Batch::of(&[Command {
+    fn propose_control_command(
+        &mut self,
+        shared: &Shared,
+        session: u128,
+        operation: Operation,
+    ) -> Slot {
+        self.pipeline.reserve_slot_for(Batch::of(&[Command {
             id: CommandId { session: SessionId::by_hand(session), sequence: Sequence(0) },
             lowest_open: Sequence(0),
             origin: shared.config.me.node(),

@@ -11,7 +11,7 @@ use crate::paxos::message::{
     JournalPressure, Outbound, ToAcceptor, ToGateway, ToLearner, ToPreVoteResponder,
 };
 use crate::paxos::proposer::Effect;
-use crate::paxos::proposer::shared::{Shared, Voters, stall};
+use crate::paxos::proposer::shared::{Shared, Voters, stall_duration};
 use crate::types::{AcceptorId, Ballot, Instant, LearnerId, Quorum, Slot, Tally};
 
 /// The leader's heartbeat timer, and the replies of the acceptors.
@@ -21,14 +21,14 @@ pub(super) struct Heartbeats {
     /// When each acceptor last replied, moved forward by any stalls of the leader since.
     heard_at: BTreeMap<AcceptorId, Instant>,
     /// How full each acceptor's journal was at its last reply to a heartbeat.
-    pressure: BTreeMap<AcceptorId, JournalPressure>,
+    journal_pressure: BTreeMap<AcceptorId, JournalPressure>,
 }
 
 impl Heartbeats {
     pub(super) fn new(now: Instant, acceptors: &BTreeSet<AcceptorId>) -> Self {
         // A quorum has just replied in phase 1. The other acceptors get one timeout too.
         let heard_at = acceptors.iter().map(|&acceptor| (acceptor, now)).collect();
-        Self { due_at: now, heard_at, pressure: BTreeMap::new() }
+        Self { due_at: now, heard_at, journal_pressure: BTreeMap::new() }
     }
 
     /// Returns when the next heartbeat is due.
@@ -36,29 +36,33 @@ impl Heartbeats {
         self.due_at
     }
 
-    /// Makes the next heartbeat due no later than `latest`. `renew` may move the recorded time of
-    /// each acceptor's last reply forward.
-    pub(super) fn on_settings(&mut self, latest: Instant, renew: impl Fn(&mut Instant)) {
+    /// Makes the next heartbeat due no later than `latest`. `adjust_time` may move the recorded
+    /// time of each acceptor's last reply forward.
+    pub(super) fn on_settings(&mut self, latest: Instant, adjust_time: impl Fn(&mut Instant)) {
         self.due_at = self.due_at.min(latest);
-        self.heard_at.values_mut().for_each(renew);
+        self.heard_at.values_mut().for_each(adjust_time);
     }
 
-    pub(super) fn on_pressure(&mut self, acceptor: AcceptorId, pressure: JournalPressure) {
-        self.pressure.insert(acceptor, pressure);
+    pub(super) fn on_journal_pressure(
+        &mut self,
+        acceptor: AcceptorId,
+        journal_pressure: JournalPressure,
+    ) {
+        self.journal_pressure.insert(acceptor, journal_pressure);
     }
 
     /// Updates when each acceptor was last heard, with its replies to requests other than
     /// heartbeats.
-    pub(super) fn include_other_replies(&mut self, voters: &Voters) {
-        for (acceptor, replied_at) in voters.last_replies() {
+    pub(super) fn merge_reply_times(&mut self, voters: &Voters) {
+        for (acceptor, replied_at) in voters.last_reply_times() {
             let heard_at = self.heard_at.entry(acceptor).or_insert(replied_at);
             *heard_at = replied_at.max(*heard_at);
         }
     }
 
     /// Returns for how long this process was stalled, if the heartbeat is clearly overdue.
-    pub(super) fn stall(&self, now: Instant) -> Option<Duration> {
-        stall(now, self.due_at)
+    pub(super) fn own_stall_duration(&self, now: Instant) -> Option<Duration> {
+        stall_duration(now, self.due_at)
     }
 
     /// Does not count a `stall` of the leader as silence of the acceptors, which had nothing to
@@ -71,9 +75,14 @@ impl Heartbeats {
 
     /// Returns the acceptors that have replied within `timeout`. An acceptor that has lost its
     /// directory is left out: it replies with its identity, but never votes.
-    pub(super) fn responsive(&self, now: Instant, timeout: Duration, voters: &Voters) -> Tally {
+    pub(super) fn responsive_acceptors(
+        &self,
+        now: Instant,
+        timeout: Duration,
+        voters: &Voters,
+    ) -> Tally {
         let recent = self.heard_at.iter().filter(|&(_, &heard_at)| now.since(heard_at) <= timeout);
-        recent.map(|(&acceptor, _)| acceptor).filter(|&id| !voters.is_wiped(id)).collect()
+        recent.map(|(&acceptor, _)| acceptor).filter(|&id| !voters.has_lost_directory(id)).collect()
     }
 
     /// If full journals leave no phase-2 quorum, returns the learners that keep those journals from
@@ -82,12 +91,17 @@ impl Heartbeats {
         &self,
         quorum: &Quorum,
     ) -> Option<BTreeSet<LearnerId>> {
-        let has_space = |id: &AcceptorId| !self.pressure.get(id).is_some_and(|it| it.full);
+        let has_space = |id: &AcceptorId| !self.journal_pressure.get(id).is_some_and(|it| it.full);
         let with_space: Tally = quorum.acceptors().iter().copied().filter(has_space).collect();
         if quorum.is_phase2(&with_space) {
             return None;
         }
-        Some(self.pressure.values().flat_map(|pressure| pressure.lagging.iter().copied()).collect())
+        Some(
+            self.journal_pressure
+                .values()
+                .flat_map(|journal_pressure| journal_pressure.lagging.iter().copied())
+                .collect(),
+        )
     }
 
     /// Sends a heartbeat to every other node, and schedules the next one.

@@ -29,17 +29,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 #[cfg(test)]
-pub(crate) use self::admission::LINKS_TIMEOUT;
+pub(crate) use self::admission::WAIT_FOR_LINKS_AFTER_ELECTION;
 pub use self::calls::Calling;
-use self::change::Change;
+use self::change::MemberChange;
 use self::control::ControlCommands;
 use self::heartbeats::Heartbeats;
 pub(crate) use self::pipeline::Pipeline;
-use self::spares::Spares;
+use self::spares::SpareAcceptors;
 use super::Transition;
 use crate::paxos::event::{Event, StepDown};
 use crate::paxos::message::{JournalPressure, Outbound, Refusal, ToGateway, ToPreVoteResponder};
-use crate::paxos::proposer::shared::{SLOW_TIMEOUTS, Shared};
+use crate::paxos::proposer::shared::{SLOW_LEARNER_ELECTION_TIMEOUTS, Shared};
 use crate::paxos::proposer::{Effect, ProposerSettings};
 use crate::types::planted::{Bug, planted};
 use crate::types::{
@@ -63,16 +63,16 @@ pub enum HandOverRefusal {
 pub(super) struct Election {
     pub(super) ballot: Ballot,
     /// The acceptors that have promised `ballot`.
-    pub(super) promised: Tally,
+    pub(super) promised_by: Tally,
     /// How long phase 1 took.
-    pub(super) duration: Duration,
+    pub(super) phase1_duration: Duration,
     /// The values that must be proposed in the slots of earlier leaders: in each slot, the accepted
     /// value with the highest ballot, or a no-op.
     pub(super) to_propose: BTreeMap<Slot, Batch>,
     /// The first slot for new commands.
     pub(super) next_slot: Slot,
     /// Whether the slot before `next_slot` holds a seal, the command that ends the epoch.
-    pub(super) is_sealed: bool,
+    pub(super) is_epoch_sealed: bool,
 }
 
 /// A leader: one ballot, within one epoch.
@@ -88,21 +88,21 @@ pub(super) struct Election {
 pub(crate) struct Leading {
     ballot: Ballot,
     /// The acceptors that have promised `ballot` in phase 1.
-    promised: Tally,
+    promised_by: Tally,
     elected_at: Instant,
     /// Until this time, a higher ballot probably belongs to a rival that is just being elected.
-    contested_until: Instant,
+    expect_rival_until: Instant,
     /// Until this time, no request of a learner makes the leader repeat phase 1.
-    keep_ballot_until: Instant,
+    no_phase1_for_learners_until: Instant,
     pipeline: Pipeline,
-    spares: Spares,
+    spares: SpareAcceptors,
     heartbeats: Heartbeats,
-    control: ControlCommands,
+    control_commands: ControlCommands,
     /// The learners' commands that are queued or proposed. For a tick (a clock reading for the
     /// leases), the key is the number of the previous tick. For any other command, it is `None`.
     learner_commands: BTreeMap<Option<u64>, CommandId>,
     /// The change of the members that is under way.
-    change: Option<Box<Change>>,
+    member_change: Option<Box<MemberChange>>,
     /// The latest time at which the leader resigns. `Some` only while it is finishing its slots in
     /// order to resign.
     resign_by: Option<Instant>,
@@ -113,45 +113,53 @@ pub(crate) struct Leading {
 impl Leading {
     /// Begins to lead, and reserves slots for the commands with which every leadership starts.
     pub(super) fn start(shared: &mut Shared, now: Instant, election: Election) -> Self {
-        let Election { ballot, promised, duration, to_propose, next_slot, is_sealed } = election;
+        let Election {
+            ballot,
+            promised_by: promised,
+            phase1_duration: duration,
+            to_propose,
+            next_slot,
+            is_epoch_sealed,
+        } = election;
         let settings = &shared.config.settings;
         // If a learner's request caused this phase 1, do not repeat phase 1 for a while. Requests
         // that arrive now were sent before its result, and writes must get some time too.
-        let keep_ballot_for = if shared.log.has_unresolved() && !planted(Bug::RepeatPhase1AtOnce) {
-            (duration * 2).min(settings.timeout * SLOW_TIMEOUTS)
-        } else {
-            Duration::ZERO
-        };
+        let keep_ballot_for =
+            if shared.log.has_unresolved_slot() && !planted(Bug::RepeatPhase1AtOnce) {
+                (duration * 2).min(settings.timeout * SLOW_LEARNER_ELECTION_TIMEOUTS)
+            } else {
+                Duration::ZERO
+            };
         let is_near = |acceptor: AcceptorId| shared.cluster.peers().near.contains(&acceptor.node());
         let mut leading = Self {
             ballot,
-            promised,
+            promised_by: promised,
             elected_at: now,
             // A refusal caused by a rival takes about as long to arrive as the promises did.
-            contested_until: now + settings.heartbeat + duration * 2,
-            keep_ballot_until: now + keep_ballot_for,
-            pipeline: Pipeline::new(now, to_propose, next_slot, is_sealed),
-            spares: Spares::new(shared.cluster.quorum(), &promised, is_near),
+            expect_rival_until: now + settings.heartbeat + duration * 2,
+            no_phase1_for_learners_until: now + keep_ballot_for,
+            pipeline: Pipeline::new(now, to_propose, next_slot, is_epoch_sealed),
+            spares: SpareAcceptors::new(shared.cluster.quorum(), &promised, is_near),
             heartbeats: Heartbeats::new(now, shared.cluster.acceptors()),
-            control: ControlCommands::new(next_slot.previous()),
+            control_commands: ControlCommands::new(next_slot.previous()),
             learner_commands: BTreeMap::new(),
-            change: None,
+            member_change: None,
             resign_by: None,
             successor: None,
         };
         // Propose something at once. An earlier leader may have proposed a change of the members
         // that no acceptor of this quorum has seen. Once a slot of this leader is chosen, that
         // change can never take effect, and the nodes that it would have added are not needed.
-        if !is_sealed
+        if !is_epoch_sealed
             && shared.log.format() >= Some(FormatVersion::MEMBERS)
             && !planted(Bug::LeadInSilence)
-            && !leading.begin_term(shared, now)
+            && !leading.propose_new_term(shared, now)
         {
-            leading.pipeline.append(Batch::noop());
+            leading.pipeline.reserve_slot_for(Batch::noop());
         }
-        leading.record_first_file(shared);
+        leading.propose_first_file_record(shared);
         shared.leadership.on_elected();
-        shared.log.clear_unresolved();
+        shared.log.clear_unresolved_slot();
         leading
     }
 
@@ -175,12 +183,12 @@ impl Leading {
             self.ballot.round <= shared.leadership.highest_round(),
             "its next ballot is higher"
         );
-        assert!(quorum.is_phase1(&self.promised), "a quorum has promised a leader's ballot");
+        assert!(quorum.is_phase1(&self.promised_by), "a quorum has promised a leader's ballot");
         self.pipeline.check_invariants(quorum);
     }
 
     pub(super) fn deadline(&self, shared: &Shared) -> Instant {
-        let change = self.change.as_ref().map(|change| change.deadline());
+        let change = self.member_change.as_ref().map(|change| change.deadline());
         let others = [self.resign_by, self.spares_due_at(shared), change];
         others.into_iter().flatten().fold(self.heartbeats.due_at(), Instant::min)
     }
@@ -194,13 +202,13 @@ impl Leading {
     ) -> Option<Transition> {
         // The change goes first, because it may forbid further slots.
         self.advance_change(shared, now, out);
-        if shared.submissions.has_held() {
+        if shared.submissions.has_commands_awaiting_format() {
             let admission = self.admission(shared, now);
-            shared.submissions.release_held(&admission, out);
+            shared.submissions.release_commands_awaiting_format(&admission, out);
         }
-        self.propose(shared, now, out);
+        self.propose_batches(shared, now, out);
         self.send_to_spares(shared, now, out);
-        self.resign_if_drained(shared, now, out)
+        self.resign_once_idle_or_overdue(shared, now, out)
     }
 
     /// Does the periodic work, once in each heartbeat interval.
@@ -210,7 +218,7 @@ impl Leading {
         now: Instant,
         out: &mut Vec<Effect>,
     ) -> Option<Transition> {
-        if let Some(resigned) = self.resign_if_drained(shared, now, out) {
+        if let Some(resigned) = self.resign_once_idle_or_overdue(shared, now, out) {
             return Some(resigned);
         }
         if now < self.heartbeats.due_at() {
@@ -218,27 +226,29 @@ impl Leading {
             // both.
             return None;
         }
-        let timeout = shared.election_timeout(now) + shared.distance.extra_timeout();
-        self.heartbeats.include_other_replies(&shared.voters);
-        if let Some(stall) = self.heartbeats.stall(now).filter(|_| !planted(Bug::BlameAcceptors)) {
+        let timeout = shared.election_timeout(now) + shared.distance.extra_timeout_for_round_trip();
+        self.heartbeats.merge_reply_times(&shared.voters);
+        if let Some(stall) =
+            self.heartbeats.own_stall_duration(now).filter(|_| !planted(Bug::BlameAcceptors))
+        {
             self.heartbeats.discount_stall(now, stall);
             if stall > shared.config.settings.timeout / 2 {
                 // The other proposers may have begun an election meanwhile.
-                self.contested_until = now + timeout;
+                self.expect_rival_until = now + timeout;
             }
         }
-        let responsive = self.heartbeats.responsive(now, timeout, &shared.voters);
+        let responsive = self.heartbeats.responsive_acceptors(now, timeout, &shared.voters);
         if !shared.cluster.quorum().is_phase2(&responsive) {
             // Make way for a proposer that may still reach a quorum.
             return Some(Transition::StepDown(StepDown::NoQuorum));
         }
         let resend = shared.config.settings.resend;
         self.pipeline.resend_overdue(now, resend, self.ballot, shared.cluster.acceptors(), out);
-        self.raise_format(shared);
-        self.begin_term(shared, now);
-        self.apply_quota(shared);
+        self.propose_format_raise(shared);
+        self.propose_new_term(shared, now);
+        self.propose_quota_if_changed(shared);
         self.readmit_acceptors(shared, now, out);
-        self.promote_machine(shared, now);
+        self.begin_automatic_promotion(shared, now);
         self.send_heartbeats(shared, now, out);
         None
     }
@@ -247,15 +257,15 @@ impl Leading {
         self.heartbeats.send(shared, now, self.ballot, self.pipeline.first_unchosen(), out);
     }
 
-    /// Applies new settings. `renew` may move the recorded time of each acceptor's last reply
+    /// Applies new settings. `adjust_time` may move the recorded time of each acceptor's last reply
     /// forward.
     pub(super) fn on_settings(
         &mut self,
         now: Instant,
         settings: &ProposerSettings,
-        renew: impl Fn(&mut Instant),
+        adjust_time: impl Fn(&mut Instant),
     ) {
-        self.heartbeats.on_settings(now + settings.heartbeat, renew);
+        self.heartbeats.on_settings(now + settings.heartbeat, adjust_time);
     }
 
     /// Sends `node` what it may have missed while its link was down.
@@ -282,7 +292,7 @@ impl Leading {
         pressure: JournalPressure,
     ) {
         if ballot == self.ballot {
-            self.heartbeats.on_pressure(acceptor, pressure);
+            self.heartbeats.on_journal_pressure(acceptor, pressure);
         }
     }
 
@@ -298,10 +308,10 @@ impl Leading {
         if is_new_format {
             // In a new cluster, the first key-value requests are waiting for the next format
             // version, so do not leave this to the next tick.
-            self.raise_format(shared);
-            self.begin_term(shared, now);
+            self.propose_format_raise(shared);
+            self.propose_new_term(shared, now);
         }
-        self.record_first_file(shared);
+        self.propose_first_file_record(shared);
         self.pipeline.on_delivered(slot);
     }
 
@@ -337,9 +347,10 @@ impl Leading {
     fn on_outbid(&self, shared: &mut Shared, now: Instant, higher: Ballot) -> Transition {
         let is_repeated = shared.leadership.was_deposed_within(now, shared.config.settings.timeout);
         let has_rival =
-            now < self.contested_until && !higher.is_manual() && !planted(Bug::FightRival);
+            now < self.expect_rival_until && !higher.is_manual() && !planted(Bug::FightRival);
         shared.leadership.on_deposed(now);
-        if is_repeated || has_rival || shared.is_leaving || shared.live_leader(now).is_some() {
+        if is_repeated || has_rival || shared.is_shutting_down || shared.live_leader(now).is_some()
+        {
             Transition::StepDown(StepDown::Deposed(higher))
         } else {
             Transition::PrepareAgain(StepDown::Deposed(higher))
@@ -358,7 +369,7 @@ impl Leading {
             // The sender has been replaced, and will learn that from this leader's heartbeats.
             return None;
         }
-        if self.heartbeats.stall(now).is_some() {
+        if self.heartbeats.own_stall_duration(now).is_some() {
             // This leader was replaced while its process was stalled. The overdue heartbeat shows
             // the other proposers that their election was needless, so they lengthen their timeout.
             out.extend(shared.cluster.peers().heartbeats(self.ballot));
@@ -386,16 +397,17 @@ impl Leading {
         if successor == shared.config.me {
             return Ok(());
         }
-        let is_changing = self.change.as_ref().is_some_and(|change| !change.is_replaceable());
-        if self.is_resigning() || self.pipeline.is_sealed() || is_changing {
+        let is_changing =
+            self.member_change.as_ref().is_some_and(|change| !change.is_replaceable());
+        if self.is_resigning() || self.pipeline.is_epoch_sealed() || is_changing {
             return Err(HandOverRefusal::Busy);
         }
         let is_known = shared.cluster.peers().proposers.contains(&successor);
-        if !is_known || !shared.cluster.can_take_over(successor) {
+        if !is_known || !shared.cluster.can_take_over_leadership(successor) {
             return Err(HandOverRefusal::Unreachable);
         }
         self.resign_by = Some(now + shared.config.settings.drain);
-        self.change = None;
+        self.member_change = None;
         self.successor = Some(successor);
         Ok(())
     }
@@ -408,18 +420,19 @@ impl Leading {
         out: &mut Vec<Effect>,
     ) -> Option<Transition> {
         self.resign_by = Some(now + shared.config.settings.drain);
-        self.resign_if_drained(shared, now, out)
+        self.resign_once_idle_or_overdue(shared, now, out)
     }
 
     /// If the leader is to resign, does so once no command is left or the time is up.
-    fn resign_if_drained(
+    fn resign_once_idle_or_overdue(
         &mut self,
         shared: &Shared,
         now: Instant,
         out: &mut Vec<Effect>,
     ) -> Option<Transition> {
         let resign_by = self.resign_by?;
-        let is_drained = self.pipeline.is_idle() && shared.submissions.queue().is_empty();
+        let is_drained =
+            self.pipeline.are_all_slots_chosen() && shared.submissions.queue().is_empty();
         if !is_drained && now < resign_by {
             return None;
         }
@@ -466,11 +479,12 @@ impl Leading {
 
     /// Returns whether the epoch is about to end, so that not even queued commands get a slot.
     fn is_epoch_ending(&self) -> bool {
-        self.pipeline.is_sealed() || self.change.as_ref().is_some_and(|change| change.is_draining())
+        self.pipeline.is_epoch_sealed()
+            || self.member_change.as_ref().is_some_and(|change| change.are_writes_paused())
     }
 
     /// Returns whether the leader must not begin anything new.
-    fn is_winding_down(&self) -> bool {
+    fn is_resigning_or_epoch_ending(&self) -> bool {
         self.is_resigning() || self.is_epoch_ending()
     }
 }

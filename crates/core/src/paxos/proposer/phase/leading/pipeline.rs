@@ -16,7 +16,7 @@ use std::time::Duration;
 use crate::paxos::message::{Accepted, Outbound, ToAcceptor, ToLearner, Vote};
 use crate::paxos::proposer::shared::{MessageId, PackedBatch, SubmissionId, group_by_message};
 use crate::paxos::proposer::{Current, Effect};
-use crate::paxos::window::{self, Share, Window};
+use crate::paxos::window::{self, Window, WindowShare};
 use crate::types::planted::{Bug, planted};
 use crate::types::{
     AcceptorId, Backoff, Ballot, Batch, BatchDigest, CommandId, Epoch, Instant, LearnerId, Quorum,
@@ -24,23 +24,23 @@ use crate::types::{
 };
 
 /// A leader is busy if at least this many commands are queued or in flight.
-const BUSY_COMMANDS: usize = 32;
+const BUSY_COMMANDS_MIN: usize = 32;
 
 /// A leader is busy if at least this many bytes are in flight.
-const BUSY_BYTES: usize = 64 << 10;
+const BUSY_BYTES_MIN: usize = 64 << 10;
 
 /// The slots of one leader. Each slot below `next_slot` is reserved, in flight or chosen.
 #[derive(Debug)]
 pub(crate) struct Pipeline {
     /// The slots whose values phase 1 has found, or that hold the leader's own commands. They are
     /// sent before any batch from the queue.
-    reserved: BTreeMap<Slot, Batch>,
+    reserved_batches: BTreeMap<Slot, Batch>,
     in_flight: BTreeMap<Slot, Proposal>,
     /// The commands of the slots that are chosen, but not known to be delivered.
-    undelivered: BTreeMap<Slot, Vec<CommandId>>,
+    undelivered_commands: BTreeMap<Slot, Vec<CommandId>>,
     /// The commands that are in flight or undelivered. If a gateway retries one of them, it is not
     /// proposed again. Otherwise slow learners would fall further and further behind.
-    command_ids: BTreeSet<CommandId>,
+    pending_command_ids: BTreeSet<CommandId>,
     /// Limits the bytes in flight.
     window: Window,
     /// The first slot that has no value yet.
@@ -48,11 +48,11 @@ pub(crate) struct Pipeline {
     /// The first slot above all proposals of earlier leaders that phase 1 has found.
     first_own_slot: Slot,
     /// Whether the last slot holds a seal, which ends the epoch. Nothing may follow a seal.
-    is_sealed: bool,
+    is_epoch_sealed: bool,
     /// The slot that was chosen most recently, and when.
     last_chosen: (Slot, Instant),
     /// The highest slot for which this leader has counted a quorum itself.
-    highest_confirmed: Slot,
+    highest_slot_with_quorum: Slot,
     /// The highest slot that a learner has reported to this leader as delivered.
     delivered_through: Slot,
 }
@@ -68,45 +68,51 @@ pub(super) struct Proposal {
     voter_count: usize,
     submission_ids: Vec<SubmissionId>,
     /// The only learner that the acceptors send their votes to, or `None` for all learners.
-    counting_learner: Option<LearnerId>,
+    vote_counting_learner: Option<LearnerId>,
     sent_at: Instant,
-    window_share: Share,
+    window_share: WindowShare,
     /// The backoff for resending this proposal. Acceptors write every copy to disk, so frequent
     /// copies would make slow disks even slower.
-    resends: Backoff<4>,
+    resend_backoff: Backoff<4>,
 }
 
 impl Pipeline {
     /// Creates the pipeline of a new leader from the results of its phase 1.
     pub(super) fn new(
         now: Instant,
-        reserved: BTreeMap<Slot, Batch>,
+        reserved_batches: BTreeMap<Slot, Batch>,
         next_slot: Slot,
-        is_sealed: bool,
+        is_epoch_sealed: bool,
     ) -> Self {
         Self {
-            reserved,
+            reserved_batches,
             in_flight: BTreeMap::new(),
-            undelivered: BTreeMap::new(),
-            command_ids: BTreeSet::new(),
+            undelivered_commands: BTreeMap::new(),
+            pending_command_ids: BTreeSet::new(),
             window: Window::default(),
             next_slot,
             first_own_slot: next_slot,
-            is_sealed,
+            is_epoch_sealed,
             last_chosen: (Slot::ZERO, now),
-            highest_confirmed: Slot::ZERO,
+            highest_slot_with_quorum: Slot::ZERO,
             delivered_through: Slot::ZERO,
         }
     }
 
     pub(super) fn check_invariants(&self, quorum: &Quorum) {
         let is_used = |slot: &Slot| *slot < self.next_slot;
-        assert!(self.reserved.keys().next_back().is_none_or(is_used), "the next slot is not open");
+        assert!(
+            self.reserved_batches.keys().next_back().is_none_or(is_used),
+            "the next slot is not open"
+        );
         for (slot, proposal) in &self.in_flight {
-            assert!(is_used(slot) && !self.reserved.contains_key(slot), "a slot is proposed once");
+            assert!(
+                is_used(slot) && !self.reserved_batches.contains_key(slot),
+                "a slot is proposed once"
+            );
             assert_eq!(proposal.votes.answers(), proposal.voter_count, "each vote counts once");
             assert!(!quorum.is_phase2(&proposal.votes), "a chosen slot is not in flight");
-            let is_seal = self.is_sealed && proposal.batch.sealed().is_some();
+            let is_seal = self.is_epoch_sealed && proposal.batch.sealed().is_some();
             assert!(!is_seal || slot.next() == self.next_slot, "nothing follows a seal");
         }
         let bytes: usize = self.in_flight.values().map(|it| it.window_share.bytes()).sum();
@@ -120,8 +126,9 @@ impl Pipeline {
     /// Returns the lowest slot that is not known to be chosen.
     pub(crate) fn first_unchosen(&self) -> Slot {
         let in_flight = self.in_flight.keys().next().copied().unwrap_or(self.next_slot);
-        let reserved = self.reserved.keys().next().copied().unwrap_or(self.next_slot);
-        in_flight.min(reserved)
+        let reserved_batches =
+            self.reserved_batches.keys().next().copied().unwrap_or(self.next_slot);
+        in_flight.min(reserved_batches)
     }
 
     pub(super) fn in_flight_count(&self) -> usize {
@@ -130,22 +137,22 @@ impl Pipeline {
 
     /// Returns the number of slots that are reserved or in flight.
     pub(crate) fn unchosen_count(&self) -> usize {
-        self.in_flight.len() + self.reserved.len()
+        self.in_flight.len() + self.reserved_batches.len()
     }
 
     /// Returns whether every slot that has a value is chosen.
-    pub(super) fn is_idle(&self) -> bool {
+    pub(super) fn are_all_slots_chosen(&self) -> bool {
         self.unchosen_count() == 0
     }
 
-    pub(super) const fn is_sealed(&self) -> bool {
-        self.is_sealed
+    pub(super) const fn is_epoch_sealed(&self) -> bool {
+        self.is_epoch_sealed
     }
 
     /// Returns whether the slots in flight and `queued` further commands may keep the CPUs busy.
     pub(super) fn is_busy(&self, queued: usize) -> bool {
         let commands: usize = self.in_flight.values().map(|it| it.submission_ids.len()).sum();
-        commands + queued >= BUSY_COMMANDS || self.window.bytes() >= BUSY_BYTES
+        commands + queued >= BUSY_COMMANDS_MIN || self.window.bytes() >= BUSY_BYTES_MIN
     }
 
     /// Returns whether all slots of earlier leaders are chosen, and one slot of this leader too.
@@ -154,8 +161,8 @@ impl Pipeline {
     }
 
     /// Returns whether this leader has counted a quorum for `slot`, or for a later slot.
-    pub(super) fn has_confirmed(&self, slot: Slot) -> bool {
-        self.highest_confirmed >= slot
+    pub(super) fn has_quorum_at_or_after(&self, slot: Slot) -> bool {
+        self.highest_slot_with_quorum >= slot
     }
 
     /// Returns whether a learner has reported every slot that an earlier leader may have chosen.
@@ -164,8 +171,8 @@ impl Pipeline {
     }
 
     /// Returns the commands that are in flight, or chosen but not known to be delivered.
-    pub(super) const fn command_ids(&self) -> &BTreeSet<CommandId> {
-        &self.command_ids
+    pub(super) const fn pending_command_ids(&self) -> &BTreeSet<CommandId> {
+        &self.pending_command_ids
     }
 
     /// Returns the commands in flight, grouped by the gateway's message that contained them.
@@ -187,24 +194,24 @@ impl Pipeline {
 
     /// Returns when the lowest in-flight slot at or above `slot` was last sent, or `None` if there
     /// is no such slot.
-    pub(super) fn first_sent_at(&self, slot: Slot) -> Option<Instant> {
+    pub(super) fn next_in_flight_sent_at(&self, slot: Slot) -> Option<Instant> {
         self.in_flight.range(slot..).next().map(|(_, proposal)| proposal.sent_at)
     }
 
     /// Reserves the next slot for `batch` alone, and returns that slot.
-    pub(super) fn append(&mut self, batch: Batch) -> Slot {
+    pub(super) fn reserve_slot_for(&mut self, batch: Batch) -> Slot {
         let slot = self.allocate_slot();
-        self.reserved.insert(slot, batch);
+        self.reserved_batches.insert(slot, batch);
         slot
     }
 
     /// Reserves the next slot for the seal: the command that ends this epoch and begins
     /// `next_epoch`.
-    pub(super) fn append_seal(&mut self, next_epoch: &Epoch) {
-        assert!(!self.is_sealed, "a leader proposes at most one seal");
-        assert!(self.is_idle(), "every slot before a new seal is chosen");
-        self.append(Batch::seal(next_epoch));
-        self.is_sealed = true;
+    pub(super) fn reserve_slot_for_seal(&mut self, next_epoch: &Epoch) {
+        assert!(!self.is_epoch_sealed, "a leader proposes at most one seal");
+        assert!(self.are_all_slots_chosen(), "every slot before a new seal is chosen");
+        self.reserve_slot_for(Batch::seal(next_epoch));
+        self.is_epoch_sealed = true;
     }
 
     /// Returns the next slot. The caller must give it a value at once.
@@ -214,30 +221,30 @@ impl Pipeline {
         slot
     }
 
-    pub(super) fn has_reserved(&self) -> bool {
-        !self.reserved.is_empty()
+    pub(super) fn has_reserved_slots(&self) -> bool {
+        !self.reserved_batches.is_empty()
     }
 
     /// Removes the lowest reserved slot so that it can be sent, unless the bytes in flight have
     /// reached the hard limit.
-    pub(super) fn take_reserved(&mut self) -> Option<(Slot, PackedBatch)> {
-        if self.window.bytes() >= window::BYTES_MAX {
+    pub(super) fn take_reserved_batch(&mut self) -> Option<(Slot, PackedBatch)> {
+        if self.window.bytes() >= window::WINDOW_BYTES_MAX {
             return None;
         }
-        let (slot, batch) = self.reserved.pop_first()?;
+        let (slot, batch) = self.reserved_batches.pop_first()?;
         Some((slot, PackedBatch { write_bytes: batch.len(), batch, submission_ids: Vec::new() }))
     }
 
     /// Puts a batch in flight in `slot`. The caller must send the returned proposal.
-    pub(super) fn launch(
+    pub(super) fn put_in_flight(
         &mut self,
         now: Instant,
         slot: Slot,
         taken: PackedBatch,
-        counting_learner: Option<LearnerId>,
+        vote_counting_learner: Option<LearnerId>,
     ) -> &Proposal {
         let PackedBatch { batch, submission_ids, write_bytes } = taken;
-        self.command_ids.extend(submission_ids.iter().map(|&(_, id)| id));
+        self.pending_command_ids.extend(submission_ids.iter().map(|&(_, id)| id));
         let Entry::Vacant(entry) = self.in_flight.entry(slot) else {
             panic!("one batch per slot and ballot")
         };
@@ -247,10 +254,10 @@ impl Pipeline {
             votes: Tally::default(),
             voter_count: 0,
             submission_ids,
-            counting_learner,
+            vote_counting_learner,
             sent_at: now,
-            window_share: self.window.enter(now, write_bytes),
-            resends: Backoff::default(),
+            window_share: self.window.add_write(now, write_bytes),
+            resend_backoff: Backoff::default(),
         })
     }
 
@@ -277,15 +284,15 @@ impl Pipeline {
             unreachable!("only a slot in flight gets votes")
         };
         self.last_chosen = (slot, now);
-        self.highest_confirmed = self.highest_confirmed.max(slot);
-        self.window.measure(now, chosen.window_share);
-        self.window.leave(chosen.window_share);
-        let next_epoch = if self.is_sealed { chosen.batch.sealed() } else { None };
+        self.highest_slot_with_quorum = self.highest_slot_with_quorum.max(slot);
+        self.window.measure_reply(now, chosen.window_share);
+        self.window.remove_write(chosen.window_share);
+        let next_epoch = if self.is_epoch_sealed { chosen.batch.sealed() } else { None };
         if slot > self.delivered_through {
-            self.undelivered.insert(slot, chosen.into_command_ids().collect());
+            self.undelivered_commands.insert(slot, chosen.into_command_ids().collect());
         } else {
             for id in chosen.into_command_ids() {
-                self.command_ids.remove(&id);
+                self.pending_command_ids.remove(&id);
             }
         }
         next_epoch
@@ -300,9 +307,9 @@ impl Pipeline {
     /// and be gone when another learner needs it.
     pub(super) fn on_delivered(&mut self, slot: Slot) {
         self.delivered_through = self.delivered_through.max(slot);
-        let later = self.undelivered.split_off(&slot.next());
-        for id in std::mem::replace(&mut self.undelivered, later).into_values().flatten() {
-            self.command_ids.remove(&id);
+        let later = self.undelivered_commands.split_off(&slot.next());
+        for id in std::mem::replace(&mut self.undelivered_commands, later).into_values().flatten() {
+            self.pending_command_ids.remove(&id);
         }
     }
 
@@ -311,12 +318,12 @@ impl Pipeline {
     pub(super) fn discard_through(&mut self, slot: Slot) {
         let later = self.in_flight.split_off(&slot.next());
         for proposal in std::mem::replace(&mut self.in_flight, later).into_values() {
-            self.window.leave(proposal.window_share);
+            self.window.remove_write(proposal.window_share);
             for id in proposal.into_command_ids() {
-                self.command_ids.remove(&id);
+                self.pending_command_ids.remove(&id);
             }
         }
-        self.reserved = self.reserved.split_off(&slot.next());
+        self.reserved_batches = self.reserved_batches.split_off(&slot.next());
     }
 
     /// Sends `acceptor` every proposal in flight that it has not voted for.
@@ -339,17 +346,17 @@ impl Pipeline {
     ) {
         let first_unchosen = self.first_unchosen();
         let (last_chosen, chosen_at) = self.last_chosen;
-        let backlog_timeout = self.window.timeout();
+        let backlog_timeout = self.window.reply_timeout();
         for (&slot, proposal) in &mut self.in_flight {
             // A slot after the last chosen one was queued behind it. So its timeout starts when
             // that slot was chosen.
             let was_behind = slot > last_chosen && !planted(Bug::ResendBehindBacklog);
             let since = if was_behind { chosen_at.max(proposal.sent_at) } else { proposal.sent_at };
-            if now.since(since) < backlog_timeout.max(proposal.resends.wait(timeout)) {
+            if now.since(since) < backlog_timeout.max(proposal.resend_backoff.wait(timeout)) {
                 continue;
             }
             proposal.sent_at = now;
-            proposal.resends.grow();
+            proposal.resend_backoff.grow();
             for &acceptor in acceptors {
                 proposal.resend_to(acceptor, ballot, slot, first_unchosen, out);
             }
@@ -373,8 +380,8 @@ impl Proposal {
     }
 
     /// Returns whether `learner` receives the votes, and so finds out by itself what is chosen.
-    pub(super) fn is_counted_by(&self, learner: LearnerId) -> bool {
-        self.counting_learner.is_none_or(|counting| counting == learner)
+    pub(super) fn are_votes_counted_by(&self, learner: LearnerId) -> bool {
+        self.vote_counting_learner.is_none_or(|counting| counting == learner)
     }
 
     /// Returns the phase-2a request for this proposal.
@@ -384,7 +391,7 @@ impl Proposal {
         slot: Slot,
         first_unchosen: Slot,
     ) -> ToAcceptor {
-        let learner = self.counting_learner;
+        let learner = self.vote_counting_learner;
         ToAcceptor::Accept { ballot, slot, first_unchosen, learner, batch: self.batch.clone() }
     }
 

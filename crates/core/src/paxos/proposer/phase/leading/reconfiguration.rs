@@ -10,12 +10,12 @@
 //! opens no further slot (it *drains*), asks again, and proposes the seal as the last command of
 //! the epoch. Any node that learns that the seal is chosen continues in the next epoch.
 //!
-//! [`Change`] decides when each of these steps is due, and this module carries them out.
+//! [`MemberChange`] decides when each of these steps is due, and this module carries them out.
 
 use std::collections::BTreeSet;
 
 use super::Leading;
-use super::change::{Change, Step};
+use super::change::{ChangeStep, MemberChange};
 use crate::paxos::edits::FilePlan;
 use crate::paxos::event::Event;
 use crate::paxos::message::{Identity, Outbound, ToAcceptor, ToLearner};
@@ -27,7 +27,7 @@ use crate::types::{FormatVersion, Instant, LearnerId, Listing, Slot};
 impl Leading {
     /// Returns the progress of the change of the members, if one is under way.
     pub(crate) fn change_status(&self) -> Option<ChangeStatus> {
-        self.change.as_ref().map(|change| change.status())
+        self.member_change.as_ref().map(|change| change.status())
     }
 
     /// Begins a change of the members that keeps the table of machines.
@@ -36,7 +36,7 @@ impl Leading {
         shared: &mut Shared,
         now: Instant,
         request: ChangeMembers,
-    ) -> Result<&mut Change, ChangeRefusal> {
+    ) -> Result<&mut MemberChange, ChangeRefusal> {
         let table = shared.cluster.epoch().machines.as_ref();
         if table.is_some_and(|table| !request.members.are_on_joined_machines(table)) {
             // A machine that was added to the configuration file must reach the table first.
@@ -58,21 +58,21 @@ impl Leading {
         }
         if !plan.is_ready()
             || !self.is_file_record_current(shared)
-            || shared.known_file() != Some(plan.basis)
+            || shared.known_file() != Some(plan.based_on)
         {
             // A plan that was made from an outdated file or record could undo a later edit.
             return Err(ChangeRefusal::Busy);
         }
         if plan.edit.next == Members::of(current) {
             // The members stay the same, so the file is recorded without ending the epoch.
-            let is_proposed = self.change.is_none()
-                && plan.record.is_some_and(|listing| self.record_file(shared, listing));
+            let is_proposed = self.member_change.is_none()
+                && plan.record.is_some_and(|listing| self.propose_file_record(shared, listing));
             return if is_proposed { Ok(()) } else { Err(ChangeRefusal::Busy) };
         }
         let members = plan.edit.next.clone();
         let request = ChangeMembers { epoch: plan.epoch, members, renewed: BTreeSet::new() };
         let change = self.change_members(shared, now, request)?;
-        change.set_file(plan.record.filter(|_| !planted(Bug::SealWithoutRecord)));
+        change.set_file_to_record(plan.record.filter(|_| !planted(Bug::SealWithoutRecord)));
         Ok(())
     }
 
@@ -83,14 +83,15 @@ impl Leading {
         shared: &mut Shared,
         now: Instant,
         request: ChangeMembers,
-    ) -> Result<&mut Change, ChangeRefusal> {
+    ) -> Result<&mut MemberChange, ChangeRefusal> {
         let ChangeMembers { epoch, members, renewed } = request;
         let current_number = shared.cluster.membership().id().number;
         if epoch != current_number {
             return Err(ChangeRefusal::OtherEpoch(current_number));
         }
-        let is_blocked = self.change.as_ref().is_some_and(|change| change.blocks_others(now));
-        if is_blocked || self.pipeline.is_sealed() || self.is_resigning() {
+        let is_blocked =
+            self.member_change.as_ref().is_some_and(|change| change.blocks_other_changes(now));
+        if is_blocked || self.pipeline.is_epoch_sealed() || self.is_resigning() {
             return Err(ChangeRefusal::Busy);
         }
         let format = shared.log.format().unwrap_or_default();
@@ -100,17 +101,17 @@ impl Leading {
         if members.acceptors.is_empty() || members.learners.is_empty() {
             return Err(ChangeRefusal::Nobody);
         }
-        let record = self.overruling_record(shared, &members);
-        shared.change_history.forget_given_up();
-        Ok(self.change.insert(Box::new(Change::new(now, members, renewed, record))))
+        let record = self.file_record_overruling_edit(shared, &members);
+        shared.change_history.forget_abandoned_change();
+        Ok(self.member_change.insert(Box::new(MemberChange::new(now, members, renewed, record))))
     }
 
     /// Returns the file listing to record with a change to the members `next`, if that change
     /// contradicts a pending edit of the configuration file. The listing marks the contradicted
     /// part of the edit as applied, so that the edit does not undo the change.
-    fn overruling_record(&self, shared: &Shared, next: &Members) -> Option<Listing> {
+    fn file_record_overruling_edit(&self, shared: &Shared, next: &Members) -> Option<Listing> {
         let file = shared.known_file().filter(|_| self.is_file_record_current(shared))?;
-        file.overruled(&Members::of(shared.cluster.epoch()), next)
+        file.listing_if_edit_overruled(&Members::of(shared.cluster.epoch()), next)
     }
 
     /// Begins a change that lets acceptors with an empty directory vote again, once their old
@@ -134,22 +135,22 @@ impl Leading {
         if self.change_members(shared, now, request).is_ok() {
             for acceptor in renewed {
                 out.push(Effect::Event(Event::Readmits { acceptor }));
-                shared.voters.on_readmission(now, acceptor);
+                shared.voters.on_readmission_begun(now, acceptor);
             }
         }
     }
 
     /// Passes an acceptor's identity to the change that may be waiting for it.
     pub(crate) fn on_identity(&mut self, shared: &Shared, identity: &Identity) {
-        if let Some(change) = &mut self.change {
+        if let Some(change) = &mut self.member_change {
             let format = shared.cluster.readable_format(identity.acceptor.node());
-            change.on_acceptor(identity, format, shared.cluster.membership());
+            change.on_acceptor_identity(identity, format, shared.cluster.membership());
         }
     }
 
     /// Handles a learner that has everything on disk that the request with `nonce` asked for.
     pub(crate) fn on_stored(&mut self, learner: LearnerId, nonce: u64) {
-        if let Some(change) = &mut self.change {
+        if let Some(change) = &mut self.member_change {
             change.on_stored(learner, nonce);
         }
     }
@@ -162,30 +163,30 @@ impl Leading {
         out: &mut Vec<Effect>,
     ) {
         // The change is put back below if it continues.
-        let Some(mut change) = self.change.take() else { return };
+        let Some(mut change) = self.member_change.take() else { return };
         if change.has_expired(now) {
             return;
         }
-        match change.advance(now, shared.cluster.epoch(), self.pipeline.is_idle()) {
-            Step::Wait => self.change = Some(change),
-            Step::Ask => {
+        match change.next_step(now, shared.cluster.epoch(), self.pipeline.are_all_slots_chosen()) {
+            ChangeStep::Wait => self.member_change = Some(change),
+            ChangeStep::Ask => {
                 // In the last round, the learners must store every slot of this epoch. In earlier
                 // rounds, they only have to be nearly up to date.
-                let end = if change.is_draining() {
+                let end = if change.are_writes_paused() {
                     self.pipeline.next_slot()
                 } else {
                     self.pipeline.first_unchosen()
                 };
                 query_next_members(&mut change, shared, now, end.previous(), out);
-                self.change = Some(change);
+                self.member_change = Some(change);
             }
-            Step::Seal(acceptors) => {
+            ChangeStep::Seal(acceptors) => {
                 let slot = self.pipeline.next_slot();
                 let current = shared.cluster.membership();
-                let next_epoch = change.into_epoch(current, acceptors, slot, self.ballot);
-                self.pipeline.append_seal(&next_epoch);
+                let next_epoch = change.into_next_epoch(current, acceptors, slot, self.ballot);
+                self.pipeline.reserve_slot_for_seal(&next_epoch);
             }
-            Step::GiveUp => shared.change_history.on_given_up(change.status()),
+            ChangeStep::GiveUp => shared.change_history.on_change_abandoned(change.status()),
         }
     }
 }
@@ -193,7 +194,7 @@ impl Leading {
 /// Begins a round of `change`: asks the next acceptors for their identities, and the next learners
 /// to reply once they have every slot through `slot` on disk.
 fn query_next_members(
-    change: &mut Change,
+    change: &mut MemberChange,
     shared: &mut Shared,
     now: Instant,
     slot: Slot,
@@ -201,7 +202,7 @@ fn query_next_members(
 ) {
     let nonce = shared.random.next_nonce();
     change.begin_round(now, nonce, shared.config.settings.resend);
-    let next = change.members();
+    let next = change.next_members();
     for &acceptor in &next.acceptors {
         out.push(Effect::Send(Outbound::Acceptor(acceptor, ToAcceptor::Identify { nonce })));
     }

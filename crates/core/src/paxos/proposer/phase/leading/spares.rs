@@ -3,8 +3,8 @@
 //!
 //! Every accept request costs an acceptor a message and a disk sync. Any phase-2 quorum can choose
 //! a value (Paxos Made Simple §2.2), so the leader sends each request at once only to one such
-//! quorum, the *front*. The spares get the requests of many slots together. A spare moves to the
-//! front if an acceptor there is unreachable or slow.
+//! quorum, the *primary quorum* (the "front" in ADR 0016). The spares get the requests of many
+//! slots together. A spare joins the primary quorum if an acceptor there is unreachable or slow.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,39 +24,39 @@ const DEFERRED_BYTES_MAX: usize = 64 << 10;
 /// A request to the spare acceptors may be deferred this many times longer if its slot is already
 /// chosen. Such a request only matters to a learner that cannot reach the other acceptors. Without
 /// the longer delay, the spares would get each request separately at a few hundred slots a second.
-pub(super) const CHOSEN_DELAY_FACTOR: u32 = 4;
+pub(super) const CHOSEN_SLOT_DELAY_FACTOR: u32 = 4;
 
 /// How long the requests to the spares may be deferred.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Delays {
+pub(super) struct SpareDelays {
     /// The delay for a slot that is not chosen yet. If the slot needs a spare's vote, callers wait
     /// this long.
-    pub(super) unchosen: Duration,
+    pub(super) for_unchosen_slot: Duration,
     /// The delay for a slot that is already chosen.
-    pub(super) chosen: Duration,
+    pub(super) for_chosen_slot: Duration,
 }
 
 /// The acceptors that get requests at once, and the requests that are deferred for the others.
 #[derive(Debug)]
-pub(super) struct Spares {
+pub(super) struct SpareAcceptors {
     /// The acceptors that get requests at once: a phase-2 quorum, or all acceptors if no quorum can
     /// vote.
-    front: BTreeSet<AcceptorId>,
+    primary_quorum: BTreeSet<AcceptorId>,
     /// The accept requests that the spares have not been sent yet.
-    deferred: Vec<ToAcceptor>,
+    deferred_accepts: Vec<ToAcceptor>,
     /// The total size of the batches in those requests.
     deferred_bytes: usize,
     /// The slot of the oldest deferred request.
-    oldest_slot: Slot,
+    oldest_deferred_slot: Slot,
     /// When the oldest deferred request was proposed.
-    oldest_proposed_at: Instant,
+    oldest_deferred_at: Instant,
     /// While slots keep needing a spare's vote to be chosen, the time at which the first of them
     /// was proposed. Otherwise `None`.
-    late_since: Option<Instant>,
+    needs_spares_since: Option<Instant>,
 }
 
-impl Spares {
-    /// Selects the first front (the quorum that gets requests at once) from the acceptors that have
+impl SpareAcceptors {
+    /// Selects the first primary quorum, which gets requests at once, from the acceptors that have
     /// `promised`, because those replied first. An acceptor that is `near` is preferred, even if a
     /// slow disk has delayed its promise.
     pub(super) fn new(
@@ -65,69 +65,86 @@ impl Spares {
         near: impl Fn(AcceptorId) -> bool,
     ) -> Self {
         let mut spares = Self {
-            front: BTreeSet::new(),
-            deferred: Vec::new(),
+            primary_quorum: BTreeSet::new(),
+            deferred_accepts: Vec::new(),
             deferred_bytes: 0,
-            oldest_slot: Slot::ZERO,
-            oldest_proposed_at: Instant::default(),
-            late_since: None,
+            oldest_deferred_slot: Slot::ZERO,
+            oldest_deferred_at: Instant::default(),
+            needs_spares_since: None,
         };
         let all = quorum.acceptors().iter().copied();
-        spares.front = all.filter(|&acceptor| near(acceptor)).take(quorum.phase2()).collect();
-        spares.choose_front(quorum, |acceptor| near(acceptor) || promised.contains(acceptor));
+        spares.primary_quorum =
+            all.filter(|&acceptor| near(acceptor)).take(quorum.phase2()).collect();
+        spares.choose_primary_quorum(quorum, |acceptor| {
+            near(acceptor) || promised.contains(acceptor)
+        });
         spares
     }
 
     /// Selects the quorum that gets requests at once from the `eligible` acceptors. Its current
     /// members are kept if possible.
-    pub(super) fn choose_front(&mut self, quorum: &Quorum, eligible: impl Fn(AcceptorId) -> bool) {
+    pub(super) fn choose_primary_quorum(
+        &mut self,
+        quorum: &Quorum,
+        eligible: impl Fn(AcceptorId) -> bool,
+    ) {
         let all = quorum.acceptors();
-        if self.front.len() == quorum.phase2() && self.front.iter().all(|&id| eligible(id)) {
+        if self.primary_quorum.len() == quorum.phase2()
+            && self.primary_quorum.iter().all(|&id| eligible(id))
+        {
             return;
         }
         let (stay, join): (Vec<_>, Vec<_>) =
-            all.iter().filter(|&&id| eligible(id)).partition(|id| self.front.contains(id));
-        let front: BTreeSet<_> =
+            all.iter().filter(|&&id| eligible(id)).partition(|id| self.primary_quorum.contains(id));
+        let primary_quorum: BTreeSet<_> =
             stay.into_iter().chain(join).copied().take(quorum.phase2()).collect();
-        self.late_since = None;
-        self.front = if front.len() == quorum.phase2() { front } else { all.clone() };
+        self.needs_spares_since = None;
+        self.primary_quorum =
+            if primary_quorum.len() == quorum.phase2() { primary_quorum } else { all.clone() };
     }
 
     /// Returns whether any acceptor is a spare.
     pub(super) fn has_spares(&self, quorum: &Quorum) -> bool {
-        self.front.len() < quorum.acceptors().len()
+        self.primary_quorum.len() < quorum.acceptors().len()
     }
 
     /// Records that a slot, proposed at `since`, was chosen by `votes`. Returns whether an acceptor
-    /// of the front has been late for longer than `timeout`. A single late vote does not matter: a
-    /// spare can get a new request early, together with older requests, and be faster by chance.
-    pub(super) fn is_front_late(
+    /// of the primary quorum has been late for longer than `timeout`. A single late vote does not
+    /// matter: a spare can get a new request early, together with older requests, and be faster by
+    /// chance.
+    pub(super) fn track_primary_quorum_lateness(
         &mut self,
         votes: &Tally,
         since: Instant,
         now: Instant,
         timeout: Duration,
     ) -> bool {
-        if self.front.iter().all(|&acceptor| votes.contains(acceptor)) {
-            self.late_since = None;
+        if self.primary_quorum.iter().all(|&acceptor| votes.contains(acceptor)) {
+            self.needs_spares_since = None;
             return false;
         }
-        now.since(*self.late_since.get_or_insert(since)) > timeout
+        now.since(*self.needs_spares_since.get_or_insert(since)) > timeout
     }
 
     /// Returns whether `acceptor` is a spare.
     pub(super) fn is_spare(&self, acceptor: AcceptorId) -> bool {
-        !self.front.contains(&acceptor)
+        !self.primary_quorum.contains(&acceptor)
     }
 
     /// Keeps the request `accept` for the spares. `bytes` is the size of its batch.
-    pub(super) fn defer(&mut self, slot: Slot, accept: ToAcceptor, bytes: usize, now: Instant) {
-        if self.deferred.is_empty() {
-            self.oldest_slot = slot;
-            self.oldest_proposed_at = now;
+    pub(super) fn defer_accept(
+        &mut self,
+        slot: Slot,
+        accept: ToAcceptor,
+        bytes: usize,
+        now: Instant,
+    ) {
+        if self.deferred_accepts.is_empty() {
+            self.oldest_deferred_slot = slot;
+            self.oldest_deferred_at = now;
         }
         self.deferred_bytes += bytes;
-        self.deferred.push(accept);
+        self.deferred_accepts.push(accept);
     }
 
     /// Returns when to send the deferred requests, or `None` if there are none.
@@ -135,27 +152,29 @@ impl Spares {
     /// was proposed.
     pub(super) fn due_at(
         &self,
-        delays: Delays,
+        delays: SpareDelays,
         first_unchosen_sent_at: impl FnOnce(Slot) -> Option<Instant>,
     ) -> Option<Instant> {
-        if self.deferred.is_empty() {
+        if self.deferred_accepts.is_empty() {
             return None;
         }
-        if self.deferred.len() >= DEFERRED_SLOTS_MAX || self.deferred_bytes >= DEFERRED_BYTES_MAX {
-            return Some(self.oldest_proposed_at);
+        if self.deferred_accepts.len() >= DEFERRED_SLOTS_MAX
+            || self.deferred_bytes >= DEFERRED_BYTES_MAX
+        {
+            return Some(self.oldest_deferred_at);
         }
-        let latest = self.oldest_proposed_at + delays.chosen;
+        let latest = self.oldest_deferred_at + delays.for_chosen_slot;
         Some(
-            first_unchosen_sent_at(self.oldest_slot)
-                .map_or(latest, |since| latest.min(since + delays.unchosen)),
+            first_unchosen_sent_at(self.oldest_deferred_slot)
+                .map_or(latest, |since| latest.min(since + delays.for_unchosen_slot)),
         )
     }
 
     /// Sends all deferred requests to the spares.
-    pub(super) fn send_deferred(&mut self, quorum: &Quorum, out: &mut Vec<Effect>) {
+    pub(super) fn send_deferred_accepts(&mut self, quorum: &Quorum, out: &mut Vec<Effect>) {
         self.deferred_bytes = 0;
-        for accept in self.deferred.drain(..) {
-            let spares = quorum.acceptors().iter().filter(|id| !self.front.contains(id));
+        for accept in self.deferred_accepts.drain(..) {
+            let spares = quorum.acceptors().iter().filter(|id| !self.primary_quorum.contains(id));
             for &spare in spares {
                 out.push(Effect::Send(Outbound::Acceptor(spare, accept.clone())));
             }
