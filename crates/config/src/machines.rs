@@ -28,8 +28,8 @@ pub struct MachineConfig {
     pub name: String,
     /// The DNS name or IP address at which other machines reach this machine.
     pub host: String,
-    /// The number with which the names of the machine's nodes end, and from which their ids are
-    /// derived. Default: the first of `ids`.
+    /// The machine's number, such as 2 for the nodes `acceptor2` and `learner2`. Their ids are
+    /// derived from it too. Default: the first of `ids`.
     #[serde(default, deserialize_with = "lenient::read")]
     pub number: Option<u64>,
     /// The ids of the machine's nodes, if they are not derived from `number`.
@@ -98,7 +98,7 @@ impl MachineConfig {
     pub(super) const PER_ROLE: Settings =
         &[("ids", Kind::Number { min: 1, max: 99 }), ("api_ports", PORT), ("monitor_ports", PORT)];
 
-    /// The number with which the names of the machine's nodes end.
+    /// Returns the machine's number, such as 2 for the nodes `acceptor2` and `learner2`.
     #[must_use]
     pub fn number(&self) -> u64 {
         self.number.or(self.ids.map(|[first, ..]| first)).unwrap_or(1)

@@ -18,8 +18,8 @@ pub(super) const API_PORTS: [u16; 4] = [3001, 4001, 5001, 6001];
 /// The default monitor ports of a machine's nodes, in the order of `ROLES`.
 const MONITOR_PORTS: [u16; 4] = [8001, 8002, 8003, 8004];
 
-/// Keeps nominal addresses unique when machines share a host. On all but the lowest-numbered
-/// machine, each node adds this offset and its id to its default port.
+/// Keeps node addresses unique when several machines share a host. On all but the lowest-numbered
+/// machine, a node's address has its default port plus this offset plus its id.
 const SHARED_HOST_PORT_OFFSET: u16 = 100;
 
 /// The default port at which machines connect to each other.

@@ -91,9 +91,9 @@ impl RuleChecker<'_> {
         }
     }
 
-    /// Checks that a payload of `setting` bytes fits into a message of `frame` bytes. The message
-    /// also needs `ENVELOPE_BYTES` for its own fields, and a ninth of the rest for the overhead of
-    /// each command. A message that is too large could never be sent.
+    /// Checks that a payload of `setting` bytes fits into a message of `frame` bytes, because a
+    /// larger message could never be sent. The message needs `ENVELOPE_BYTES` for its own fields,
+    /// and a ninth of the remaining bytes is reserved for the overhead of the commands.
     fn check_fits_frame(&mut self, setting: &Setting, frame: &Setting) {
         let max = frame.value.saturating_sub(ENVELOPE_BYTES) / 9 * 8;
         if setting.value > max {

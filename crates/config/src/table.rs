@@ -17,8 +17,9 @@ impl Config {
     #[doc(hidden)]
     pub const MEMBER_TABLE_OF_FLAGS: &str = "member.roster";
 
-    /// The prefix of a YAML comment that gives the number of a machine which the file's newest
-    /// entries replace. It is a comment because older binaries would reject a new key.
+    /// The prefix of a YAML comment that records which machine, by number, the file's newest
+    /// entries replace. It is a comment instead of a setting because older binaries would reject a
+    /// new key.
     #[doc(hidden)]
     pub const REPLACED: &str = "# paxosd reads this line. Replaced machine: ";
 
@@ -66,8 +67,8 @@ impl Config {
         errors.into_iter().chain(rules::check(&config)).next().map(|it| it.message)
     }
 
-    /// Like [`Config::digest`], but without the list of machines. For a cluster with a table of
-    /// machines, where the lists in the files may lag behind the table.
+    /// Like [`Config::digest`], but ignores the list of machines. Use this if the cluster stores a
+    /// table of machines, because the lists in the files may then lag behind the table and differ.
     #[doc(hidden)]
     #[must_use]
     pub fn settings_digest(&self) -> u64 {

@@ -51,8 +51,8 @@ impl SharedLife {
         self.get().refusal()
     }
 
-    /// Waits until the reason for refusing callers differs from `known`, and until the member call
-    /// that caused the change has sent its response.
+    /// Waits until the machine's reason for refusing callers differs from `known`. Then waits until
+    /// the call that changed the members, if any, has sent its response.
     pub async fn changed_from(&self, known: Option<ServiceRefusal>) {
         // The sender is part of `self`, so the channel stays open.
         drop(self.life.subscribe().wait_for(|life| life.refusal() != known).await);

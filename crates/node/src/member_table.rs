@@ -57,8 +57,8 @@ impl Shared {
         self.member_table.borrow().clone()
     }
 
-    /// Returns whether the newest table of machines was sealed by the leader with `ballot`, or by a
-    /// later leader.
+    /// Returns whether the current epoch with a table of machines was begun by the leader with
+    /// `ballot`, or by a later leader.
     pub(super) fn has_sealed_table(&self, ballot: Ballot) -> bool {
         self.member_table
             .borrow()
@@ -67,8 +67,8 @@ impl Shared {
             .is_some_and(|succession| succession.ballot >= ballot)
     }
 
-    /// Updates the local member table from `epoch`, if that is newer. `epoch` must have begun in
-    /// this cluster.
+    /// Updates the local member table from `epoch`, if that epoch is newer. The caller must know
+    /// that this cluster has really entered `epoch`.
     #[doc(hidden)]
     pub fn take_table(&self, epoch: &Epoch) {
         let config = self.config();

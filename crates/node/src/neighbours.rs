@@ -78,8 +78,9 @@ impl Neighbours {
         }
     }
 
-    /// Returns whether, within the last `time`, another cluster with the same name has contacted
-    /// any node of this process as its member. See [`ClusterId::was_called_by_same_name_cluster`].
+    /// Returns whether, within the last `time`, a different cluster with the same name has
+    /// contacted a node of this process as if that node were its member. See
+    /// [`ClusterId::was_called_by_same_name_cluster`].
     pub(super) fn was_called_by_same_name_cluster(&self, time: std::time::Duration) -> bool {
         let mut started = self.gossips.values().filter_map(OnceLock::get);
         started.any(|(_, cluster)| cluster.was_called_by_same_name_cluster(time))

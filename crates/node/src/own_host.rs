@@ -30,11 +30,12 @@ pub(super) fn own_listener(config: &Config, me: &NodeConfig, address: &Address) 
     })
 }
 
-/// Returns the configured `listen_address` and the host name of `node`, if no node is listed at
-/// that address, so that only the node itself connects to it.
+/// Returns the pair of `listen_address` and the host name of `node`, which the node treats as
+/// aliases. Returns `None` if a node is listed at that address, so that other nodes connect to it
+/// too.
 ///
-/// The node then expects its host's certificate at that address, so no certificate needs to name
-/// the address.
+/// When the node connects to itself at `listen_address`, it expects the certificate for its host
+/// name. So no certificate needs to name the address.
 #[must_use]
 pub fn own_alias(config: &Config, node: &NodeConfig) -> Option<(String, String)> {
     let address = config.listen_address.as_deref().filter(|host| own_host(Some(host)) == *host)?;

@@ -34,8 +34,9 @@ const NOT_REACHED: &str = "no leader reaches this node directly; check its addre
 /// The longest time after a start for which stale reads wait for a quorum.
 const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A machine counts as a second cluster for this long after another cluster's member has called it.
-/// Members retry a missing member within a few seconds.
+/// After a member of another cluster with the same name has called this machine, the machine is
+/// suspected for this long of having formed a second cluster. Members retry a missing member within
+/// a few seconds.
 const SECOND_CLUSTER_WINDOW: Duration = Duration::from_secs(15);
 
 /// A health check that passes only if this machine is part of a working quorum.

@@ -119,8 +119,8 @@ pub struct Shared {
 pub struct SeenLeader {
     pub(super) ballot: Ballot,
     at: Instant,
-    /// Whether the previous leader merely continues under this new ballot, after it changed the
-    /// table of machines. That does not count as a change of leader.
+    /// Whether the previous leader still leads, and has taken this new ballot only because it
+    /// changed the table of machines. That does not count as a change of leader.
     pub is_continued: bool,
 }
 
@@ -329,8 +329,8 @@ impl Shared {
         }
     }
 
-    /// Publishes that the gateway's break has changed to `length`, and logs when a break begins or
-    /// ends. Call this only when the value has changed.
+    /// Publishes for how long this node has been cut off from the leader, and logs when it loses or
+    /// regains contact. Call this only when `length` has changed.
     pub(super) fn set_cut_off(&self, length: Break) {
         if self.cut_off.send_replace(length) == Break::None {
             let text = "this node reaches no leader, and refuses writes until it does";

@@ -27,8 +27,8 @@ pub struct Followed {
     pub taken: Vec<String>,
     /// A description of each change that needs a restart.
     pub waiting: Vec<String>,
-    /// The rules that a mix of old and new values would break. If this is set, all changes wait for
-    /// a restart, even those that could otherwise take effect now.
+    /// The validation errors that would result from applying only the changes that need no restart.
+    /// If this is set, all changes wait for a restart.
     pub conflict: Option<ConfigErrors>,
 }
 
@@ -294,9 +294,9 @@ impl Config {
                 return node.clone();
             };
             if node.id == me.id && self.has_same_ports(new, me) {
-                // This node's nominal port can only have changed because a lower-numbered machine
-                // has left the host. Keep the old port: nothing listens there, and the other nodes
-                // can still resolve it.
+                // This node's nominal port, which only identifies it, can have changed only because
+                // a lower-numbered machine has left the host. Keep the old port: nothing listens
+                // there, and the other nodes can still resolve it.
                 let node = NodeConfig { api_port: me.api_port, ..node.clone() };
                 return changes.merge_node(&path, true, old_node, &node);
             }

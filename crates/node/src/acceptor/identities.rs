@@ -23,6 +23,7 @@ use crate::{Shared, TRIM_SLOTS, disk};
 /// Appended to the description of a damaged journal.
 const FILES_KEPT_HINT: &str = "the files stay until this acceptor can read them, or is readmitted";
 
+/// The result of replaying a journal: the acceptor, and what the recovery has found.
 type Opened = Result<(Durable<Segments>, Recovery), JournalError>;
 
 /// An acceptor's original storage identity and its standby. The acceptor's thread owns this value,
@@ -63,11 +64,11 @@ impl Identities {
         Ok((this, opened))
     }
 
-    /// Prepares for the requests in `turn`, and returns the acceptor that must handle them.
+    /// Prepares for a batch of requests, `turn`, and returns the acceptor that must handle them.
     ///
     /// Deletes a damaged journal that is no longer needed, retries the original journal when that
-    /// is due, and switches identity if a request calls for it. Removes the requests that the
-    /// standby rules forbid from `turn`.
+    /// is due, and switches between the original and the standby identity if a request requires it.
+    /// Removes from `turn` the requests that `Standby::admits` rejects.
     pub(super) fn before_turn(
         &mut self,
         shared: &Shared,

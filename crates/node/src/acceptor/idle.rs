@@ -8,8 +8,8 @@ use tokio::sync::watch;
 use super::{AcceptorStatus, Caller, Turn};
 use crate::Shared;
 
-/// Replies on behalf of the acceptor's thread while no request is queued. The published status then
-/// covers every vote, so a linearizable read can rely on it.
+/// Replies to requests for the highest vote on behalf of the acceptor's thread, while no request is
+/// queued. The published status then includes every vote, so a linearizable read can rely on it.
 #[derive(Debug, Clone)]
 pub(super) struct Idle {
     shared: Weak<Shared>,

@@ -51,7 +51,7 @@ pub struct AcceptorStatus {
     pub newest_vote: Option<Accepted>,
     /// The size of the journal in bytes.
     pub journal_bytes: u64,
-    /// Learners that are behind, so that the acceptor cannot trim.
+    /// The learners whose lag prevents the acceptor from trimming its journal.
     pub lagging: BTreeSet<LearnerId>,
     /// The state that is needed to reply to a linearizable read without waking the thread.
     idle: IdleAcceptor,
@@ -66,8 +66,8 @@ pub enum AcceptorState {
     Unformed,
     /// The acceptor votes in this epoch.
     Voting(EpochId),
-    /// The acceptor does not vote, because this epoch does not include it, or includes it with
-    /// another data directory.
+    /// The acceptor does not vote, because the given epoch does not list it as a member, or lists
+    /// it with a different data directory.
     Stranger(EpochId),
     /// The acceptor does not vote in this epoch, because its data directory is an old copy.
     Outdated(EpochId),

@@ -10,7 +10,7 @@ use paxosd_survey::FailingLogins;
 /// A series of failed logins ends after this long without a failure.
 const SERIES_GAP: Duration = Duration::from_secs(30);
 
-/// A series is reported from this many failures on. Fewer may be typing errors.
+/// The minimum number of failed logins in a series that is reported. Fewer may be typing errors.
 const SERIES_MIN: u64 = 10;
 
 /// The maximum number of series that a node reports.

@@ -28,7 +28,7 @@ pub enum ReadError {
     /// The file cannot be opened here. It may be readable on another machine, or by another user.
     #[error("{1}")]
     Closed(io::ErrorKind, String),
-    /// The file is unusable for everybody: it is a directory, or not a text.
+    /// No machine or user could use the file, because it is a directory or does not contain text.
     #[error("{0}")]
     Wrong(String),
 }
@@ -184,7 +184,8 @@ pub fn read(config: &Config, node: Option<&NodeConfig>) -> Result<Credentials, S
     read_again(config, node, [None, None])
 }
 
-/// Like [`read`], but skips validating certificates that equal the already known ones.
+/// Like [`read`], but reuses the already validated certificates `known` and `known_to_callers` if
+/// their files have not changed.
 pub(super) fn read_again(
     config: &Config,
     node: Option<&NodeConfig>,

@@ -63,7 +63,7 @@ pub struct Access {
     pub(super) confirmations: Confirmations,
     #[doc(hidden)]
     pub login_failures: LoginFailures,
-    /// The known ways in which a caller could pass for a node, for surveys.
+    /// The known ways in which a caller could impersonate a node. `paxosd why` reports them.
     openings: watch::Sender<Vec<Opening>>,
 }
 
@@ -228,8 +228,8 @@ impl Access {
         if *before == guard {
             return certificates_changed;
         }
-        // Ignore changes of the node list here. It comes from the configuration, whose watcher logs
-        // them.
+        // Do not report a changed node list as a change of the credential files. The list comes
+        // from the configuration, whose watcher logs its changes.
         let nodes = guard.nodes.clone();
         let hosts = guard.hosts.clone();
         let files_changed = Guard { nodes, hosts, ..(*before).clone() } != guard;
@@ -345,8 +345,8 @@ async fn until_users_enabled(mut guards: watch::Receiver<Arc<Guard>>) {
     guards.wait_for(|guard| guard.are_users_enabled()).await.ok();
 }
 
-/// Returns whether the tokens or the node keys differ between `old` and `new`. A file that only one
-/// of the guards has does not count.
+/// Returns whether the tokens or the node keys differ between `old` and `new`. Adding or removing a
+/// token file or key file does not count as a difference.
 fn have_secrets_changed(old: &Guard, new: &Guard) -> bool {
     matches!((&old.tokens, &new.tokens), (Some(old), Some(new)) if old != new)
         || matches!((&old.keys, &new.keys), (Some(old), Some(new)) if old != new)

@@ -1,7 +1,7 @@
-//! Finds *openings*: ways in which a caller could pass for a node at a separate peer port, where
+//! Finds *openings*: ways in which a caller could impersonate a node at a separate peer port, where
 //! the users' permissions do not apply.
 //!
-//! Openings only cause warnings, because the user table never decides who is a node.
+//! Openings only cause warnings, because the user table plays no part in authenticating nodes.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -24,8 +24,8 @@ pub fn guessable_key_file(key_file: &Path) -> PathBuf {
     key_file.with_extension("guessable")
 }
 
-/// Looks for openings, stores them for surveys, and logs the new ones. Only the client node checks,
-/// on behalf of its machine.
+/// Looks for ways in which a caller could impersonate a node, stores them for `paxosd why`, and
+/// logs the new ones. Only the client node checks, on behalf of its machine.
 pub(super) async fn update(shared: &Shared) {
     let config = shared.config();
     let guard = shared.access.guard();
@@ -49,8 +49,8 @@ pub(super) async fn update(shared: &Shared) {
     }
 }
 
-/// Returns an opening if a caller's certificate could also satisfy the peer port. Call this only if
-/// both ports trust the same CA.
+/// Returns a warning if the peer port would accept a caller's certificate as that of a node. Call
+/// this only if both ports trust the same CA.
 fn certificate_opening(guard: &Guard, peers: &Certificates) -> Option<Opening> {
     let allowed = &guard.peers;
     let hosts = || guard.hosts.iter().map(String::as_str).chain(["localhost", "127.0.0.1"]);
@@ -83,7 +83,7 @@ fn certificate_opening(guard: &Guard, peers: &Certificates) -> Option<Opening> {
     })
 }
 
-/// Returns an opening if the nodes' key is easy to guess, or may be known outside the cluster.
+/// Returns a warning if the nodes' key is easy to guess, or may be known outside the cluster.
 /// `exposed` is the fingerprint of a key that may have leaked.
 fn key_opening(config: &Config, guard: &Guard, exposed: Option<u32>) -> Option<Opening> {
     let read_marker =

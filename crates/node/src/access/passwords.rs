@@ -54,9 +54,11 @@ pub struct Passwords {
     /// check may begin.
     bcrypt_lock: Arc<Mutex<Option<Instant>>>,
     queues: [Queue; QUEUES],
-    /// The digests of the logins that bcrypt has refused. Only these skip the queue, so a new guess
-    /// always waits. The user name is part of the digest: otherwise all unknown users would share
-    /// one digest, and a quick refusal would reveal that a name does not exist.
+    /// The digests of the logins that bcrypt has refused. A repeat of such a login is refused at
+    /// once, while a new guess always waits in its queue.
+    ///
+    /// The user name is part of the digest. Otherwise all unknown users would share one digest, and
+    /// a quick refusal would reveal that a name does not exist.
     refused: Arc<locks::Mutex<BTreeSet<TokenHash>>>,
 }
 

@@ -1,7 +1,7 @@
 //! Holds a node's copy of the user table, and the calls that wait for it to be confirmed.
 //!
-//! The copy may be stale. A call that must be sure of it waits for a linearizable lookup that
-//! begins after the call has arrived. All waiting calls share that lookup.
+//! The copy may be stale. A call that needs current permissions waits for a linearizable lookup
+//! that begins after the call has arrived. All waiting calls share that lookup.
 
 use std::sync::Arc;
 

@@ -1,9 +1,10 @@
 //! The audit log: lines that record who did what, from where, and with what outcome. They contain
 //! keys, but never values or secrets.
 //!
-//! The port runs each call [within](Origin::within) its [`Origin`], so no handler can change keys
-//! without a trace. `changes` describes these changes, `refusals` rate-limits the lines about
-//! refused calls, and `objects` finds the key for which a request was refused.
+//! The server runs each call [within](Origin::within) a task-local [`Origin`], which identifies the
+//! caller, so no handler can change keys without a trace. `changes` describes these changes,
+//! `refusals` rate-limits the lines about refused calls, and `objects` finds the key for which a
+//! request was refused.
 
 mod changes;
 mod objects;

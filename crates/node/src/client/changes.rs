@@ -64,7 +64,8 @@ impl KvClient {
         self.change_with(caller, change, None, timeout)
     }
 
-    /// Like `change_for`, for a transaction that may have extras.
+    /// Like `change_for`, but the transaction may also append to the list or have an idempotency
+    /// key, as `wanted` specifies.
     ///
     /// A refused transaction is sent again if that can help: as a large transaction, without
     /// optional extras, or with the caller's refreshed permissions.
@@ -193,8 +194,9 @@ impl KvClient {
                 }
                 if results.is_none() {
                     let mut branch = decoded(request).branch(receipt.succeeded);
-                    // The first attempt with this idempotency key may have been retried as a large
-                    // transaction, although this attempt was not.
+                    // An earlier request with this idempotency key may have needed the higher
+                    // limits of a large transaction, even if this request did not. So fetch with
+                    // those limits.
                     let limits = self.shared.config().txn_limits();
                     if limits.may_lift(Refusal::AnswerTooLarge)
                         && let Change::Txn(txn) = branch
@@ -209,17 +211,18 @@ impl KvClient {
             Some(RequestResult::Done | RequestResult::Txn(_) | RequestResult::Lease(_)) => {}
         }
         if let Some(RequestResult::Lease(_)) = answer {
-            // A renewal responder may have sent this result, and it knows only the revision before
-            // the slot that its learner is still applying. Report the newest revision that this
-            // node has returned instead.
+            // A learner that is busy applying a long slot still replies to lease renewals, but with
+            // the revision from before that slot. So report the highest revision that this node has
+            // returned instead.
             let newest = self.feed.highest_returned();
             return Ok(Changed { answer, before: newest, after: newest });
         }
         Ok(Changed { answer, before, after })
     }
 
-    /// Returns whether a write should wait for a leader now, because the gateway would refuse it
-    /// during a short break. Before the first leader is seen, the gateway queues writes itself.
+    /// Returns whether a write should wait for a leader, because this node has lost contact with
+    /// the leader a moment ago and the gateway would refuse the write. Before the first leader is
+    /// seen, the gateway queues writes itself.
     fn should_wait_for_leader(&self) -> bool {
         let is_short = || self.is_cut_off() && !self.shared.is_in_break(Break::Long);
         self.waits_for_leader && is_short() && self.shared.leader_seen().is_some()
@@ -244,7 +247,8 @@ impl KvClient {
     }
 }
 
-/// Checks that the caller may make `change` and its extras. Repeat this before each attempt.
+/// Checks that the caller may make `change`, and append the values in `wanted` to the list. Repeat
+/// this before each attempt.
 async fn check_permissions(
     permissions: &mut Permissions<'_>,
     change: &Change,

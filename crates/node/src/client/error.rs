@@ -55,8 +55,8 @@ pub enum CallError {
         /// Which acceptors are missing, if the cause is that too few respond.
         quorum: Option<QuorumState>,
     },
-    /// The write repeats one that was applied at this index, but no learner could supply its
-    /// details.
+    /// The write is a duplicate of an earlier write that was applied at the given index, but no
+    /// learner could supply the earlier write's details.
     #[error("the first request under this key was applied at index {0}")]
     RepeatedWithoutDetails(Index),
     /// This gateway has never issued this request id.
@@ -81,8 +81,8 @@ pub enum CallError {
     /// A learner failed or gave up in the middle of a long range response.
     #[error("the learner broke off a long answer; read it again, or in pages")]
     RangeAborted,
-    /// This node is cut off, so it cannot serve a linearizable read. The value is a learner's
-    /// description of the quorum, if one was obtained.
+    /// This node is cut off from the leader, so it cannot serve a linearizable read. The field
+    /// holds a learner's report of the reachable acceptors, if one was obtained.
     #[error("this node is cut off from the leader and from a quorum of acceptors")]
     CutOff(Option<Value>),
     /// This learner has a fault, and must not serve.
@@ -112,7 +112,7 @@ pub enum CallError {
     Deleted {
         /// The first index that the read requested.
         from: Index,
-        /// The oldest index from there on that is still stored.
+        /// The first index after `from` whose value is still stored.
         oldest: Index,
     },
     /// This learner cannot read its own log.
@@ -137,14 +137,16 @@ pub enum Rejection {
     /// The format version in force does not support keys.
     #[error("some nodes run an older version of paxosd, or have not joined the new cluster yet")]
     OldPrograms,
-    /// The format version in force cannot check the lease of a caller that is restricted to key
-    /// prefixes.
+    /// The cluster's format version is too old to check the lease of a caller that is restricted to
+    /// key prefixes.
     #[error("a caller with prefixes can use leases only from format version 7 on")]
     NoPrefixes,
-    /// Format version 8 is not in force yet.
+    /// The transaction exceeds the default limits, which needs format version 8. The cluster has
+    /// not activated that version yet.
     #[error("larger transactions need format version 8; upgrade all nodes")]
     NoLargeTxns,
-    /// Format version 9 is not in force yet.
+    /// The transaction appends to the list or has an idempotency key, which needs format version 9.
+    /// The cluster has not activated that version yet.
     #[error("appends in a transaction and idempotency keys on keys need format version 9")]
     NoExtras,
     /// The acceptors' journals are full, because the named learners lag and so prevent trimming.
@@ -157,8 +159,8 @@ pub enum Rejection {
     /// if any.
     #[error("there was no leader in time; an election may be in progress")]
     NoLeader(Option<NodeId>),
-    /// The command is within this node's size limit, which is the value in bytes, but exceeds the
-    /// leader's.
+    /// The command exceeds the leader's size limit, although it is within this node's limit. The
+    /// field is this node's limit in bytes.
     #[error("after encoding, the request is longer than the leader's limit allows")]
     TooLarge(usize),
     /// No proposer could be reached.

@@ -39,7 +39,8 @@ pub struct KvClient {
     pub(super) gateway: GatewayHandle,
     pub(super) learners: LearnerClient,
     pub(super) feed: Feed,
-    /// Whether calls wait for a leader during a short break, instead of failing at once.
+    /// Whether calls wait for a leader, instead of failing at once, if this node was cut off from
+    /// the leader only recently.
     pub(super) waits_for_leader: bool,
 }
 
@@ -51,8 +52,8 @@ impl KvClient {
         Self { shared, gateway, learners, feed, waits_for_leader: false }
     }
 
-    /// Returns a client whose calls wait for a leader during a short break, instead of failing at
-    /// once.
+    /// Returns a client whose calls wait for a leader, instead of failing at once, if this node was
+    /// cut off from the leader only recently.
     #[doc(hidden)]
     #[must_use]
     pub fn patient(self) -> Self {
@@ -180,7 +181,8 @@ impl KvClient {
         read
     }
 
-    /// Searches for a learner that serves `lookup`, and records the result's revision as returned.
+    /// Sends `lookup` to one learner after another until one serves it. Records the result's
+    /// revision, so that later stale reads do not return an older one.
     async fn find(&self, lookup: &Lookup, read: Read) -> Result<LookupResult, CallError> {
         let body = &lookup.to_bytes();
         check_lookup(&self.shared.config(), body)?;

@@ -93,8 +93,8 @@ impl LearnerClient {
         Ok(search(&self.shared, Read::new(&[Route::Link], linearizable, timeout), ask).await?)
     }
 
-    /// Forwards `GET path` to the learners. Returns the first response that another learner could
-    /// not improve on, or else the last response, together with the learner that sent it.
+    /// Forwards `GET path` to one learner after another. Returns the first response whose status is
+    /// not 410, 429 or 503, or else the last response, together with the learner that sent it.
     ///
     /// # Errors
     /// When no learner responds, or this node is cut off.
@@ -126,8 +126,8 @@ impl LearnerClient {
         opened.map_err(|_| CallError::NoLearners)?
     }
 
-    /// Sends `GET path` to one learner after another. Returns the first final response, or else the
-    /// last response. Its body is cut off after `duration_max`.
+    /// Sends `GET path` to one learner after another. Returns the first response whose status is
+    /// not 410, 429 or 503, or else the last response. The body is cut off after `duration_max`.
     async fn proxy_get(
         &self,
         read: Read,

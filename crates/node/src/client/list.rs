@@ -92,7 +92,8 @@ impl ListClient {
     }
 
     /// If this node has just started, waits until it has fetched the user table, which says whether
-    /// writes need a pass. Call this before a write that would not be retried if it were refused.
+    /// writes must prove their caller's permissions. Call this before a write that would not be
+    /// retried if it were refused.
     #[doc(hidden)]
     pub async fn await_users(&self) {
         if self.shared.access.obeys_users && self.shared.access.guard().table().is_none() {
@@ -255,7 +256,7 @@ pub struct Described {
     first_index: Option<u64>,
     #[serde(default)]
     last_index: Option<u64>,
-    /// The revision, which replaces the indices if the request wrote a key.
+    /// The store's revision. It is present instead of the indices if the request wrote a key.
     #[serde(default)]
     revision: Option<u64>,
     #[serde(default)]

@@ -24,7 +24,8 @@ pub struct Permissions<'a> {
     /// The guard's decision after the user table was last refreshed for this call.
     refreshed: Option<Box<Admission>>,
     attempts: Attempts,
-    /// Whether the call waits for a leader during a short break, instead of failing.
+    /// Whether the call waits for a leader, instead of failing, if this node was cut off from the
+    /// leader only recently.
     pub(super) waits_for_leader: bool,
 }
 
@@ -105,8 +106,8 @@ impl<'a> Permissions<'a> {
         Ok(retries)
     }
 
-    /// Confirms the permissions with a linearizable lookup. Call this before a read that carries no
-    /// pass, or a write that would not be retried.
+    /// Confirms the permissions with a linearizable lookup of the user table. Call this before a
+    /// read whose permissions the learner does not verify, or a write that would not be retried.
     ///
     /// # Errors
     /// When the permissions have been revoked, or cannot be confirmed.
@@ -118,8 +119,9 @@ impl<'a> Permissions<'a> {
         }
     }
 
-    /// Returns whether the permissions were refreshed during this call. The pass may then be so new
-    /// that a lagging learner would refuse it, so reads must be linearizable.
+    /// Returns whether the permissions were refreshed during this call. If so, reads must be
+    /// linearizable, because a lagging learner may not know the new permissions yet and would
+    /// refuse the read.
     pub(super) const fn is_refreshed(&self) -> bool {
         self.refreshed.is_some()
     }
@@ -134,8 +136,8 @@ impl<'a> Permissions<'a> {
 
     /// Records a failed attempt, and returns whether to refresh the permissions and try again.
     fn should_refresh_after(&mut self, setback: Setback) -> bool {
-        // A caller from the token file has no pass until this node has seen the first user, so a
-        // refresh can help it too.
+        // A refresh can also help a caller from the token file: such a caller has no `Pass`, the
+        // proof of its permissions, until this node has fetched the first user.
         let lacks_pass = self.shared.access.obeys_users && setback == Setback::NotAdmitted;
         (lacks_pass || self.depends_on_users()) && self.attempts.confirms_after(setback)
     }

@@ -58,8 +58,8 @@ pub async fn confirm_users(
     confirmed.ok_or_else(|| CallError::LookupFailed(Some(UNCONFIRMED.to_owned())))
 }
 
-/// Like [`confirm_users`], but with `waits_for_leader`, a failure during a short break is retried
-/// once the node reaches a leader again.
+/// Like [`confirm_users`], but if `waits_for_leader` is set and this node was cut off from the
+/// leader only recently, retries once when the node reaches a leader again.
 #[doc(hidden)]
 pub async fn confirm_users_patiently(
     shared: &Shared,

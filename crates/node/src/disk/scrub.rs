@@ -25,7 +25,7 @@ const SCRUB_HOURS: u64 = 24;
 /// A background pass pauses after each file for this multiple of the time that the file took.
 const PAUSE_FACTOR: u32 = 9;
 
-/// The minimum time between two checks that failed reads have triggered.
+/// The minimum pause between two checks of files in which a read has failed.
 const SUSPECT_PAUSE: Duration = Duration::from_millis(100);
 
 /// A request from the scrubber to the thread that owns the files.

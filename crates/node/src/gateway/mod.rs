@@ -80,7 +80,8 @@ pub enum Call {
     Restore(Vec<Response>),
     /// Requests the task's status.
     Status(oneshot::Sender<TaskStatus>),
-    /// [`Call::Send`] or [`Call::Keys`] for a caller that has this pass.
+    /// A [`Call::Send`] or [`Call::Keys`], with the pass by which the learners verify the caller's
+    /// permissions.
     WithPass(Pass, Box<Call>),
 }
 
@@ -213,7 +214,7 @@ struct Task {
     link_reads: LinkReads,
     /// The messages to send after the current round of inputs.
     sends: Vec<Outbound>,
-    /// The break state that was last published to the rest of the node.
+    /// Whether the gateway is cut off from the leader, as last published to the rest of the node.
     cut_off: Break,
 }
 
@@ -365,8 +366,8 @@ impl Task {
         }
     }
 
-    /// Handles a learner's page, which is either the reply to a read or an announcement of the
-    /// term.
+    /// Handles a `ReadPage` from a learner. It is either the reply to a read, or announces the
+    /// current term, which etcd's API reports.
     fn on_page(&mut self, learner: NodeId, page: ReadPage) {
         let Some(term) = KnownTerms::announced(&page) else { return self.link_reads.on_page(page) };
         let serves_reads = first_learner(&self.shared) == Some(LearnerId(learner));
@@ -498,9 +499,9 @@ impl Task {
                 self.remember_values(id, &result, open.values);
             }
         }
-        // Do not keep the store's result: the caller has received it by now, and it may be long.
-        // The exception is a reused idempotency key, for which it is only the short outcome of the
-        // first write.
+        // Do not keep the store's result, because it may be long and the caller has received it.
+        // Only if an idempotency key was reused, keep the result: it is then just the short outcome
+        // of the first write with that key.
         let is_kept = matches!(result.outcome, Outcome::KeyReused);
         let keys = if is_kept { Bytes::copy_from_slice(&result.keys) } else { Bytes::new() };
         let result = WriteResult { keys, ..result };

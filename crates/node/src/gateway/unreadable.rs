@@ -18,9 +18,9 @@ impl Task {
     }
 }
 
-/// Returns the refusal that stands in for the proposer's reply, if `outbound` submits commands that
-/// the proposer is too old to decode. Otherwise the link would silently drop the message, and the
-/// callers would wait until their timeout.
+/// If `outbound` submits commands that the proposer is too old to decode, returns a refusal to
+/// handle in place of the proposer's reply. Otherwise the link would silently drop the message, and
+/// the callers would wait until their timeout.
 fn refusal(
     outbound: &Outbound,
     is_too_old: impl FnOnce(NodeId, FormatVersion) -> bool,

@@ -46,7 +46,7 @@ pub enum Call {
     Find(Index, Index, oneshot::Sender<Plan>),
     /// Requests the location, on disk and in memory, of all values from this index on.
     Search(Index, oneshot::Sender<Search>),
-    /// A hint that this acceptor has voted. The learner asks it for its votes.
+    /// A hint that the given acceptor has voted. The learner then requests that acceptor's votes.
     Hint(AcceptorId),
     /// Requests the learner's status.
     Status(oneshot::Sender<LearnerStatus>),
@@ -66,24 +66,24 @@ pub enum Call {
     Copy(oneshot::Sender<Option<(Contents, Snapshot)>>),
     /// Requests where the log begins on disk, for a backup.
     Start(oneshot::Sender<Start>),
-    /// Requests a description of what is delivered, for an archive. If the flag is set, the reply
-    /// includes the snapshot of [`Call::Copy`].
+    /// Requests a description of the delivered state, for an archiver. If the flag is set, the
+    /// reply includes a snapshot of the state, as for [`Call::Copy`].
     Head(bool, oneshot::Sender<Option<(Head, Contents, Option<Snapshot>)>>),
 }
 
 /// Where the log begins on disk.
 #[derive(Debug)]
 pub struct Start {
-    /// Everything before this cut is deleted.
+    /// The point at which the log begins. All earlier slots are deleted.
     #[doc(hidden)]
     pub deleted: Cut,
     /// The positions of the slots in the files.
     #[doc(hidden)]
     pub marks: Marks,
-    /// The snapshots on disk, including the one at the cut.
+    /// The snapshots on disk, including the snapshot at which the log begins.
     #[doc(hidden)]
     pub snapshots: Snapshots,
-    /// The value files, which hold the list's values from before the cut.
+    /// The value files, which hold the list's values from the deleted slots.
     #[doc(hidden)]
     pub volumes: Arc<[ValueFile]>,
 }

@@ -54,12 +54,12 @@ pub(super) struct LogThread {
     /// The file that receives another learner's snapshot. It is `None` during a transfer if the
     /// disk has no space for it.
     incoming: Option<Incoming>,
-    /// Tracks that transfer, from its first part until it is checked.
+    /// Tracks the transfer of another learner's snapshot, from its first part until it is checked.
     reception: Option<Reception>,
     /// The condition of the files that was last reported.
     reported: Condition,
     jumps: Jumps,
-    /// How many times a quarantined state was found to be readable.
+    /// How many times the files that were quarantined as damaged were found to be readable again.
     found_readable: u32,
 }
 
@@ -178,10 +178,11 @@ impl LogThread {
         Ok(log)
     }
 
-    /// Returns a reason to reopen the log if a quarantined state can be read again.
+    /// Returns a reason to reopen the log, if a state that was quarantined as damaged can be read
+    /// again.
     ///
-    /// Reopening may not help, so it is tried only on the first, second, fourth, eighth, ...
-    /// occasion.
+    /// Reopening may not help, so it is tried only the first, second, fourth, eighth, ... time that
+    /// the state is found readable.
     fn reason_to_reopen(&mut self, log: &Log) -> Option<Reopening> {
         let why = if has_quarantined_state(&self.path) {
             Reopening::Readable
@@ -281,8 +282,8 @@ impl LogThread {
             }
         }
         let log = restored?;
-        // Report the holes first: the learner must know of them before it reports the slot as
-        // stored.
+        // Report the ranges of missing values first: the learner must know of them before it
+        // reports the slot as stored.
         self.report(&log);
         self.progress.update(|progress| {
             progress.slot = log.slot();
@@ -404,8 +405,8 @@ impl LogThread {
             Ok(None) => {}
             Ok(Some(job)) => {
                 log.finish_chore(job);
-                // Publish the new start now: the next write or job deletes files, and a reader that
-                // then misses a file must be able to tell that from damage.
+                // Publish the log's new start now. The next write or job deletes files, and a
+                // reader that finds a file missing must be able to tell a deletion from damage.
                 self.progress.update(|progress| {
                     progress.begin_at(log.start());
                     progress.salvaged.extend(log.take_salvaged());

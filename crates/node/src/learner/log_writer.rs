@@ -71,7 +71,8 @@ pub(super) enum LogWrite {
     Barrier(oneshot::Sender<()>),
     /// Only wakes the thread, because a second has passed or a background job is done.
     Wake,
-    /// Input for the repair of the log, such as lost values, with the permit for its memory.
+    /// Data for repairing the log, such as lost values that another learner has sent, with the
+    /// permit for its memory.
     Supply(Supply, OwnedPermit),
     /// Frees the old store, closes the log, and opens it again.
     Reopen(Reopening, Option<Store>, oneshot::Sender<Box<Loaded>>),
@@ -93,7 +94,7 @@ pub(super) enum Reopening {
     FailedTransfer,
     /// The keys in memory do not match their checksum. The files are intact.
     WrongMemory,
-    /// Most learners have another state, so the files are wrong too.
+    /// Most other learners disagree with this learner's state, so its files are wrong too.
     Outvoted,
     /// A state that the learner has quarantined can be read again.
     Readable,
@@ -108,8 +109,8 @@ pub(super) struct Progress {
     /// Locked only briefly, never across an await.
     disk: Mutex<DiskState>,
     changed: Notify,
-    /// What the learner requires of the log: the slot after which other learners still need it, and
-    /// the size of a checkpoint in bytes.
+    /// The learner's two requirements: the slot after which the log must be kept for other
+    /// learners, and the disk space, in bytes, to reserve for a checkpoint.
     needs: Mutex<(Option<Slot>, u64)>,
 }
 
@@ -177,8 +178,8 @@ impl Progress {
         }
     }
 
-    /// Returns whether the log has been deleted at `mark`. This becomes true before the files
-    /// disappear, so a read error at a mark that is not deleted is real damage.
+    /// Returns whether the part of the log at the position `mark` has been deleted. This becomes
+    /// true before the files disappear, so any other read error is real damage.
     pub(super) fn is_deleted(&self, mark: Mark) -> bool {
         !self.disk.lock().start.has(mark)
     }

@@ -48,10 +48,11 @@ impl TurnInputs {
         Self { inbox, held: VecDeque::new(), inputs: Vec::new() }
     }
 
-    /// Yields to other tasks between two turns of held inputs.
+    /// Yields to other tasks if inputs are still held back, before the next batch of them is
+    /// handled.
     ///
-    /// This must not happen inside [`TurnInputs::receive`]: a deadline in the past would then win
-    /// the race against the inputs every time.
+    /// This must not happen inside [`TurnInputs::receive`], which races against the learner's
+    /// timer: an expired timer would then always win, and the inputs would never be handled.
     pub(super) async fn yield_between_held_inputs(&mut self) {
         if !self.held.is_empty() {
             tokio::task::yield_now().await;

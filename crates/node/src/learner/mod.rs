@@ -287,7 +287,8 @@ impl Task {
                 let message = self.learner.snapshot_message(part, length, bytes);
                 self.shared.send(self.learner.epoch(), Outbound::Learner(to, message));
             }
-            // Ignore marks while catching up: they may belong to the log from before a rebuild.
+            // Ignore these file positions while catching up: they may belong to the log from before
+            // the learner was rebuilt.
             Call::Passed(_) if !self.learner.has_caught_up() => {}
             Call::Passed(marks) => self.add_marks(marks),
             Call::Contents(reply) => super::send_reply(reply, self.contents()),

@@ -34,7 +34,7 @@ enum Read {
     Outcome(CommandId, Reply<Known>),
     /// A copy of the key-value store, for an HTTP handler.
     Store(Reply<Store>),
-    /// The hub's check that the learner is up to date.
+    /// A check by the watch hub that the learner is up to date.
     Confirmation,
 }
 
@@ -114,8 +114,8 @@ impl Task {
         }
     }
 
-    /// Begins a quorum round for the hub. The hub has only one round at a time, so it is exempt
-    /// from the limit on waiting reads.
+    /// Begins a quorum round, by which the watch hub checks that the learner is up to date. The hub
+    /// has only one round at a time, so it is exempt from the limit on waiting reads.
     pub(super) fn confirm_for_hub(&mut self, now: Instant) {
         self.await_round(now, Index::ZERO, Read::Confirmation);
     }
@@ -209,8 +209,8 @@ impl Task {
                 let plan = self.tail.plan(self.marks.all(), &reading);
                 match asker {
                     Asker::Handler(reply) => send_reply(reply, Ok(plan)),
-                    // A gateway can state that it enforces users only over HTTP, so decline reads
-                    // over links.
+                    // With authentication enabled, only a gateway that enforces permissions may
+                    // read. It can declare that only over HTTP, so decline reads over links.
                     Asker::Gateway { .. } if self.are_users_enabled() => self.decline(asker),
                     Asker::Gateway { gateway, number } => {
                         self.pages.push(

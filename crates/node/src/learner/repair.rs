@@ -11,8 +11,8 @@ use super::log_writer::{LogWrite, Reopening};
 use super::opening::Loaded;
 
 impl Task {
-    /// Carries out the repair actions that the core has requested, and publishes whether the
-    /// learner is faulty or stranded.
+    /// Carries out the repair actions that the core has requested. Also publishes whether the
+    /// learner is faulty, and whether it is missing slots that no other node sends.
     pub(super) async fn perform_repair_actions(&mut self) {
         for action in self.learner.take_duties() {
             match action {

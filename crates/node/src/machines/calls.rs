@@ -111,8 +111,8 @@ async fn send_to_leader(
     }
 }
 
-/// Waits until another node than `leader` leads. A leader that hangs never responds, so this ends
-/// the wait for it.
+/// Waits until a node other than `leader` is the leader. The caller uses this to stop waiting for a
+/// hung leader, which never responds.
 async fn until_replaced(shared: &Shared, leader: NodeId) {
     while shared.leader_node().is_none_or(|current| current == leader) {
         sleep(RETRY_PAUSE).await;
@@ -147,8 +147,9 @@ pub async fn run_here(
     }
 }
 
-/// If the epoch has no table of machines yet, returns the first table: the one in this node's file,
-/// provided that most voting machines have the same.
+/// If the cluster has no table of machines yet, returns its initial table. That is the list of
+/// machines in this node's configuration file, provided that most voting machines have the same
+/// list.
 async fn agreed_table(shared: &Shared, gossip: &GossipHandle) -> Option<Table> {
     let epoch = shared.epoch.borrow().clone().filter(|epoch| epoch.machines.is_none())?;
     let file = shared.config().lines()?;
@@ -156,7 +157,7 @@ async fn agreed_table(shared: &Shared, gossip: &GossipHandle) -> Option<Table> {
     first_table(&epoch, (&file, MachineConfig::id_groups()), &view.published(MACHINES_KEY))
 }
 
-/// Returns the fingerprint of the nodes' key if `call` may leave that key with somebody outside the
+/// Returns the fingerprint of the nodes' shared key if `call` may expose that key outside the
 /// cluster.
 ///
 /// A removed machine keeps the key. And before `auth enable`, any caller can add or move a machine,

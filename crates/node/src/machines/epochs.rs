@@ -59,8 +59,8 @@ pub(super) async fn exchange_periodically(shared: &Shared) -> Option<()> {
 
 /// Sends this machine's epoch to `machine`, and adopts the epoch in the response if it is newer.
 async fn exchange_with(shared: &Shared, machine: &Machine) -> Option<()> {
-    // Name neither this node nor its cluster in the request, because that machine could refuse
-    // either.
+    // Identify neither this node nor its cluster in the request, because the receiver may refuse a
+    // node or a cluster that it does not know.
     let client = keyless_client(shared).showing(shared.access.bearer());
     let path = format!("/proposer{PATH}");
     let body = json!(KnownEpoch::of(shared)).to_string();

@@ -58,7 +58,8 @@ pub struct JoinRequest {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "verdict", content = "detail")]
 pub enum JoinResponse {
-    /// The machine is admitted. It has this number in the table of this epoch.
+    /// The machine is admitted. The fields are the current epoch, and the machine's number in that
+    /// epoch's table of machines.
     Welcome(TableEpoch, u64),
     /// The member knows no table of machines. The string is the name of its cluster.
     NoTable(String),
@@ -112,8 +113,9 @@ async fn admit(
     if serde_json::from_slice(&callback.body).ok() != Some(proof(&request.secret)) {
         return Err(format!("another process answers at {to}"));
     }
-    // Admit a returning machine that states its number without asking the leader. Numbers are never
-    // reused, and the quorum may need this very machine.
+    // A machine that has run before and states its number is admitted without asking the leader.
+    // That is safe because numbers are never reused, and necessary because there may be no quorum
+    // without this machine.
     if let Some(member_table) =
         shared.member_table().filter(|_| request.number.is_some() && entry.has_started)
     {
@@ -139,8 +141,9 @@ async fn call_leader(shared: &Shared, call: MemberCall) -> Result<TableEpoch, St
     epoch.ok_or_else(|| "the leader has no table of machines".to_owned())
 }
 
-/// Sends the nodes' key to the new machine, if it needs it. A member that was added with etcd's
-/// tools has no token, and only with TLS does it have credentials already.
+/// Sends the nodes' shared key to the new machine, if the cluster was started with etcd's flags and
+/// has no TLS. A member that was added with etcd's tools has no token, so without TLS it has no
+/// credentials yet.
 async fn send_key(shared: &Shared, entry: &Entry, secret: &str) -> Result<(), String> {
     let config = shared.config();
     let is_needed = config.is_from_flags() && config.tls.ca_file.is_empty();

@@ -156,8 +156,8 @@ async fn send_epoch(
     member_table: &LocalMemberTable,
     machine: &Machine,
 ) -> Option<u64> {
-    // Do not name this node in the request, because that machine would refuse a node that it does
-    // not list.
+    // Do not identify this node in the request, because the receiver would refuse a node that its
+    // outdated table does not list.
     let client = keyless_client(shared).showing(shared.access.bearer());
     let path = format!("/learner{EPOCH_PATH}");
     let body = json!({ "epoch": TableEpoch::of(member_table) });

@@ -17,7 +17,7 @@ use prometheus_client::registry::Registry;
 
 const FILE: &str = "archives.json";
 
-/// The file that stores the time up to which all reports are retired.
+/// The file that stores the time up to which archivers' reports are retired, which means ignored.
 const RETIRED_FILE: &str = "archives-retired";
 
 /// The maximum number of archive URLs that a learner remembers, and the maximum length of each.
@@ -59,9 +59,9 @@ impl ArchiveMetrics {
         *self.file.lock() = Some(dir.join(FILE));
     }
 
-    /// Writes an initial report for a learner in `dir` that was restored from an archive, which
-    /// therefore contains all its writes so far. Without this report, an archiver that never starts
-    /// would go unnoticed.
+    /// Writes an initial archiver report into `dir`, the directory of a learner that was just
+    /// restored from an archive. The report says that the archive is complete as of `now_ms`.
+    /// Without it, an archiver that never starts would go unnoticed.
     #[doc(hidden)]
     pub fn expect_archiver(dir: &Path, now_ms: u64) {
         let metrics = Self::default();
@@ -100,7 +100,8 @@ impl ArchiveMetrics {
         reports.retain(|_, report| Some(*report) != oldest);
     }
 
-    /// Retires all reports so far. An archiver that is still running will report again.
+    /// Discards all archiver reports so far, and ignores them if they are gossiped again. An
+    /// archiver that is still running will send a new report.
     #[doc(hidden)]
     pub fn retire(&self, now_ms: u64) {
         let [complete_ms, ..] = self.summary();

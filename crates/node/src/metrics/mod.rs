@@ -338,8 +338,9 @@ impl Metrics {
         &self.round_trips
     }
 
-    /// The time that the gateway's writes in flight will take, if further writes are held back
-    /// behind them. It is updated whenever the gateway reports its status.
+    /// How long the gateway's writes in flight are expected to take, or `None` unless further
+    /// writes are held back behind them. The value is updated whenever the gateway reports its
+    /// status.
     #[doc(hidden)]
     #[must_use]
     pub const fn backlog(&self) -> &watch::Sender<Option<Duration>> {

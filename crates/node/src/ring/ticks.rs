@@ -16,8 +16,8 @@ pub(super) struct TickSlots {
     /// Each tick slot with its ballot, because another leader may propose something else in the
     /// same slot.
     newest: VecDeque<(Slot, Ballot)>,
-    /// The highest slot whose vote was shown, until a trim covers it. While this is `None`, a trim
-    /// concerns only tick slots.
+    /// The highest slot whose vote was shown and that has not been trimmed yet. While this is
+    /// `None`, a trim removes only tick slots, so its event is hidden too.
     untrimmed: Option<Slot>,
 }
 

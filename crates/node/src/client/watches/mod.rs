@@ -38,8 +38,9 @@ const REQUESTS_PER_TURN: usize = 1024;
 
 /// The capacity of the task's request queue.
 ///
-/// A stream has at most four requests queued and a watch two, and both hold their permits of
-/// [`Budgets::watches`] until these requests are handled. So the queue is never full.
+/// The queue is never full, because [`Budgets::watches`] limits the number of streams and watches.
+/// Each stream has at most four queued requests and each watch at most two, and their memory
+/// permits are held until these requests are handled.
 const REQUESTS_WAITING_MAX: usize = 1 << 20;
 
 /// The maximum number of message batches from hubs that may wait for the task.

@@ -235,7 +235,7 @@ impl Drop for Receipt {
 impl Queue {
     pub(super) fn push(&self, notice: Notice) {
         let mut state = self.state.lock();
-        // No credit limits `Quiet` notices, so drop them when the caller is not reading.
+        // Flow control does not limit `Quiet` notices, so drop them when the caller is not reading.
         if matches!(notice, Notice::Quiet(..)) && state.notices.len() >= state.watches {
             return;
         }

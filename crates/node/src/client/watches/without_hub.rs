@@ -44,8 +44,8 @@ struct EmulatedHub {
     /// Whether the last fetch found earlier changes compacted, or too large for the mirror.
     /// Fetching again would then be pointless.
     is_backfill_exhausted: bool,
-    /// The result of the hub's quorum round. The round is complete once the mirror has reached this
-    /// revision.
+    /// The revision that the hub's check of being up to date has read from a quorum. The check is
+    /// complete once the mirror has reached this revision.
     confirmed: Option<Revision>,
 }
 
@@ -124,8 +124,8 @@ impl EmulatedHub {
         if let ToHub::Create { from: Some(from), .. } = &mut message {
             *from = Revision::FIRST.max(*from);
         }
-        // Once a message of a stream is held back, hold its later ones too, to keep their order.
-        // Credit may overtake them.
+        // Once a message of a stream is held back, hold the stream's later messages too, to keep
+        // their order. Only flow-control messages (`Credit`) may overtake them.
         let must_wait =
             !matches!(message, ToHub::Credit(..)) && self.held.contains_key(&message.stream());
         if must_wait || self.missing_start(&message).is_some() {

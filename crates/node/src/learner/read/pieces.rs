@@ -13,8 +13,8 @@ const PIECE_BYTES_MAX: usize = 1 << 20;
 /// wasteful, because each piece from disk reads an entire batch of the log again.
 const PIECE_BYTES_MIN: usize = 64 << 10;
 
-/// A piece gets the free memory divided by this number, so that hundreds of slow callers still
-/// leave memory for the next one.
+/// Each piece of a response may use the budget's free memory divided by this number, so that
+/// hundreds of slow callers still leave memory for the next caller.
 const FREE_MEMORY_DIVISOR: usize = 64;
 
 /// The budget that all readers of a learner share for the pieces of long responses.

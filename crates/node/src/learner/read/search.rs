@@ -19,8 +19,8 @@ impl LearnerHandle {
         undecided: Undecided,
     ) -> Option<Result<Verdict, JournalError>> {
         let found = self.search(id).await?;
-        // Use the later of both values: the log's thread deletes slots before the learner's task
-        // publishes that.
+        // Take the later of the two deleted slots, because the log's thread deletes slots before
+        // the learner's task publishes the deletion.
         let deleted = self.progress.deleted().max(*self.deleted.borrow());
         Some(found.map(|found| undecided.decide(found, deleted)))
     }

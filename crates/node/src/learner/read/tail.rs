@@ -15,8 +15,8 @@ use super::{Plan, ValueSource};
 /// yet are kept beyond this limit.
 const TAIL_BYTES_MAX: usize = 8 << 20;
 
-/// A plan holds about this many bytes of batches, not counting the first batch. That is enough for
-/// one piece of a response.
+/// A read `Plan` holds about this many bytes of batches, not counting the first batch. That is
+/// enough for one piece of a response.
 const PLAN_BYTES_MAX: usize = 1 << 20;
 
 /// The estimated memory of an entry, in addition to its batch.
@@ -120,8 +120,8 @@ impl Tail {
         Plan { linearizable, ..self.find(marks, from, from.plus(u64::from(limit))) }
     }
 
-    /// Locates the delivered values from `from` up to but excluding `until`. The plan ends early at
-    /// a gap.
+    /// Locates the delivered values from `from` up to but excluding `until`. The result ends early
+    /// at indices that a restore has skipped.
     pub(in crate::learner) fn find(&self, marks: &[Mark], from: Index, until: Index) -> Plan {
         let delivered = self.delivered;
         let until = until.min(delivered.next()).max(from);
