@@ -30,7 +30,7 @@ impl Config {
     }
 
     /// Serializes the settings that must be equal on all machines, as input for a digest.
-    pub(super) fn shared_settings(&self) -> String {
+    pub(super) fn serialize_shared_settings(&self) -> String {
         let peer_address = |machine: &MachineConfig| {
             (machine.number(), machine.host.clone(), machine.open_peer_port())
         };
@@ -47,11 +47,11 @@ impl Config {
             .map(|message| (KeyPath::top("callers"), message.to_owned()));
         let mut errors = Vec::from_iter(section_error);
         for (position, machine) in self.machines.iter().enumerate() {
-            for (key, urls) in machine.listen_lists() {
+            for (key, urls) in machine.listen_url_lists() {
                 let error = Url::all_in(urls).find_map(|url| self.listen_url_error(key, &url));
                 let error = error.or_else(|| mixed_schemes_error(urls));
                 errors.extend(
-                    error.map(|message| (self.list_path().item(position).key(key), message)),
+                    error.map(|message| (self.node_list_path().item(position).key(key), message)),
                 );
             }
         }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use super::error::{ConfigError, Location, did_you_mean};
 use super::locate::KeyPath;
-use super::schema::{Config, Kind, SECTIONS, TOP_LEVEL, kind_of, section};
-use super::shape::{NODE_LIST_KEYS, check_text, key_names, unknown_key_message};
+use super::schema::{Config, SECTIONS, TOP_LEVEL_SETTINGS, ValueKind, kind_of, section};
+use super::shape::{NODE_LIST_KEYS, check_variable_value, key_names, unknown_key_message};
 
 /// Environment variables by name. They are passed around as a value, so that tests need not modify
 /// the process's environment.
@@ -30,8 +30,8 @@ pub fn variable<'e>(env: &'e Env, name: &str) -> Option<&'e str> {
     env.get(name).map(|value| value.trim()).filter(|value| !value.is_empty())
 }
 
-const PREFIX: &str = "PAXOSD";
-const SEPARATOR: &str = "__";
+const VARIABLE_PREFIX: &str = "PAXOSD";
+const VARIABLE_PART_SEPARATOR: &str = "__";
 
 /// Applies the settings in `env` to `config`. Variables with an unknown setting or a wrong value
 /// are ignored and added to `errors`.
@@ -42,7 +42,9 @@ pub(super) fn apply_variables(
 ) -> Config {
     let mut settings = config::Map::new();
     for name in env.keys() {
-        let Some(key) = name.strip_prefix(PREFIX).and_then(|rest| rest.strip_prefix(SEPARATOR))
+        let Some(key) = name
+            .strip_prefix(VARIABLE_PREFIX)
+            .and_then(|rest| rest.strip_prefix(VARIABLE_PART_SEPARATOR))
         else {
             continue;
         };
@@ -65,7 +67,10 @@ pub(super) fn apply_variables(
             Config { machines, seeds, source, ..merged }
         }
         Err(error) => {
-            errors.push(variable_error(&format!("{PREFIX}{SEPARATOR}*"), error.to_string()));
+            errors.push(variable_error(
+                &format!("{VARIABLE_PREFIX}{VARIABLE_PART_SEPARATOR}*"),
+                error.to_string(),
+            ));
             config
         }
     }
@@ -82,8 +87,8 @@ fn merge_variables(
     settings: config::Map<String, String>,
 ) -> Result<Config, config::ConfigError> {
     // Keep values as text until their type is known. Otherwise the name 1.10 would become a number.
-    let environment = config::Environment::with_prefix(PREFIX)
-        .separator(SEPARATOR)
+    let environment = config::Environment::with_prefix(VARIABLE_PREFIX)
+        .separator(VARIABLE_PART_SEPARATOR)
         .try_parsing(false)
         .source(Some(settings));
     config::Config::builder()
@@ -97,9 +102,9 @@ fn merge_variables(
 /// key). Returns the setting's path, or an error message if the setting is unknown or `value` is
 /// not allowed.
 fn check_variable(key: &str, value: &str) -> Result<KeyPath, String> {
-    let Some((name, key)) = key.split_once(SEPARATOR) else {
-        let kind = kind_of(TOP_LEVEL, key).ok_or_else(|| not_top_level_message(key))?;
-        check_text(key, value, kind)?;
+    let Some((name, key)) = key.split_once(VARIABLE_PART_SEPARATOR) else {
+        let kind = kind_of(TOP_LEVEL_SETTINGS, key).ok_or_else(|| not_top_level_message(key))?;
+        check_variable_value(key, value, kind)?;
         return Ok(KeyPath::top(key));
     };
     if NODE_LIST_KEYS.contains(&name) {
@@ -109,9 +114,9 @@ fn check_variable(key: &str, value: &str) -> Result<KeyPath, String> {
         let sections = SECTIONS.iter().map(|(known, _)| *known);
         return Err(format!("unknown section `{name}`{}", did_you_mean(name, sections)));
     };
-    let kind: Kind =
+    let kind: ValueKind =
         kind_of(known, key).ok_or_else(|| unknown_key_message(key, &key_names(known)))?;
-    check_text(key, value, kind)?;
+    check_variable_value(key, value, kind)?;
     Ok(KeyPath::top(name).key(key))
 }
 
@@ -120,13 +125,15 @@ fn check_variable(key: &str, value: &str) -> Result<KeyPath, String> {
 fn not_top_level_message(key: &str) -> String {
     match section(key) {
         Some(known) => format!(
-            "`{key}` is a section; write {PREFIX}{SEPARATOR}{}{SEPARATOR} followed by one of {}",
+            "`{key}` is a section; write \
+             {VARIABLE_PREFIX}{VARIABLE_PART_SEPARATOR}{}{VARIABLE_PART_SEPARATOR} followed by one \
+             of {}",
             key.to_uppercase(),
             key_names(known).join(", ").to_uppercase()
         ),
         None if NODE_LIST_KEYS.contains(&key) => {
             format!("{key} can only be set in the file; list them there")
         }
-        None => unknown_key_message(key, &key_names(TOP_LEVEL)),
+        None => unknown_key_message(key, &key_names(TOP_LEVEL_SETTINGS)),
     }
 }

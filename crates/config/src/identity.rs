@@ -28,7 +28,7 @@ pub struct Seed {
 }
 
 /// Reads the seeds in `env`. Adds an error for each invalid entry.
-pub(super) fn seeds(env: &Env, errors: &mut Vec<ConfigError>) -> Vec<Seed> {
+pub(super) fn read_seeds(env: &Env, errors: &mut Vec<ConfigError>) -> Vec<Seed> {
     let entries = variable(env, SEED_NODES).unwrap_or_default().split(',').map(str::trim);
     let mut seeds = Vec::new();
     for entry in entries.filter(|entry| !entry.is_empty()) {
@@ -184,7 +184,7 @@ impl Config {
         let node = match (name, variables.id) {
             (_, Some(id)) => match self.node(id) {
                 Some(node) => check_name_matches(node, name)?,
-                None => return self.joining_node(id, name, &variables, env),
+                None => return self.unlisted_node_from_env(id, name, &variables, env),
             },
             (Some((source, name)), None) => {
                 self.named(name).ok_or_else(|| self.unlisted_node_error(source, name))?
@@ -222,7 +222,7 @@ impl Config {
 
     /// Builds the configuration of node `id`, which is not in the file and joins by gossip, from
     /// the environment.
-    fn joining_node(
+    fn unlisted_node_from_env(
         &self,
         id: NodeId,
         name: Option<(NameSource, &str)>,

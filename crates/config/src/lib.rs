@@ -81,7 +81,7 @@ pub use url::Url;
 pub use self::NodeEndpoint as Entrance;
 
 /// The monitor ports of a development cluster start after this number, in the order of ids.
-const DEV_MONITOR_BASE: u16 = 8000;
+const DEV_MONITOR_PORT_BASE: u16 = 8000;
 
 impl Config {
     /// Returns the ids and roles of the nodes in the file, in the form that the log records.
@@ -117,7 +117,7 @@ impl Config {
         ConfigErrors::ok_if_empty(config.expand_machines())?;
         let mut errors = Vec::new();
         let mut config = environment::apply_variables(config, env, &mut errors);
-        config.seeds = identity::seeds(env, &mut errors);
+        config.seeds = identity::read_seeds(env, &mut errors);
         errors.extend(rules::check(&config));
         ConfigErrors::ok_if_empty(errors)?;
         Ok(config)
@@ -146,7 +146,7 @@ impl Config {
         dev.machines.clear();
         let mut nodes: Vec<&mut NodeConfig> = dev.nodes.iter_mut().collect();
         nodes.sort_by_key(|node| node.id);
-        for (node, monitor_port) in nodes.into_iter().zip(DEV_MONITOR_BASE + 1..) {
+        for (node, monitor_port) in nodes.into_iter().zip(DEV_MONITOR_PORT_BASE + 1..) {
             node.host = IpAddr::from(Ipv4Addr::LOCALHOST).to_string();
             node.monitor_port = monitor_port;
         }
@@ -221,13 +221,13 @@ impl Config {
     #[must_use]
     pub fn digest(&self) -> u64 {
         if self.callers.separate {
-            return xxh3_64(self.shared_settings().as_bytes());
+            return xxh3_64(self.serialize_shared_settings().as_bytes());
         }
         xxh3_64(self.source.text.as_bytes())
     }
 
     /// The lowest id that no node has, or 99 if all are used.
-    fn free_id(&self) -> u8 {
+    fn lowest_free_node_id(&self) -> u8 {
         let taken: BTreeSet<u8> = self.nodes.iter().map(|node| node.id.get()).collect();
         (1..=NodeId::MAX).find(|id| !taken.contains(id)).unwrap_or(NodeId::MAX)
     }

@@ -10,14 +10,14 @@ use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, Seq
 
 /// One step of a path: a key in a mapping, or an item in a list.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Step {
+enum PathStep {
     Key(String),
     Item(usize),
 }
 
 /// The path of a setting from the top of the file, such as `nodes[3].id`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub(super) struct KeyPath(Vec<Step>);
+pub(super) struct KeyPath(Vec<PathStep>);
 
 impl KeyPath {
     /// The path of `key` at the top of the file.
@@ -27,23 +27,23 @@ impl KeyPath {
 
     /// Returns the path of `key` inside the mapping at this path.
     pub(super) fn key(&self, key: &str) -> Self {
-        self.with(Step::Key(key.to_owned()))
+        self.with_step(PathStep::Key(key.to_owned()))
     }
 
     /// Returns the path of an item of the list at this path. The first item has number 0.
     pub(super) fn item(&self, item: usize) -> Self {
-        self.with(Step::Item(item))
+        self.with_step(PathStep::Item(item))
     }
 
     /// The last key of the path. Empty if the path is empty or ends with a list item.
-    pub(super) fn last(&self) -> &str {
+    pub(super) fn last_key(&self) -> &str {
         match self.0.last() {
-            Some(Step::Key(key)) => key,
-            Some(Step::Item(_)) | None => "",
+            Some(PathStep::Key(key)) => key,
+            Some(PathStep::Item(_)) | None => "",
         }
     }
 
-    fn with(&self, step: Step) -> Self {
+    fn with_step(&self, step: PathStep) -> Self {
         let mut steps = self.0.clone();
         steps.push(step);
         Self(steps)
@@ -54,9 +54,9 @@ impl fmt::Display for KeyPath {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (position, step) in self.0.iter().enumerate() {
             match step {
-                Step::Key(key) if position == 0 => f.write_str(key)?,
-                Step::Key(key) => write!(f, ".{key}")?,
-                Step::Item(item) => write!(f, "[{item}]")?,
+                PathStep::Key(key) if position == 0 => f.write_str(key)?,
+                PathStep::Key(key) => write!(f, ".{key}")?,
+                PathStep::Item(item) => write!(f, "[{item}]")?,
             }
         }
         Ok(())
@@ -68,7 +68,7 @@ impl fmt::Display for KeyPath {
 pub(super) fn locate(text: &str, path: &KeyPath) -> (usize, usize) {
     for length in (1..=path.0.len()).rev() {
         let steps = path.0.get(..length).unwrap_or_default();
-        let walked = Walk(steps).deserialize(serde_yaml::Deserializer::from_str(text));
+        let walked = FailAtPath(steps).deserialize(serde_yaml::Deserializer::from_str(text));
         if let Some(location) = walked.err().and_then(|error| error.location()) {
             return (location.line(), location.column());
         }
@@ -78,9 +78,9 @@ pub(super) fn locate(text: &str, path: &KeyPath) -> (usize, usize) {
 
 /// A visitor that follows the remaining steps of a path, and fails at the target so that the error
 /// carries the target's position.
-struct Walk<'a>(&'a [Step]);
+struct FailAtPath<'a>(&'a [PathStep]);
 
-impl<'de> DeserializeSeed<'de> for Walk<'_> {
+impl<'de> DeserializeSeed<'de> for FailAtPath<'_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, value: D) -> Result<(), D::Error> {
@@ -90,7 +90,7 @@ impl<'de> DeserializeSeed<'de> for Walk<'_> {
 
 /// A value that is neither a mapping nor a list causes serde's default error, which also has a
 /// position.
-impl<'de> Visitor<'de> for Walk<'_> {
+impl<'de> Visitor<'de> for FailAtPath<'_> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -98,12 +98,14 @@ impl<'de> Visitor<'de> for Walk<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
-        let Some((Step::Key(key), rest)) = self.0.split_first() else {
+        let Some((PathStep::Key(key), rest)) = self.0.split_first() else {
             return Err(A::Error::custom("found"));
         };
-        while let Some(matches) = map.next_key_seed(IsKey { key, last: rest.is_empty() })? {
+        while let Some(matches) =
+            map.next_key_seed(KeyMatcher { key, is_last_step: rest.is_empty() })?
+        {
             if matches {
-                map.next_value_seed(Walk(rest))?;
+                map.next_value_seed(FailAtPath(rest))?;
             } else {
                 map.next_value::<IgnoredAny>()?;
             }
@@ -112,7 +114,7 @@ impl<'de> Visitor<'de> for Walk<'_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
-        let Some((Step::Item(wanted_index), rest)) = self.0.split_first() else {
+        let Some((PathStep::Item(wanted_index), rest)) = self.0.split_first() else {
             return Err(A::Error::custom("found"));
         };
         for _ in 0..*wanted_index {
@@ -120,7 +122,7 @@ impl<'de> Visitor<'de> for Walk<'_> {
                 return Ok(());
             }
         }
-        items.next_element_seed(Walk(rest))?;
+        items.next_element_seed(FailAtPath(rest))?;
         // Read the rest of the list, because the reader reports an error otherwise.
         while items.next_element::<IgnoredAny>()?.is_some() {}
         Ok(())
@@ -128,13 +130,13 @@ impl<'de> Visitor<'de> for Walk<'_> {
 }
 
 /// A visitor that reads a mapping key, and returns whether it equals `key`. If it does and this is
-/// the `last` step of the path, fails instead, so that the error carries the key's position.
-struct IsKey<'a> {
+/// the last step of the path, fails instead, so that the error carries the key's position.
+struct KeyMatcher<'a> {
     key: &'a str,
-    last: bool,
+    is_last_step: bool,
 }
 
-impl<'de> DeserializeSeed<'de> for IsKey<'_> {
+impl<'de> DeserializeSeed<'de> for KeyMatcher<'_> {
     type Value = bool;
 
     fn deserialize<D: Deserializer<'de>>(self, key: D) -> Result<bool, D::Error> {
@@ -142,7 +144,7 @@ impl<'de> DeserializeSeed<'de> for IsKey<'_> {
     }
 }
 
-impl Visitor<'_> for IsKey<'_> {
+impl Visitor<'_> for KeyMatcher<'_> {
     type Value = bool;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -151,7 +153,7 @@ impl Visitor<'_> for IsKey<'_> {
 
     fn visit_str<E: Error>(self, found: &str) -> Result<bool, E> {
         match found == self.key {
-            true if self.last => Err(E::custom("found")),
+            true if self.is_last_step => Err(E::custom("found")),
             matches => Ok(matches),
         }
     }

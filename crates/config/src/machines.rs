@@ -10,14 +10,14 @@ use super::error::ConfigError;
 use super::lenient;
 use super::locate::KeyPath;
 use super::rules::{dns_label_error, host_error};
-use super::schema::{Config, Kind, NodeConfig, Settings};
+use super::schema::{Config, NodeConfig, SettingKinds, ValueKind};
 use super::source::SourceText;
 use super::url::Url;
 
 /// The roles of a machine's nodes, in the order used by `ids`, `api_ports` and `monitor_ports`.
 pub(super) const ROLES: [Role; 4] = [Role::Proposer, Role::Acceptor, Role::Learner, Role::Client];
 
-const PORT: Kind = Kind::Number { min: 1, max: 65_535 };
+const PORT: ValueKind = ValueKind::Number { min: 1, max: 65_535 };
 
 /// A machine that runs a proposer, an acceptor, a learner and a client. Each four-item array has
 /// one item for each of these nodes, in that order.
@@ -76,27 +76,30 @@ impl MachineConfig {
     pub const NUMBER_MAX: u64 = 24;
 
     /// The required fields of a machine. `number` may be omitted if `ids` is given.
-    pub(super) const SETTINGS: Settings = &[
-        ("name", Kind::Text),
-        ("host", Kind::Text),
-        ("number", Kind::Number { min: 1, max: 999_999 }),
+    pub(super) const REQUIRED_SETTINGS: SettingKinds = &[
+        ("name", ValueKind::Text),
+        ("host", ValueKind::Text),
+        ("number", ValueKind::Number { min: 1, max: 999_999 }),
     ];
 
-    /// The optional fields of a machine, apart from those in `PER_ROLE`.
-    pub(super) const OPTIONAL: Settings = &[
+    /// The optional fields of a machine, apart from those in `PER_ROLE_SETTINGS`.
+    pub(super) const OPTIONAL_SETTINGS: SettingKinds = &[
         ("port", PORT),
         ("peer_port", PORT),
         ("monitor_port", PORT),
-        ("member_name", Kind::Text),
-        ("client_urls", Kind::Texts),
-        ("listen_urls", Kind::Texts),
-        ("peer_listen_urls", Kind::Texts),
-        ("monitor_listen_urls", Kind::Texts),
+        ("member_name", ValueKind::Text),
+        ("client_urls", ValueKind::Texts),
+        ("listen_urls", ValueKind::Texts),
+        ("peer_listen_urls", ValueKind::Texts),
+        ("monitor_listen_urls", ValueKind::Texts),
     ];
 
     /// The optional fields that are lists with one value for each role.
-    pub(super) const PER_ROLE: Settings =
-        &[("ids", Kind::Number { min: 1, max: 99 }), ("api_ports", PORT), ("monitor_ports", PORT)];
+    pub(super) const PER_ROLE_SETTINGS: SettingKinds = &[
+        ("ids", ValueKind::Number { min: 1, max: 99 }),
+        ("api_ports", PORT),
+        ("monitor_ports", PORT),
+    ];
 
     /// Returns the machine's number, such as 2 for the nodes `acceptor2` and `learner2`.
     #[must_use]
@@ -131,8 +134,9 @@ impl MachineConfig {
 
     /// Returns the machine's four nodes. `all` is every machine in the file, because machines on
     /// the same host need different ports.
-    fn nodes(&self, all: &[Self]) -> impl Iterator<Item = NodeConfig> {
-        let ports = self.api_ports_among(all).into_iter().zip(self.node_monitor_ports());
+    fn expand_to_nodes(&self, all: &[Self]) -> impl Iterator<Item = NodeConfig> {
+        let ports =
+            self.api_ports_given_all_machines(all).into_iter().zip(self.node_monitor_ports());
         ROLES.into_iter().zip(self.node_ids()).zip(ports).map(
             |((role, id), (api_port, monitor_port))| {
                 let id = NodeId::new(id).expect("`shape` has checked the number and the ids");
@@ -158,14 +162,14 @@ impl Config {
     }
 
     /// Returns the path of the list that defines the nodes: `nodes` or `machines`.
-    pub(super) fn list_path(&self) -> KeyPath {
+    pub(super) fn node_list_path(&self) -> KeyPath {
         KeyPath::top(if self.machines.is_empty() { "nodes" } else { "machines" })
     }
 
     /// Returns the path of the list item that defines the node at `position` in `self.nodes`.
     pub(super) fn node_path(&self, position: usize) -> KeyPath {
         let per_item = if self.machines.is_empty() { 1 } else { ROLES.len() };
-        self.list_path().item(position / per_item)
+        self.node_list_path().item(position / per_item)
     }
 
     /// Appends the nodes of every machine to `self.nodes`, and returns the mistakes in the
@@ -174,7 +178,9 @@ impl Config {
     /// The machines are checked here and not in `rules`, so that each mistake is reported once and
     /// under the key that the user wrote, and not once for each of four nodes.
     pub(super) fn expand_machines(&mut self) -> Vec<ConfigError> {
-        self.nodes.extend(self.machines.iter().flat_map(|machine| machine.nodes(&self.machines)));
+        self.nodes.extend(
+            self.machines.iter().flat_map(|machine| machine.expand_to_nodes(&self.machines)),
+        );
         let mut checker = MachineChecker::of(&self.source);
         for (position, machine) in self.machines.iter().enumerate() {
             let path = KeyPath::top("machines").item(position);
@@ -191,13 +197,13 @@ impl Config {
 /// earlier machines use.
 struct MachineChecker<'a> {
     source: &'a SourceText,
-    names: BTreeSet<&'a str>,
+    used_names: BTreeSet<&'a str>,
     /// The machine numbers in use, each with the name of its machine.
-    numbers: BTreeMap<u64, &'a str>,
+    used_numbers: BTreeMap<u64, &'a str>,
     /// The node ids in use, each with the name of its machine.
     ids: BTreeMap<u64, &'a str>,
     /// The pairs of lowercase host and port in use, each with its machine.
-    ports: BTreeMap<(String, u16), &'a MachineConfig>,
+    used_ports: BTreeMap<(String, u16), &'a MachineConfig>,
     errors: Vec<ConfigError>,
 }
 
@@ -205,65 +211,66 @@ impl<'a> MachineChecker<'a> {
     fn of(source: &'a SourceText) -> Self {
         Self {
             source,
-            names: BTreeSet::new(),
-            numbers: BTreeMap::new(),
+            used_names: BTreeSet::new(),
+            used_numbers: BTreeMap::new(),
             ids: BTreeMap::new(),
-            ports: BTreeMap::new(),
+            used_ports: BTreeMap::new(),
             errors: Vec::new(),
         }
     }
 
     /// Records an error at `path` if there is a `message`.
-    fn refuse(&mut self, path: &KeyPath, message: Option<String>) {
+    fn record_error(&mut self, path: &KeyPath, message: Option<String>) {
         self.errors.extend(message.map(|message| self.source.error(path, message)));
     }
 
     fn check_name(&mut self, path: &KeyPath, machine: &'a MachineConfig, is_a_node: bool) {
         let name = &machine.name;
-        let is_taken = !self.names.insert(name) || is_a_node;
+        let is_taken = !self.used_names.insert(name) || is_a_node;
         let taken = is_taken
             .then(|| format!("a machine or a node is already called `{name}`; write another name"));
-        self.refuse(&path.key("name"), dns_label_error(name).or(taken));
-        self.refuse(&path.key("host"), host_error(&machine.host));
+        self.record_error(&path.key("name"), dns_label_error(name).or(taken));
+        self.record_error(&path.key("host"), host_error(&machine.host));
     }
 
     fn check_nodes(&mut self, path: &KeyPath, machine: &'a MachineConfig) {
         let number = machine.number();
-        if let Some(first) = self.numbers.insert(number, &machine.name) {
+        if let Some(first) = self.used_numbers.insert(number, &machine.name) {
             let message = format!("{first} already has the number {number}; write another number");
-            return self.refuse(&path.key("number"), Some(message));
+            return self.record_error(&path.key("number"), Some(message));
         }
         let key = if machine.ids.is_some() { "ids" } else { "number" };
         let taken = machine.node_ids().into_iter().find_map(|id| {
             let first = self.ids.insert(id, &machine.name)?;
             Some(format!("a node of {first} already has the id {id}; change `{key}`"))
         });
-        self.refuse(&path.key(key), taken);
+        self.record_error(&path.key(key), taken);
     }
 
     fn check_ports(&mut self, path: &KeyPath, machine: &'a MachineConfig, config: &Config) {
         if let Some((key, message)) = machine.port_error() {
-            self.refuse(&path.key(key), Some(message));
+            self.record_error(&path.key(key), Some(message));
         }
-        let mut ports = BTreeSet::from(machine.api_ports_among(&config.machines));
+        let mut ports = BTreeSet::from(machine.api_ports_given_all_machines(&config.machines));
         ports.extend(machine.open_peer_port().into_iter().chain(machine.monitor_port));
         ports.extend((!config.callers.separate).then(|| machine.caller_port()));
         let message = ports.into_iter().find_map(|port| {
-            let first = self.ports.insert((machine.host.to_ascii_lowercase(), port), machine)?;
+            let first =
+                self.used_ports.insert((machine.host.to_ascii_lowercase(), port), machine)?;
             // If both machines have per-node ports, `rules` reports the clash.
             (!first.has_node_ports() || !machine.has_node_ports()).then(|| {
                 let first = &first.name;
                 format!("{first} already uses port {port} on this host; write other ports")
             })
         });
-        self.refuse(&path.key("host"), message);
+        self.record_error(&path.key("host"), message);
     }
 
     fn check_urls(&mut self, path: &KeyPath, machine: &MachineConfig) {
         for (key, urls) in
-            machine.listen_lists().into_iter().chain([("client_urls", &machine.client_urls)])
+            machine.listen_url_lists().into_iter().chain([("client_urls", &machine.client_urls)])
         {
-            self.refuse(&path.key(key), urls.iter().find_map(|url| url.parse::<Url>().err()));
+            self.record_error(&path.key(key), urls.iter().find_map(|url| url.parse::<Url>().err()));
         }
     }
 }

@@ -13,17 +13,17 @@ use super::schema::{Config, NodeConfig};
 use super::url::Url;
 
 /// The default API ports of a machine's nodes, in the order of `ROLES`.
-pub(super) const API_PORTS: [u16; 4] = [3001, 4001, 5001, 6001];
+pub(super) const DEFAULT_API_PORTS: [u16; 4] = [3001, 4001, 5001, 6001];
 
 /// The default monitor ports of a machine's nodes, in the order of `ROLES`.
-const MONITOR_PORTS: [u16; 4] = [8001, 8002, 8003, 8004];
+const DEFAULT_MONITOR_PORTS: [u16; 4] = [8001, 8002, 8003, 8004];
 
 /// Keeps node addresses unique when several machines share a host. On all but the lowest-numbered
 /// machine, a node's address has its default port plus this offset plus its id.
 const SHARED_HOST_PORT_OFFSET: u16 = 100;
 
 /// The default port at which machines connect to each other.
-const PEER_PORT: u16 = 7001;
+const DEFAULT_PEER_PORT: u16 = 7001;
 
 /// The endpoint of a node on its host: a port and a path prefix.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,28 +76,28 @@ impl MachineConfig {
     /// opens it only if the file sets `peer_port`, which prepares the switch to shared ports.
     #[must_use]
     pub fn open_peer_port(&self) -> Option<u16> {
-        self.peer_port.or((!self.has_node_ports()).then_some(PEER_PORT))
+        self.peer_port.or((!self.has_node_ports()).then_some(DEFAULT_PEER_PORT))
     }
 
     /// Returns the API ports of the machine's nodes, ignoring other machines on the same host.
     pub(super) fn node_api_ports(&self) -> [u16; 4] {
-        let [proposer, acceptor, learner, client] = self.api_ports.unwrap_or(API_PORTS);
+        let [proposer, acceptor, learner, client] = self.api_ports.unwrap_or(DEFAULT_API_PORTS);
         [proposer, acceptor, learner, self.port.unwrap_or(client)]
     }
 
     /// Returns the ports in the addresses of the machine's nodes, given `all` machines in the file.
     /// The ports are offset if a lower-numbered machine has the same host.
-    pub(super) fn api_ports_among(&self, all: &[Self]) -> [u16; 4] {
+    pub(super) fn api_ports_given_all_machines(&self, all: &[Self]) -> [u16; 4] {
         let precedes_on_host = |other: &Self| {
             other.host.eq_ignore_ascii_case(&self.host) && other.number() < self.number()
         };
         let needs_offset = !self.has_node_ports() && all.iter().any(precedes_on_host);
-        if needs_offset { self.offset_ports() } else { self.node_api_ports() }
+        if needs_offset { self.shared_host_ports() } else { self.node_api_ports() }
     }
 
     /// Returns the nominal ports for a machine that shares its host with a lower-numbered machine.
-    fn offset_ports(&self) -> [u16; 4] {
-        let mut ports = API_PORTS;
+    fn shared_host_ports(&self) -> [u16; 4] {
+        let mut ports = DEFAULT_API_PORTS;
         for (port, id) in ports.iter_mut().zip(self.node_ids()) {
             *port += SHARED_HOST_PORT_OFFSET + u16::try_from(id).unwrap_or(0);
         }
@@ -107,7 +107,7 @@ impl MachineConfig {
 
     /// Returns the listen URLs for callers, for other machines and for monitoring, each with the
     /// name of its setting.
-    pub(super) const fn listen_lists(&self) -> [(&'static str, &Vec<String>); 3] {
+    pub(super) const fn listen_url_lists(&self) -> [(&'static str, &Vec<String>); 3] {
         [
             ("listen_urls", &self.listen_urls),
             ("peer_listen_urls", &self.peer_listen_urls),
@@ -116,7 +116,7 @@ impl MachineConfig {
     }
 
     pub(super) fn node_monitor_ports(&self) -> [u16; 4] {
-        self.monitor_ports.unwrap_or(MONITOR_PORTS)
+        self.monitor_ports.unwrap_or(DEFAULT_MONITOR_PORTS)
     }
 
     /// Checks that the machine uses no port twice. Returns the offending key and an error message.
@@ -208,8 +208,8 @@ impl Config {
         };
         // When the first machine of a host is removed, the next machine keeps its offset ports
         // until it restarts, so try those too.
-        find(&|machine| machine.api_ports_among(&self.machines))
-            .or_else(|| find(&MachineConfig::offset_ports))
+        find(&|machine| machine.api_ports_given_all_machines(&self.machines))
+            .or_else(|| find(&MachineConfig::shared_host_ports))
     }
 
     /// Returns the URLs at which callers reach `machine`: its `client_urls`, or else one URL

@@ -11,15 +11,15 @@ use super::schema::{Config, Etcd, TlsMode};
 
 /// Bytes that a message or journal record needs in addition to the values of a request, with a
 /// safety margin.
-const ENVELOPE_BYTES: u64 = 65_536;
+const MESSAGE_OVERHEAD_BYTES: u64 = 65_536;
 
 /// How many additional bytes each value of a request needs, for its length and its position in the
 /// batch.
-const PER_VALUE_BYTES: u64 = 16;
+const PER_VALUE_OVERHEAD_BYTES: u64 = 16;
 
 /// The minimum number of segments that `journal.max_bytes` must allow. With fewer, the journal
 /// could not delete one segment while it fills another.
-const SEGMENTS_MIN: u64 = 4;
+const JOURNAL_SEGMENTS_MIN: u64 = 4;
 
 /// Returns an error for each rule that `config` breaks.
 pub(super) fn check(config: &Config) -> Vec<ConfigError> {
@@ -34,7 +34,7 @@ pub(super) fn check(config: &Config) -> Vec<ConfigError> {
     rules.check_etcd_version();
     rules.check_cors_origins();
     for (path, message) in config.callers_errors() {
-        rules.refuse(&path, message);
+        rules.record_error(&path, message);
     }
     rules.errors
 }
@@ -46,7 +46,7 @@ struct RuleChecker<'a> {
 }
 
 /// A numeric setting's name and value, for comparing it with another setting.
-struct Setting {
+struct NumericSetting {
     section: &'static str,
     key: &'static str,
     value: u64,
@@ -54,7 +54,7 @@ struct Setting {
 
 macro_rules! setting {
     ($config:expr, $section:ident.$key:ident) => {
-        Setting {
+        NumericSetting {
             section: stringify!($section),
             key: stringify!($key),
             value: to_u64($config.$section.$key),
@@ -68,45 +68,45 @@ fn to_u64(size: impl TryInto<u64>) -> u64 {
 }
 
 impl RuleChecker<'_> {
-    fn refuse(&mut self, path: &KeyPath, message: String) {
+    fn record_error(&mut self, path: &KeyPath, message: String) {
         self.errors.push(self.config.source.error(path, message));
     }
 
     /// Checks that `setting` is at least `min`. `why` explains this number in the error.
-    fn check_at_least(&mut self, setting: &Setting, min: u64, why: &str) {
+    fn check_at_least(&mut self, setting: &NumericSetting, min: u64, why: &str) {
         if setting.value < min {
             let message = format!("{} is too small; write at least {min} ({why})", setting.value);
-            self.refuse(&KeyPath::top(setting.section).key(setting.key), message);
+            self.record_error(&KeyPath::top(setting.section).key(setting.key), message);
         }
     }
 
     /// Checks that `setting` is not larger than `limit`.
-    fn check_at_most(&mut self, setting: &Setting, limit: &Setting) {
+    fn check_at_most(&mut self, setting: &NumericSetting, limit: &NumericSetting) {
         if setting.value > limit.value {
             let message = format!(
                 "{} is more than {1}.{2} ({3}); write at most {3}, or raise {1}.{2}",
                 setting.value, limit.section, limit.key, limit.value
             );
-            self.refuse(&KeyPath::top(setting.section).key(setting.key), message);
+            self.record_error(&KeyPath::top(setting.section).key(setting.key), message);
         }
     }
 
     /// Checks that a payload of `setting` bytes fits into a message of `frame` bytes, because a
-    /// larger message could never be sent. The message needs `ENVELOPE_BYTES` for its own fields,
-    /// and a ninth of the remaining bytes is reserved for the overhead of the commands.
-    fn check_fits_frame(&mut self, setting: &Setting, frame: &Setting) {
-        let max = frame.value.saturating_sub(ENVELOPE_BYTES) / 9 * 8;
+    /// larger message could never be sent. The message needs `MESSAGE_OVERHEAD_BYTES` for its own
+    /// fields, and a ninth of the remaining bytes is reserved for the overhead of the commands.
+    fn check_fits_frame(&mut self, setting: &NumericSetting, frame: &NumericSetting) {
+        let max = frame.value.saturating_sub(MESSAGE_OVERHEAD_BYTES) / 9 * 8;
         if setting.value > max {
             let message = format!(
                 "{} is too large; write at most {max}, or raise {}.{}",
                 setting.value, frame.section, frame.key
             );
-            self.refuse(&KeyPath::top(setting.section).key(setting.key), message);
+            self.record_error(&KeyPath::top(setting.section).key(setting.key), message);
         }
     }
 
     /// Checks that `setting` is larger than `limit`.
-    fn check_above(&mut self, setting: &Setting, limit: &Setting) {
+    fn check_above(&mut self, setting: &NumericSetting, limit: &NumericSetting) {
         let why = format!("more than {}.{}", limit.section, limit.key);
         self.check_at_least(setting, limit.value.saturating_add(1), &why);
     }
@@ -115,14 +115,14 @@ impl RuleChecker<'_> {
     fn check_top_level(&mut self) {
         let cluster = &self.config.cluster.name;
         if let Some(message) = dns_label_error(cluster) {
-            self.refuse(&KeyPath::top("cluster").key("name"), message);
+            self.record_error(&KeyPath::top("cluster").key("name"), message);
         }
         if self.config.data_dir.as_os_str().is_empty() {
             let message = "no directory is given; write one, such as `./data`".to_owned();
-            self.refuse(&KeyPath::top("data_dir"), message);
+            self.record_error(&KeyPath::top("data_dir"), message);
         }
         if let Some(message) = self.config.listen_address.as_deref().and_then(host_error) {
-            self.refuse(&KeyPath::top("listen_address"), message);
+            self.record_error(&KeyPath::top("listen_address"), message);
         }
     }
 
@@ -134,23 +134,23 @@ impl RuleChecker<'_> {
         for (position, node) in config.nodes.iter().enumerate() {
             let path = config.node_path(position);
             if let Some(message) = dns_label_error(&node.name) {
-                self.refuse(&path.key("name"), message);
+                self.record_error(&path.key("name"), message);
             }
             if !names.insert(node.name.as_str()) {
                 let message =
                     format!("another node is already called `{}`; write another name", node.name);
-                self.refuse(&path.key("name"), message);
+                self.record_error(&path.key("name"), message);
             }
             if let Some(first) = ids.insert(node.id, &node.name) {
                 let message = format!(
                     "{} is already the id of {first}; write another id from 1 to 99, such as {}",
                     node.id,
-                    config.free_id()
+                    config.lowest_free_node_id()
                 );
-                self.refuse(&path.key("id"), message);
+                self.record_error(&path.key("id"), message);
             }
             if let Some(message) = host_error(&node.host) {
-                self.refuse(&path.key("host"), message);
+                self.record_error(&path.key("host"), message);
             }
         }
     }
@@ -175,7 +175,7 @@ impl RuleChecker<'_> {
                         host_and_port(&node.host, port)
                     );
                     let plural = if config.machines.is_empty() { "" } else { "s" };
-                    self.refuse(
+                    self.record_error(
                         &config.node_path(position).key(&format!("{key}{plural}")),
                         message,
                     );
@@ -193,7 +193,7 @@ impl RuleChecker<'_> {
             if self.config.with_role(role).next().is_none() {
                 let message =
                     format!("there is no {role}; list at least one node with `role: {role}`");
-                self.refuse(&KeyPath::top("nodes"), message);
+                self.record_error(&KeyPath::top("nodes"), message);
             }
         }
     }
@@ -236,23 +236,23 @@ impl RuleChecker<'_> {
         if let Some((missing, _)) = files.iter().find(|(_, file)| has_tls && file.is_empty()) {
             let message =
                 format!("{missing} is missing; TLS needs ca_file, certificate_file and key_file");
-            self.refuse(&KeyPath::top("tls"), message);
+            self.record_error(&KeyPath::top("tls"), message);
         }
         let limits_peers = !tls.peer_common_names.is_empty() || !tls.peer_hostnames.is_empty();
         if limits_peers && !(has_tls && tls.mode == TlsMode::Required) {
             let message = "peer_common_names and peer_hostnames need TLS in the mode `required`";
-            self.refuse(&KeyPath::top("tls"), message.to_owned());
+            self.record_error(&KeyPath::top("tls"), message.to_owned());
         }
         if !has_tls && !tls.client_ca_file.is_empty() {
             let message = "callers can present certificates only with TLS; write ca_file, \
                            certificate_file and key_file too";
-            self.refuse(&KeyPath::top("tls").key("client_ca_file"), message.to_owned());
+            self.record_error(&KeyPath::top("tls").key("client_ca_file"), message.to_owned());
         }
         let shares_ports = self.config.machines.iter().any(|machine| !machine.has_node_ports());
         if shares_ports && tls.certificate_file.contains("{name}") {
             let message = "the nodes of a machine share a port, and so a certificate; write \
                            {machine} in place of {name}";
-            self.refuse(&KeyPath::top("tls").key("certificate_file"), message.to_owned());
+            self.record_error(&KeyPath::top("tls").key("certificate_file"), message.to_owned());
         }
         // With mandatory TLS, nodes authenticate each other by certificate and need no shared key.
         let nodes_use_certificates = has_tls && tls.mode == TlsMode::Required;
@@ -263,7 +263,7 @@ impl RuleChecker<'_> {
         {
             let message = "the nodes could not authenticate each other; write api.node_key_file \
                            too, with a key that `paxosd token` prints";
-            self.refuse(&KeyPath::top("api").key(key), message.to_owned());
+            self.record_error(&KeyPath::top("api").key(key), message.to_owned());
         }
     }
 
@@ -276,7 +276,7 @@ impl RuleChecker<'_> {
         if version.split('.').count() != 3 || !version.split('.').all(is_number) {
             let message =
                 format!("`{version}` is not a valid version; write three numbers, such as 3.6.4");
-            self.refuse(&KeyPath::top("client").key("etcd_version"), message);
+            self.record_error(&KeyPath::top("client").key("etcd_version"), message);
         }
     }
 
@@ -298,7 +298,7 @@ impl RuleChecker<'_> {
                     "`{origin}` is not a valid origin; write it like https://app.example.com or \
                      http://localhost:3000, without a path, a wildcard or the default port"
                 );
-                self.refuse(&KeyPath::top("api").key("cors_origins"), message);
+                self.record_error(&KeyPath::top("api").key("cors_origins"), message);
             }
         }
     }
@@ -316,9 +316,9 @@ impl RuleChecker<'_> {
         self.check_at_least(
             &frame,
             to_u64(config.limits.request_values)
-                .saturating_mul(PER_VALUE_BYTES)
+                .saturating_mul(PER_VALUE_OVERHEAD_BYTES)
                 .saturating_add(request.value)
-                .saturating_add(ENVELOPE_BYTES),
+                .saturating_add(MESSAGE_OVERHEAD_BYTES),
             "room for limits.request_bytes and limits.request_values",
         );
         // Each record must fit into one segment, so the largest request must too.
@@ -328,7 +328,7 @@ impl RuleChecker<'_> {
         self.check_at_most(&setting!(config, acceptor.turn_bytes_max), &segment);
         self.check_at_least(
             &setting!(config, journal.max_bytes),
-            segment.value.saturating_mul(SEGMENTS_MIN),
+            segment.value.saturating_mul(JOURNAL_SEGMENTS_MIN),
             "four times journal.segment_bytes",
         );
         self.check_at_least(

@@ -22,7 +22,7 @@ use super::source::SourceText;
 
 /// Which values a setting can have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum ValueKind {
     /// A whole number from `min` to `max`.
     Number { min: u64, max: u64 },
     /// `true` or `false`.
@@ -47,23 +47,23 @@ pub(super) enum TakesEffect {
 }
 
 /// The settings of a section, with the values that each can have.
-pub(super) type Settings = &'static [(&'static str, Kind)];
+pub(super) type SettingKinds = &'static [(&'static str, ValueKind)];
 
 macro_rules! kind {
     ($min:literal..=$max:literal) => {
-        Kind::Number { min: $min, max: $max }
+        ValueKind::Number { min: $min, max: $max }
     };
     (flag) => {
-        Kind::Flag
+        ValueKind::Flag
     };
     (text) => {
-        Kind::Text
+        ValueKind::Text
     };
     (texts) => {
-        Kind::Texts
+        ValueKind::Texts
     };
     ($($word:literal)|+) => {
-        Kind::Word(&[$($word),+])
+        ValueKind::Word(&[$($word),+])
     };
 }
 
@@ -142,7 +142,7 @@ macro_rules! section {
         }
 
         impl $name {
-            const SETTINGS: Settings = &[$((stringify!($key), kind!($($kind)+))),+];
+            const SETTINGS: SettingKinds = &[$((stringify!($key), kind!($($kind)+))),+];
 
             /// Returns the values that a running node uses after this section has changed from
             /// `self` to `new` in the file. Records each change in `changes`.
@@ -607,7 +607,7 @@ pub struct NodeConfig {
 
 impl NodeConfig {
     /// The values that each field of a node can have. All fields are required.
-    pub(super) const SETTINGS: Settings = &[
+    pub(super) const SETTINGS: SettingKinds = &[
         ("name", kind!(text)),
         ("id", kind!(1..=99)),
         ("role", kind!("proposer" | "acceptor" | "learner" | "client")),
@@ -705,11 +705,11 @@ fn data_dir() -> PathBuf {
 }
 
 /// The settings at the top of the file, outside any section.
-pub(super) const TOP_LEVEL: Settings =
+pub(super) const TOP_LEVEL_SETTINGS: SettingKinds =
     &[("name", kind!(text)), ("data_dir", kind!(text)), ("listen_address", kind!(text))];
 
 /// The sections of the file, with their settings.
-pub(super) const SECTIONS: &[(&str, Settings)] = &[
+pub(super) const SECTIONS: &[(&str, SettingKinds)] = &[
     ("cluster", Cluster::SETTINGS),
     ("election", Election::SETTINGS),
     ("proposer", Proposer::SETTINGS),
@@ -731,12 +731,12 @@ pub(super) const SECTIONS: &[(&str, Settings)] = &[
 ];
 
 /// Returns the allowed values of the setting `key`, or `None` if `known` does not contain it.
-pub(super) fn kind_of(known: Settings, key: &str) -> Option<Kind> {
+pub(super) fn kind_of(known: SettingKinds, key: &str) -> Option<ValueKind> {
     known.iter().find(|(name, _)| *name == key).map(|(_, kind)| *kind)
 }
 
 /// Returns the settings of the section `name`, or `None` if there is no such section.
-pub(super) fn section(name: &str) -> Option<Settings> {
+pub(super) fn section(name: &str) -> Option<SettingKinds> {
     SECTIONS.iter().find(|(known, _)| *known == name).map(|(_, settings)| *settings)
 }
 

@@ -141,7 +141,7 @@ impl MachineConfig {
     /// any.
     fn from_table_entry(line: &Machine, in_file: Option<&Self>) -> Self {
         let [listen_urls, peer_listen_urls, monitor_listen_urls] = in_file
-            .map(|machine| machine.listen_lists().map(|(_, urls)| urls.clone()))
+            .map(|machine| machine.listen_url_lists().map(|(_, urls)| urls.clone()))
             .unwrap_or_default();
         Self {
             name: line.name.clone(),

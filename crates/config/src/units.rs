@@ -24,10 +24,10 @@ pub enum Unit {
 }
 
 /// Maximum length of a duration with units, in bytes.
-const TEXT_BYTES_MAX: usize = 64;
+const DURATION_TEXT_BYTES_MAX: usize = 64;
 /// Maximum number of digits in one number of a duration. Even this many digits of years cannot
 /// overflow the seconds.
-const DIGITS_MAX: usize = 10;
+const DURATION_DIGITS_MAX: usize = 10;
 
 impl Unit {
     /// Returns the unit that a setting's name implies, such as milliseconds for `timeout_ms`.
@@ -57,7 +57,7 @@ impl Unit {
         if !text.ends_with(|last: char| last.is_ascii_alphabetic()) {
             return Err(invalid());
         }
-        let Some(length) = self.length() else {
+        let Some(length) = self.duration_of_one() else {
             // Docker reads the suffix `m` as mebibytes, and Kubernetes as thousandths of a byte.
             if text.ends_with('m') {
                 return Err(format!("`{text}` is ambiguous: use MiB or MB"));
@@ -71,7 +71,9 @@ impl Unit {
         // `humantime` panics if the seconds overflow when their fractions are added.
         let mut numbers =
             text.split(|letter: char| !letter.is_ascii_digit() && !letter.is_whitespace());
-        if text.len() > TEXT_BYTES_MAX || numbers.any(|digits| digits.len() > DIGITS_MAX) {
+        if text.len() > DURATION_TEXT_BYTES_MAX
+            || numbers.any(|digits| digits.len() > DURATION_DIGITS_MAX)
+        {
             return Err(invalid());
         }
         let nanos = humantime::parse_duration(text).map_err(|_| invalid())?.as_nanos();
@@ -107,7 +109,7 @@ impl Unit {
     }
 
     /// Returns the length of one unit of time, or `None` for bytes.
-    const fn length(self) -> Option<Duration> {
+    const fn duration_of_one(self) -> Option<Duration> {
         Some(Duration::from_millis(match self {
             Self::Bytes => return None,
             Self::Milliseconds => 1,

@@ -16,14 +16,14 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 
 use super::Shared;
-use super::clock::next_second;
+use super::clock::sleep_until_next_second;
 use super::gossip::{Call, GossipHandle};
 
 /// The gossip keys under which a client node publishes its URLs, one key for each URL.
-const URL_KEYS: [&str; 4] = ["url1", "url2", "url3", "url4"];
+const URL_GOSSIP_KEYS: [&str; 4] = ["url1", "url2", "url3", "url4"];
 
 /// The file in the data directory that caches the URLs.
-const FILE: &str = "client-urls.json";
+const URL_CACHE_FILE: &str = "client-urls.json";
 
 /// The last known client URLs of each machine, by machine name.
 pub type LastUrls = BTreeMap<String, Vec<String>>;
@@ -47,7 +47,7 @@ async fn track_urls(
     gossip: GossipHandle,
     last: watch::Sender<LastUrls>,
 ) -> Option<()> {
-    let file = shared.config().data_dir.join(FILE);
+    let file = shared.config().data_dir.join(URL_CACHE_FILE);
     let path = file.clone();
     let read = move || serde_json::from_slice(&fs::read(path).ok()?).ok();
     let mut stored: LastUrls = spawn_blocking(read).await.ok()?.unwrap_or_default();
@@ -68,13 +68,13 @@ async fn track_urls(
                 stored = known;
             }
         }
-        next_second().await;
+        sleep_until_next_second().await;
     }
 }
 
 /// Returns the gossip entries with which the node `me` advertises its URLs. Unused keys get an
 /// empty value.
-pub(super) fn facts(config: &Config, me: &NodeConfig) -> Vec<(&'static str, String)> {
+pub(super) fn gossip_entries(config: &Config, me: &NodeConfig) -> Vec<(&'static str, String)> {
     if !config.callers.separate || me.role != Role::Client {
         return Vec::new();
     }
@@ -82,7 +82,7 @@ pub(super) fn facts(config: &Config, me: &NodeConfig) -> Vec<(&'static str, Stri
         .machine_of(&me.name)
         .into_iter()
         .flat_map(|machine| configured_urls(config, machine));
-    URL_KEYS.map(|key| (key, urls.next().unwrap_or_default())).into()
+    URL_GOSSIP_KEYS.map(|key| (key, urls.next().unwrap_or_default())).into()
 }
 
 /// Returns the current client URLs of `machine` in parsed form, without using the cached ones.
@@ -110,7 +110,7 @@ pub fn listed_urls(
     }
     let id = config.named(&machine.node_name(Role::Client)).map(|client| client.id);
     let gossiped = view.nodes.iter().find(|node| Some(node.member.id) == id);
-    let urls = URL_KEYS.iter().filter_map(|key| gossiped?.metadata.get(*key));
+    let urls = URL_GOSSIP_KEYS.iter().filter_map(|key| gossiped?.metadata.get(*key));
     let urls: Vec<String> = urls.filter(|url| !url.is_empty()).cloned().collect();
     last.get(&machine.name).filter(|_| urls.is_empty()).cloned().unwrap_or(urls)
 }

@@ -9,12 +9,12 @@ use paxosd_core::types::Role;
 use tokio::task::spawn_blocking;
 
 use super::Shared;
-use super::clock::next_second;
+use super::clock::sleep_until_next_second;
 use super::gossip::{Call, GossipHandle};
 
 /// The gossip key of the report. The value includes the cluster's identity, because a restored
 /// cluster has no archive yet and must ignore the reports of its predecessor.
-const KEY: &str = "archive";
+const REPORT_GOSSIP_KEY: &str = "archive";
 
 pub(super) fn start(shared: &Arc<Shared>, gossip: &GossipHandle) {
     if shared.me.role == Role::Learner {
@@ -30,11 +30,13 @@ async fn spread_reports(shared: Arc<Shared>, gossip: GossipHandle) -> Option<()>
     let reports = shared.metrics.archive();
     let mut published = [0; 3];
     loop {
-        next_second().await;
+        sleep_until_next_second().await;
         let Some(cluster) = shared.cluster.founded() else { continue };
         for node in gossip.ask(Call::View).await?.nodes {
-            let gossiped =
-                node.metadata.get(KEY).and_then(|entry| serde_json::from_str(entry).ok());
+            let gossiped = node
+                .metadata
+                .get(REPORT_GOSSIP_KEY)
+                .and_then(|entry| serde_json::from_str(entry).ok());
             if let Some((_, summary)) = gossiped.filter(|entry: &(u64, _)| entry.0 == cluster.0) {
                 reports.on_summary(summary, shared.clock.unix_ms());
             }
@@ -42,7 +44,7 @@ async fn spread_reports(shared: Arc<Shared>, gossip: GossipHandle) -> Option<()>
         if reports.summary() != published {
             published = reports.summary();
             let text = serde_json::to_string(&(cluster.0, published)).ok()?;
-            gossip.0.send(Call::Publish(vec![(KEY, text)])).await.ok()?;
+            gossip.0.send(Call::Publish(vec![(REPORT_GOSSIP_KEY, text)])).await.ok()?;
             let reports = reports.clone();
             spawn_blocking(move || reports.save());
         }

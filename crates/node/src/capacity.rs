@@ -11,18 +11,18 @@ use paxosd_survey::Kind;
 use paxosd_survey::capacity::{Capacity, Disk, KeyStore, Shortage};
 use tracing::warn;
 
-use super::clock::next_second;
+use super::clock::sleep_until_next_second;
 use super::disk::DeletionCheck;
 use super::{Roles, Shared};
 
 /// The event kind under which shortages are logged.
-const SHORTAGE: &str = "shortage";
+const SHORTAGE_EVENT_KIND: &str = "shortage";
 
 /// How often the memory limit is read.
-const MEMORY_PERIOD: Duration = Duration::from_secs(10);
+const MEMORY_LIMIT_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The mount point of Linux's control groups.
-const CGROUPS: &str = "/sys/fs/cgroup";
+const CGROUP_MOUNT_POINT: &str = "/sys/fs/cgroup";
 
 /// Starts the measuring task if the node is an acceptor or a learner, which are the roles that have
 /// a data directory.
@@ -42,7 +42,7 @@ pub(super) fn start(shared: &Arc<Shared>, roles: &Roles) {
 /// of its disk and memory.
 pub async fn capacity(shared: &Shared, roles: &Roles) -> Capacity {
     let keys = roles.learner_status().await.as_ref().and_then(key_store);
-    Capacity { keys, ..shared.metrics.capacity().machine() }
+    Capacity { keys, ..shared.metrics.capacity().disk_and_memory() }
 }
 
 /// Returns the size and limits of a learner's key-value store, or `None` until the learner knows
@@ -71,17 +71,18 @@ async fn measure_periodically(shared: &Shared, roles: &Roles) {
         let directory = shared.config().node_dir(&shared.me);
         let measure = move || {
             let files = (outvoted_folders(&directory), DeletionCheck::at(&directory));
-            (disk_of(&directory), files)
+            (disk_space_of(&directory), files)
         };
         let measured = tokio::task::spawn_blocking(measure).await;
         let Ok((disk, (outvoted, segments))) = measured else { return };
-        let polled = shared.neighbours.memory_bytes.get(MEMORY_PERIOD, memory_bytes);
+        let polled =
+            shared.neighbours.memory_limit_bytes.get(MEMORY_LIMIT_POLL_INTERVAL, memory_bytes);
         let Some(memory_bytes) = polled.await else { return };
         if segments.has_lost_files_since(&last_segments) {
             shared.disk.scrub_now();
         }
         last_segments = segments;
-        shared.metrics.capacity().set_machine(disk.unwrap_or_default(), memory_bytes);
+        shared.metrics.capacity().set_disk_and_memory(disk.unwrap_or_default(), memory_bytes);
         shared.disk.report().outvoted =
             outvoted.iter().flatten().map(|folder| folder.display().to_string()).collect();
         let capacity = capacity(shared, roles).await;
@@ -93,18 +94,18 @@ async fn measure_periodically(shared: &Shared, roles: &Roles) {
         for Shortage { kind, text, advice, .. } in &all {
             if previous_kinds.contains(kind) && !logged.contains(kind) {
                 logged.push(*kind);
-                warn!(kind = SHORTAGE, "{text} {advice}");
-                shared.ring.note(SHORTAGE, None, text.clone());
+                warn!(kind = SHORTAGE_EVENT_KIND, "{text} {advice}");
+                shared.ring.note(SHORTAGE_EVENT_KIND, None, text.clone());
             }
         }
         previous_kinds = all.iter().map(|shortage| shortage.kind).collect();
         logged.retain(|kind| previous_kinds.contains(kind));
-        next_second().await;
+        sleep_until_next_second().await;
     }
 }
 
 /// Returns the size and free space of the file system of `directory`, counted as `df` does.
-fn disk_of(directory: &Path) -> Option<Disk> {
+fn disk_space_of(directory: &Path) -> Option<Disk> {
     let found = rustix::fs::statvfs(directory).ok()?;
     let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
     let used = bytes(found.f_blocks.saturating_sub(found.f_bfree));
@@ -118,12 +119,13 @@ fn memory_bytes() -> u64 {
     let info = rustix::system::sysinfo();
     let machine = u64::from(info.mem_unit).saturating_mul(info.totalram);
     let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    group_limit(Path::new(CGROUPS), &groups).map_or(machine, |limit| limit.min(machine))
+    cgroup_memory_limit(Path::new(CGROUP_MOUNT_POINT), &groups)
+        .map_or(machine, |limit| limit.min(machine))
 }
 
 /// Returns the lowest memory limit, in bytes, of this process's control groups and their ancestors.
 /// `groups` is the content of `/proc/self/cgroup`.
-fn group_limit(root: &Path, groups: &str) -> Option<u64> {
+fn cgroup_memory_limit(root: &Path, groups: &str) -> Option<u64> {
     let places =
         groups.lines().filter_map(|line| match line.split_once(':')?.1.split_once(":/")? {
             ("", group) => Some((root.to_owned(), group, "memory.max")),
@@ -149,11 +151,14 @@ mod tests {
             fs::write(path, text).unwrap();
         };
         write("pods/one/memory.max", "max\n");
-        assert_eq!(group_limit(root.path(), "0::/pods/one\n"), None);
+        assert_eq!(cgroup_memory_limit(root.path(), "0::/pods/one\n"), None);
         write("pods/memory.max", "4096\n");
-        assert_eq!(group_limit(root.path(), "0::/pods/one\n"), Some(4096));
+        assert_eq!(cgroup_memory_limit(root.path(), "0::/pods/one\n"), Some(4096));
         // In a container, the process's own group is mounted at the root.
         write("memory/memory.limit_in_bytes", "8192\n");
-        assert_eq!(group_limit(root.path(), "5:cpu:/pods\n4:memory:/docker/a\n"), Some(8192));
+        assert_eq!(
+            cgroup_memory_limit(root.path(), "5:cpu:/pods\n4:memory:/docker/a\n"),
+            Some(8192)
+        );
     }
 }

@@ -43,7 +43,7 @@ impl Clock {
     /// suspended.
     #[must_use]
     pub fn steady_us(self) -> u64 {
-        micros(ClockId::MonotonicRaw)
+        read_clock_us(ClockId::MonotonicRaw)
     }
 
     /// Returns how long the machine has been up, including time in suspend.
@@ -72,13 +72,14 @@ impl Clock {
 ///
 /// All tasks that poll once a second use this function, so together they wake an idle process only
 /// once a second.
-pub(super) async fn next_second() {
-    static FIRST: LazyLock<tokio::time::Instant> = LazyLock::new(tokio::time::Instant::now);
-    let passed = (FIRST.elapsed() + Duration::from_millis(500)).as_secs();
-    tokio::time::sleep_until(*FIRST + Duration::from_secs(passed + 1)).await;
+pub(super) async fn sleep_until_next_second() {
+    static FIRST_CALLED_AT: LazyLock<tokio::time::Instant> =
+        LazyLock::new(tokio::time::Instant::now);
+    let passed = (FIRST_CALLED_AT.elapsed() + Duration::from_millis(500)).as_secs();
+    tokio::time::sleep_until(*FIRST_CALLED_AT + Duration::from_secs(passed + 1)).await;
 }
 
-fn micros(clock: ClockId) -> u64 {
+fn read_clock_us(clock: ClockId) -> u64 {
     let Timespec { tv_sec: seconds, tv_nsec: nanos } = clock_gettime(clock);
     let seconds = u64::try_from(seconds);
     let nanos = u64::try_from(nanos);
@@ -87,10 +88,10 @@ fn micros(clock: ClockId) -> u64 {
 
 /// If the offset between the wall clock and the monotonic clock changes by this many milliseconds,
 /// the wall clock has jumped.
-const JUMP_MS_MIN: u64 = 60_000;
+const CLOCK_JUMP_MIN_MS: u64 = 60_000;
 
 /// How long the wall clock must run without a jump before it is trusted.
-const TRUSTED_AFTER: Duration = Duration::from_secs(600);
+const STEADY_TIME_BEFORE_TRUST: Duration = Duration::from_secs(600);
 
 /// Detects jumps of the wall clock, so that a single wrong reading cannot cause data to be deleted
 /// as too old.
@@ -98,7 +99,7 @@ const TRUSTED_AFTER: Duration = Duration::from_secs(600);
 pub struct Jumps {
     /// The wall-clock time, in milliseconds since 1970, at which the monotonic clock was 0, and the
     /// moment since which this offset has been stable.
-    zero: Option<(u64, Instant)>,
+    wall_offset_and_stable_since: Option<(u64, Instant)>,
 }
 
 impl Jumps {
@@ -106,9 +107,12 @@ impl Jumps {
     /// monotonic clock for the last ten minutes.
     pub fn is_steady(&mut self, now: Instant, unix_ms: u64) -> bool {
         let zero_ms = unix_ms.saturating_sub(now.as_nanos() / 1_000_000);
-        let unchanged = self.zero.filter(|(before, _)| before.abs_diff(zero_ms) < JUMP_MS_MIN);
-        let (_, since) = *self.zero.insert(unchanged.unwrap_or((zero_ms, now)));
-        now.since(since) >= TRUSTED_AFTER
+        let unchanged = self
+            .wall_offset_and_stable_since
+            .filter(|(before, _)| before.abs_diff(zero_ms) < CLOCK_JUMP_MIN_MS);
+        let (_, since) =
+            *self.wall_offset_and_stable_since.insert(unchanged.unwrap_or((zero_ms, now)));
+        now.since(since) >= STEADY_TIME_BEFORE_TRUST
     }
 }
 

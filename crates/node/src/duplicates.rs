@@ -21,7 +21,7 @@ const LOG_TARGET: &str = "paxosd_node::twins";
 pub(super) struct DuplicateGuard {
     shared: Arc<Shared>,
     /// The nodes whose duplicates have been logged already.
-    reported: BTreeSet<NodeId>,
+    logged_duplicates: BTreeSet<NodeId>,
 }
 
 impl DuplicateGuard {
@@ -33,7 +33,7 @@ impl DuplicateGuard {
         for node in others.iter().filter_map(|id| config.node(*id)).chain([&shared.me]) {
             shared.links.twins().runs(node.id, Address::new(&node.host, node.api_port));
         }
-        Self { shared: shared.clone(), reported: BTreeSet::new() }
+        Self { shared: shared.clone(), logged_duplicates: BTreeSet::new() }
     }
 
     /// Checks that `message` does not come from a duplicate process.
@@ -58,29 +58,29 @@ impl DuplicateGuard {
     }
 
     /// Returns the address that this node really dials for `address`, for a log message.
-    fn called_at(&self, address: String) -> String {
+    fn dialled_address(&self, address: String) -> String {
         let parsed = address.parse::<Address>();
         parsed.map_or(address, |node| self.shared.called_at(&node.host, node.port).to_string())
     }
 
     /// Logs each new duplicate process once, and updates their metric.
-    pub(super) fn report(&mut self) {
+    pub(super) fn log_new_duplicates(&mut self) {
         let twins = self.shared.links.twins().all();
         self.shared.metrics.twins(twins.len());
-        let reported_before = std::mem::take(&mut self.reported);
+        let reported_before = std::mem::take(&mut self.logged_duplicates);
         for duplicate in twins {
             let Ok(node) = NodeId::new(duplicate.id.into()) else { continue };
-            if !self.reported.insert(node) || reported_before.contains(&node) {
+            if !self.logged_duplicates.insert(node) || reported_before.contains(&node) {
                 continue;
             }
             let from = duplicate.from.map(|from| format!(", which calls from {from}"));
             let text = format!(
                 "{} is at {}, so this node ignores a second process with its id{}{}",
                 self.shared.name_of(node),
-                self.called_at(duplicate.node_address),
+                self.dialled_address(duplicate.node_address),
                 duplicate
                     .address
-                    .map(|address| format!(" at {}", self.called_at(address)))
+                    .map(|address| format!(" at {}", self.dialled_address(address)))
                     .unwrap_or_default(),
                 from.unwrap_or_default(),
             );

@@ -39,7 +39,7 @@ impl Failure {
     /// because the next start replays what is on disk.
     #[must_use]
     pub fn on_panic(&self, what: &'static str) -> PanicGuard {
-        PanicGuard { failure: self.clone(), what }
+        PanicGuard { failure: self.clone(), task_name: what }
     }
 }
 
@@ -47,13 +47,13 @@ impl Failure {
 #[derive(Debug)]
 pub struct PanicGuard {
     failure: Failure,
-    what: &'static str,
+    task_name: &'static str,
 }
 
 impl Drop for PanicGuard {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.failure.fail(anyhow::anyhow!("the {} panicked", self.what));
+            self.failure.fail(anyhow::anyhow!("the {} panicked", self.task_name));
         }
     }
 }

@@ -19,7 +19,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tracing::{debug, info, warn};
 
 use super::acceptor::AcceptorState;
-use super::clock::next_second;
+use super::clock::sleep_until_next_second;
 use super::duplicates::DuplicateGuard;
 use super::peers::{Directory, Peer};
 use super::{Roles, Shared, gateway, learner, names};
@@ -61,20 +61,20 @@ const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(2);
 /// equals the maximum number of nodes in a cluster.
 const FOREIGN_NODES_MAX: usize = 99;
 
-/// The maximum number of restarts of one node that are logged per [`RESTARTS_WINDOW`].
+/// The maximum number of restarts of one node that are logged per [`RESTART_COUNTING_WINDOW`].
 ///
 /// If a node with an older binary forwards the gossip of two processes that use the same id, that
 /// id appears to restart in every round, which would flood the log.
 const RESTARTS_LOGGED_MAX: u32 = 5;
 
-const RESTARTS_WINDOW: Duration = Duration::from_secs(60);
+const RESTART_COUNTING_WINDOW: Duration = Duration::from_secs(60);
 
 /// The gossip state before its task starts. It is created first, so that the links have addresses
 /// from the beginning.
 pub struct Prepared {
     gossip: Gossip,
     inbox: mpsc::Receiver<Call>,
-    sender: mpsc::Sender<Call>,
+    inbox_sender: mpsc::Sender<Call>,
     directory: watch::Sender<Directory>,
     admitted: watch::Sender<Admitted>,
 }
@@ -106,7 +106,7 @@ pub fn prepare(
     let member = Member {
         id: me.id,
         role: me.role,
-        address: address(&me.host, me.api_port)?,
+        address: parse_address(&me.host, me.api_port)?,
         monitor_port: NonZeroU16::new(me.monitor_port)
             .filter(|_| config.sharing_machine(&me.name).is_none()),
     };
@@ -118,12 +118,12 @@ pub fn prepare(
         .context("start gossip")?;
     gossip.set_closed(!config.machines.is_empty());
     let admitted = watch::Sender::new(gossip.admitted());
-    gossip.publish(names::GOSSIP_KEY, &me.name).context("publish the name")?;
+    gossip.publish(names::NAME_GOSSIP_KEY, &me.name).context("publish the name")?;
     let (sender, inbox) = mpsc::channel(256);
     let directory = watch::Sender::new(directory_of(&gossip));
     let receiver = directory.subscribe();
     let handle = GossipHandle(sender.clone());
-    Ok((Prepared { gossip, inbox, sender, directory, admitted }, handle, receiver))
+    Ok((Prepared { gossip, inbox, inbox_sender: sender, directory, admitted }, handle, receiver))
 }
 
 fn settings_of(config: &Config) -> GossipConfig {
@@ -148,19 +148,19 @@ fn settings_of(config: &Config) -> GossipConfig {
 pub(super) fn seeds(config: &Config) -> anyhow::Result<Vec<Seed>> {
     let mut seeds = Vec::new();
     for node in &config.nodes {
-        let address = address(&node.host, node.api_port)?;
+        let address = parse_address(&node.host, node.api_port)?;
         seeds.push(Seed { id: Some(node.id), role: Some(node.role), address });
     }
     for seed in &config.seeds {
         if config.node(seed.id).is_none() {
-            let address = address(&seed.host, seed.port)?;
+            let address = parse_address(&seed.host, seed.port)?;
             seeds.push(Seed { id: None, role: None, address });
         }
     }
     Ok(seeds)
 }
 
-fn address(host: &str, port: u16) -> anyhow::Result<Address> {
+fn parse_address(host: &str, port: u16) -> anyhow::Result<Address> {
     let host: Host = host.parse()?;
     let port = NonZeroU16::new(port).context("a port is never 0")?;
     Ok(Address { host, port })
@@ -181,17 +181,17 @@ fn directory_of(gossip: &Gossip) -> Directory {
 pub fn start(shared: &Arc<Shared>, prepared: Prepared) {
     let me = shared.me.id;
     let neighbours = &shared.neighbours;
-    neighbours.add_gossip(me, GossipHandle(prepared.sender.clone()), shared.cluster.clone());
+    neighbours.add_gossip(me, GossipHandle(prepared.inbox_sender.clone()), shared.cluster.clone());
     let gossip = prepared.gossip.with_neighbours(neighbours.others(me));
     let task = Task {
         shared: shared.clone(),
-        prepared: Prepared { gossip, ..prepared },
-        out: Vec::new(),
-        tickets: BTreeMap::new(),
+        state: Prepared { gossip, ..prepared },
+        pending_effects: Vec::new(),
+        pending_replies: BTreeMap::new(),
         foreign_nodes: BTreeMap::new(),
-        formed_again: None,
+        reformed_cluster_epoch: None,
         duplicates: DuplicateGuard::new(shared),
-        restarts: BTreeMap::new(),
+        restart_counts: BTreeMap::new(),
     };
     shared.tracker.spawn(task.run());
 }
@@ -206,12 +206,12 @@ pub fn start_publishing(shared: &Arc<Shared>, roles: &Roles, gossip: &GossipHand
     shared.tracker.spawn(async move {
         let publish = async {
             loop {
-                let mut facts = facts(&roles).await;
-                facts.extend(super::advertised::facts(&node.config(), &node.me));
+                let mut facts = role_gossip_entries(&roles).await;
+                facts.extend(super::advertised::gossip_entries(&node.config(), &node.me));
                 if gossip.0.send(Call::Publish(facts)).await.is_err() {
                     return;
                 }
-                next_second().await;
+                sleep_until_next_second().await;
             }
         };
         stop.run_until_cancelled(publish).await;
@@ -219,7 +219,7 @@ pub fn start_publishing(shared: &Arc<Shared>, roles: &Roles, gossip: &GossipHand
 }
 
 /// Collects the key-value pairs that this node publishes about its roles.
-async fn facts(roles: &Roles) -> Vec<(&'static str, String)> {
+async fn role_gossip_entries(roles: &Roles) -> Vec<(&'static str, String)> {
     let number = |ballot: Option<Ballot>| ballot.map_or(0, Ballot::proposal_number).to_string();
     let mut facts = Vec::new();
     if let Some(acceptor) = &roles.acceptor {
@@ -254,19 +254,19 @@ async fn facts(roles: &Roles) -> Vec<(&'static str, String)> {
 
 struct Task {
     shared: Arc<Shared>,
-    prepared: Prepared,
-    out: Vec<Effect>,
+    state: Prepared,
+    pending_effects: Vec<Effect>,
     /// The peers' requests that wait for an `Effect::Reply`.
-    tickets: BTreeMap<Ticket, oneshot::Sender<Result<GossipReply, Refusal>>>,
+    pending_replies: BTreeMap<Ticket, oneshot::Sender<Result<GossipReply, Refusal>>>,
     /// The addresses at which nodes of other clusters have responded. Each address is logged once,
     /// and forgotten when a node of this cluster responds there.
     foreign_nodes: BTreeMap<Address, OtherCluster>,
     /// The new epoch, if the cluster was formed again while this node was running. Kept so that the
     /// event is logged only once.
-    formed_again: Option<EpochDigest>,
+    reformed_cluster_epoch: Option<EpochDigest>,
     duplicates: DuplicateGuard,
     /// For each node, the start of the current counting window, and its restarts in that window.
-    restarts: BTreeMap<NodeId, (Instant, u32)>,
+    restart_counts: BTreeMap<NodeId, (Instant, u32)>,
 }
 
 impl Task {
@@ -282,11 +282,11 @@ impl Task {
         self.publish_peers();
         loop {
             let clock = self.shared.clock;
-            let deadline = self.prepared.gossip.deadline().unwrap_or_default();
+            let deadline = self.state.gossip.deadline().unwrap_or_default();
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
-                Some(call) = self.prepared.inbox.recv() => self.on_call(call, &mut next_ticket),
+                Some(call) = self.state.inbox.recv() => self.on_call(call, &mut next_ticket),
                 Ok(()) = epoch.changed() => self.publish_epoch(),
                 Ok(()) = config.changed() => {
                     let config = config.borrow_and_update().clone();
@@ -295,13 +295,13 @@ impl Task {
                 Ok(()) = leader.changed() => {
                     let seen = *leader.borrow_and_update();
                     if let Some(seen) = seen {
-                        let input = Input::LeaderSeen(hint(seen.ballot));
-                        self.prepared.gossip.step(clock.now(), input, &mut self.out);
+                        let input = Input::LeaderSeen(leader_hint(seen.ballot));
+                        self.state.gossip.step(clock.now(), input, &mut self.pending_effects);
                     }
                 }
                 () = tokio::time::sleep_until(clock.to_tokio(deadline)) => {
-                    self.prepared.gossip.tick(clock.now(), &mut self.out);
-                    self.duplicates.report();
+                    self.state.gossip.tick(clock.now(), &mut self.pending_effects);
+                    self.duplicates.log_new_duplicates();
                 }
             }
             self.perform_effects();
@@ -317,27 +317,27 @@ impl Task {
                 }
                 *next_ticket += 1;
                 let ticket = Ticket(*next_ticket);
-                self.tickets.insert(ticket, reply);
+                self.pending_replies.insert(ticket, reply);
                 let input = Input::Asked { ticket, message };
-                self.prepared.gossip.step(now, input, &mut self.out);
+                self.state.gossip.step(now, input, &mut self.pending_effects);
             }
             Call::Ended(to, Some(reply)) => {
                 self.foreign_nodes.remove(&to);
                 let input = Input::Answered { to, reply };
-                self.prepared.gossip.step(now, input, &mut self.out);
+                self.state.gossip.step(now, input, &mut self.pending_effects);
             }
             Call::Ended(to, None) => {
-                self.prepared.gossip.step(now, Input::Failed { to }, &mut self.out);
+                self.state.gossip.step(now, Input::Failed { to }, &mut self.pending_effects);
             }
             Call::Stranger(to, other) => {
                 self.on_foreign_node(&to, other);
                 self.detect_new_cluster();
-                self.prepared.gossip.step(now, Input::Failed { to }, &mut self.out);
+                self.state.gossip.step(now, Input::Failed { to }, &mut self.pending_effects);
             }
-            Call::View(reply) => super::send_reply(reply, self.prepared.gossip.view(now)),
+            Call::View(reply) => super::send_reply(reply, self.state.gossip.view(now)),
             Call::Publish(facts) => {
                 for (key, value) in facts {
-                    if let Err(error) = self.prepared.gossip.publish(key, &value) {
+                    if let Err(error) = self.state.gossip.publish(key, &value) {
                         debug!(%error, "not published");
                     }
                 }
@@ -350,8 +350,8 @@ impl Task {
         let Ok(seeds) = seeds(config) else { return };
         let now = self.shared.clock.now();
         let settings = settings_of(config);
-        self.prepared.gossip.set_closed(!config.machines.is_empty());
-        self.prepared.gossip.reconfigure(now, settings, &seeds, &mut self.out);
+        self.state.gossip.set_closed(!config.machines.is_empty());
+        self.state.gossip.reconfigure(now, settings, &seeds, &mut self.pending_effects);
         self.remember_names(config);
         self.publish_peers();
     }
@@ -360,33 +360,34 @@ impl Task {
     fn publish_epoch(&mut self) {
         let has_disk = matches!(self.shared.me.role, Role::Acceptor | Role::Learner);
         if let Some(epoch) = self.shared.epoch.borrow().as_ref().filter(|_| has_disk) {
-            self.prepared.gossip.set_epoch(epoch);
+            self.state.gossip.set_epoch(epoch);
         }
     }
 
     /// Remembers the node names in gossip and in `config`, so that a node can still be named after
     /// it has disappeared from both.
     fn remember_names(&self, config: &Config) {
-        let view = self.prepared.gossip.view(self.shared.clock.now());
+        let view = self.state.gossip.view(self.shared.clock.now());
         let listed = config.nodes.iter().map(|node| (node.id, node.name.as_str()));
-        let names = view.published(names::GOSSIP_KEY).into_iter().chain(listed);
+        let names = view.published(names::NAME_GOSSIP_KEY).into_iter().chain(listed);
         self.shared.ring.set_names(self.shared.names.remember(names));
     }
 
-    /// Publishes any change of the admitted nodes, and carries out the effects in `self.out`.
+    /// Publishes any change of the admitted nodes, and carries out the effects in
+    /// `self.pending_effects`.
     fn perform_effects(&mut self) {
-        let admitted = self.prepared.gossip.admitted();
-        if *self.prepared.admitted.borrow() != admitted {
-            self.prepared.admitted.send_replace(admitted);
+        let admitted = self.state.gossip.admitted();
+        if *self.state.admitted.borrow() != admitted {
+            self.state.admitted.send_replace(admitted);
         }
-        if self.out.iter().any(|effect| matches!(effect, Effect::Changed(_))) {
+        if self.pending_effects.iter().any(|effect| matches!(effect, Effect::Changed(_))) {
             self.remember_names(&self.shared.config());
         }
-        for effect in std::mem::take(&mut self.out) {
+        for effect in std::mem::take(&mut self.pending_effects) {
             match effect {
-                Effect::Exchange { to, request } => self.exchange(to, request),
+                Effect::Exchange { to, request } => self.start_exchange(to, request),
                 Effect::Reply { ticket, answer } => {
-                    if let Some(reply) = self.tickets.remove(&ticket) {
+                    if let Some(reply) = self.pending_replies.remove(&ticket) {
                         super::send_reply(reply, answer);
                     }
                 }
@@ -396,7 +397,7 @@ impl Task {
     }
 
     /// Sends `request` to the node at `to`. The outcome comes back later as a [`Call`].
-    fn exchange(&self, to: Address, request: GossipMessage) {
+    fn start_exchange(&self, to: Address, request: GossipMessage) {
         let twins = self.shared.links.twins();
         if twins.is_twin_itself() {
             // This process duplicates another node's id, and a node with an older binary would
@@ -430,15 +431,14 @@ impl Task {
     /// Returns `None` for a neighbour with another epoch, so that it is called over HTTP, which
     /// detects and reports the mismatch.
     fn neighbour_at(&self, address: &Address) -> Option<&GossipHandle> {
-        let (member, _) =
-            self.prepared.gossip.members().find(|(node, _)| node.address == *address)?;
+        let (member, _) = self.state.gossip.members().find(|(node, _)| node.address == *address)?;
         self.shared.neighbours.gossip(member.id, &self.shared.cluster)
     }
 
     /// Runs `exchange` in its own task, and sends the resulting call to the gossip task's inbox.
     fn spawn_exchange(&self, exchange: impl Future<Output = Call> + Send + 'static) {
         let stop = self.shared.stop.clone();
-        let sender = self.prepared.sender.clone();
+        let sender = self.state.inbox_sender.clone();
         self.shared.tracker.spawn(async move {
             let Some(call) = stop.run_until_cancelled(exchange).await else { return };
             if sender.send(call).await.is_err() {
@@ -453,7 +453,7 @@ impl Task {
         if self.foreign_nodes.get(at) == Some(&other) {
             return;
         }
-        let called = self.called_at(at);
+        let called = self.dialled_address(at);
         let text =
             format!("the node at {called} {other}; correct its address in the configuration");
         warn!("{text}");
@@ -481,11 +481,11 @@ impl Task {
         }
         let config = self.shared.config();
         let mut epochs = config.with_role(Role::Acceptor).map(|acceptor| {
-            let address = address(&acceptor.host, acceptor.api_port).ok()?;
+            let address = parse_address(&acceptor.host, acceptor.api_port).ok()?;
             self.foreign_nodes.get(&address).and_then(OtherCluster::epoch)
         });
         let Some(Some(epoch)) = epochs.next() else { return };
-        if !epochs.all(|other| other == Some(epoch)) || self.formed_again == Some(epoch) {
+        if !epochs.all(|other| other == Some(epoch)) || self.reformed_cluster_epoch == Some(epoch) {
             return;
         }
         drop(epochs);
@@ -498,21 +498,21 @@ impl Task {
             Role::Proposer => "restart this proposer, which takes no part in it",
             Role::Acceptor | Role::Learner => return,
         };
-        self.formed_again = Some(epoch);
+        self.reformed_cluster_epoch = Some(epoch);
         let text = format!("the cluster was formed again, with epoch {epoch}: {consequence}");
         warn!("{text}");
         self.shared.ring.note("epoch", None, text);
     }
 
-    fn called_at(&self, address: &Address) -> paxosd_http::Address {
+    fn dialled_address(&self, address: &Address) -> paxosd_http::Address {
         self.shared.called_at(address.host.as_str(), address.port.get())
     }
 
     /// Counts a restart of `node`, and returns whether there were too many to log it.
-    fn restarts_too_often(&mut self, node: NodeId) -> bool {
+    fn count_restart_and_is_over_limit(&mut self, node: NodeId) -> bool {
         let now = self.shared.clock.now();
-        let (since, count) = self.restarts.entry(node).or_insert((now, 0));
-        if now.since(*since) >= RESTARTS_WINDOW {
+        let (since, count) = self.restart_counts.entry(node).or_insert((now, 0));
+        if now.since(*since) >= RESTART_COUNTING_WINDOW {
             *since = now;
             *count = 0;
         }
@@ -525,7 +525,7 @@ impl Task {
         let (kind, peer, text) = match event {
             Event::Joined { member } => {
                 let name = name(&member.id);
-                let at = self.called_at(&member.address);
+                let at = self.dialled_address(&member.address);
                 ("joined", member.id, format!("{name} ({}) is at {at}", member.role))
             }
             Event::Restarted { member, .. } => {
@@ -553,7 +553,7 @@ impl Task {
             }
         };
         let is_restart = matches!(event, Event::Restarted { .. } | Event::Contested { .. });
-        if is_restart && self.restarts_too_often(peer) {
+        if is_restart && self.count_restart_and_is_over_limit(peer) {
             debug!(kind, %peer, "{text}");
             return self.publish_peers();
         }
@@ -573,8 +573,8 @@ impl Task {
 
     /// Passes the current set of peers to the links, the roles and the metrics.
     fn publish_peers(&self) {
-        let directory = directory_of(&self.prepared.gossip);
-        let known = self.prepared.directory.borrow().clone();
+        let directory = directory_of(&self.state.gossip);
+        let known = self.state.directory.borrow().clone();
         let is_remote = |peer: &&Peer| !self.shared.neighbours.has(peer.id);
         for peer in directory.0.values().filter(is_remote) {
             self.shared.links.set_address(peer.id, peer.address.clone());
@@ -583,9 +583,9 @@ impl Task {
             self.shared.links.remove(*gone);
         }
         if known != directory {
-            self.prepared.directory.send_replace(directory);
+            self.state.directory.send_replace(directory);
         }
-        let members = || self.prepared.gossip.members();
+        let members = || self.state.gossip.members();
         let alive = members().filter(|(_, state)| *state == State::Alive).count();
         self.shared.metrics.members(alive, members().count());
         let config = self.shared.config();
@@ -597,7 +597,7 @@ impl Task {
     }
 }
 
-fn hint(ballot: Ballot) -> LeaderHint {
+fn leader_hint(ballot: Ballot) -> LeaderHint {
     LeaderHint {
         proposal_number: ballot.proposal_number(),
         leader_id: ballot.proposer.node().get(),

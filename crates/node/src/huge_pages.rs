@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_disabled};
 
-use super::clock::next_second;
+use super::clock::sleep_until_next_second;
 
 /// Huge pages are enabled once the process has this much anonymous memory.
-const ANONYMOUS_BYTES_MIN: usize = 24 << 20;
+const ANONYMOUS_BYTES_TO_ENABLE: usize = 24 << 20;
 
 /// The pauses between the first memory checks. They are short because a learner loads its keys
 /// right after it starts.
-const FIRST_WAITS_MS: [u64; 6] = [10, 20, 40, 80, 160, 320];
+const INITIAL_CHECK_PAUSES_MS: [u64; 6] = [10, 20, 40, 80, 160, 320];
 
 /// Records whether this process has disabled huge pages, and so must enable them again later.
 #[derive(Debug)]
@@ -37,11 +37,11 @@ impl HugePages {
         if !self.is_disabled {
             return;
         }
-        let mut waits = FIRST_WAITS_MS.into_iter().map(Duration::from_millis);
-        while anonymous_bytes().is_some_and(|bytes| bytes < ANONYMOUS_BYTES_MIN) {
+        let mut waits = INITIAL_CHECK_PAUSES_MS.into_iter().map(Duration::from_millis);
+        while anonymous_bytes().is_some_and(|bytes| bytes < ANONYMOUS_BYTES_TO_ENABLE) {
             match waits.next() {
                 Some(wait) => tokio::time::sleep(wait).await,
-                None => next_second().await,
+                None => sleep_until_next_second().await,
             }
         }
         disable_transparent_huge_pages(false).ok();

@@ -31,7 +31,7 @@ pub struct Received<T> {
 }
 
 /// The estimated memory of one queued message, in addition to its frame.
-const MESSAGE_BYTES: usize = 128;
+const MESSAGE_OVERHEAD_BYTES: usize = 128;
 
 /// A sequence of messages from one peer, in order. Their memory is charged to the inbox budget
 /// until this iterator is dropped.
@@ -43,7 +43,7 @@ pub struct Messages<T> {
 
 impl<T> Messages<T> {
     /// Returns the messages that the iterator has not yielded yet.
-    pub(super) fn waiting(&self) -> &[Received<T>] {
+    pub(super) fn remaining(&self) -> &[Received<T>] {
         self.messages.as_slice()
     }
 }
@@ -120,7 +120,7 @@ impl Inboxes {
     /// Passes `envelope` through the relay. Returns the message that a role must handle, which is
     /// either `envelope` itself or the message that it carries. Returns `None` if the relay has
     /// consumed it.
-    fn through_relay(&self, envelope: Envelope) -> Option<Envelope> {
+    fn pass_through_relay(&self, envelope: Envelope) -> Option<Envelope> {
         if !RelayRouter::concerns(&envelope.message) {
             return Some(envelope);
         }
@@ -137,7 +137,9 @@ impl Inboxes {
     #[must_use]
     pub fn take(&self, messages: Vec<Envelope>) -> usize {
         let mut sorted = MessagesByRole::default();
-        for envelope in messages.into_iter().filter_map(|envelope| self.through_relay(envelope)) {
+        for envelope in
+            messages.into_iter().filter_map(|envelope| self.pass_through_relay(envelope))
+        {
             let bytes = value_bytes(&envelope.message);
             sorted.add(envelope, bytes);
         }
@@ -165,16 +167,16 @@ impl Inboxes {
                 .with_relay_state(|detours, now, out| detours.on_link(now, node, is_up, out));
         }
         if let Some(inbox) = &self.responder {
-            forward(inbox, input(node, is_up)).await;
+            send_to_role(inbox, input(node, is_up)).await;
         }
         if let Some(inbox) = &self.proposer {
-            forward(inbox, input(node, is_up)).await;
+            send_to_role(inbox, input(node, is_up)).await;
         }
         if let Some(inbox) = &self.learner {
-            forward(inbox, input(node, is_up)).await;
+            send_to_role(inbox, input(node, is_up)).await;
         }
         if let Some(inbox) = &self.gateway {
-            forward(inbox, input(node, is_up)).await;
+            send_to_role(inbox, input(node, is_up)).await;
         }
     }
 }
@@ -229,7 +231,7 @@ impl Deliver for Inboxes {
         let mut sorted = MessagesByRole::default();
         for frame in frames {
             let bytes = frame.bytes();
-            if let Some(envelope) = self.through_relay(decode(from, frame)?) {
+            if let Some(envelope) = self.pass_through_relay(decode_and_check_sender(from, frame)?) {
                 sorted.add(envelope, bytes);
             }
         }
@@ -237,7 +239,7 @@ impl Deliver for Inboxes {
             |role: &str| BadFrame(format!("a message for a {role}, but this node has none"));
         if !sorted.responder.is_empty() {
             let inbox = self.responder.as_ref().ok_or_else(|| missing("witness"))?;
-            forward(inbox, sorted.responder.input(self.budget).await).await;
+            send_to_role(inbox, sorted.responder.into_budgeted_input(self.budget).await).await;
         }
         if !sorted.acceptor.is_empty() {
             let inbox = self.acceptor.as_ref().ok_or_else(|| missing("acceptor"))?;
@@ -249,15 +251,15 @@ impl Deliver for Inboxes {
         }
         if !sorted.proposer.is_empty() {
             let inbox = self.proposer.as_ref().ok_or_else(|| missing("proposer"))?;
-            forward(inbox, sorted.proposer.input(self.budget).await).await;
+            send_to_role(inbox, sorted.proposer.into_budgeted_input(self.budget).await).await;
         }
         if !sorted.learner.is_empty() {
             let inbox = self.learner.as_ref().ok_or_else(|| missing("learner"))?;
-            forward(inbox, sorted.learner.input(self.budget).await).await;
+            send_to_role(inbox, sorted.learner.into_budgeted_input(self.budget).await).await;
         }
         if !sorted.gateway.is_empty() {
             let inbox = self.gateway.as_ref().ok_or_else(|| missing("gateway"))?;
-            forward(inbox, sorted.gateway.input(self.budget).await).await;
+            send_to_role(inbox, sorted.gateway.into_budgeted_input(self.budget).await).await;
         }
         Ok(())
     }
@@ -265,7 +267,7 @@ impl Deliver for Inboxes {
 
 /// Passes an input to a role. If its task has ended, the node is stopping, and the input is
 /// dropped.
-async fn forward<T>(inbox: &mpsc::Sender<T>, input: T) {
+async fn send_to_role<T>(inbox: &mpsc::Sender<T>, input: T) {
     if inbox.send(input).await.is_err() {
         debug!("a role has stopped; its message is dropped");
     }
@@ -299,7 +301,7 @@ impl<T> RoleMessages<T> {
     }
 
     fn push(&mut self, message: Received<T>, frame_bytes: usize) {
-        self.bytes += frame_bytes + MESSAGE_BYTES;
+        self.bytes += frame_bytes + MESSAGE_OVERHEAD_BYTES;
         self.messages.push(message);
     }
 
@@ -322,7 +324,7 @@ impl<T> RoleMessages<T> {
     }
 
     /// Waits until `budget` has memory for the messages, and returns them as an input for the role.
-    async fn input<C>(self, budget: &'static MemoryBudget) -> Input<T, C> {
+    async fn into_budgeted_input<C>(self, budget: &'static MemoryBudget) -> Input<T, C> {
         let permit = budget.take(self.bytes).await;
         Input::Messages(Messages { messages: self.messages.into_iter(), _permit: Some(permit) })
     }
@@ -330,12 +332,12 @@ impl<T> RoleMessages<T> {
 
 /// Frames up to this length are copied out of the 64 KiB read buffer. An acceptor keeps thousands
 /// of values, and a value of a few hundred bytes must not pin an entire buffer in memory.
-const COPY_BYTES_MAX: usize = 32 << 10;
+const COPIED_FRAME_BYTES_MAX: usize = 32 << 10;
 
 /// Decodes a frame that arrived on the link from the node `link`. Fails if the frame names another
 /// sender.
-fn decode(link: NodeId, frame: Parts) -> Result<Envelope, BadFrame> {
-    let frame = if frame.bytes() <= COPY_BYTES_MAX { frame.copied().into() } else { frame };
+fn decode_and_check_sender(link: NodeId, frame: Parts) -> Result<Envelope, BadFrame> {
+    let frame = if frame.bytes() <= COPIED_FRAME_BYTES_MAX { frame.copied().into() } else { frame };
     let envelope = frame.decode().map_err(|error| BadFrame(error.to_string()))?;
     let from = envelope.from;
     if from != link {
@@ -388,7 +390,7 @@ mod tests {
         let mut buffer = bytes::BytesMut::with_capacity(64 << 10);
         buffer.extend_from_slice(&frame);
         let buffer = buffer.freeze();
-        let message = decode(link, buffer.clone().into()).unwrap().message;
+        let message = decode_and_check_sender(link, buffer.clone().into()).unwrap().message;
         let Message::Acceptor(ToAcceptor::Accept { batch, .. }) = message else {
             panic!("an accept")
         };
@@ -405,8 +407,8 @@ mod tests {
             sorted.push(Received { from: NodeId::new(1).unwrap(), epoch: None, message }, bytes);
             sorted
         };
-        let first: Input<_, ()> = sorted(8 << 20).input(budget).await;
-        let mut second = Box::pin(sorted(1).input::<()>(budget));
+        let first: Input<_, ()> = sorted(8 << 20).into_budgeted_input(budget).await;
+        let mut second = Box::pin(sorted(1).into_budgeted_input::<()>(budget));
         let soon = std::time::Duration::from_millis(20);
         assert!(tokio::time::timeout(soon, &mut second).await.is_err());
         let Input::Messages(messages) = first else { panic!("messages") };

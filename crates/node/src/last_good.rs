@@ -25,10 +25,10 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 /// How long either side waits for the other.
-const TIMEOUT: Duration = Duration::from_secs(1);
+const SOCKET_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The data directory of an installed machine. Its owner is the user that runs the nodes.
-const INSTALLED_DATA: &str = "/var/lib/paxosd";
+const INSTALLED_DATA_DIR: &str = "/var/lib/paxosd";
 
 /// The configuration of a running node.
 #[derive(Debug, Serialize, Deserialize)]
@@ -56,16 +56,19 @@ pub(super) async fn serve(
     loop {
         let Ok((mut stream, _)) = listener.accept().await else {
             // Probably the process has run out of file descriptors, so pause before retrying.
-            sleep(TIMEOUT).await;
+            sleep(SOCKET_TIMEOUT).await;
             continue;
         };
-        if stream.peer_cred().is_ok_and(|peer| is_trusted(peer.uid(), file) || is_public(file)) {
+        if stream
+            .peer_cred()
+            .is_ok_and(|peer| is_trusted_user(peer.uid(), file) || is_world_readable(file))
+        {
             let text = config.borrow().text().to_owned();
             let refusal = refusal.borrow().clone();
             let ports = Some((me.name.clone(), me.api_port, me.monitor_port));
             let json = serde_json::to_vec(&LastGood { text, refusal, ports })?;
             // Ignore a failed write, because the command reports its own error.
-            drop(timeout(TIMEOUT, stream.write_all(&json)).await);
+            drop(timeout(SOCKET_TIMEOUT, stream.write_all(&json)).await);
         }
     }
 }
@@ -76,19 +79,19 @@ pub fn ask(file: &Path) -> Vec<LastGood> {
     let Ok(prefix) = socket_prefix(file) else { return Vec::new() };
     let began = Instant::now();
     (1..=NodeId::MAX)
-        .take_while(|_| began.elapsed() < 2 * TIMEOUT)
-        .filter_map(|id| ask_at(&format!("{prefix}{id}"), file).ok())
+        .take_while(|_| began.elapsed() < 2 * SOCKET_TIMEOUT)
+        .filter_map(|id| query_node_socket(&format!("{prefix}{id}"), file).ok())
         .collect()
 }
 
-fn ask_at(name: &str, file: &Path) -> io::Result<LastGood> {
+fn query_node_socket(name: &str, file: &Path) -> io::Result<LastGood> {
     let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
-    socket.set_write_timeout(Some(TIMEOUT))?;
-    socket.set_read_timeout(Some(TIMEOUT))?;
+    socket.set_write_timeout(Some(SOCKET_TIMEOUT))?;
+    socket.set_read_timeout(Some(SOCKET_TIMEOUT))?;
     socket.connect(&SockAddr::unix(name)?)?;
     // Any local user could listen under this name, and the command will send its token to the
     // addresses in the response. So check who is listening.
-    if !is_trusted(socket_peercred(&socket)?.uid.as_raw(), file) {
+    if !is_trusted_user(socket_peercred(&socket)?.uid.as_raw(), file) {
         return Err(io::ErrorKind::PermissionDenied.into());
     }
     Ok(serde_json::from_str(&io::read_to_string(socket)?)?)
@@ -106,13 +109,13 @@ fn socket_prefix(file: &Path) -> io::Result<String> {
 
 /// Returns whether `user` is root, this process's user, or the owner of `file` or of the installed
 /// data directory.
-fn is_trusted(user: u32, file: &Path) -> bool {
+fn is_trusted_user(user: u32, file: &Path) -> bool {
     let owns = |path: &Path| path.metadata().is_ok_and(|entry| entry.uid() == user);
-    user == 0 || user == geteuid().as_raw() || owns(file) || owns(Path::new(INSTALLED_DATA))
+    user == 0 || user == geteuid().as_raw() || owns(file) || owns(Path::new(INSTALLED_DATA_DIR))
 }
 
 /// Whether all users can read `file`.
-fn is_public(file: &Path) -> bool {
+fn is_world_readable(file: &Path) -> bool {
     let allows = |path: &Path, bit| path.metadata().is_ok_and(|entry| entry.mode() & bit != 0);
     let is_reachable = |path: &Path| path.ancestors().skip(1).all(|entry| allows(entry, 0o001));
     allows(file, 0o004) && file.canonicalize().is_ok_and(|path| is_reachable(&path))

@@ -17,10 +17,10 @@ use super::Shared;
 
 /// How long the ports wait for the response to the call that removed this machine, before they
 /// disconnect the callers.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+const MEMBER_CALL_RESPONSE_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The event kind under which membership changes of this machine are logged.
-const KIND: &str = "machines";
+const EVENT_KIND: &str = "machines";
 
 /// A machine's [`Life`], shared by its nodes and ports.
 #[derive(Debug, Clone, Default)]
@@ -28,7 +28,7 @@ pub struct SharedLife {
     life: watch::Sender<Life>,
     /// Each call that changes the members holds a read lock until it has responded. `changed_from`
     /// takes the write lock to wait for these calls.
-    calls: Arc<RwLock<()>>,
+    running_member_calls: Arc<RwLock<()>>,
 }
 
 impl SharedLife {
@@ -56,13 +56,13 @@ impl SharedLife {
     pub async fn changed_from(&self, known: Option<ServiceRefusal>) {
         // The sender is part of `self`, so the channel stays open.
         drop(self.life.subscribe().wait_for(|life| life.refusal() != known).await);
-        drop(timeout(RESPONSE_TIMEOUT, self.calls.write()).await);
+        drop(timeout(MEMBER_CALL_RESPONSE_WAIT_MAX, self.running_member_calls.write()).await);
     }
 
     /// Returns a guard that delays the disconnection of callers. A call that may remove this
     /// machine holds the guard until it has sent its response.
     pub async fn member_call(&self) -> RwLockReadGuard<'_, ()> {
-        self.calls.read().await
+        self.running_member_calls.read().await
     }
 }
 
@@ -84,8 +84,8 @@ impl Shared {
                 Some(why) => format!("{why}; it refuses all callers, so stop it"),
                 None => "this machine is listed again, and serves callers".to_owned(),
             };
-            warn!(kind = KIND, "{text}");
-            self.ring.note(KIND, None, text);
+            warn!(kind = EVENT_KIND, "{text}");
+            self.ring.note(EVENT_KIND, None, text);
         }
     }
 }

@@ -49,5 +49,5 @@ pub fn watches_used() -> Used {
     let budget = &Budgets::of_process().watches;
     let taken = budget.used_bytes();
     let max = budget.bytes_max();
-    Used { what: Limited::Watches, taken, max, largest: Shares::of_watches().largest() }
+    Used { what: Limited::Watches, taken, max, largest: Shares::of_watches().largest_holder() }
 }

@@ -59,7 +59,7 @@ impl Shared {
 
     /// Returns whether the current epoch with a table of machines was begun by the leader with
     /// `ballot`, or by a later leader.
-    pub(super) fn has_sealed_table(&self, ballot: Ballot) -> bool {
+    pub(super) fn is_table_epoch_begun_since(&self, ballot: Ballot) -> bool {
         self.member_table
             .borrow()
             .as_ref()
@@ -91,7 +91,7 @@ impl Shared {
     }
 
     /// Returns the local member table as it will be if the node accepts `file`.
-    pub(super) fn member_table_with(&self, file: &Config) -> Option<LocalMemberTable> {
+    pub(super) fn member_table_after_edits(&self, file: &Config) -> Option<LocalMemberTable> {
         let mut member_table = self.member_table()?;
         record_file_edits(&mut member_table, file);
         Some(member_table)

@@ -15,7 +15,7 @@ use paxosd_http::access::is_name;
 use super::peers::Directory;
 
 /// The key under which each node publishes its name in gossip.
-pub(super) const GOSSIP_KEY: &str = "name";
+pub(super) const NAME_GOSSIP_KEY: &str = "name";
 
 /// The last known name of each node id, from earlier configurations and from gossip. Clones share
 /// the map.
@@ -39,7 +39,12 @@ impl KnownNames {
 
     /// Returns the display name of `node`. Falls back to its role and id if no name is known, or if
     /// a configured node now has that name.
-    pub(super) fn of(&self, config: &Config, directory: &Directory, node: NodeId) -> String {
+    pub(super) fn display_name(
+        &self,
+        config: &Config,
+        directory: &Directory,
+        node: NodeId,
+    ) -> String {
         if let Some(node) = config.node(node) {
             return node.name.clone();
         }
@@ -75,7 +80,11 @@ mod tests {
         let id = |id| NodeId::new(id).unwrap();
         let of = |machine: &str, node| {
             let text = format!("machines: [{{name: m, host: h, {machine}}}]");
-            names.of(&Config::parse(String::new(), text, &Env::new()).unwrap(), &no_peers, id(node))
+            names.display_name(
+                &Config::parse(String::new(), text, &Env::new()).unwrap(),
+                &no_peers,
+                id(node),
+            )
         };
         assert_eq!(of("number: 2", 2), "acceptor1");
         assert_eq!(of("ids: [5, 7, 9, 11]", 2), "node 2");

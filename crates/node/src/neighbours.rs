@@ -31,7 +31,7 @@ use super::reload::FileText;
 pub struct Neighbours {
     nodes: BTreeSet<NodeId>,
     /// The nodes that can receive messages. The lock is never held while waiting.
-    started: RwLock<BTreeMap<NodeId, Neighbour>>,
+    started_nodes: RwLock<BTreeMap<NodeId, Neighbour>>,
     learner: OnceLock<(LearnerId, LearnerHandle)>,
     /// The acceptor that started first, with its metrics.
     pub(super) acceptor: OnceLock<(AcceptorHandle, Metrics)>,
@@ -40,21 +40,21 @@ pub struct Neighbours {
     /// The traffic counters. They are created by the first scrape of the metrics, so a cluster that
     /// is never scraped does not pay for counting.
     pub(super) traffic: OnceLock<Traffic>,
-    gossips: BTreeMap<NodeId, OnceLock<(GossipHandle, ClusterId)>>,
+    gossip_handles: BTreeMap<NodeId, OnceLock<(GossipHandle, ClusterId)>>,
     /// The local member table and the membership state of each machine, by machine number.
-    machines: Mutex<BTreeMap<u64, (SharedMemberTable, SharedLife)>>,
+    machine_states: Mutex<BTreeMap<u64, (SharedMemberTable, SharedLife)>>,
     pub(super) trunks: Arc<Trunks>,
     pub(super) gossip_pool: SharedPool,
     /// The configuration file's text, read once for all nodes of the process.
-    pub(super) file: Polled<FileText>,
+    pub(super) config_file_text: Polled<FileText>,
     /// The process's memory limit, read once for all nodes of the process.
-    pub(super) memory_bytes: Polled<u64>,
+    pub(super) memory_limit_bytes: Polled<u64>,
 }
 
 #[derive(Debug, Clone)]
 struct Neighbour {
     inboxes: Arc<Inboxes>,
-    events: mpsc::Sender<LinkEvent>,
+    link_events: mpsc::Sender<LinkEvent>,
 }
 
 impl Neighbours {
@@ -65,16 +65,16 @@ impl Neighbours {
         Self {
             trunks: Arc::new(Trunks::of(&nodes)),
             gossip_pool: SharedPool::default(),
-            file: Polled::new(),
-            memory_bytes: Polled::new(),
+            config_file_text: Polled::new(),
+            memory_limit_bytes: Polled::new(),
             nodes,
-            started: RwLock::default(),
-            machines: Mutex::default(),
+            started_nodes: RwLock::default(),
+            machine_states: Mutex::default(),
             learner: OnceLock::new(),
             acceptor: OnceLock::new(),
             learner_metrics: OnceLock::new(),
             traffic: OnceLock::new(),
-            gossips,
+            gossip_handles: gossips,
         }
     }
 
@@ -82,13 +82,13 @@ impl Neighbours {
     /// contacted a node of this process as if that node were its member. See
     /// [`ClusterId::was_called_by_same_name_cluster`].
     pub(super) fn was_called_by_same_name_cluster(&self, time: std::time::Duration) -> bool {
-        let mut started = self.gossips.values().filter_map(OnceLock::get);
+        let mut started = self.gossip_handles.values().filter_map(OnceLock::get);
         started.any(|(_, cluster)| cluster.was_called_by_same_name_cluster(time))
     }
 
     /// Returns the local member table and the membership state that the nodes on the machine of
     /// `node` share. The first call for a machine reads the table from disk.
-    pub(super) fn machine(
+    pub(super) fn shared_machine_state(
         &self,
         config: &Config,
         node: &NodeConfig,
@@ -99,7 +99,7 @@ impl Neighbours {
             let life = SharedLife::of(member_table.borrow().as_ref());
             (member_table, life)
         };
-        let mut machines = self.machines.lock();
+        let mut machines = self.machine_states.lock();
         machines.entry(machine.number()).or_insert_with(load).clone()
     }
 
@@ -124,7 +124,7 @@ impl Neighbours {
     /// Whether `node` runs in this process and has started, so that it can receive messages.
     #[must_use]
     pub fn is_up(&self, node: NodeId) -> bool {
-        self.started.read().contains_key(&node)
+        self.started_nodes.read().contains_key(&node)
     }
 
     /// Returns the learner of this process that started first. Gateways in this process read long
@@ -140,13 +140,13 @@ impl Neighbours {
 
     /// Returns the gossip handle of `node`, if it runs in this process and belongs to `cluster`.
     pub(super) fn gossip(&self, node: NodeId, cluster: &ClusterId) -> Option<&GossipHandle> {
-        let (gossip, its_cluster) = self.gossips.get(&node)?.get()?;
+        let (gossip, its_cluster) = self.gossip_handles.get(&node)?.get()?;
         (its_cluster == cluster).then_some(gossip)
     }
 
     /// Registers the gossip handle of `node`, whose gossip task has started.
     pub(super) fn add_gossip(&self, node: NodeId, gossip: GossipHandle, cluster: ClusterId) {
-        if let Some(cell) = self.gossips.get(&node) {
+        if let Some(cell) = self.gossip_handles.get(&node) {
             cell.get_or_init(|| (gossip, cluster));
         }
     }
@@ -159,16 +159,16 @@ impl Neighbours {
         inboxes: Arc<Inboxes>,
         events: mpsc::Sender<LinkEvent>,
     ) {
-        let me = Neighbour { inboxes, events };
+        let me = Neighbour { inboxes, link_events: events };
         let others = {
-            let mut started = self.started.write();
+            let mut started = self.started_nodes.write();
             let others = started.clone();
             started.insert(node, me.clone());
             others
         };
         for (other, neighbour) in others {
             for (to, up) in [(&neighbour, node), (&me, other)] {
-                if to.events.send(LinkEvent::OutboundUp(up)).await.is_err() {
+                if to.link_events.send(LinkEvent::OutboundUp(up)).await.is_err() {
                     debug!(node = %up, "another node of this process is already stopping");
                 }
             }
@@ -179,7 +179,7 @@ impl Neighbours {
     /// dropped, as on a link whose queue is full. Returns how many messages were dropped.
     #[must_use]
     pub fn send(&self, node: NodeId, messages: Vec<Envelope>) -> usize {
-        let started = self.started.read();
+        let started = self.started_nodes.read();
         let Some(neighbour) = started.get(&node) else { return messages.len() };
         let inboxes = neighbour.inboxes.clone();
         // Release the lock first: an idle acceptor may reply at once, which calls `send` again.

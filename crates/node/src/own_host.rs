@@ -17,7 +17,11 @@ pub fn own_host(host: Option<&str>) -> String {
 /// address at which that port listens.
 ///
 /// This avoids a DNS lookup, because the name may appear in DNS only once the machine is ready.
-pub(super) fn own_listener(config: &Config, me: &NodeConfig, address: &Address) -> Option<Address> {
+pub(super) fn local_address_of_own_peer_port(
+    config: &Config,
+    me: &NodeConfig,
+    address: &Address,
+) -> Option<Address> {
     let own = config.sharing_machine(&me.name)?;
     let is_own =
         own.host.eq_ignore_ascii_case(&address.host) && own.open_peer_port()? == address.port;

@@ -20,7 +20,7 @@ use super::neighbours::Neighbours;
 use super::{Roles, Shared};
 
 /// How long the read of a probe may take.
-const TIMEOUT: Duration = Duration::from_secs(3);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The pause between two probes at the start.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -29,7 +29,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub const SECOND_CLUSTER: &str = ServiceRefusal::SecondCluster.reason();
 
 /// The health failure of a node that runs, but that the leader does not reach directly.
-const NOT_REACHED: &str = "no leader reaches this node directly; check its address and the network";
+const NO_DIRECT_LEADER_FAULT: &str =
+    "no leader reaches this node directly; check its address and the network";
 
 /// The longest time after a start for which stale reads wait for a quorum.
 const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(30);
@@ -37,7 +38,7 @@ const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// After a member of another cluster with the same name has called this machine, the machine is
 /// suspected for this long of having formed a second cluster. Members retry a missing member within
 /// a few seconds.
-const SECOND_CLUSTER_WINDOW: Duration = Duration::from_secs(15);
+const SECOND_CLUSTER_SUSPICION_TIME: Duration = Duration::from_secs(15);
 
 /// A health check that passes only if this machine is part of a working quorum.
 #[derive(Debug)]
@@ -63,7 +64,10 @@ impl QuorumProbe {
         let shared = &self.shared;
         let can_read = shared.leader().is_some()
             && !shared.is_cut_off()
-            && matches!(timeout(TIMEOUT, self.kv.revision(true, TIMEOUT)).await, Ok(Ok(_)));
+            && matches!(
+                timeout(PROBE_TIMEOUT, self.kv.revision(true, PROBE_TIMEOUT)).await,
+                Ok(Ok(_))
+            );
         if can_read {
             voter_fault(shared)
         } else {
@@ -80,18 +84,20 @@ impl QuorumProbe {
 pub fn voter_fault(shared: &Shared) -> Option<&'static str> {
     let is_direct = |leader| shared.peers.leader_by_detour() != Some(leader);
     let is_reached = shared.leader_node().is_some_and(is_direct) && !shared.is_cut_off();
-    machine_fault(shared).or((!is_reached).then_some(NOT_REACHED))
+    acceptor_or_learner_fault(shared).or((!is_reached).then_some(NO_DIRECT_LEADER_FAULT))
 }
 
 /// Like [`voter_fault`], but waits up to three seconds for a leader, so that an election in
 /// progress is not reported as a fault.
 pub async fn lasting_voter_fault(shared: &Shared) -> Option<&'static str> {
     let reached = async {
-        while voter_fault(shared) == Some(NOT_REACHED) {
+        while voter_fault(shared) == Some(NO_DIRECT_LEADER_FAULT) {
             sleep(POLL_INTERVAL).await;
         }
     };
-    timeout(TIMEOUT, reached).await.map_or(Some(NOT_REACHED), |()| machine_fault(shared))
+    timeout(PROBE_TIMEOUT, reached)
+        .await
+        .map_or(Some(NO_DIRECT_LEADER_FAULT), |()| acceptor_or_learner_fault(shared))
 }
 
 /// Returns a token that is cancelled once stale reads may be served.
@@ -108,7 +114,7 @@ pub fn first_read(shared: &Shared) -> CancellationToken {
         let read = timeout(FIRST_READ_TIMEOUT, async move {
             let _cancel_on_drop = cancel_on_drop;
             while !matches!(
-                timeout(TIMEOUT, read_at_local_learner(&neighbours)).await,
+                timeout(PROBE_TIMEOUT, read_at_local_learner(&neighbours)).await,
                 Ok(Some(()))
             ) {
                 sleep(POLL_INTERVAL).await;
@@ -129,7 +135,7 @@ async fn read_at_local_learner(neighbours: &Neighbours) -> Option<()> {
 
 /// Returns why the cluster could not rely on this machine's acceptor and learner if another machine
 /// stopped, or `None` if it could.
-fn machine_fault(shared: &Shared) -> Option<&'static str> {
+fn acceptor_or_learner_fault(shared: &Shared) -> Option<&'static str> {
     let neighbours = &shared.neighbours;
     let state = neighbours.acceptor.get().map(|(acceptor, _)| acceptor.status().state);
     if shared.config().machines.is_empty() || neighbours.count() == 1 {
@@ -157,7 +163,7 @@ pub fn is_second_cluster(shared: &Shared) -> bool {
     let life = shared.life.get();
     life.refusal() == Some(ServiceRefusal::SecondCluster)
         || life.may_be_second_cluster()
-            && shared.neighbours.was_called_by_same_name_cluster(SECOND_CLUSTER_WINDOW)
+            && shared.neighbours.was_called_by_same_name_cluster(SECOND_CLUSTER_SUSPICION_TIME)
 }
 
 /// Starts a task that waits until the quorum probe first passes. The task then logs the line that
@@ -169,7 +175,9 @@ pub fn announce(shared: &Arc<Shared>, roles: &Roles) {
             sleep(POLL_INTERVAL).await;
         }
         info!("ready to serve client requests");
-        if let Some(Err(error)) = std::env::var_os("NOTIFY_SOCKET").map(|socket| notify(&socket)) {
+        if let Some(Err(error)) =
+            std::env::var_os("NOTIFY_SOCKET").map(|socket| notify_systemd_ready(&socket))
+        {
             warn!(%error, "cannot tell systemd that this node is ready");
         }
     });
@@ -177,7 +185,7 @@ pub fn announce(shared: &Arc<Shared>, roles: &Roles) {
 }
 
 /// Sends `READY=1` to systemd's `socket`, for a unit with `Type=notify`.
-fn notify(socket: &OsStr) -> io::Result<()> {
+fn notify_systemd_ready(socket: &OsStr) -> io::Result<()> {
     let address = match socket.as_encoded_bytes().strip_prefix(b"@") {
         Some(name) => SocketAddr::from_abstract_name(name)?,
         None => SocketAddr::from_pathname(socket)?,

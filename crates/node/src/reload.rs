@@ -15,7 +15,7 @@ use tokio::signal::unix::Signal;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use super::clock::next_second;
+use super::clock::sleep_until_next_second;
 use super::telemetry::LogControl;
 use super::{Shared, access, gossip, last_good, member_table};
 
@@ -33,12 +33,12 @@ pub struct Reloads {
 
 /// A changed file must stay the same for this long before it is applied. An editor may still be
 /// writing, and half a file can be valid, with defaults for everything that is missing.
-pub(super) const SETTLE_TIME: Duration = Duration::from_millis(200);
+pub(super) const FILE_SETTLE_TIME: Duration = Duration::from_millis(200);
 
 /// The text of the file, or why it cannot be read.
 pub(super) type FileText = Result<String, ConfigErrors>;
 
-struct Watcher {
+struct ConfigWatcher {
     shared: Arc<Shared>,
     reloads: Reloads,
     /// The content of the file when it was last applied or rejected.
@@ -47,9 +47,9 @@ struct Watcher {
     /// While this is set, every poll tries the configuration again.
     credential_error: Option<String>,
     /// The machines in the local member table when it was last applied.
-    machines: Option<Vec<Machine>>,
+    applied_machines: Option<Vec<Machine>>,
     /// Why the node has rejected the file, or `None` if it has accepted the file.
-    refusal: watch::Sender<Option<String>>,
+    rejection_reason: watch::Sender<Option<String>>,
 }
 
 /// Starts the task that watches the configuration file and serves the last valid configuration.
@@ -67,13 +67,13 @@ pub fn start(shared: &Arc<Shared>, reloads: Reloads) {
         }
     };
     let machines = shared.config().lines();
-    let watcher = Watcher {
+    let watcher = ConfigWatcher {
         shared: shared.clone(),
         reloads,
         last_text,
-        machines,
+        applied_machines: machines,
         credential_error: None,
-        refusal,
+        rejection_reason: refusal,
     };
     let stop = shared.stop.clone();
     shared.tracker.spawn(async move {
@@ -81,7 +81,7 @@ pub fn start(shared: &Arc<Shared>, reloads: Reloads) {
     });
 }
 
-impl Watcher {
+impl ConfigWatcher {
     async fn run(mut self) {
         let _guard = self.shared.failed.on_panic("watcher of the configuration");
         let mut member_tables = self.shared.member_table.subscribe();
@@ -91,12 +91,12 @@ impl Watcher {
                 biased;
                 Some(()) = self.reloads.hangup.recv() => {
                     info!("SIGHUP: reading the configuration again");
-                    if let Some(found) = self.read().await {
-                        self.evaluate(found).await;
+                    if let Some(found) = self.read_file_uncached().await {
+                        self.apply_or_reject(found).await;
                     }
                 }
                 Ok(()) = member_tables.changed() => self.apply_member_table().await,
-                () = next_second() => self.poll().await,
+                () = sleep_until_next_second() => self.poll_file().await,
             }
         }
     }
@@ -107,79 +107,81 @@ impl Watcher {
         let running = self.shared.config();
         let member_table = self.shared.member_table();
         let machines = member_table.as_ref().map(LocalMemberTable::machines);
-        if machines == self.machines {
+        if machines == self.applied_machines {
             return;
         }
         let Ok(file) = self.reloads.origin.parse(running.text().to_owned()) else { return };
         let new = member_table::applied(&file, member_table.as_ref());
         if new.lines() != running.lines() {
             self.last_text = Ok(running.text().to_owned());
-            // If a certificate cannot be read now, leave `self.machines` unchanged, so that the
-            // next poll tries again.
+            // If a certificate cannot be read now, leave `self.applied_machines` unchanged, so that
+            // the next poll tries again.
             if !self.try_apply(&new, self.credential_error.clone()).await
                 && self.credential_error.is_some()
             {
                 return;
             }
         }
-        self.machines = machines;
+        self.applied_machines = machines;
     }
 
     /// Reads the file, and applies it if it has changed and then stayed the same for
-    /// [`SETTLE_TIME`].
-    async fn poll(&mut self) {
+    /// [`FILE_SETTLE_TIME`].
+    async fn poll_file(&mut self) {
         self.apply_member_table().await;
         let origin = self.reloads.origin.clone();
-        let file = &self.shared.neighbours.file;
-        let Some(found) = file.get(SETTLE_TIME, move || origin.read()).await else { return };
+        let file = &self.shared.neighbours.config_file_text;
+        let Some(found) = file.get(FILE_SETTLE_TIME, move || origin.read()).await else { return };
         if found == self.last_text {
             if let Some(why) = self.credential_error.clone() {
-                self.evaluate_unless_known(found, Some(why)).await;
+                self.apply_or_reject_without_repeating(found, Some(why)).await;
             }
             return;
         }
-        tokio::time::sleep(SETTLE_TIME).await;
-        if self.read().await.as_ref() == Some(&found) {
-            self.evaluate(found).await;
+        tokio::time::sleep(FILE_SETTLE_TIME).await;
+        if self.read_file_uncached().await.as_ref() == Some(&found) {
+            self.apply_or_reject(found).await;
         }
     }
 
     /// Reads the file, bypassing the cache. Returns `None` when the runtime is shutting down.
-    async fn read(&self) -> Option<FileText> {
+    async fn read_file_uncached(&self) -> Option<FileText> {
         let origin = self.reloads.origin.clone();
         tokio::task::spawn_blocking(move || origin.read()).await.ok()
     }
 
-    async fn evaluate(&mut self, found: FileText) {
-        self.evaluate_unless_known(found, None).await;
+    async fn apply_or_reject(&mut self, found: FileText) {
+        self.apply_or_reject_without_repeating(found, None).await;
     }
 
     /// Parses `found`, and applies or rejects it. A rejection for the reason `known` has been
     /// reported already, and is not reported again.
-    async fn evaluate_unless_known(&mut self, found: FileText, known: Option<String>) {
+    async fn apply_or_reject_without_repeating(&mut self, found: FileText, known: Option<String>) {
         self.last_text.clone_from(&found);
         self.credential_error = None;
         let parsed = found.and_then(|text| self.reloads.origin.parse(text));
-        let removing = parsed.as_ref().ok().filter(|new| self.is_removed_by(new));
-        self.shared.removing_file.send_replace(removing.map(Config::listing));
+        let removing = parsed.as_ref().ok().filter(|new| self.is_this_node_removed_by(new));
+        self.shared.rejected_listing_without_me.send_replace(removing.map(Config::listing));
         match parsed {
             Ok(new) => {
-                let with_members =
-                    member_table::applied(&new, self.shared.member_table_with(&new).as_ref());
+                let with_members = member_table::applied(
+                    &new,
+                    self.shared.member_table_after_edits(&new).as_ref(),
+                );
                 // A rejected file does not count as an edit of the members, unless its only fault
                 // is that it removes this machine.
                 if self.try_apply(&with_members, known).await
-                    || self.is_removed_by(&new) && gossip::seeds(&new).is_ok()
+                    || self.is_this_node_removed_by(&new) && gossip::seeds(&new).is_ok()
                 {
                     self.shared.record_file_edits(&new);
                 }
             }
-            Err(errors) => self.refuse("invalid", &join_errors(&errors)),
+            Err(errors) => self.report_rejection("invalid", &join_errors(&errors)),
         }
-        self.shared.access.set_next_error(self.credential_error.clone());
+        self.shared.access.set_pending_config_error(self.credential_error.clone());
     }
 
-    fn is_removed_by(&self, new: &Config) -> bool {
+    fn is_this_node_removed_by(&self, new: &Config) -> bool {
         new.cluster.name == self.shared.config().cluster.name
             && new.nodes.iter().all(|node| node.id != self.shared.me.id)
     }
@@ -196,39 +198,45 @@ impl Watcher {
         let followed = match followed {
             Ok(followed) => followed,
             Err(errors) => {
-                self.refuse("refused", &join_errors(&errors));
+                self.report_rejection("refused", &join_errors(&errors));
                 return false;
             }
         };
         // Parsing validates neither the host names for gossip nor the credential files.
         if let Err(error) = gossip::seeds(&followed.config) {
-            self.refuse("invalid", &error.to_string());
+            self.report_rejection("invalid", &error.to_string());
             return false;
         }
-        self.credential_error = check_credentials(&followed.config, &self.shared.me).await;
+        self.credential_error = credential_error_of(&followed.config, &self.shared.me).await;
         match &self.credential_error {
             Some(_) if self.credential_error == known => {}
-            Some(why) => self.refuse("invalid", why),
+            Some(why) => self.report_rejection("invalid", why),
             None => self.apply(followed),
         }
         self.credential_error.is_none()
     }
 
-    fn refuse(&self, result: &'static str, why: &str) {
+    fn report_rejection(&self, result: &'static str, why: &str) {
         self.shared.metrics.config_refused(result);
-        self.refusal.send_replace(Some(why.to_owned()));
+        self.rejection_reason.send_replace(Some(why.to_owned()));
         let text = format!("the changed configuration is {result}; the node keeps the old one: ");
-        self.warn(if result == "invalid" { INVALID } else { REFUSED }, text + why);
+        self.warn_and_record(
+            if result == "invalid" { INVALID_EVENT_KIND } else { REFUSED_EVENT_KIND },
+            text + why,
+        );
     }
 
     fn apply(&self, followed: Followed) {
         let Followed { config, taken, waiting, conflict } = followed;
         self.shared.metrics.config_applied(config.digest(), waiting.len());
-        self.refusal.send_replace(None);
+        self.rejection_reason.send_replace(None);
         let shared = &self.shared;
         let log = &self.reloads.log;
         if config.log.level != shared.config().log.level && !log.set_level(config.log.level) {
-            self.warn(WAITS, "log.level has no effect while RUST_LOG is set".to_owned());
+            self.warn_and_record(
+                NEEDS_RESTART_EVENT_KIND,
+                "log.level has no effect while RUST_LOG is set".to_owned(),
+            );
         }
         shared.ring.resize(config.events.ring, config.events.slots_per_s_max);
         // This notifies every task that depends on the configuration.
@@ -236,21 +244,27 @@ impl Watcher {
         if let Some(conflict) = conflict {
             let why = join_errors(&conflict);
             let text = "the settings that could change now conflict with those that wait";
-            self.warn(WAITS, format!("{text} for the next start, so they wait too: {why}"));
+            self.warn_and_record(
+                NEEDS_RESTART_EVENT_KIND,
+                format!("{text} for the next start, so they wait too: {why}"),
+            );
         }
         if !waiting.is_empty() {
-            self.warn(WAITS, format!("takes effect at the next start: {}", waiting.join("; ")));
+            self.warn_and_record(
+                NEEDS_RESTART_EVENT_KIND,
+                format!("takes effect at the next start: {}", waiting.join("; ")),
+            );
         }
         let text = match (taken.is_empty(), waiting.is_empty()) {
             (false, _) => format!("takes effect now: {}", taken.join("; ")),
             (true, true) => "no changed setting affects the running node".to_owned(),
             (true, false) => return,
         };
-        info!(kind = APPLIED, "{text}");
-        shared.ring.note(APPLIED, None, text);
+        info!(kind = APPLIED_EVENT_KIND, "{text}");
+        shared.ring.note(APPLIED_EVENT_KIND, None, text);
     }
 
-    fn warn(&self, kind: &'static str, text: String) {
+    fn warn_and_record(&self, kind: &'static str, text: String) {
         warn!(kind, "{text}");
         self.shared.ring.note(kind, None, text);
     }
@@ -258,17 +272,17 @@ impl Watcher {
 
 /// Returns why the node cannot use the tokens, keys or certificates that `config` names, or `None`
 /// if it can.
-async fn check_credentials(config: &Config, me: &NodeConfig) -> Option<String> {
+async fn credential_error_of(config: &Config, me: &NodeConfig) -> Option<String> {
     let config = config.clone();
     let me = me.clone();
     tokio::task::spawn_blocking(move || access::read(&config, Some(&me))).await.ok()?.err()
 }
 
 /// The kinds of the events that a reload logs.
-const APPLIED: &str = "config-applied";
-const WAITS: &str = "config-waits";
-const REFUSED: &str = "config-refused";
-const INVALID: &str = "config-invalid";
+const APPLIED_EVENT_KIND: &str = "config-applied";
+const NEEDS_RESTART_EVENT_KIND: &str = "config-waits";
+const REFUSED_EVENT_KIND: &str = "config-refused";
+const INVALID_EVENT_KIND: &str = "config-invalid";
 
 /// Joins all errors into one line.
 fn join_errors(errors: &ConfigErrors) -> String {

@@ -15,13 +15,13 @@ use super::gateway::{self, GatewayHandle};
 use super::inbox::Inboxes;
 use super::learner::{self, LearnerHandle};
 use super::proposer::{self, ProposerHandle};
-use super::shared::Local;
+use super::shared::OwnInboxes;
 
 /// The maximum number of inputs that may wait in a role's inbox.
 const INPUTS_WAITING_MAX: usize = 4096;
 
 /// How long a role may take to report its state. After that, its event loop counts as stuck.
-const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+const STATUS_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The handles of this node's roles. The handle of a role that the node does not have is `None`.
 #[derive(Debug, Clone, Default)]
@@ -46,19 +46,23 @@ impl Roles {
     /// Returns the learner's state, or `None` if this node has no learner or it does not respond in
     /// time.
     pub async fn learner_status(&self) -> Option<LearnerStatus> {
-        timeout(ASK_TIMEOUT, self.learner.as_ref()?.ask(learner::Call::Status)).await.ok()?
+        timeout(STATUS_REQUEST_TIMEOUT, self.learner.as_ref()?.ask(learner::Call::Status))
+            .await
+            .ok()?
     }
 
     /// Returns the gateway's state, or `None` if this node has no gateway or it does not respond in
     /// time.
     pub async fn gateway_status(&self) -> Option<gateway::TaskStatus> {
-        timeout(ASK_TIMEOUT, self.gateway.as_ref()?.ask(gateway::Call::Status)).await.ok()?
+        timeout(STATUS_REQUEST_TIMEOUT, self.gateway.as_ref()?.ask(gateway::Call::Status))
+            .await
+            .ok()?
     }
 }
 
 /// Returns the state of `proposer`, or `None` if it is absent or does not respond in time.
 pub async fn proposer_status(proposer: Option<&ProposerHandle>) -> Option<ProposerStatus> {
-    timeout(ASK_TIMEOUT, proposer?.status()).await.ok()?
+    timeout(STATUS_REQUEST_TIMEOUT, proposer?.status()).await.ok()?
 }
 
 /// Starts the roles of this node. Replays their logs, so it may block for a long time.
@@ -102,8 +106,8 @@ pub(super) fn start_roles(shared: &Arc<Shared>) -> anyhow::Result<(Roles, Inboxe
         inboxes.gateway = Some(sender.clone());
         roles.gateway = Some(GatewayHandle(sender));
     }
-    let local = Local { proposer: inboxes.proposer.clone(), gateway: inboxes.gateway.clone() };
-    if shared.local.set(local).is_err() {
+    let local = OwnInboxes { proposer: inboxes.proposer.clone(), gateway: inboxes.gateway.clone() };
+    if shared.own_inboxes.set(local).is_err() {
         unreachable!("the roles are started once");
     }
     Ok((roles, inboxes))

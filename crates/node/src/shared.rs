@@ -35,7 +35,7 @@ use super::tasks::Tasks;
 use super::{Failure, gateway, proposer};
 
 /// A leader is no longer reported after this many election timeouts without a message from it.
-const LEADER_TIMEOUTS: u32 = 4;
+const ELECTION_TIMEOUTS_BEFORE_LEADER_EXPIRES: u32 = 4;
 
 /// How long a read may still take on a node that is cut off. Reads need no leader, so they work if
 /// only the proposers are gone.
@@ -89,7 +89,7 @@ pub struct Shared {
     pub join_marker: OnceLock<PathBuf>,
     /// The members that the configuration file lists, if this node has rejected the file because it
     /// removes this node.
-    pub(super) removing_file: watch::Sender<Option<paxosd_core::types::Listing>>,
+    pub(super) rejected_listing_without_me: watch::Sender<Option<paxosd_core::types::Listing>>,
     /// The local member table: this machine's copy of the cluster's table of machines.
     pub(super) member_table: SharedMemberTable,
     /// Whether this node's machine is still a member, and so serves callers.
@@ -98,7 +98,7 @@ pub struct Shared {
     /// The names of nodes that the configuration may not list.
     pub(super) names: KnownNames,
     /// Delivers messages from this node to itself.
-    pub(super) local: OnceLock<Local>,
+    pub(super) own_inboxes: OnceLock<OwnInboxes>,
     /// The highest ballot that this node has seen leading.
     pub(super) leader: watch::Sender<Option<SeenLeader>>,
     /// Whether the gateway is cut off from the leader, and for how long.
@@ -118,7 +118,7 @@ pub struct Shared {
 #[doc(hidden)]
 pub struct SeenLeader {
     pub(super) ballot: Ballot,
-    at: Instant,
+    last_heard_at: Instant,
     /// Whether the previous leader still leads, and has taken this new ballot only because it
     /// changed the table of machines. That does not count as a change of leader.
     pub is_continued: bool,
@@ -126,7 +126,7 @@ pub struct SeenLeader {
 
 /// The inboxes of the proposer and the gateway of this node.
 #[derive(Debug)]
-pub(super) struct Local {
+pub(super) struct OwnInboxes {
     pub(super) proposer: Option<mpsc::Sender<Input<ToProposer, proposer::Call>>>,
     pub(super) gateway: Option<mpsc::Sender<Input<ToGateway, gateway::Call>>>,
 }
@@ -147,7 +147,7 @@ impl Shared {
     /// Returns the display name of `node`.
     #[must_use]
     pub fn name_of(&self, node: NodeId) -> String {
-        self.names.of(&self.config(), &self.peers.known(), node)
+        self.names.display_name(&self.config(), &self.peers.known(), node)
     }
 
     /// Returns the member id, in etcd's API, of the machine that runs the client node `client`.
@@ -207,12 +207,12 @@ impl Shared {
         let from = self.me.id;
         let is_dropped = match outbound {
             Outbound::Proposer(to, message) if to.node() == from => {
-                let inbox = self.local.get().and_then(|local| local.proposer.as_ref());
+                let inbox = self.own_inboxes.get().and_then(|local| local.proposer.as_ref());
                 let input = Input::Messages(Received { from, epoch, message }.into());
                 inbox.is_none_or(|inbox| inbox.try_send(input).is_err())
             }
             Outbound::Gateway(to, message) if to == from => {
-                let inbox = self.local.get().and_then(|local| local.gateway.as_ref());
+                let inbox = self.own_inboxes.get().and_then(|local| local.gateway.as_ref());
                 let input = Input::Messages(Received { from, epoch, message }.into());
                 inbox.is_none_or(|inbox| inbox.try_send(input).is_err())
             }
@@ -253,10 +253,10 @@ impl Shared {
                         seen.is_continued
                     } else {
                         seen.ballot.proposer == ballot.proposer
-                            && self.has_sealed_table(seen.ballot)
+                            && self.is_table_epoch_begun_since(seen.ballot)
                     }
                 });
-                *leader = Some(SeenLeader { ballot, at, is_continued });
+                *leader = Some(SeenLeader { ballot, last_heard_at: at, is_continued });
             }
             Some(ballot) > known
         });
@@ -275,8 +275,9 @@ impl Shared {
     /// can be reached.
     #[must_use]
     pub fn leader(&self) -> Option<Ballot> {
-        let SeenLeader { ballot, at, .. } = (*self.leader.borrow())?;
-        let timeout = Duration::from_millis(self.config().election.timeout_ms) * LEADER_TIMEOUTS;
+        let SeenLeader { ballot, last_heard_at: at, .. } = (*self.leader.borrow())?;
+        let timeout = Duration::from_millis(self.config().election.timeout_ms)
+            * ELECTION_TIMEOUTS_BEFORE_LEADER_EXPIRES;
         let leader = ballot.proposer.node();
         let can_be_reached = leader == self.me.id
             || self.peers.is_up(leader)

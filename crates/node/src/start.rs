@@ -30,7 +30,7 @@ use super::limits::Ports;
 use super::metrics::Metrics;
 use super::names::KnownNames;
 use super::neighbours::Neighbours;
-use super::own_host::own_listener;
+use super::own_host::local_address_of_own_peer_port;
 use super::peers::relay::{self, Relay};
 use super::peers::{Directory, Peers};
 use super::proposer::{self};
@@ -40,7 +40,7 @@ use super::tasks::Tasks;
 use super::{Failure, Roles, Shared, gossip, machines, member_table};
 
 /// How long each step of stopping a node may take.
-const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+const STOP_STEP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A node that has read its credentials, and has not opened its directory yet.
 #[derive(Debug)]
@@ -64,7 +64,7 @@ pub struct RunningNode {
     /// The tracing span that the node's log lines carry.
     pub span: Span,
     /// The task that forwards link events to the roles.
-    watcher: JoinHandle<()>,
+    link_event_task: JoinHandle<()>,
 }
 
 impl PreparedNode {
@@ -76,7 +76,7 @@ impl PreparedNode {
         neighbours: Arc<Neighbours>,
         failed: Failure,
     ) -> anyhow::Result<Self> {
-        let (member_table, life) = neighbours.machine(config, &me);
+        let (member_table, life) = neighbours.shared_machine_state(config, &me);
         let in_file = config.node(me.id).cloned();
         let config = member_table::applied(config, member_table.borrow().as_ref());
         // If the local member table has changed this node's entry, use the table's version.
@@ -98,14 +98,14 @@ impl PreparedNode {
         let config = Arc::new(config);
         let settings = watch::Sender::new(config.clone());
         let known_names = KnownNames::default();
-        let names = names(known_names.clone(), settings.subscribe(), directory.clone());
-        let shared_ports = shared_ports(settings.subscribe(), me.host.clone());
-        let listed = listed(settings.subscribe()).through(shared_ports.clone());
+        let names = node_name_lookup(known_names.clone(), settings.subscribe(), directory.clone());
+        let shared_ports = shared_port_lookup(settings.subscribe(), me.host.clone());
+        let listed = listed_node_lookup(settings.subscribe()).through(shared_ports.clone());
         let listed = listed.admitting(prepared.admitted());
         let number = config.machine_of(&me.name).map(MachineConfig::number);
         let listed = listed.on_machine(number, member_table.subscribe());
         let listed = listed.sharing(neighbours.trunks.clone(), access.guards());
-        let identity = identity(&config, &me, incarnation);
+        let identity = link_identity(&config, &me, incarnation);
         let links = Arc::new(Links::new(
             LinksConfig {
                 me: identity.clone(),
@@ -148,11 +148,11 @@ impl PreparedNode {
             disk: Disk::default(),
             ports: Ports::default(),
             join_marker: OnceLock::new(),
-            removing_file: watch::Sender::new(None),
+            rejected_listing_without_me: watch::Sender::new(None),
             member_table,
             life,
             names: known_names,
-            local: OnceLock::new(),
+            own_inboxes: OnceLock::new(),
             leader: watch::Sender::new(None),
             cut_off: watch::Sender::default(),
             terms: watch::Sender::default(),
@@ -193,7 +193,7 @@ impl PreparedNode {
         shared.neighbours.start(shared.me.id, inboxes, link_events).await;
         relay::start(&shared);
         access::start(&shared, prepared.admitted());
-        super::client::follow_users(&shared);
+        super::client::start_fetching_user_table(&shared);
         gossip::start(&shared, prepared);
         gossip::start_publishing(&shared, &roles, &gossip);
         proposer::file::start(&shared, &roles, &gossip);
@@ -202,7 +202,7 @@ impl PreparedNode {
         super::capacity::start(&shared, &roles);
         let serving = TaskTracker::new();
         let span = Span::current();
-        Ok(RunningNode { shared, roles, gossip, inbound, serving, span, watcher })
+        Ok(RunningNode { shared, roles, gossip, inbound, serving, span, link_event_task: watcher })
     }
 }
 
@@ -215,33 +215,33 @@ impl RunningNode {
     pub async fn stop(self, together: Arc<Barrier>) {
         if let Some(proposer) = &self.roles.proposer {
             let drain = Duration::from_millis(self.shared.config().proposer.drain_ms);
-            if timeout(drain + STOP_TIMEOUT, proposer.leave()).await.is_err() {
+            if timeout(drain + STOP_STEP_TIMEOUT, proposer.leave()).await.is_err() {
                 info!("the proposer did not hand over leadership in time");
             }
         }
         together.wait().await;
         self.shared.closing.cancel();
         self.serving.close();
-        if timeout(STOP_TIMEOUT, self.serving.wait()).await.is_err() {
+        if timeout(STOP_STEP_TIMEOUT, self.serving.wait()).await.is_err() {
             info!("some requests did not finish in time");
         }
         together.wait().await;
         self.shared.stop.cancel();
         self.shared.tracker.close();
-        if timeout(STOP_TIMEOUT, self.shared.tracker.wait()).await.is_err() {
+        if timeout(STOP_STEP_TIMEOUT, self.shared.tracker.wait()).await.is_err() {
             info!("some tasks did not end in time");
         }
         // A link waits until its last events are received, so stop their receiver only after the
         // links have stopped.
-        self.watcher.abort();
-        if self.watcher.await.is_err_and(|error| error.is_panic()) {
+        self.link_event_task.abort();
+        if self.link_event_task.await.is_err_and(|error| error.is_panic()) {
             info!("the watcher of links had panicked");
         }
     }
 }
 
 /// Returns the identity that `me` presents to other nodes when a link opens.
-fn identity(config: &Config, me: &NodeConfig, incarnation: Incarnation) -> Identity {
+fn link_identity(config: &Config, me: &NodeConfig, incarnation: Incarnation) -> Identity {
     Identity {
         cluster: config.cluster.name.clone(),
         node: me.id,
@@ -253,17 +253,17 @@ fn identity(config: &Config, me: &NodeConfig, incarnation: Incarnation) -> Ident
 }
 
 /// Returns a lookup for the display names of all nodes.
-fn names(
+fn node_name_lookup(
     names: KnownNames,
     current: watch::Receiver<Arc<Config>>,
     known: watch::Receiver<Directory>,
 ) -> NodeNames {
-    NodeNames::new(move |node| names.of(&current.borrow(), &known.borrow(), node))
+    NodeNames::new(move |node| names.display_name(&current.borrow(), &known.borrow(), node))
 }
 
 /// Returns a lookup for the nodes that the current configuration lists, each with the name that its
 /// certificate must contain.
-fn listed(current: watch::Receiver<Arc<Config>>) -> Listed {
+fn listed_node_lookup(current: watch::Receiver<Arc<Config>>) -> Listed {
     Listed::new(move || {
         let config = current.borrow();
         let by_host = config.knows_machines_by_host();
@@ -274,7 +274,7 @@ fn listed(current: watch::Receiver<Arc<Config>>) -> Listed {
 
 /// Returns a lookup from a node's address to its machine's shared peer port and path prefix, as
 /// seen from `own_host` under the current configuration.
-fn shared_ports(current: watch::Receiver<Arc<Config>>, own_host: String) -> SharedPorts {
+fn shared_port_lookup(current: watch::Receiver<Arc<Config>>, own_host: String) -> SharedPorts {
     SharedPorts::new(move |address| {
         let endpoint = current.borrow().peer_entrance(&own_host, &address.host, address.port)?;
         Some((endpoint.port, endpoint.prefix))
@@ -289,7 +289,8 @@ fn http_client(
     access: &Access,
 ) -> HttpClient {
     let limits = client_limits(&current.borrow());
-    let alias = move |address: &Address| own_listener(&current.borrow(), &me, address);
+    let alias =
+        move |address: &Address| local_address_of_own_peer_port(&current.borrow(), &me, address);
     HttpClient::with_alias(&limits, access.tls(), Arc::new(alias))
 }
 

@@ -38,10 +38,10 @@ pub(super) struct Changes<'a> {
     /// The source of the new configuration.
     source: &'a SourceText,
     /// Descriptions of the changes that take effect now.
-    taken: Vec<String>,
+    applied_now: Vec<String>,
     /// Descriptions of the changes that need a restart.
-    waiting: Vec<String>,
-    refused: Vec<ConfigError>,
+    awaiting_restart: Vec<String>,
+    refusals: Vec<ConfigError>,
 }
 
 impl Changes<'_> {
@@ -61,11 +61,11 @@ impl Changes<'_> {
         let new_text = display_value(new);
         match when {
             TakesEffect::Now => {
-                self.taken.push(format!("{path}: {old_text} -> {new_text}"));
+                self.applied_now.push(format!("{path}: {old_text} -> {new_text}"));
                 new.clone()
             }
             TakesEffect::NextStart => {
-                self.waiting.push(format!("{path}: {old_text} -> {new_text}"));
+                self.awaiting_restart.push(format!("{path}: {old_text} -> {new_text}"));
                 old.clone()
             }
             TakesEffect::Never => {
@@ -80,7 +80,7 @@ impl Changes<'_> {
     }
 
     fn refuse(&mut self, path: &KeyPath, message: String) {
-        self.refused.push(self.source.error(path, message));
+        self.refusals.push(self.source.error(path, message));
     }
 }
 
@@ -103,10 +103,16 @@ impl Config {
         new_me: &NodeConfig,
     ) -> Result<Followed, ConfigErrors> {
         let source = &new.source;
-        let mut changes =
-            Changes { source, taken: Vec::new(), waiting: Vec::new(), refused: Vec::new() };
-        let config = self.merged(new, me, new_me, &mut changes);
-        let Changes { taken, mut waiting, refused, .. } = changes;
+        let mut changes = Changes {
+            source,
+            applied_now: Vec::new(),
+            awaiting_restart: Vec::new(),
+            refusals: Vec::new(),
+        };
+        let config = self.merge_live_changes(new, me, new_me, &mut changes);
+        let Changes {
+            applied_now: taken, awaiting_restart: mut waiting, refusals: refused, ..
+        } = changes;
         ConfigErrors::ok_if_empty(refused)?;
         // Each file satisfies the rules on its own, but a mix of old and new values may not.
         let Err(conflict) = ConfigErrors::ok_if_empty(rules::check(&config)) else {
@@ -119,7 +125,7 @@ impl Config {
 
     /// Returns `self` with the changes that take effect now, and records all changes in `changes`.
     /// The exhaustive pattern makes a forgotten field a compile error.
-    fn merged(
+    fn merge_live_changes(
         &self,
         new: &Self,
         me: &NodeConfig,
@@ -211,7 +217,7 @@ impl Config {
                  at a time, and restart it",
                 old_machine.name
             );
-            changes.refuse(&new.list_path(), message);
+            changes.refuse(&new.node_list_path(), message);
         }
         let is_mine =
             |(_, machine): &(_, &mut MachineConfig)| machine.node_names().contains(&me.name);
@@ -226,7 +232,7 @@ impl Config {
                  restart {} with `peer_port` first",
                 machine.name
             );
-            changes.refuse(&new.list_path().item(position), message);
+            changes.refuse(&new.node_list_path().item(position), message);
         }
         let mut after_restart = |key, old_port, new_port| {
             changes.merge_setting(
@@ -243,9 +249,9 @@ impl Config {
         machine.peer_port = peer_port;
         machine.monitor_port = monitor_port;
         let old_lists = old_machine
-            .map(|old| old.listen_lists().map(|(_, urls)| urls.clone()))
+            .map(|old| old.listen_url_lists().map(|(_, urls)| urls.clone()))
             .unwrap_or_default();
-        for ((key, urls), old_urls) in machine.listen_lists().into_iter().zip(&old_lists) {
+        for ((key, urls), old_urls) in machine.listen_url_lists().into_iter().zip(&old_lists) {
             changes.merge_setting(
                 &KeyPath::top(&machine.name).key(key),
                 TakesEffect::NextStart,
@@ -266,7 +272,7 @@ impl Config {
         new_me: &NodeConfig,
         changes: &mut Changes<'_>,
     ) -> Vec<NodeConfig> {
-        let list = new.list_path();
+        let list = new.node_list_path();
         if (new_me.id, &new_me.name, new_me.role) != (me.id, &me.name, me.role) {
             let message = format!(
                 "this node is {}, and cannot become {}; restore its name, id and role, or give a \
@@ -277,7 +283,7 @@ impl Config {
             changes.refuse(&list, message);
         }
         for old_node in self.nodes.iter().filter(|old_node| new.node(old_node.id).is_none()) {
-            changes.taken.push(format!("nodes: {} removed", describe(old_node)));
+            changes.applied_now.push(format!("nodes: {} removed", describe(old_node)));
         }
         let nodes = (0..).zip(&new.nodes).map(|(position, node)| {
             let path = new.node_path(position);
@@ -290,10 +296,10 @@ impl Config {
             // new entry with the address that it actually uses.
             let old_node = if node.id == me.id { Some(me) } else { self.node(node.id) };
             let Some(old_node) = old_node else {
-                changes.taken.push(format!("nodes: {} added", describe(node)));
+                changes.applied_now.push(format!("nodes: {} added", describe(node)));
                 return node.clone();
             };
-            if node.id == me.id && self.has_same_ports(new, me) {
+            if node.id == me.id && self.has_same_caller_port(new, me) {
                 // This node's nominal port, which only identifies it, can have changed only because
                 // a lower-numbered machine has left the host. Keep the old port: nothing listens
                 // there, and the other nodes can still resolve it.
@@ -306,7 +312,7 @@ impl Config {
     }
 
     /// Returns whether `me` is behind the same shared port for callers in both files.
-    fn has_same_ports(&self, new: &Self, me: &NodeConfig) -> bool {
+    fn has_same_caller_port(&self, new: &Self, me: &NodeConfig) -> bool {
         let port = |config: &Self| config.sharing_machine(&me.name).map(MachineConfig::caller_port);
         port(self).is_some() && port(self) == port(new)
     }

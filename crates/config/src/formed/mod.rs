@@ -37,7 +37,7 @@ impl Config {
 
     /// Returns an error for each node whose membership or role in the file contradicts `epoch`.
     fn node_mismatches(&self, epoch: &Epoch) -> impl Iterator<Item = ConfigError> {
-        let list = self.list_path();
+        let list = self.node_list_path();
         let mut errors = Vec::new();
         for (position, node) in (0..).zip(&self.nodes) {
             let formed = if epoch.acceptors.contains_key(&AcceptorId(node.id)) {

@@ -24,7 +24,7 @@ use crate::{Shared, TRIM_SLOTS, disk};
 const FILES_KEPT_HINT: &str = "the files stay until this acceptor can read them, or is readmitted";
 
 /// The result of replaying a journal: the acceptor, and what the recovery has found.
-type Opened = Result<(Durable<Segments>, Recovery), JournalError>;
+type ReplayResult = Result<(Durable<Segments>, Recovery), JournalError>;
 
 /// An acceptor's original storage identity and its standby. The acceptor's thread owns this value,
 /// which keeps the data directory locked.
@@ -33,32 +33,40 @@ pub(super) struct Identities {
     standby: Option<Standby>,
     /// The schedule for retrying the original journal. `Some` while the acceptor runs as its
     /// standby.
-    rereads: Option<Rereads>,
+    original_journal_retries: Option<Rereads>,
     /// Describes the damaged journal, for as long as it is kept on disk.
-    pub(super) damage: Option<String>,
+    pub(super) damage_description: Option<String>,
 }
 
 impl Identities {
     /// Opens the journal in `directory`. If it is damaged, opens the empty one of the standby.
-    pub(super) fn open(shared: &Shared, directory: Directory) -> anyhow::Result<(Self, Opened)> {
-        let mut this = Self { directory, standby: None, rereads: None, damage: None };
-        let mut opened = this.replay(shared)?;
+    pub(super) fn open(
+        shared: &Shared,
+        directory: Directory,
+    ) -> anyhow::Result<(Self, ReplayResult)> {
+        let mut this = Self {
+            directory,
+            standby: None,
+            original_journal_retries: None,
+            damage_description: None,
+        };
+        let mut opened = this.replay_active_journal(shared)?;
         let directory = &this.directory;
         let storage = this.directory.storage_id();
         if let Err(error) = &opened
             && error.is_damage()
             && may_repair(&directory.reader(), &directory.inventory()?.segments, storage)?
         {
-            disk::note_damage(
+            disk::report_damage(
                 shared,
-                this.damage.insert(format!("{error}; {FILES_KEPT_HINT}")).clone(),
+                this.damage_description.insert(format!("{error}; {FILES_KEPT_HINT}")).clone(),
             );
-            this.rereads = Some(Rereads::after(shared.clock.now()));
-            opened = this.replay(shared)?;
+            this.original_journal_retries = Some(Rereads::after(shared.clock.now()));
+            opened = this.replay_active_journal(shared)?;
         }
         this.standby = this.directory.standby()?;
         anyhow::ensure!(
-            this.standby.is_some() || this.rereads.is_none(),
+            this.standby.is_some() || this.original_journal_retries.is_none(),
             "cannot read the standby"
         );
         Ok((this, opened))
@@ -69,23 +77,26 @@ impl Identities {
     /// Deletes a damaged journal that is no longer needed, retries the original journal when that
     /// is due, and switches between the original and the standby identity if a request requires it.
     /// Removes from `turn` the requests that `Standby::admits` rejects.
-    pub(super) fn before_turn(
+    pub(super) fn prepare_for_requests(
         &mut self,
         shared: &Shared,
         mut durable: Durable<Segments>,
         turn: &mut Turn,
     ) -> anyhow::Result<Durable<Segments>> {
-        if self.damage.is_some() && !durable.acceptor().needs_old_journal() {
+        if self.damage_description.is_some() && !durable.acceptor().needs_old_journal() {
             if let Err(error) = self.directory.release_aside() {
                 warn!(%error, "cannot delete the damaged journal");
             }
-            disk::note_repaired(shared, 1);
-            self.damage = None;
+            disk::report_repaired_files(shared, 1);
+            self.damage_description = None;
             shared.disk.report().has_aside = false;
         }
         let Some(standby) = self.standby else { return Ok(durable) };
-        if self.rereads.as_mut().is_some_and(|rereads| rereads.begins(shared.clock.now()))
-            && let Some(own) = self.resume(shared, turn)?
+        if self
+            .original_journal_retries
+            .as_mut()
+            .is_some_and(|rereads| rereads.begins(shared.clock.now()))
+            && let Some(own) = self.retry_original_journal(shared, turn)?
         {
             durable = own;
             self.directory.close_standby(standby)?;
@@ -97,19 +108,20 @@ impl Identities {
             Some(Switch::Stay(own_epoch)) => {
                 // Close the standby's journal, if that is the open one, before its folder is
                 // renamed.
-                let own = self.rereads.is_none().then_some(durable);
+                let own = self.original_journal_retries.is_none().then_some(durable);
                 disk::retry_while_disk_full(|| {
                     self.directory.record_own_epoch(standby, own_epoch)
                 })?;
                 self.standby = Some(Standby { own_epoch, ..standby });
-                durable = if let Some(own) = own { own } else { self.replay(shared)??.0 };
+                durable =
+                    if let Some(own) = own { own } else { self.replay_active_journal(shared)??.0 };
             }
             Some(Switch::Adopt) => {
                 drop(durable);
                 disk::retry_while_disk_full(|| self.directory.adopt(standby))?;
                 self.standby = None;
-                self.rereads = None;
-                return Ok(self.replay(shared)??.0);
+                self.original_journal_retries = None;
+                return Ok(self.replay_active_journal(shared)??.0);
             }
         }
         turn.retain(|(_, request)| standby.admits(me, request));
@@ -120,17 +132,17 @@ impl Identities {
     ///
     /// In that case, adds an `Identify` request from each proposer to `turn`, so that the replies
     /// tell the proposers that the original identity is back.
-    fn resume(
+    fn retry_original_journal(
         &mut self,
         shared: &Shared,
         turn: &mut Turn,
     ) -> anyhow::Result<Option<Durable<Segments>>> {
-        let (own, _) = match replay(shared, &self.directory)? {
+        let (own, _) = match replay_journal_in(shared, &self.directory)? {
             Err(error) if error.is_damage() => return Ok(None),
             opened => opened?,
         };
         info!("the journal can be read again");
-        self.rereads = None;
+        self.original_journal_retries = None;
         turn.extend(shared.peers.known().proposers().into_iter().map(|proposer| {
             let message = ToAcceptor::Identify { nonce: 0 };
             (Caller::Peer, Request { from: proposer.node(), epoch: None, message })
@@ -138,13 +150,14 @@ impl Identities {
         Ok(Some(own))
     }
 
-    /// Opens the journal of the active identity: the standby's while `rereads` is set, and
-    /// otherwise the original one.
-    fn replay(&mut self, shared: &Shared) -> anyhow::Result<Opened> {
-        let standby =
-            self.rereads.map(|_| disk::retry_while_disk_full(|| self.directory.open_standby()));
+    /// Opens the journal of the active identity: the standby's while `original_journal_retries` is
+    /// set, and otherwise the original one.
+    fn replay_active_journal(&mut self, shared: &Shared) -> anyhow::Result<ReplayResult> {
+        let standby = self
+            .original_journal_retries
+            .map(|_| disk::retry_while_disk_full(|| self.directory.open_standby()));
         let standby = standby.transpose().context("make a standby identity")?;
-        let mut opened = replay(shared, standby.as_ref().unwrap_or(&self.directory))?;
+        let mut opened = replay_journal_in(shared, standby.as_ref().unwrap_or(&self.directory))?;
         if let Ok((durable, _)) = &mut opened
             && (standby.is_some() || self.directory.has_damaged()?)
         {
@@ -152,13 +165,13 @@ impl Identities {
             shared.disk.report().has_aside = true;
             let description =
                 "the journal was damaged, and stays until this acceptor is readmitted";
-            self.damage.get_or_insert_with(|| description.to_owned());
+            self.damage_description.get_or_insert_with(|| description.to_owned());
         }
         Ok(opened)
     }
 }
 
-fn replay(shared: &Shared, directory: &Directory) -> anyhow::Result<Opened> {
+fn replay_journal_in(shared: &Shared, directory: &Directory) -> anyhow::Result<ReplayResult> {
     let config = shared.config();
     let settings = AcceptorConfig {
         me: AcceptorId(shared.me.id),

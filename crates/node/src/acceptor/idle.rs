@@ -11,12 +11,12 @@ use crate::Shared;
 /// Replies to requests for the highest vote on behalf of the acceptor's thread, while no request is
 /// queued. The published status then includes every vote, so a linearizable read can rely on it.
 #[derive(Debug, Clone)]
-pub(super) struct Idle {
+pub(super) struct IdleResponder {
     shared: Weak<Shared>,
     status: watch::Receiver<AcceptorStatus>,
 }
 
-impl Idle {
+impl IdleResponder {
     pub(super) fn new(shared: &Arc<Shared>, status: watch::Receiver<AcceptorStatus>) -> Self {
         Self { shared: Arc::downgrade(shared), status }
     }
@@ -25,7 +25,9 @@ impl Idle {
     /// replied.
     pub(super) fn try_reply(&self, turn: &Turn) -> bool {
         let [(Caller::Peer, request)] = &turn[..] else { return false };
-        let Some(reply) = self.status.borrow().idle.answer(request) else { return false };
+        let Some(reply) = self.status.borrow().idle_reply_state.answer(request) else {
+            return false;
+        };
         let Some(shared) = self.shared.upgrade() else { return false };
         let role = shared.peers.known().0.get(&request.from).map(|peer| peer.role);
         let outbound =

@@ -7,7 +7,7 @@ use paxosd_core::paxos::message::ToAcceptor;
 use paxosd_http::budget::{Budgets, MemoryBudget, OwnedPermit};
 use tokio::sync::{mpsc, oneshot};
 
-use super::idle::Idle;
+use super::idle::IdleResponder;
 
 /// Where the reply to a request must go.
 #[derive(Debug)]
@@ -22,16 +22,16 @@ pub enum Caller {
 pub type Turn = Vec<(Caller, Request)>;
 
 /// The maximum number of request groups that may wait for the acceptor's thread.
-const TURNS_WAITING_MAX: usize = 1024;
+const QUEUED_REQUEST_GROUPS_MAX: usize = 1024;
 
 /// The queue of requests for an acceptor.
 #[derive(Debug, Clone)]
 pub struct AcceptorInbox {
-    pub(super) turns: mpsc::Sender<(Turn, OwnedPermit)>,
+    pub(super) request_queue: mpsc::Sender<(Turn, OwnedPermit)>,
     /// Limits the memory of queued requests. A request holds its permit until the published status
     /// includes its effect, so an unused budget means that the acceptor is idle.
     pub(super) budget: Arc<MemoryBudget>,
-    pub(super) idle: Option<Idle>,
+    pub(super) idle_responder: Option<IdleResponder>,
 }
 
 /// The queue is full, or the disk has failed. The offered requests are dropped.
@@ -40,9 +40,9 @@ pub struct Overloaded;
 
 impl AcceptorInbox {
     pub(super) fn new() -> (Self, mpsc::Receiver<(Turn, OwnedPermit)>) {
-        let (turns, receiver) = mpsc::channel(TURNS_WAITING_MAX);
+        let (turns, receiver) = mpsc::channel(QUEUED_REQUEST_GROUPS_MAX);
         let budget = Budgets::of_process().acceptor_queue.create();
-        (Self { turns, budget, idle: None }, receiver)
+        (Self { request_queue: turns, budget, idle_responder: None }, receiver)
     }
 
     /// Queues requests that arrived together.
@@ -50,12 +50,12 @@ impl AcceptorInbox {
     /// # Errors
     /// When the queue is full, or the disk has failed.
     pub fn offer(&self, turn: Turn) -> Result<(), Overloaded> {
-        let idle = self.idle.as_ref().filter(|_| self.is_idle());
+        let idle = self.idle_responder.as_ref().filter(|_| self.is_idle());
         if idle.is_some_and(|idle| idle.try_reply(&turn)) {
             return Ok(());
         }
-        let permit = self.budget.try_take_owned(turn_bytes(&turn)).ok_or(Overloaded)?;
-        self.turns.try_send((turn, permit)).map_err(|_| Overloaded)
+        let permit = self.budget.try_take_owned(request_memory_bytes(&turn)).ok_or(Overloaded)?;
+        self.request_queue.try_send((turn, permit)).map_err(|_| Overloaded)
     }
 
     /// Returns whether the published status includes the effects of all requests so far.
@@ -63,12 +63,12 @@ impl AcceptorInbox {
     /// A thread that fails also drops its permits, but only after it has closed the queue, so a
     /// failed acceptor never looks idle.
     pub(super) fn is_idle(&self) -> bool {
-        self.budget.used_bytes() == 0 && !self.turns.is_closed()
+        self.budget.used_bytes() == 0 && !self.request_queue.is_closed()
     }
 }
 
 /// Estimates the memory, in bytes, that the requests in `turn` occupy.
-pub(super) fn turn_bytes(turn: &Turn) -> usize {
+pub(super) fn request_memory_bytes(turn: &Turn) -> usize {
     turn.iter()
         .map(|(_, request)| match &request.message {
             ToAcceptor::Accept { batch, .. } => batch.len() + 64,

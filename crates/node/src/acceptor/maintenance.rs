@@ -16,7 +16,7 @@ use crate::{Shared, send_reply};
 /// The maintenance state, which the acceptor's thread owns.
 pub(super) struct Maintenance {
     scrub_requests: mpsc::Receiver<ScrubRequest>,
-    space: SpaceReporter,
+    space_reporter: SpaceReporter,
 }
 
 impl Maintenance {
@@ -25,9 +25,9 @@ impl Maintenance {
         directory: &Directory,
         inbox: &AcceptorInbox,
     ) -> Self {
-        let waker = Waker(inbox.turns.downgrade(), inbox.budget.clone());
+        let waker = ThreadWaker(inbox.request_queue.downgrade(), inbox.budget.clone());
         let scrub_requests = disk::start_scrubber(shared, directory, waker);
-        Self { scrub_requests, space: SpaceReporter::new(directory.path().to_owned()) }
+        Self { scrub_requests, space_reporter: SpaceReporter::new(directory.path().to_owned()) }
     }
 
     /// Handles the scrubber's requests, repairs damaged segments, and reports the free space when
@@ -50,22 +50,22 @@ impl Maintenance {
         }
         if let damaged @ 1.. = durable.damaged().len() {
             durable = durable.repair()?;
-            disk::note_repaired(
+            disk::report_repaired_files(
                 shared,
                 u64::try_from(damaged - durable.damaged().len()).unwrap_or(0),
             );
             shared.disk.report().set_damaged(durable.damaged().iter());
         }
-        self.space
+        self.space_reporter
             .update(shared, durable.journal_bytes(), |free| durable.space(free, journal_bytes_max));
         Ok(durable)
     }
 }
 
 /// Wakes the acceptor's thread for the scrubber, by queueing an empty list of requests.
-struct Waker(mpsc::WeakSender<(Turn, OwnedPermit)>, Arc<MemoryBudget>);
+struct ThreadWaker(mpsc::WeakSender<(Turn, OwnedPermit)>, Arc<MemoryBudget>);
 
-impl FileOwner for Waker {
+impl FileOwner for ThreadWaker {
     fn wake(&self) {
         // If the queue is full, the thread is awake anyway.
         if let Some((turns, permit)) = self.0.upgrade().zip(self.1.try_take_owned(0)) {

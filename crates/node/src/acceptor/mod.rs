@@ -26,7 +26,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tracing::{Span, error, info, warn};
 
 use self::identities::Identities;
-use self::idle::Idle;
+use self::idle::IdleResponder;
 pub use self::inbox::{AcceptorInbox, Caller, Overloaded, Turn};
 use self::maintenance::Maintenance;
 use self::pre_vote::PreVoteTask;
@@ -54,9 +54,9 @@ pub struct AcceptorStatus {
     /// The learners whose lag prevents the acceptor from trimming its journal.
     pub lagging: BTreeSet<LearnerId>,
     /// The state that is needed to reply to a linearizable read without waking the thread.
-    idle: IdleAcceptor,
+    idle_reply_state: IdleAcceptor,
     /// The state that the pre-vote responder needs.
-    voter: Voter,
+    pre_vote_state: Voter,
 }
 
 /// Whether an acceptor votes.
@@ -104,7 +104,7 @@ pub struct AcceptorHandle {
     inbox: AcceptorInbox,
     status: watch::Receiver<AcceptorStatus>,
     /// Keeps the directory locked while the journal is damaged, because no thread owns it then.
-    _directory: Option<Arc<Directory>>,
+    _locked_directory: Option<Arc<Directory>>,
 }
 
 impl AcceptorHandle {
@@ -165,17 +165,17 @@ pub fn start(
             if let Some(epoch) = durable.acceptor().formed() {
                 shared.adopt_epoch(epoch);
             }
-            let (sender, status) = watch::channel(status_of(
+            let (sender, status) = watch::channel(current_status(
                 &durable,
                 shared.config().journal.max_bytes,
-                identities.damage.as_ref(),
+                identities.damage_description.as_ref(),
             ));
             let maintenance = Maintenance::start(shared, &identities.directory, &inbox);
             let worker = Worker {
                 shared: shared.clone(),
                 me,
-                turns,
-                permits: Vec::new(),
+                request_queue: turns,
+                unpublished_request_permits: Vec::new(),
                 status: sender,
                 maintenance,
                 identities,
@@ -215,8 +215,9 @@ pub fn start(
             watch::channel(AcceptorStatus::damaged(why)).1
         }
     };
-    let inbox = AcceptorInbox { idle: Some(Idle::new(shared, status.clone())), ..inbox };
-    let handle = AcceptorHandle { inbox, status, _directory: locked_directory };
+    let inbox =
+        AcceptorInbox { idle_responder: Some(IdleResponder::new(shared, status.clone())), ..inbox };
+    let handle = AcceptorHandle { inbox, status, _locked_directory: locked_directory };
     let responder = PreVoteTask::new(shared.clone(), me, handle.status.clone());
     shared.tracker.spawn(responder.run(pre_vote_inbox));
     Ok(handle)
@@ -233,13 +234,13 @@ impl AcceptorStatus {
             newest_vote: None,
             journal_bytes: 0,
             lagging: BTreeSet::new(),
-            idle: IdleAcceptor::default(),
-            voter: Voter::default(),
+            idle_reply_state: IdleAcceptor::default(),
+            pre_vote_state: Voter::default(),
         }
     }
 }
 
-fn state_of(standing: Standing) -> AcceptorState {
+fn state_from_standing(standing: Standing) -> AcceptorState {
     match standing {
         Standing::Unformed => AcceptorState::Unformed,
         Standing::Member(epoch) => AcceptorState::Voting(epoch),
@@ -248,7 +249,7 @@ fn state_of(standing: Standing) -> AcceptorState {
     }
 }
 
-fn status_of(
+fn current_status(
     durable: &Durable<Segments>,
     journal_bytes_max: u64,
     damage: Option<&String>,
@@ -256,7 +257,8 @@ fn status_of(
     let acceptor = durable.acceptor();
     let damage = damage.filter(|_| acceptor.needs_old_journal()).cloned();
     AcceptorStatus {
-        state: damage.map_or_else(|| state_of(acceptor.standing()), AcceptorState::Damaged),
+        state: damage
+            .map_or_else(|| state_from_standing(acceptor.standing()), AcceptorState::Damaged),
         promised: acceptor.promised(),
         highest_voted: acceptor.highest_voted(),
         trimmed_slot: acceptor.trimmed_slot(),
@@ -264,8 +266,8 @@ fn status_of(
         newest_vote: acceptor.newest_vote().cloned(),
         journal_bytes: durable.journal_bytes(),
         lagging: acceptor.lagging_learners(),
-        idle: IdleAcceptor::of(acceptor),
-        voter: durable.voter(journal_bytes_max),
+        idle_reply_state: IdleAcceptor::of(acceptor),
+        pre_vote_state: durable.voter(journal_bytes_max),
     }
 }
 
@@ -275,8 +277,8 @@ mod tests {
     use paxosd_core::paxos::message::ToAcceptor;
     use paxosd_core::types::{Batch, NodeId};
 
-    use super::inbox::turn_bytes;
-    use super::worker::drop_too_large;
+    use super::inbox::request_memory_bytes;
+    use super::worker::drop_oversized_accepts;
     use super::*;
 
     fn accept(bytes: usize) -> Turn {
@@ -294,8 +296,11 @@ mod tests {
     #[test]
     fn a_proposal_that_does_not_fit_into_a_segment_is_dropped() {
         let mut turn: Turn = [60_000, 65_500, 1].into_iter().flat_map(accept).collect();
-        assert_eq!(drop_too_large(&mut turn, 65_536), Some((Slot::FIRST, 65_500)));
-        assert_eq!(turn_bytes(&turn), turn_bytes(&accept(60_000)) + turn_bytes(&accept(1)));
+        assert_eq!(drop_oversized_accepts(&mut turn, 65_536), Some((Slot::FIRST, 65_500)));
+        assert_eq!(
+            request_memory_bytes(&turn),
+            request_memory_bytes(&accept(60_000)) + request_memory_bytes(&accept(1))
+        );
     }
 
     #[test]

@@ -63,10 +63,10 @@ impl PreVoteTask {
     fn respond(&mut self, received: &Received<ToPreVoteResponder>) {
         let now = self.shared.clock.now();
         let status = self.status.borrow();
-        let epoch = status.voter.membership.as_ref().map(Membership::id);
+        let epoch = status.pre_vote_state.membership.as_ref().map(Membership::id);
         let reply = self.responder.answer(
             now,
-            (self.me, &status.voter),
+            (self.me, &status.pre_vote_state),
             (received.from, received.epoch),
             &received.message,
         );

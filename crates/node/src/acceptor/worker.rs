@@ -15,7 +15,7 @@ use tracing::{error, info, warn};
 
 use super::identities::Identities;
 use super::maintenance::Maintenance;
-use super::{AcceptorStatus, Caller, Turn, state_of, status_of};
+use super::{AcceptorStatus, Caller, Turn, current_status, state_from_standing};
 use crate::Shared;
 
 /// The bytes that a segment needs in addition to one batch, for its summary and the record headers.
@@ -24,10 +24,11 @@ const SEGMENT_OVERHEAD_BYTES: u64 = 4 << 10;
 pub(super) struct Worker {
     pub(super) shared: Arc<Shared>,
     pub(super) me: AcceptorId,
-    pub(super) turns: mpsc::Receiver<(Turn, OwnedPermit)>,
+    pub(super) request_queue: mpsc::Receiver<(Turn, OwnedPermit)>,
     /// The permits of the requests whose effects `status` does not include yet. This field must
-    /// come after `turns`, so that it is dropped later: see [`super::AcceptorInbox::is_idle`].
-    pub(super) permits: Vec<OwnedPermit>,
+    /// come after `request_queue`, so that it is dropped later: see
+    /// [`super::AcceptorInbox::is_idle`].
+    pub(super) unpublished_request_permits: Vec<OwnedPermit>,
     pub(super) status: watch::Sender<AcceptorStatus>,
     pub(super) maintenance: Maintenance,
     pub(super) identities: Identities,
@@ -40,30 +41,31 @@ impl Worker {
             self.shared.update_membership_state(|life, own| life.on_stored_epoch(own, epoch));
         }
         let mut warned_slot = None;
-        while let Some((mut turn, permit)) = self.turns.blocking_recv() {
+        while let Some((mut turn, permit)) = self.request_queue.blocking_recv() {
             let config = self.shared.config();
             let settings = &config.acceptor;
             durable.set_limits(settings.promise_page_bytes, settings.accept_window_slots);
             let bytes_max = settings.turn_bytes_max;
             let mut bytes = permit.bytes();
-            self.permits.push(permit);
+            self.unpublished_request_permits.push(permit);
             while bytes < bytes_max
-                && let Ok((more, permit)) = self.turns.try_recv()
+                && let Ok((more, permit)) = self.request_queue.try_recv()
             {
                 bytes += permit.bytes();
-                self.permits.push(permit);
+                self.unpublished_request_permits.push(permit);
                 turn.extend(more);
             }
-            if let Some((slot, bytes)) = drop_too_large(&mut turn, config.journal.segment_bytes)
+            if let Some((slot, bytes)) =
+                drop_oversized_accepts(&mut turn, config.journal.segment_bytes)
                 && warned_slot.replace(slot) != Some(slot)
             {
-                warn!(%slot, bytes, "{TOO_LARGE}");
+                warn!(%slot, bytes, "{BATCH_TOO_LARGE_WARNING}");
             }
             let old_standing = durable.acceptor().standing();
-            durable = self.identities.before_turn(&self.shared, durable, &mut turn)?;
+            durable = self.identities.prepare_for_requests(&self.shared, durable, &mut turn)?;
             durable = self.maintenance.maintain(&self.shared, durable, config.journal.max_bytes)?;
             if turn.is_empty() {
-                self.permits.clear();
+                self.unpublished_request_permits.clear();
                 continue;
             }
             for (_, request) in &turn {
@@ -82,12 +84,12 @@ impl Worker {
             }
             // Publish the status before sending the replies: the pre-vote responder must know of a
             // promise before any proposer can act on it.
-            self.status.send_replace(status_of(
+            self.status.send_replace(current_status(
                 &durable,
                 config.journal.max_bytes,
-                self.identities.damage.as_ref(),
+                self.identities.damage_description.as_ref(),
             ));
-            self.permits.clear();
+            self.unpublished_request_permits.clear();
             let mut out = Vec::new();
             let mut epoch = durable.acceptor().epoch();
             // Send from this thread, which is already running. Waking the links' tasks would take
@@ -113,12 +115,12 @@ impl Worker {
                     self.shared.adopt_epoch(formed);
                 }
             }
-            Standing::Stranger(_) if self.identities.damage.is_some() => {}
+            Standing::Stranger(_) if self.identities.damage_description.is_some() => {}
             Standing::Stranger(_) if self.waits_for_promotion() => {
                 info!("this acceptor votes once its machine is promoted");
             }
             Standing::Stranger(_) | Standing::Outdated(_) => {
-                let state = state_of(standing);
+                let state = state_from_standing(standing);
                 let why = state.fault().unwrap_or_default();
                 error!("{why}");
                 self.shared.ring.note("not-member", None, why);
@@ -175,15 +177,15 @@ impl Worker {
     }
 }
 
-const TOO_LARGE: &str = "no vote for a batch that does not fit into journal.segment_bytes; give \
-                         all nodes the same limits and version, and restart the leader";
+const BATCH_TOO_LARGE_WARNING: &str = "no vote for a batch that does not fit into \
+    journal.segment_bytes; give all nodes the same limits and version, and restart the leader";
 
 /// Removes the `Accept` requests whose batch would not fit into a segment, because writing one
 /// would make the journal fail. Only a leader with other limits or an older binary sends such a
 /// batch.
 ///
 /// Returns the slot and the size in bytes of the last removed batch.
-pub(super) fn drop_too_large(turn: &mut Turn, segment_bytes: u64) -> Option<(Slot, usize)> {
+pub(super) fn drop_oversized_accepts(turn: &mut Turn, segment_bytes: u64) -> Option<(Slot, usize)> {
     let batch_bytes_max = segment_bytes.saturating_sub(SEGMENT_OVERHEAD_BYTES);
     let batch_bytes_max = usize::try_from(batch_bytes_max).unwrap_or(usize::MAX);
     let mut dropped = None;

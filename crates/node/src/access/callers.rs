@@ -12,7 +12,7 @@ use super::files::{NamedFile, TlsFiles};
 
 /// Returns the TLS files of the separate port for callers, or `None` if `node` serves no such port
 /// with TLS.
-pub(super) fn files(config: &Config, node: &NodeConfig) -> Option<TlsFiles> {
+pub(super) fn tls_files(config: &Config, node: &NodeConfig) -> Option<TlsFiles> {
     let callers = &config.callers;
     if node.role != Role::Client || callers.certificate_file.is_empty() {
         return None;
@@ -33,16 +33,16 @@ pub(super) fn files(config: &Config, node: &NodeConfig) -> Option<TlsFiles> {
 
 /// Reads the certificates of the separate port for callers. Returns `known` if the files have not
 /// changed.
-pub(super) fn certificates(
+pub(super) fn read_certificates(
     config: &Config,
     node: &NodeConfig,
     known: Option<Arc<Certificates>>,
 ) -> Result<Option<Arc<Certificates>>, String> {
-    let Some(files) = files(config, node) else { return Ok(None) };
-    let pem = Pem { mode: TlsMode::Required, ..files.pem(config, true)? };
+    let Some(files) = tls_files(config, node) else { return Ok(None) };
+    let pem = Pem { mode: TlsMode::Required, ..files.read_pem(config, true)? };
     if let Some(known) = known.filter(|known| *known.pem() == pem) {
         return Ok(Some(known));
     }
     let read = Certificates::read_for_callers(pem.clone(), &config.tls.cipher_suites);
-    Ok(Some(Arc::new(read.map_err(|error| files.explain(&pem, &error))?)))
+    Ok(Some(Arc::new(read.map_err(|error| files.explain_tls_error(&pem, &error))?)))
 }

@@ -8,13 +8,13 @@ use paxosd_core::types::locks::Mutex;
 use paxosd_survey::FailingLogins;
 
 /// A series of failed logins ends after this long without a failure.
-const SERIES_GAP: Duration = Duration::from_secs(30);
+const FAILURE_SERIES_GAP_MAX: Duration = Duration::from_secs(30);
 
 /// The minimum number of failed logins in a series that is reported. Fewer may be typing errors.
-const SERIES_MIN: u64 = 10;
+const REPORTED_FAILURES_MIN: u64 = 10;
 
 /// The maximum number of series that a node reports.
-const REPORTED_MAX: usize = 10;
+const REPORTED_SERIES_MAX: usize = 10;
 
 /// Each user's current series of failed logins, with the time of its last failure. All unknown user
 /// names share the entry `None`.
@@ -27,22 +27,22 @@ impl LoginFailures {
         let mut series = self.0.lock();
         let previous_count = series
             .get(&user)
-            .filter(|(_, last)| now - *last < SERIES_GAP)
+            .filter(|(_, last)| now - *last < FAILURE_SERIES_GAP_MAX)
             .map(|(logins, _)| logins.count);
         if previous_count.is_none() {
-            series.retain(|_, (_, last)| now - *last < SERIES_GAP);
+            series.retain(|_, (_, last)| now - *last < FAILURE_SERIES_GAP_MAX);
         }
         let count = previous_count.unwrap_or(0) + 1;
         series.insert(user.clone(), (FailingLogins { user, count, address }, now));
     }
 
     /// Returns the long series of failures that are still going on at `now`.
-    pub(super) fn report(&self, now: Instant) -> Vec<FailingLogins> {
+    pub(super) fn ongoing_series(&self, now: Instant) -> Vec<FailingLogins> {
         let series = self.0.lock();
-        let long = series
-            .values()
-            .filter(|(logins, last)| logins.count >= SERIES_MIN && now - *last < SERIES_GAP);
-        long.take(REPORTED_MAX).map(|(logins, _)| logins.clone()).collect()
+        let long = series.values().filter(|(logins, last)| {
+            logins.count >= REPORTED_FAILURES_MIN && now - *last < FAILURE_SERIES_GAP_MAX
+        });
+        long.take(REPORTED_SERIES_MAX).map(|(logins, _)| logins.clone()).collect()
     }
 }
 
@@ -54,12 +54,15 @@ mod tests {
     fn only_a_long_and_current_series_is_reported() {
         let failures = LoginFailures::default();
         let now = Instant::now();
-        for _ in 0..SERIES_MIN {
-            assert!(failures.report(now).is_empty());
+        for _ in 0..REPORTED_FAILURES_MIN {
+            assert!(failures.ongoing_series(now).is_empty());
             failures.add(None, None, now);
         }
-        assert_eq!([now, now + SERIES_GAP].map(|time| failures.report(time).len()), [1, 0]);
-        failures.add(None, None, now + SERIES_GAP);
-        assert!(failures.report(now + SERIES_GAP).is_empty());
+        assert_eq!(
+            [now, now + FAILURE_SERIES_GAP_MAX].map(|time| failures.ongoing_series(time).len()),
+            [1, 0]
+        );
+        failures.add(None, None, now + FAILURE_SERIES_GAP_MAX);
+        assert!(failures.ongoing_series(now + FAILURE_SERIES_GAP_MAX).is_empty());
     }
 }

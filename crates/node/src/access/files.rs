@@ -19,7 +19,7 @@ pub struct NamedFile {
     setting: &'static str,
     pub(super) path: String,
     /// What the file must contain, if it is a TLS file.
-    content: Option<Content>,
+    expected_content: Option<Content>,
 }
 
 /// Why a file cannot be read as text. The message names the setting and the file.
@@ -45,7 +45,7 @@ impl NamedFile {
     /// Describes the file at `path`. Error messages begin with `setting`, unless that is empty.
     #[must_use]
     pub fn new(setting: &'static str, path: &str, content: Option<Content>) -> Self {
-        Self { setting, path: path.to_owned(), content }
+        Self { setting, path: path.to_owned(), expected_content: content }
     }
 
     /// Reads the file as text. Like the configuration file, it may use one of Windows's encodings.
@@ -57,19 +57,23 @@ impl NamedFile {
             let kind = error.kind();
             let path = &self.path;
             if kind == io::ErrorKind::IsADirectory {
-                return ReadError::Wrong(self.fault("it is a directory; name a file"));
+                return ReadError::Wrong(self.error_message("it is a directory; name a file"));
             }
-            ReadError::Closed(kind, self.with_setting(&format!("cannot read {path}: {error}")))
+            ReadError::Closed(
+                kind,
+                self.prefixed_with_setting(&format!("cannot read {path}: {error}")),
+            )
         })?;
-        if let Some(why) = self.content.and_then(|content| content.binary_fault(&self.path, &bytes))
+        if let Some(why) =
+            self.expected_content.and_then(|content| content.binary_fault(&self.path, &bytes))
         {
-            return Err(ReadError::Wrong(self.fault(&why)));
+            return Err(ReadError::Wrong(self.error_message(&why)));
         }
         let encoding =
             Encoding::marked(&bytes).map_or(Encoding::guessed(&bytes), |(marked, _)| marked);
         let text = encoding.decode(&bytes).map_err(|error| {
             let why = format!("{error}; name the right file, or save this one as UTF-8");
-            ReadError::Wrong(self.fault(&why))
+            ReadError::Wrong(self.error_message(&why))
         })?;
         // A file that was concatenated from several files can have byte order marks in the middle
         // too.
@@ -79,15 +83,15 @@ impl NamedFile {
     /// Returns an error message if `text` is not the kind of content that this file must have.
     #[must_use]
     pub fn content_fault(&self, text: &str) -> Option<String> {
-        Some(self.fault(&self.content?.fault(&self.path, text)?))
+        Some(self.error_message(&self.expected_content?.fault(&self.path, text)?))
     }
 
     /// Formats an error message that names the setting and the file, and gives the reason `why`.
-    pub(super) fn fault(&self, why: &str) -> String {
-        self.with_setting(&format!("{}: {why}", self.path))
+    pub(super) fn error_message(&self, why: &str) -> String {
+        self.prefixed_with_setting(&format!("{}: {why}", self.path))
     }
 
-    fn with_setting(&self, text: &str) -> String {
+    fn prefixed_with_setting(&self, text: &str) -> String {
         if self.setting.is_empty() { text.to_owned() } else { format!("{}: {text}", self.setting) }
     }
 
@@ -104,8 +108,8 @@ impl NamedFile {
         (!path.is_empty()).then(|| Self::new("api.node_key_file", path, None))
     }
 
-    fn parsed<T>(&self, parse: fn(&str) -> Result<T, SecretsError>) -> Result<T, String> {
-        parse(&self.text()?).map_err(|error| self.fault(&error.to_string()))
+    fn read_and_parse<T>(&self, parse: fn(&str) -> Result<T, SecretsError>) -> Result<T, String> {
+        parse(&self.text()?).map_err(|error| self.error_message(&error.to_string()))
     }
 }
 
@@ -135,7 +139,7 @@ impl TlsFiles {
 
     /// Reads the files. The certificate, the key and the callers' CA are read only if `is_node`,
     /// because a command that only calls nodes needs none of them.
-    pub(super) fn pem(&self, config: &Config, is_node: bool) -> Result<Pem, String> {
+    pub(super) fn read_pem(&self, config: &Config, is_node: bool) -> Result<Pem, String> {
         let own = if is_node { Some((self.chain.text()?, self.key.text()?)) } else { None };
         let mode = match config.tls.mode {
             paxosd_config::TlsMode::Optional => TlsMode::Optional,
@@ -148,7 +152,7 @@ impl TlsFiles {
 
     /// Turns `error`, with which the TLS library rejected `pem`, into a message that names the
     /// faulty file and the cause.
-    pub(super) fn explain(&self, pem: &Pem, error: &TlsError) -> String {
+    pub(super) fn explain_tls_error(&self, pem: &Pem, error: &TlsError) -> String {
         if let Some(fault) = self.authorities.content_fault(&pem.authorities) {
             return fault;
         }
@@ -159,10 +163,11 @@ impl TlsFiles {
             return fault;
         }
         let Some((chain, key)) = &pem.own else {
-            return self.authorities.fault(&error.to_string());
+            return self.authorities.error_message(&error.to_string());
         };
         let fault = self.chain.content_fault(chain).or_else(|| self.key.content_fault(key));
-        let fault = fault.or_else(|| Some(self.chain.fault(&chain_fault(chain, Some(key))?)));
+        let fault =
+            fault.or_else(|| Some(self.chain.error_message(&chain_fault(chain, Some(key))?)));
         let path = &self.chain.path;
         match (fault, issuer_fault(chain, &pem.authorities)) {
             (Some(fault), _) => fault,
@@ -181,30 +186,34 @@ impl TlsFiles {
 /// # Errors
 /// When a file cannot be read, or is invalid. The message names the setting and the file.
 pub fn read(config: &Config, node: Option<&NodeConfig>) -> Result<Credentials, String> {
-    read_again(config, node, [None, None])
+    read_reusing_certificates(config, node, [None, None])
 }
 
 /// Like [`read`], but reuses the already validated certificates `known` and `known_to_callers` if
 /// their files have not changed.
-pub(super) fn read_again(
+pub(super) fn read_reusing_certificates(
     config: &Config,
     node: Option<&NodeConfig>,
     [known, known_to_callers]: [Option<Arc<Certificates>>; 2],
 ) -> Result<Credentials, String> {
     let callers =
-        node.map_or(Ok(None), |node| callers::certificates(config, node, known_to_callers))?;
-    let certificates = certificates_of(config, node, known)?;
+        node.map_or(Ok(None), |node| callers::read_certificates(config, node, known_to_callers))?;
+    let certificates = read_node_certificates(config, node, known)?;
     let must_encrypt = |certificates: &Arc<Certificates>| {
         certificates.mode() == TlsMode::Required && node.is_some()
     };
     let machines = config.machines.iter().filter(|_| config.knows_machines_by_host());
     let guard = Guard {
-        tokens: NamedFile::tokens(config).map(|file| file.parsed(Tokens::parse)).transpose()?,
-        keys: NamedFile::node_keys(config).map(|file| file.parsed(NodeKeys::parse)).transpose()?,
+        tokens: NamedFile::tokens(config)
+            .map(|file| file.read_and_parse(Tokens::parse))
+            .transpose()?,
+        keys: NamedFile::node_keys(config)
+            .map(|file| file.read_and_parse(NodeKeys::parse))
+            .transpose()?,
         needs_tls: certificates.as_ref().is_some_and(must_encrypt),
         needs_certificate: !config.tls.client_ca_file.is_empty(),
         issuers: certificates.as_ref().and_then(|certificates| certificates.issuers().cloned()),
-        nodes: config.nodes.iter().map(|node| listed(config, node)).collect(),
+        nodes: config.nodes.iter().map(|node| certificate_names_of(config, node)).collect(),
         hosts: machines.map(|machine| machine.host.clone()).collect(),
         peers: allowed_peers(config),
         users: config.api.users.then(Users::default),
@@ -223,7 +232,7 @@ pub(super) fn read_again(
 /// # Errors
 /// When the CA file cannot be read, or has a mistake.
 pub fn certificates(config: &Config) -> Result<Option<Arc<Certificates>>, String> {
-    certificates_of(config, None, None)
+    read_node_certificates(config, None, None)
 }
 
 /// Reads the CA certificates in `file`, for a process that only calls nodes.
@@ -240,7 +249,7 @@ pub fn authorities(mode: TlsMode, file: &str) -> Result<Arc<Certificates>, Strin
         own: None,
     });
     read.map(Arc::new).map_err(|error| {
-        file.content_fault(&text).unwrap_or_else(|| file.fault(&error.to_string()))
+        file.content_fault(&text).unwrap_or_else(|| file.error_message(&error.to_string()))
     })
 }
 
@@ -263,12 +272,12 @@ pub fn showing(
         return Err(key_mismatch_error(key, chain));
     }
     let pem = Pem { own: Some((chain_text, key_text)), ..trusted.pem().clone() };
-    Certificates::read(pem).map(Arc::new).map_err(|error| chain.fault(&error.to_string()))
+    Certificates::read(pem).map(Arc::new).map_err(|error| chain.error_message(&error.to_string()))
 }
 
 /// Formats the error message for a `key` that does not belong to the certificate in `chain`.
 fn key_mismatch_error(key: &NamedFile, chain: &NamedFile) -> String {
-    key.fault(&format!(
+    key.error_message(&format!(
         "the key does not belong to the certificate in {}; copy the two files that were made \
          together",
         chain.path
@@ -283,18 +292,21 @@ fn allowed_peers(Config { tls, .. }: &Config) -> AllowedPeers {
 }
 
 /// Returns the names that the certificate of `node` must contain; see [`parse_and_check`].
-fn listed(config: &Config, node: &NodeConfig) -> ListedNode {
-    ListedNode { name: node.name.clone(), hosts: [node.host.clone(), own_name(config, node)] }
+fn certificate_names_of(config: &Config, node: &NodeConfig) -> ListedNode {
+    ListedNode {
+        name: node.name.clone(),
+        hosts: [node.host.clone(), self_call_host_name(config, node)],
+    }
 }
 
 /// The name that `node` expects in its certificate when it calls itself.
-fn own_name(config: &Config, node: &NodeConfig) -> String {
+fn self_call_host_name(config: &Config, node: &NodeConfig) -> String {
     own_alias(config, node).map_or_else(|| own_host(config.listen_host(node)), |(_, host)| host)
 }
 
 /// Reads and validates the certificates of `node`, or returns `None` if `config` has no TLS.
 /// Returns `known` if the files have not changed.
-pub(super) fn certificates_of(
+pub(super) fn read_node_certificates(
     config: &Config,
     node: Option<&NodeConfig>,
     known: Option<Arc<Certificates>>,
@@ -302,12 +314,12 @@ pub(super) fn certificates_of(
     let Some(files) = TlsFiles::of(config, node.map_or("", |node| &node.name)) else {
         return Ok(None);
     };
-    let pem = files.pem(config, node.is_some())?;
+    let pem = files.read_pem(config, node.is_some())?;
     if let Some(known) = known.filter(|known| *known.pem() == pem) {
         return Ok(Some(known));
     }
-    let certificates =
-        parse_and_check(config, node, pem.clone()).map_err(|error| files.explain(&pem, &error))?;
+    let certificates = parse_and_check(config, node, pem.clone())
+        .map_err(|error| files.explain_tls_error(&pem, &error))?;
     Ok(Some(Arc::new(certificates)))
 }
 
@@ -348,7 +360,7 @@ fn parse_and_check(
             }
             return Ok(certificates);
         }
-        let reached_at = own_name(config, node);
+        let reached_at = self_call_host_name(config, node);
         let names = listed.map(|node| &*node.name).into_iter();
         let names: Vec<&str> = names.chain([&*node.host, &*reached_at]).collect();
         certificates.check_own(&names)?;

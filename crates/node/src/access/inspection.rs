@@ -7,8 +7,8 @@ use paxosd_http::access::{NodeKeys, SecretsError, Tokens};
 use paxosd_http::tls::pem::{alternative_names, chain_fault};
 use paxosd_http::tls::{Position, Renewal, is_not_valid_yet};
 
-use super::files::{NamedFile, ReadError, TlsFiles, certificates_of};
-use super::{NOT_VALID_YET, callers, expiry_warning};
+use super::files::{NamedFile, ReadError, TlsFiles, read_node_certificates};
+use super::{NOT_VALID_YET_WARNING, callers, expiry_warning};
 
 /// The problems found in the credential files. Each message appears once, even if many nodes share
 /// the file.
@@ -33,10 +33,10 @@ impl Inspection {
         found.check_secrets(NamedFile::node_keys(config), |text| NodeKeys::parse(text).err());
         for node in me.map_or_else(|| certificate_owners(config), |me| vec![me]) {
             if let Some(files) = TlsFiles::of(config, &node.name) {
-                found.check_tls(&files, || certificates_of(config, Some(node), None).err());
+                found.check_tls(&files, || read_node_certificates(config, Some(node), None).err());
             }
-            if let Some(files) = callers::files(config, node) {
-                found.check_tls(&files, || callers::certificates(config, node, None).err());
+            if let Some(files) = callers::tls_files(config, node) {
+                found.check_tls(&files, || callers::read_certificates(config, node, None).err());
             }
         }
         found
@@ -44,42 +44,43 @@ impl Inspection {
 
     fn check_secrets(&mut self, file: Option<NamedFile>, fault: fn(&str) -> Option<SecretsError>) {
         if let Some(file) = file
-            && let Some(error) = self.text(&file).and_then(|text| fault(&text))
+            && let Some(error) = self.read_or_record_problem(&file).and_then(|text| fault(&text))
         {
-            push_unique(&mut self.errors, file.fault(&error.to_string()));
+            push_unique(&mut self.errors, file.error_message(&error.to_string()));
         }
     }
 
     /// Checks one set of TLS files. If all of them are readable, `refusal` runs the check that a
     /// node runs at its start. Otherwise only the certificate chain is checked.
     fn check_tls(&mut self, files: &TlsFiles, refusal: impl FnOnce() -> Option<String>) {
-        let [authorities, chain, key] =
-            [&files.authorities, &files.chain, &files.key].map(|file| self.text(file));
-        let has_callers = files.client_authorities.iter().all(|file| self.text(file).is_some());
+        let [authorities, chain, key] = [&files.authorities, &files.chain, &files.key]
+            .map(|file| self.read_or_record_problem(file));
+        let has_callers =
+            files.client_authorities.iter().all(|file| self.read_or_record_problem(file).is_some());
         let Some(chain) = chain else { return };
         let fault = if authorities.is_some() && key.is_some() && has_callers {
             refusal()
         } else {
-            chain_fault(&chain, key.as_deref()).map(|why| files.chain.fault(&why))
+            chain_fault(&chain, key.as_deref()).map(|why| files.chain.error_message(&why))
         };
         if let Some(fault) = fault {
             return push_unique(&mut self.errors, fault);
         }
         if is_not_valid_yet(&chain) {
-            push_unique(&mut self.warnings, files.chain.fault(NOT_VALID_YET));
+            push_unique(&mut self.warnings, files.chain.error_message(NOT_VALID_YET_WARNING));
         }
         if let Some(expiry) = Renewal::due(&Renewal::all(&chain, &authorities.unwrap_or_default()))
         {
             let is_ca = matches!(expiry.position, Position::Ca(_));
             let file = if is_ca { &files.authorities } else { &files.chain };
             let list = if expiry.is_over() { &mut self.errors } else { &mut self.warnings };
-            push_unique(list, file.fault(&expiry_warning(expiry)));
+            push_unique(list, file.error_message(&expiry_warning(expiry)));
         }
     }
 
     /// Returns the text of `file` if it is readable and has the right kind of content. Otherwise
     /// records the problem, and returns `None`.
-    fn text(&mut self, file: &NamedFile) -> Option<String> {
+    fn read_or_record_problem(&mut self, file: &NamedFile) -> Option<String> {
         match file.text().map(|text| (file.content_fault(&text), text)) {
             Ok((None, text)) => return Some(text),
             Ok((Some(fault), _)) | Err(ReadError::Wrong(fault)) => {

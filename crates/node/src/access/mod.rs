@@ -31,20 +31,21 @@ use tracing::{info, warn};
 
 #[doc(hidden)]
 pub use self::failures::LoginFailures;
-use self::files::read_again;
+use self::files::read_reusing_certificates;
 pub use self::files::{NamedFile, ReadError, authorities, certificates, read, showing};
 pub use self::inspection::Inspection;
 #[doc(hidden)]
 pub use self::openings::guessable_key_file;
 #[doc(hidden)]
 pub use self::passwords::{Busy, PASSWORD_BYTES_MAX, Passwords};
-use self::users::Confirmations;
+use self::users::UserTableLookups;
 use super::audit::{self, Origin};
-use super::clock::next_second;
-use super::reload::SETTLE_TIME;
+use super::clock::sleep_until_next_second;
+use super::reload::FILE_SETTLE_TIME;
 use super::{Shared, own_alias};
 
-const NOT_VALID_YET: &str = "the certificate of this node is not valid yet; compare the clocks";
+const NOT_VALID_YET_WARNING: &str =
+    "the certificate of this node is not valid yet; compare the clocks";
 
 /// A node's current credentials: who may call the node, and what the node presents to others.
 #[derive(Debug, Default)]
@@ -60,20 +61,20 @@ pub struct Access {
     /// Whether the node was started with `api.users`, and so enforces the user table.
     #[doc(hidden)]
     pub obeys_users: bool,
-    pub(super) confirmations: Confirmations,
+    pub(super) user_table_lookups: UserTableLookups,
     #[doc(hidden)]
     pub login_failures: LoginFailures,
     /// The known ways in which a caller could impersonate a node. `paxosd why` reports them.
-    openings: watch::Sender<Vec<Opening>>,
+    impersonation_risks: watch::Sender<Vec<Opening>>,
 }
 
 /// Why the node has rejected its credential files.
 #[derive(Debug, Default)]
 struct FileErrors {
     /// The error in the files that the running configuration names.
-    current: Option<String>,
+    in_running_config: Option<String>,
     /// The error in the files that a changed configuration names, which is not applied yet.
-    next: Option<String>,
+    in_pending_config: Option<String>,
 }
 
 /// The content of a node's credential files.
@@ -98,7 +99,7 @@ impl Access {
             guard: watch::Sender::new(Arc::new(Guard { users, ..Guard::default() })),
             ..Self::default()
         };
-        access.replace(found);
+        access.replace_credentials(found);
         access
     }
 
@@ -128,18 +129,19 @@ impl Access {
     }
 
     /// Returns the earliest expiry among this node's certificates, or `None` without TLS.
-    fn expiry(&self) -> Option<Expiry> {
-        self.renewals().into_iter().map(|it| it.expiry).min_by_key(|expiry| expiry.at_s)
+    fn earliest_certificate_expiry(&self) -> Option<Expiry> {
+        self.certificate_renewals().into_iter().map(|it| it.expiry).min_by_key(|expiry| expiry.at_s)
     }
 
     /// Returns the earliest expiry among this node's certificates in seconds since 1970, or 0
     /// without TLS.
     #[must_use]
     pub fn certificate_ends_s(&self) -> i64 {
-        self.expiry().map_or(0, |expiry| i64::try_from(expiry.at_s).unwrap_or(i64::MAX))
+        self.earliest_certificate_expiry()
+            .map_or(0, |expiry| i64::try_from(expiry.at_s).unwrap_or(i64::MAX))
     }
 
-    fn renewals(&self) -> Vec<Renewal> {
+    fn certificate_renewals(&self) -> Vec<Renewal> {
         self.certificates()
             .iter()
             .flatten()
@@ -156,7 +158,7 @@ impl Access {
     /// seconds since 1970, or 0 without TLS.
     #[doc(hidden)]
     pub fn certificate_due_s(&self) -> i64 {
-        let first = self.renewals().iter().map(|it| it.due_s).min();
+        let first = self.certificate_renewals().iter().map(|it| it.due_s).min();
         first.map_or(0, |due_s| i64::try_from(due_s).unwrap_or(i64::MAX))
     }
 
@@ -165,14 +167,14 @@ impl Access {
     #[must_use]
     pub fn report(&self) -> Value {
         json!({
-            "refused": self.refusal(),
-            "expiry": self.expiry(),
-            "renewals": self.renewals(),
+            "refused": self.credential_file_error(),
+            "expiry": self.earliest_certificate_expiry(),
+            "renewals": self.certificate_renewals(),
             "tokens": self.guard().tokens.as_ref().map(Tokens::digest).unwrap_or_default(),
             "users": self.guard().table().map(|table| table.users.len()),
             "obeys_users": self.obeys_users,
-            "openings": *self.openings.borrow(),
-            "failing_logins": self.login_failures.report(Instant::now()),
+            "openings": *self.impersonation_risks.borrow(),
+            "failing_logins": self.login_failures.ongoing_series(Instant::now()),
         })
     }
 
@@ -180,7 +182,9 @@ impl Access {
     /// the current period.
     #[doc(hidden)]
     pub fn audit_refusal(&self, origin: Option<Origin>, action: &'static str, why: &str) {
-        if let Some(origin) = origin.filter(|origin| self.refused_calls().add(origin)) {
+        if let Some(origin) =
+            origin.filter(|origin| self.refused_calls().count_and_should_log(origin))
+        {
             origin.line(action, Some(why.to_owned())).outcome = "refused";
         }
     }
@@ -191,22 +195,22 @@ impl Access {
 
     /// Records why the credential files of a changed configuration cannot be used. `None` clears
     /// the error.
-    pub(super) fn set_next_error(&self, why: Option<String>) {
-        self.file_errors.write().next = why;
+    pub(super) fn set_pending_config_error(&self, why: Option<String>) {
+        self.file_errors.write().in_pending_config = why;
     }
 
-    fn set_current_error(&self, why: Option<String>) {
-        self.file_errors.write().current = why;
+    fn set_running_config_error(&self, why: Option<String>) {
+        self.file_errors.write().in_running_config = why;
     }
 
-    fn refusal(&self) -> Option<String> {
+    fn credential_file_error(&self) -> Option<String> {
         let file_errors = self.file_errors.read();
-        file_errors.current.clone().or_else(|| file_errors.next.clone())
+        file_errors.in_running_config.clone().or_else(|| file_errors.in_pending_config.clone())
     }
 
     /// Sets the permissions of nodes that the configuration does not list. They depend on gossip,
     /// not on the credential files.
-    fn set_unlisted(&self, unlisted: UnlistedPermissions) {
+    fn set_unlisted_node_permissions(&self, unlisted: UnlistedPermissions) {
         if self.guard().unlisted != unlisted {
             self.guard.send_modify(|guard| Arc::make_mut(guard).unlisted = unlisted);
         }
@@ -214,7 +218,7 @@ impl Access {
 
     /// Replaces the credentials with `found`. Returns whether a token, key or certificate has
     /// changed.
-    fn replace(&self, found: Credentials) -> bool {
+    fn replace_credentials(&self, found: Credentials) -> bool {
         let Credentials { guard, certificates, callers } = found;
         let mut certificates_changed = false;
         for (tls, found) in [(&self.tls, certificates), (&self.callers_tls, callers)] {
@@ -247,14 +251,14 @@ pub(super) fn start(shared: &Arc<Shared>, admitted: watch::Receiver<Admitted>) {
     let stop = shared.stop.clone();
     shared.tracker.spawn(async move {
         let _guard = node.failed.on_panic("watcher of the tokens");
-        stop.run_until_cancelled(watch_files(&node, admitted)).await;
-        node.access.refused_calls().flush();
+        stop.run_until_cancelled(watch_credential_files(&node, admitted)).await;
+        node.access.refused_calls().log_summary_and_reset();
     });
 }
 
 /// Reads the credential files every second, applies changes, and logs errors and certificates that
 /// expire soon.
-async fn watch_files(shared: &Shared, mut admitted: watch::Receiver<Admitted>) {
+async fn watch_credential_files(shared: &Shared, mut admitted: watch::Receiver<Admitted>) {
     let mut changes = shared.config_changes();
     let mut last_error = None;
     let mut logged_error = None;
@@ -262,8 +266,8 @@ async fn watch_files(shared: &Shared, mut admitted: watch::Receiver<Admitted>) {
     // Changed tokens or keys, which are applied once a second read finds them again.
     let mut unsettled = None;
     loop {
-        if shared.access.refused_calls().is_due() {
-            shared.access.refused_calls().flush();
+        if shared.access.refused_calls().is_period_over() {
+            shared.access.refused_calls().log_summary_and_reset();
         }
         let in_use = shared.access.guard();
         let last_read = unsettled.take();
@@ -277,17 +281,21 @@ async fn watch_files(shared: &Shared, mut admitted: watch::Receiver<Admitted>) {
         } else {
             UnlistedPermissions::BetweenNodes
         };
-        shared.access.set_unlisted(unlisted);
+        shared.access.set_unlisted_node_permissions(unlisted);
         shared.access.tls.set_alias(own_alias(&config, &me));
         let known = shared.access.certificates();
-        match tokio::task::spawn_blocking(move || read_again(&config, Some(&me), known)).await {
+        match tokio::task::spawn_blocking(move || {
+            read_reusing_certificates(&config, Some(&me), known)
+        })
+        .await
+        {
             // A half-written token or key file can be valid too, so read a changed file twice.
             Ok(Ok(found))
                 if have_secrets_changed(&in_use, &found.guard)
                     && last_read.as_ref() != Some(&found.guard) =>
             {
                 unsettled = Some(found.guard);
-                tokio::time::sleep(SETTLE_TIME).await;
+                tokio::time::sleep(FILE_SETTLE_TIME).await;
                 continue;
             }
             Ok(Ok(mut found)) => {
@@ -295,13 +303,16 @@ async fn watch_files(shared: &Shared, mut admitted: watch::Receiver<Admitted>) {
                 let [old, new] =
                     [&*in_use, &found.guard].map(|guard| guard.tokens.as_ref().unwrap_or(&none));
                 for (name, how) in new.changes_since(old) {
-                    audit::permissions_changed(name, how);
+                    audit::log_permissions_changed(name, how);
                 }
                 found.guard.unlisted = unlisted;
                 last_error = None;
                 logged_error = None;
-                if shared.access.replace(found) {
-                    note(shared, "the tokens, keys and certificates of the files are valid now");
+                if shared.access.replace_credentials(found) {
+                    log_access_change(
+                        shared,
+                        "the tokens, keys and certificates of the files are valid now",
+                    );
                 }
             }
             Ok(Err(why)) => {
@@ -317,8 +328,8 @@ async fn watch_files(shared: &Shared, mut admitted: watch::Receiver<Admitted>) {
             // The runtime is shutting down.
             Err(_) => return,
         }
-        shared.access.set_current_error(logged_error.clone());
-        let is_refused = shared.access.refusal().is_some();
+        shared.access.set_running_config_error(logged_error.clone());
+        let is_refused = shared.access.credential_file_error().is_some();
         shared.metrics.gauges().credentials_refused.set(i64::from(is_refused));
         // The text changes only once a day, so the warning is logged once a day.
         let warning = shared
@@ -326,14 +337,14 @@ async fn watch_files(shared: &Shared, mut admitted: watch::Receiver<Admitted>) {
             .certificates()
             .iter()
             .flatten()
-            .find_map(|certificates| date_warning(certificates));
+            .find_map(|certificates| certificate_validity_warning(certificates));
         if let Some(text) = warning.as_ref().filter(|_| warning != logged_warning) {
             warn!("{text}");
         }
         logged_warning = warning;
-        openings::update(shared).await;
+        openings::check_impersonation_risks(shared).await;
         tokio::select! {
-            () = next_second() => {}
+            () = sleep_until_next_second() => {}
             ended = changes.changed() => if ended.is_err() { return },
             Ok(()) = admitted.changed() => {}
             () = until_users_enabled(shared.access.guards()), if !in_use.are_users_enabled() => {}
@@ -353,10 +364,10 @@ fn have_secrets_changed(old: &Guard, new: &Guard) -> bool {
 }
 
 /// Returns a warning if one of this node's certificates is not valid yet, or is due for renewal.
-fn date_warning(certificates: &Certificates) -> Option<String> {
+fn certificate_validity_warning(certificates: &Certificates) -> Option<String> {
     let (chain, _) = certificates.pem().own.as_ref()?;
     if is_not_valid_yet(chain) {
-        return Some(NOT_VALID_YET.to_owned());
+        return Some(NOT_VALID_YET_WARNING.to_owned());
     }
     Renewal::due(certificates.renewals()).map(expiry_warning)
 }
@@ -366,7 +377,7 @@ fn expiry_warning(expiry: &Expiry) -> String {
     format!("the {position} of this node {}; {}", expiry.when(), position.cure())
 }
 
-fn note(shared: &Shared, text: &str) {
+fn log_access_change(shared: &Shared, text: &str) {
     info!("{text}");
     shared.ring.note("access-changed", None, text.to_owned());
 }
@@ -402,6 +413,8 @@ mod tests {
         assert!(error.starts_with("api.node_key_file: ") && error.contains("line 1"), "{error}");
         fs::write(&keys, "k".repeat(32)).unwrap();
         let access = Access::new(read(&config, None).unwrap());
-        assert!(access.guard().is_on() && !access.replace(read(&config, None).unwrap()));
+        assert!(
+            access.guard().is_on() && !access.replace_credentials(read(&config, None).unwrap())
+        );
     }
 }

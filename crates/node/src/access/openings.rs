@@ -26,7 +26,7 @@ pub fn guessable_key_file(key_file: &Path) -> PathBuf {
 
 /// Looks for ways in which a caller could impersonate a node, stores them for `paxosd why`, and
 /// logs the new ones. Only the client node checks, on behalf of its machine.
-pub(super) async fn update(shared: &Shared) {
+pub(super) async fn check_impersonation_risks(shared: &Shared) {
     let config = shared.config();
     let guard = shared.access.guard();
     let mut found = Vec::new();
@@ -35,15 +35,17 @@ pub(super) async fn update(shared: &Shared) {
         if let [Some(peers), Some(callers)] = shared.access.certificates()
             && descends_from(&callers.pem().authorities, &peers.pem().authorities)
         {
-            found.extend(certificate_opening(&guard, &peers));
+            found.extend(certificate_impersonation_risk(&guard, &peers));
         }
         let exposed =
             shared.member_table().and_then(|member_table| member_table.table().exposed_key);
         found.extend(
-            spawn_blocking(move || key_opening(&config, &guard, exposed)).await.unwrap_or_default(),
+            spawn_blocking(move || key_impersonation_risk(&config, &guard, exposed))
+                .await
+                .unwrap_or_default(),
         );
     }
-    let before = shared.access.openings.send_replace(found.clone());
+    let before = shared.access.impersonation_risks.send_replace(found.clone());
     for Opening { text, advice } in found.iter().filter(|opening| !before.contains(opening)) {
         warn!("{text} {advice}");
     }
@@ -51,7 +53,7 @@ pub(super) async fn update(shared: &Shared) {
 
 /// Returns a warning if the peer port would accept a caller's certificate as that of a node. Call
 /// this only if both ports trust the same CA.
-fn certificate_opening(guard: &Guard, peers: &Certificates) -> Option<Opening> {
+fn certificate_impersonation_risk(guard: &Guard, peers: &Certificates) -> Option<Opening> {
     let allowed = &guard.peers;
     let hosts = || guard.hosts.iter().map(String::as_str).chain(["localhost", "127.0.0.1"]);
     let is_of_machine = |name: &String| hosts().any(|host| host.eq_ignore_ascii_case(name));
@@ -85,7 +87,7 @@ fn certificate_opening(guard: &Guard, peers: &Certificates) -> Option<Opening> {
 
 /// Returns a warning if the nodes' key is easy to guess, or may be known outside the cluster.
 /// `exposed` is the fingerprint of a key that may have leaked.
-fn key_opening(config: &Config, guard: &Guard, exposed: Option<u32>) -> Option<Opening> {
+fn key_impersonation_risk(config: &Config, guard: &Guard, exposed: Option<u32>) -> Option<Opening> {
     let read_marker =
         |file: &str| fs::read_to_string(guessable_key_file(file.as_ref())).unwrap_or_default();
     let whom = if !read_marker(&config.tls.ca_file).is_empty()

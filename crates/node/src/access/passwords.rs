@@ -18,30 +18,30 @@ use uuid::Uuid;
 pub const PASSWORD_BYTES_MAX: usize = 72;
 
 /// The bcrypt cost of new hashes. etcd uses the same default.
-const COST: u32 = 10;
+const BCRYPT_COST: u32 = 10;
 
 /// A stored hash with a higher bcrypt cost matches no password, because checking it would delay all
 /// other logins for too long.
-const COST_MAX: u32 = 15;
+const BCRYPT_COST_MAX: u32 = 15;
 
 /// The number of login queues. A login waits in the queue that its user name hashes to, and the
 /// queues take turns. So a flood of logins under one name hardly delays other users.
-const QUEUES: usize = 16;
+const LOGIN_QUEUE_COUNT: usize = 16;
 
 /// The maximum number of logins in one queue.
-const WAITING_MAX: usize = 256;
+const LOGINS_PER_QUEUE_MAX: usize = 256;
 
 /// The maximum number of correct logins that a queue caches. A full cache is cleared.
-const REMEMBERED_MAX: usize = 1024;
+const CACHED_CORRECT_LOGINS_MAX: usize = 1024;
 
 /// The maximum number of refused logins that the node caches. A full cache is cleared. bcrypt needs
 /// an hour to refuse this many.
-const REFUSED_MAX: usize = 16_384;
+const CACHED_REFUSED_LOGINS_MAX: usize = 16_384;
 
 /// After a wrong password, the next check is delayed by this multiple of the time that the check
-/// took, but at most by [`PAUSE_MAX`]. This slows down guessing.
-const PAUSE_FACTOR: u32 = 4;
-const PAUSE_MAX: Duration = Duration::from_millis(300);
+/// took, but at most by [`WRONG_PASSWORD_PAUSE_MAX`]. This slows down guessing.
+const WRONG_PASSWORD_PAUSE_FACTOR: u32 = 4;
+const WRONG_PASSWORD_PAUSE_MAX: Duration = Duration::from_millis(300);
 
 /// The error when too many logins are waiting, or the node is stopping.
 #[derive(Debug, PartialEq, Eq)]
@@ -53,26 +53,29 @@ pub struct Passwords {
     /// Held while bcrypt runs. After a wrong password, the value is the time at which the next
     /// check may begin.
     bcrypt_lock: Arc<Mutex<Option<Instant>>>,
-    queues: [Queue; QUEUES],
+    queues: [LoginQueue; LOGIN_QUEUE_COUNT],
     /// The digests of the logins that bcrypt has refused. A repeat of such a login is refused at
     /// once, while a new guess always waits in its queue.
     ///
     /// The user name is part of the digest. Otherwise all unknown users would share one digest, and
     /// a quick refusal would reveal that a name does not exist.
-    refused: Arc<locks::Mutex<BTreeSet<TokenHash>>>,
+    refused_login_digests: Arc<locks::Mutex<BTreeSet<TokenHash>>>,
 }
 
 #[derive(Debug)]
-struct Queue {
+struct LoginQueue {
     permits: Semaphore,
     /// The digests of correct logins. Only the login at the head of the queue may consult them, so
     /// the cache does not make guessing faster.
-    correct: Arc<Mutex<BTreeSet<TokenHash>>>,
+    correct_login_digests: Arc<Mutex<BTreeSet<TokenHash>>>,
 }
 
-impl Default for Queue {
+impl Default for LoginQueue {
     fn default() -> Self {
-        Self { permits: Semaphore::new(WAITING_MAX), correct: Arc::default() }
+        Self {
+            permits: Semaphore::new(LOGINS_PER_QUEUE_MAX),
+            correct_login_digests: Arc::default(),
+        }
     }
 }
 
@@ -106,13 +109,13 @@ impl Passwords {
         let name @ [number, ..] = hash(name.as_bytes());
         let password: Vec<u8> = password.bytes().take(PASSWORD_BYTES_MAX).collect();
         let digest = hash(&[&name, &hash(&stored), &*password].concat());
-        let refused = self.refused.clone();
+        let refused = self.refused_login_digests.clone();
         if refused.lock().contains(&digest) {
             return Ok(false);
         }
-        let queue = self.queues.get(usize::from(number) % QUEUES).ok_or(Busy)?;
+        let queue = self.queues.get(usize::from(number) % LOGIN_QUEUE_COUNT).ok_or(Busy)?;
         let _permit = queue.permits.try_acquire().map_err(|_| Busy)?;
-        let mut correct = queue.correct.clone().lock_owned().await;
+        let mut correct = queue.correct_login_digests.clone().lock_owned().await;
         let bcrypt_lock = self.bcrypt_lock.clone();
         if correct.contains(&digest) || refused.lock().contains(&digest) {
             return Ok(correct.contains(&digest));
@@ -125,16 +128,17 @@ impl Passwords {
                 thread::sleep(end.saturating_duration_since(Instant::now()));
             }
             let begun = Instant::now();
-            let is_correct = verify(&password, &stored).unwrap_or_else(|| {
+            let is_correct = matches_bcrypt_hash(&password, &stored).unwrap_or_else(|| {
                 std::hint::black_box(bcrypt_of(&password));
                 false
             });
-            let pause = (begun.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX);
+            let pause =
+                (begun.elapsed() * WRONG_PASSWORD_PAUSE_FACTOR).min(WRONG_PASSWORD_PAUSE_MAX);
             *paused_until = (!is_correct).then(|| Instant::now() + pause);
             if is_correct {
-                remember(&mut correct, digest, REMEMBERED_MAX);
+                cache_digest(&mut correct, digest, CACHED_CORRECT_LOGINS_MAX);
             } else {
-                remember(&mut refused.lock(), digest, REFUSED_MAX);
+                cache_digest(&mut refused.lock(), digest, CACHED_REFUSED_LOGINS_MAX);
             }
             is_correct
         });
@@ -144,13 +148,13 @@ impl Passwords {
 
 /// Returns whether `password` matches `stored`, or `None` if `stored` is no bcrypt hash or its cost
 /// is too high.
-fn verify(password: &[u8], stored: &[u8]) -> Option<bool> {
+fn matches_bcrypt_hash(password: &[u8], stored: &[u8]) -> Option<bool> {
     let stored = str::from_utf8(stored).ok()?;
-    stored.parse::<HashParts>().ok().filter(|parts| parts.get_cost() <= COST_MAX)?;
+    stored.parse::<HashParts>().ok().filter(|parts| parts.get_cost() <= BCRYPT_COST_MAX)?;
     bcrypt::verify(password, stored).ok()
 }
 
-fn remember(digests: &mut BTreeSet<TokenHash>, digest: TokenHash, capacity: usize) {
+fn cache_digest(digests: &mut BTreeSet<TokenHash>, digest: TokenHash, capacity: usize) {
     if digests.len() == capacity {
         digests.clear();
     }
@@ -158,7 +162,7 @@ fn remember(digests: &mut BTreeSet<TokenHash>, digest: TokenHash, capacity: usiz
 }
 
 fn bcrypt_of(password: &[u8]) -> Bytes {
-    let parts = bcrypt::hash_with_salt(password, COST, Uuid::new_v4().into_bytes());
+    let parts = bcrypt::hash_with_salt(password, BCRYPT_COST, Uuid::new_v4().into_bytes());
     parts.expect("the cost is valid").format_for_version(Version::TwoA).into()
 }
 
@@ -193,7 +197,7 @@ mod tests {
     #[test]
     fn a_hash_that_takes_too_long_is_not_checked() {
         let costly = String::from_utf8_lossy(&bcrypt_of(b"a")).replace("$10$", "$16$");
-        assert_eq!(verify(b"a", costly.as_bytes()), None);
+        assert_eq!(matches_bcrypt_hash(b"a", costly.as_bytes()), None);
     }
 
     #[tokio::test]
@@ -201,7 +205,7 @@ mod tests {
         let passwords = Passwords::default();
         let _bcrypt_lock = passwords.bcrypt_lock.lock().await;
         let login = |name| Box::pin(passwords.is_correct(name, "", Bytes::new()));
-        let mut flood: Vec<_> = (0..WAITING_MAX).map(|_| login("ann")).collect();
+        let mut flood: Vec<_> = (0..LOGINS_PER_QUEUE_MAX).map(|_| login("ann")).collect();
         assert!(flood.iter_mut().all(|attempt| attempt.now_or_never().is_none()));
         assert_eq!(["ann", "bob"].map(|name| login(name).now_or_never()), [Some(Err(Busy)), None]);
     }

@@ -14,46 +14,46 @@ use tokio::sync::{Notify, oneshot};
 use super::Access;
 
 /// The maximum number of calls that wait for one lookup.
-const WAITING_MAX: usize = 16_384;
+const WAITING_CALLS_MAX: usize = 16_384;
 
 /// A waiting call: the hash of a login token that the lookup must also fetch, if any, and the
 /// channel for the reply. The sender is dropped if the lookup fails.
-type Waiting = (Option<TokenHash>, oneshot::Sender<()>);
+type WaitingCall = (Option<TokenHash>, oneshot::Sender<()>);
 
 /// The calls that share the next linearizable lookup of the users.
 #[derive(Debug, Default)]
-pub(crate) struct Confirmations {
-    waiting: Mutex<Vec<Waiting>>,
+pub(crate) struct UserTableLookups {
+    waiting: Mutex<Vec<WaitingCall>>,
     /// Wakes the task that performs the lookups.
-    pub(crate) wanted: Notify,
+    pub(crate) lookup_requested: Notify,
 }
 
-impl Confirmations {
+impl UserTableLookups {
     /// Waits for the next lookup that has not begun yet, which also fetches `login`. Returns
     /// `false` if the lookup fails, or too many calls are waiting.
-    pub(crate) async fn next(&self, login: Option<TokenHash>) -> bool {
+    pub(crate) async fn wait_for_next_lookup(&self, login: Option<TokenHash>) -> bool {
         let (reply, confirmed) = oneshot::channel();
         {
             let mut waiting = self.waiting.lock();
-            if waiting.len() == WAITING_MAX {
+            if waiting.len() == WAITING_CALLS_MAX {
                 return false;
             }
             waiting.push((login, reply));
         }
-        self.wanted.notify_one();
+        self.lookup_requested.notify_one();
         confirmed.await.is_ok()
     }
 
     /// Adds `login` to the next lookup without waiting for it. Does nothing if many calls are
     /// already waiting.
-    fn look_up_later(&self, login: TokenHash) {
+    fn add_to_next_lookup(&self, login: TokenHash) {
         let mut waiting = self.waiting.lock();
-        if waiting.len() < WAITING_MAX / 16 {
+        if waiting.len() < WAITING_CALLS_MAX / 16 {
             waiting.push((Some(login), oneshot::channel().0));
         }
     }
 
-    pub(crate) fn take(&self) -> Vec<Waiting> {
+    pub(crate) fn take_waiting_calls(&self) -> Vec<WaitingCall> {
         std::mem::take(&mut self.waiting.lock())
     }
 }
@@ -83,12 +83,12 @@ impl Access {
             && users.use_login(&token).is_none()
         {
             // The login has expired in this node's copy, but another node may have prolonged it.
-            self.confirmations.look_up_later(token);
+            self.user_table_lookups.add_to_next_lookup(token);
         }
     }
 
     /// Updates this node's copy of the user table with the result of a lookup.
-    pub(crate) fn take_users(&self, fetched: &Fetched, is_linearizable: bool) {
+    pub(crate) fn update_user_table(&self, fetched: &Fetched, is_linearizable: bool) {
         let next =
             self.guard().users.as_ref().and_then(|users| users.take(fetched, is_linearizable));
         if next.is_some() {

@@ -7,7 +7,7 @@ use paxosd_core::types::Revision;
 use super::{Line, Origin};
 
 /// Longer keys are truncated in the audit log.
-const KEY_BYTES_MAX: usize = 200;
+const LOGGED_KEY_BYTES_MAX: usize = 200;
 
 impl Line {
     /// Creates the audit line for an authorized `request` of the current call, or returns `None` if
@@ -17,7 +17,7 @@ impl Line {
         extras: Option<&Extras>,
         audits_writes: bool,
     ) -> Option<Box<Self>> {
-        let (action, mut detail) = describe(request, audits_writes)?;
+        let (action, mut detail) = action_and_detail(request, audits_writes)?;
         if let Some(Extras { then, or_else, .. }) = extras.filter(|extras| extras.appends()) {
             let appends = format!("append {} or else {} values", then.len(), or_else.len());
             detail = if detail.is_empty() { appends } else { format!("{detail}; {appends}") };
@@ -54,13 +54,13 @@ impl Line {
 
 /// Returns the action and the detail of the audit line for `request`, or `None` if it is not
 /// audited.
-fn describe(request: &Request, audits_writes: bool) -> Option<(&'static str, String)> {
+fn action_and_detail(request: &Request, audits_writes: bool) -> Option<(&'static str, String)> {
     // Never log the id of a lease: while the lease has no keys, only the secrecy of its id protects
     // it.
     let write = |what: &str| audits_writes.then(|| ("write", what.to_owned()));
     match request {
         Request::Within(_, request) | Request::WithExtras(_, request) => {
-            describe(request, audits_writes)
+            action_and_detail(request, audits_writes)
         }
         Request::Txn(txn) | Request::LargeTxn(_, txn) if deletes_range(txn) => {
             Some(("delete_range", describe_writes(txn)))
@@ -131,15 +131,15 @@ fn describe_edit(edit: &Edit) -> Option<String> {
 }
 
 fn describe_role(Role { permissions, powers, .. }: &Role) -> String {
-    const SHOWN: usize = 8;
+    const SHOWN_PERMISSIONS_MAX: usize = 8;
     let powers = [
         (powers.administer, "administer"),
         (powers.backup, "back up"),
         (powers.monitor, "monitor"),
     ];
     let powers = powers.into_iter().filter(|(has, _)| *has).map(|(_, name)| name.to_owned());
-    let more = (permissions.len() > SHOWN).then(|| "and more".to_owned());
-    let keys = permissions.iter().take(SHOWN).map(describe_permission);
+    let more = (permissions.len() > SHOWN_PERMISSIONS_MAX).then(|| "and more".to_owned());
+    let keys = permissions.iter().take(SHOWN_PERMISSIONS_MAX).map(describe_permission);
     powers.chain(keys).chain(more).collect::<Vec<_>>().join(", ")
 }
 
@@ -164,7 +164,7 @@ pub fn range_of(keys: &KeyRange) -> String {
 /// Returns `key` in single quotes, escaped, and truncated if it is long.
 #[must_use]
 pub fn quoted(key: &[u8]) -> String {
-    let (shown, rest) = key.split_at(key.len().min(KEY_BYTES_MAX));
+    let (shown, rest) = key.split_at(key.len().min(LOGGED_KEY_BYTES_MAX));
     let text = str::from_utf8(shown)
         .map_or_else(|_| shown.escape_ascii().to_string(), |text| text.escape_debug().to_string());
     format!("'{text}'{}", if rest.is_empty() { "" } else { "..." })
@@ -181,8 +181,8 @@ mod tests {
         let keys = KeyRange::prefix("a'\n/".into());
         let inner = Txn::of(vec![Op::Delete(Delete { keys, returns_previous: false })]);
         let put = Op::Put(Put::new(vec![0xff], "secret"));
-        assert_eq!(describe(&Request::Txn(Txn::of(vec![put.clone()])), false), None);
-        let described = describe(&Request::Txn(Txn::of(vec![put, Op::Txn(inner)])), false);
+        assert_eq!(action_and_detail(&Request::Txn(Txn::of(vec![put.clone()])), false), None);
+        let described = action_and_detail(&Request::Txn(Txn::of(vec![put, Op::Txn(inner)])), false);
         let detail = r"put '\xff', delete prefix 'a\'\n/'".to_owned();
         assert_eq!(described, Some(("delete_range", detail)));
     }

@@ -20,11 +20,11 @@ use tokio::task::futures::TaskLocalFuture;
 use tracing::{field, info};
 
 pub use self::changes::{quoted, range_of};
-pub(super) use self::objects::{refused_by_change, refused_by_lookup};
+pub(super) use self::objects::{forbidden_keys_in_change, forbidden_keys_in_lookup};
 pub(super) use self::refusals::Refusals;
 
 /// The tracing target of all audit lines, as `RUST_LOG` and JSON logs show it.
-pub(super) const TARGET: &str = "paxosd::audit";
+pub(super) const AUDIT_LOG_TARGET: &str = "paxosd::audit";
 
 tokio::task_local! {
     static ORIGIN: Option<Origin>;
@@ -84,7 +84,7 @@ impl Origin {
         std::mem::replace(&mut object, new)
     }
 
-    fn name(&self) -> &str {
+    fn caller_name(&self) -> &str {
         match &self.caller {
             Caller::Anybody => "(anonymous)",
             Caller::Node => "(a node)",
@@ -110,20 +110,23 @@ pub struct Line {
 impl Drop for Line {
     fn drop(&mut self) {
         let Self { origin, action, detail, outcome, revision, branch } = &*self;
-        let caller = origin.name();
+        let caller = origin.caller_name();
         let address = origin.address.map(field::display);
         let call = format!("{} {}", origin.method, origin.route);
         let object = origin.replace_object(None);
         info!(
-            target: TARGET,
+            target: AUDIT_LOG_TARGET,
             caller, address, action, outcome, call, object, detail, branch, revision, "audit"
         );
     }
 }
 
 /// Logs that an edit of the token file has changed the permissions of the caller `name`.
-pub(super) fn permissions_changed(name: &str, how: &str) {
+pub(super) fn log_permissions_changed(name: &str, how: &str) {
     let caller = "(the file of tokens)";
     let detail = format!("{how} {name}");
-    info!(target: TARGET, caller, action = "change_rights", outcome = "done", detail, "audit");
+    info!(
+        target: AUDIT_LOG_TARGET,
+        caller, action = "change_rights", outcome = "done", detail, "audit"
+    );
 }

@@ -7,54 +7,59 @@ use std::time::{Duration, Instant};
 
 use tracing::{field, info};
 
-use super::{Origin, TARGET};
+use super::{AUDIT_LOG_TARGET, Origin};
 
 /// The length of a counting period, which begins with the first refusal.
-const PERIOD: Duration = Duration::from_secs(10);
+const COUNTING_PERIOD: Duration = Duration::from_secs(10);
 
 /// How many refusals of one caller at one address are logged in a period.
-const LINES_MAX: u64 = 5;
+const LOGGED_REFUSALS_PER_CALLER_MAX: u64 = 5;
 
 /// The maximum number of callers that are counted separately in a period.
-const CALLERS_MAX: usize = 50;
+const COUNTED_CALLERS_MAX: usize = 50;
 
 /// The refusals of the current period.
 #[derive(Debug, Default)]
 pub(crate) struct Refusals {
-    since: Option<Instant>,
+    period_started_at: Option<Instant>,
     counts: BTreeMap<(String, Option<IpAddr>), u64>,
-    /// The refusals of all callers beyond the first [`CALLERS_MAX`].
+    /// The refusals of all callers beyond the first [`COUNTED_CALLERS_MAX`].
     other_callers_count: u64,
 }
 
 impl Refusals {
     /// Counts a refusal. Returns whether it gets a line of its own.
-    pub(crate) fn add(&mut self, origin: &Origin) -> bool {
-        self.since.get_or_insert_with(Instant::now);
-        let caller = (origin.name().to_owned(), origin.address);
-        if self.counts.len() >= CALLERS_MAX && !self.counts.contains_key(&caller) {
+    pub(crate) fn count_and_should_log(&mut self, origin: &Origin) -> bool {
+        self.period_started_at.get_or_insert_with(Instant::now);
+        let caller = (origin.caller_name().to_owned(), origin.address);
+        if self.counts.len() >= COUNTED_CALLERS_MAX && !self.counts.contains_key(&caller) {
             self.other_callers_count += 1;
             return false;
         }
         let count = self.counts.entry(caller).or_default();
         *count += 1;
-        *count <= LINES_MAX
+        *count <= LOGGED_REFUSALS_PER_CALLER_MAX
     }
 
     /// Whether the period is over.
-    pub(crate) fn is_due(&self) -> bool {
-        self.since.is_some_and(|since| since.elapsed() >= PERIOD)
+    pub(crate) fn is_period_over(&self) -> bool {
+        self.period_started_at.is_some_and(|since| since.elapsed() >= COUNTING_PERIOD)
     }
 
     /// Logs how many refusals were not logged individually, and ends the period.
-    pub(crate) fn flush(&mut self) {
+    pub(crate) fn log_summary_and_reset(&mut self) {
         let Self { counts, other_callers_count, .. } = std::mem::take(self);
-        let unlogged = counts.into_iter().map(|(who, all)| (who, all.saturating_sub(LINES_MAX)));
+        let unlogged = counts
+            .into_iter()
+            .map(|(who, all)| (who, all.saturating_sub(LOGGED_REFUSALS_PER_CALLER_MAX)));
         let others = (("(others)".to_owned(), None), other_callers_count);
         for ((caller, address), more) in unlogged.chain([others]).filter(|(_, more)| *more > 0) {
             let address = address.map(field::display);
             let action = "call";
-            info!(target: TARGET, caller, address, action, outcome = "refused", more, "audit");
+            info!(
+                target: AUDIT_LOG_TARGET,
+                caller, address, action, outcome = "refused", more, "audit"
+            );
         }
     }
 }
@@ -72,9 +77,15 @@ mod tests {
         let logged = (0..=255).cycle().take(10_000).filter(|host| {
             let caller = Caller::Anybody;
             let address = Some([127, 0, 0, *host].into());
-            refusals.add(&Origin { object: None, caller, address, method: Method::GET, route: "/" })
+            refusals.count_and_should_log(&Origin {
+                object: None,
+                caller,
+                address,
+                method: Method::GET,
+                route: "/",
+            })
         });
-        assert_eq!((logged.count(), refusals.counts.len()), (250, CALLERS_MAX));
+        assert_eq!((logged.count(), refusals.counts.len()), (250, COUNTED_CALLERS_MAX));
         assert_eq!(refusals.counts.values().sum::<u64>() + refusals.other_callers_count, 10_000);
     }
 }

@@ -10,16 +10,16 @@ use paxosd_core::types::{CommandId, Pass, Revision};
 use paxosd_http::access::Admission;
 use tokio::time::{Instant, timeout_at};
 
-use super::kv::{needs_higher_limits, post_to};
-use super::search::search;
-use super::sizes::check_change;
+use super::kv::{needs_higher_limits, post_to_learner};
+use super::search::search_learners;
+use super::sizes::check_change_size;
 use super::{CallError, KvClient, Permissions, Rejection};
 use crate::Break;
-use crate::audit::{Line, refused_by_change};
+use crate::audit::{Line, forbidden_keys_in_change};
 use crate::gateway::{Call, WriteReply};
 
 /// Caps the time that a write waits for a leader, so that computing the deadline cannot overflow.
-const WAIT_MAX: Duration = Duration::from_secs(24 * 3600);
+const LEADER_WAIT_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// A change that was applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -93,9 +93,15 @@ impl KvClient {
                     sent = wanted.extras.clone().around(sent);
                 }
                 let if_unsupported = rejection_if_unsupported(&sent);
-                let request = encoded(sent);
-                let changed =
-                    self.submit(request.clone(), permissions.pass(), if_unsupported, timeout).await;
+                let request = into_encoded(sent);
+                let changed = self
+                    .submit_and_await_result(
+                        request.clone(),
+                        permissions.pass(),
+                        if_unsupported,
+                        timeout,
+                    )
+                    .await;
                 // A refused transaction has changed nothing, so it is safe to send it again.
                 let needs_large_txn =
                     !is_large && needs_higher_limits(limits, changed.as_ref().err());
@@ -108,7 +114,7 @@ impl KvClient {
                 {
                     return changed;
                 }
-                change = strip_wrappers(decoded(request));
+                change = strip_wrappers(decode_own_request(request));
                 if needs_large_txn && let Change::Txn(txn) = change {
                     change = Change::LargeTxn(limits, txn);
                 }
@@ -145,16 +151,16 @@ impl KvClient {
     ///
     /// `if_unsupported` is the error to report if the learners refuse the request as malformed,
     /// which means that the format version in force does not include it.
-    async fn submit(
+    async fn submit_and_await_result(
         &self,
         request: Bytes,
         pass: Option<Pass>,
         if_unsupported: Option<Rejection>,
         timeout: Duration,
     ) -> Result<Changed, CallError> {
-        check_change(&self.shared.config(), &request)?;
+        check_change_size(&self.shared.config(), &request)?;
         let mut remaining = timeout;
-        let deadline = Instant::now() + timeout.min(WAIT_MAX);
+        let deadline = Instant::now() + timeout.min(LEADER_WAIT_MAX);
         let WriteReply { id, answer } = loop {
             if self.should_wait_for_leader() {
                 Box::pin(timeout_at(deadline, self.shared.wait_out_break())).await.ok();
@@ -180,9 +186,14 @@ impl KvClient {
             return Err(CallError::NotApplied { id, why });
         }
         let Outcome::Keys { before, after } = result.outcome else {
-            return Err(CallError::not_written(&self.shared, id, result.outcome, result.reason));
+            return Err(CallError::from_write_outcome(
+                &self.shared,
+                id,
+                result.outcome,
+                result.reason,
+            ));
         };
-        self.feed.record_returned(after);
+        self.feed.record_returned_revision(after);
         let mut answer = RequestResult::decode(result.keys).ok();
         // The futures of `fetch_result` are boxed, so that they do not enlarge the future of every
         // write.
@@ -190,10 +201,10 @@ impl KvClient {
             None => answer = Box::pin(self.fetch_result(request, before, timeout)).await,
             Some(RequestResult::WithReceipt(receipt, results)) => {
                 if receipt.is_repeat {
-                    self.shared.metrics.repeated_change();
+                    self.shared.metrics.count_deduplicated_key_write();
                 }
                 if results.is_none() {
-                    let mut branch = decoded(request).branch(receipt.succeeded);
+                    let mut branch = decode_own_request(request).branch(receipt.succeeded);
                     // An earlier request with this idempotency key may have needed the higher
                     // limits of a large transaction, even if this request did not. So fetch with
                     // those limits.
@@ -203,7 +214,7 @@ impl KvClient {
                     {
                         branch = Change::LargeTxn(limits, txn);
                     }
-                    let branch = encoded(branch);
+                    let branch = into_encoded(branch);
                     let fetched = Box::pin(self.fetch_result(branch, before, timeout)).await;
                     *results = fetched.and_then(|answer| answer.of_branch(receipt.succeeded));
                 }
@@ -214,7 +225,7 @@ impl KvClient {
             // A learner that is busy applying a long slot still replies to lease renewals, but with
             // the revision from before that slot. So report the highest revision that this node has
             // returned instead.
-            let newest = self.feed.highest_returned();
+            let newest = self.feed.highest_returned_revision();
             return Ok(Changed { answer, before: newest, after: newest });
         }
         Ok(Changed { answer, before, after })
@@ -240,10 +251,10 @@ impl KvClient {
         let path = &path;
         let request = &request;
         let ask = |attempt| async move {
-            Ok((post_to(&self.shared, attempt, path, request).await?, None))
+            Ok((post_to_learner(&self.shared, attempt, path, request).await?, None))
         };
         let read = Read::new(&[Route::Http], false, timeout);
-        RequestResult::decode(search(&self.shared, read, ask).await.ok()?).ok()
+        RequestResult::decode(search_learners(&self.shared, read, ask).await.ok()?).ok()
     }
 }
 
@@ -256,11 +267,14 @@ async fn check_permissions(
 ) -> Result<(), CallError> {
     loop {
         permissions
-            .check(|scope| scope.check_request(change), |scope| refused_by_change(scope, change))
+            .check(
+                |scope| scope.check_request(change),
+                |scope| forbidden_keys_in_change(scope, change),
+            )
             .await?;
         let Some(WantedExtras { extras, .. }) = wanted else { return Ok(()) };
         let pass = permissions.pass();
-        Box::pin(permissions.check_list(extras)).await?;
+        Box::pin(permissions.check_list_appends(extras)).await?;
         // If checking the list has refreshed the permissions, check the keys again: the newer
         // permissions may forbid one.
         if permissions.pass() == pass {
@@ -301,13 +315,13 @@ const fn are_extras_unsupported(error: Option<&CallError>) -> bool {
 
 /// Encodes a request and drops it, so that its values are not held twice while the write waits for
 /// its outcome.
-fn encoded(request: Change) -> Bytes {
+fn into_encoded(request: Change) -> Bytes {
     let bytes = request.to_bytes();
     drop(request);
     bytes
 }
 
-fn decoded(request: Bytes) -> Change {
+fn decode_own_request(request: Bytes) -> Change {
     Change::decode(request).expect("this node has encoded it")
 }
 
@@ -330,7 +344,7 @@ mod tests {
     fn an_encoded_request_does_not_hold_the_value() {
         let value = Bytes::from(vec![7; 100]);
         let put = Op::Put(Put::new("a", value.clone()));
-        let encoded = encoded(Change::Txn(Txn::of(vec![put])));
+        let encoded = into_encoded(Change::Txn(Txn::of(vec![put])));
         assert!(value.is_unique() && encoded.len() > value.len());
     }
 }

@@ -179,7 +179,7 @@ impl CallError {
     }
 
     /// Returns the error for the write `id`, which has ended with the unsuccessful `outcome`.
-    pub(super) fn not_written(
+    pub(super) fn from_write_outcome(
         shared: &Shared,
         id: CommandId,
         outcome: Outcome,

@@ -13,24 +13,26 @@ use paxosd_http::Body;
 use paxosd_http::access::{Admission, user_hashes_forbidden_error};
 use tokio::time::timeout;
 
-use super::learners::{GRACE, post};
+use super::learners::{EXTRA_TIME_FOR_ERROR_RESPONSE, post_request};
 use super::messages::STREAM_DURATION_MAX;
-use super::search::{AttemptError, AttemptResult, SearchFailure, address_of, search, served_if};
-use super::sizes::check_lookup;
+use super::search::{
+    AttemptError, AttemptResult, SearchFailure, accept_if_final, address_of, search_learners,
+};
+use super::sizes::check_lookup_size;
 use super::{CallError, Feed, LearnerClient, Permissions, confirm_users_patiently};
 use crate::Shared;
-use crate::audit::refused_by_lookup;
+use crate::audit::forbidden_keys_in_lookup;
 use crate::gateway::GatewayHandle;
 
 /// How long a learner may take to begin sending a snapshot file. It must read all keys first.
-const SAVE_TIMEOUT: Duration = Duration::from_secs(60);
+const SNAPSHOT_START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The longest message of a learner: 64 MiB of keys and values, and their encoding.
-pub(super) const MESSAGE_BYTES_MAX: usize = 96 << 20;
+pub(super) const LEARNER_MESSAGE_BYTES_MAX: usize = 96 << 20;
 
 /// The outcome of one attempt to read keys. An error of the store counts as a result too, and ends
 /// the search for a learner.
-pub(super) type Found<T> = AttemptResult<Result<T, CallError>, String>;
+pub(super) type LookupAttemptResult<T> = AttemptResult<Result<T, CallError>, String>;
 
 /// Changes, reads and watches keys for the callers of a client node.
 #[derive(Debug, Clone)]
@@ -134,13 +136,19 @@ impl KvClient {
         let mut request = lookup.clone();
         let found = loop {
             permissions
-                .check(|scope| scope.check_lookup(lookup), |scope| refused_by_lookup(scope, lookup))
+                .check(
+                    |scope| scope.check_lookup(lookup),
+                    |scope| forbidden_keys_in_lookup(scope, lookup),
+                )
                 .await?;
             if let Lookup::Txn(txn) = lookup {
                 txn.check_within(limits).map_err(CallError::Refused)?;
             }
-            let read = self.read(is_linearizable || permissions.is_refreshed(), has_keys, timeout);
-            let found = self.find(&request.clone().with_pass(permissions.pass()), read).await;
+            let read =
+                self.read_options(is_linearizable || permissions.is_refreshed(), has_keys, timeout);
+            let found = self
+                .look_up_at_any_learner(&request.clone().with_pass(permissions.pass()), read)
+                .await;
             if needs_higher_limits(limits, found.as_ref().err())
                 && let Lookup::Txn(txn) = request
             {
@@ -165,73 +173,93 @@ impl KvClient {
         is_linearizable: bool,
         timeout: Duration,
     ) -> Result<Revision, CallError> {
-        let found = self.find(&Lookup::Size, self.read(is_linearizable, false, timeout)).await?;
-        Ok(if is_linearizable { found.revision } else { self.feed.highest_returned() })
+        let found = self
+            .look_up_at_any_learner(
+                &Lookup::Size,
+                self.read_options(is_linearizable, false, timeout),
+            )
+            .await?;
+        Ok(if is_linearizable { found.revision } else { self.feed.highest_returned_revision() })
     }
 
     /// Returns the options for a read that may use any route. A stale read that `has_keys` must see
     /// at least the highest revision that this node has returned.
-    pub(super) fn read(&self, is_linearizable: bool, has_keys: bool, timeout: Duration) -> Read {
+    pub(super) fn read_options(
+        &self,
+        is_linearizable: bool,
+        has_keys: bool,
+        timeout: Duration,
+    ) -> Read {
         let mut read =
             Read::new(&[Route::Link, Route::Local, Route::Http], is_linearizable, timeout);
         read.is_patient = self.waits_for_leader && is_linearizable;
         if has_keys && !is_linearizable {
-            read.floor = self.feed.highest_returned();
+            read.floor = self.feed.highest_returned_revision();
         }
         read
     }
 
     /// Sends `lookup` to one learner after another until one serves it. Records the result's
     /// revision, so that later stale reads do not return an older one.
-    async fn find(&self, lookup: &Lookup, read: Read) -> Result<LookupResult, CallError> {
+    async fn look_up_at_any_learner(
+        &self,
+        lookup: &Lookup,
+        read: Read,
+    ) -> Result<LookupResult, CallError> {
         let body = &lookup.to_bytes();
-        check_lookup(&self.shared.config(), body)?;
+        check_lookup_size(&self.shared.config(), body)?;
         // The futures of long lookups are boxed, so that they do not enlarge the future of every
         // short lookup.
         let ask = |attempt: Attempt| async move {
             match attempt.route {
-                Route::Link => self.find_over_link(attempt, lookup, body, read).await,
-                Route::Local => Box::pin(self.find_locally(attempt, lookup.clone(), read)).await,
-                Route::Http => Box::pin(self.find_over_http(attempt, body, read)).await,
+                Route::Link => self.look_up_via_link(attempt, lookup, body, read).await,
+                Route::Local => {
+                    Box::pin(self.look_up_at_local_learner(attempt, lookup.clone(), read)).await
+                }
+                Route::Http => Box::pin(self.look_up_via_http(attempt, body, read)).await,
             }
         };
-        let found = search(&self.shared, read, ask).await.map_err(lookup_failed)??;
-        self.feed.record_returned(found.revision);
+        let found =
+            search_learners(&self.shared, read, ask).await.map_err(search_failure_to_error)??;
+        self.feed.record_returned_revision(found.revision);
         Ok(found)
     }
 
-    pub(super) async fn find_over_link(
+    pub(super) async fn look_up_via_link(
         &self,
         attempt: Attempt,
         lookup: &Lookup,
         encoded: &Bytes,
         read: Read,
-    ) -> Found<LookupResult> {
+    ) -> LookupAttemptResult<LookupResult> {
         self.learners
-            .keys_over_link(attempt, lookup, encoded, read.is_linearizable)
+            .send_lookup_over_link(attempt, lookup, encoded, read.is_linearizable)
             .await
-            .map(decoded)
+            .map(decode_lookup_result)
     }
 
-    async fn find_locally(
+    async fn look_up_at_local_learner(
         &self,
         attempt: Attempt,
         lookup: Lookup,
         read: Read,
-    ) -> Found<LookupResult> {
-        let (learner, store) = self.learners.local_store(attempt, read.is_linearizable).await?;
+    ) -> LookupAttemptResult<LookupResult> {
+        let (learner, store) =
+            self.learners.local_learner_and_store(attempt, read.is_linearizable).await?;
         let revision = store.revision();
         let found = learner.read_blocking(read.timeout, move || store.look_up(&lookup)).await;
-        Ok((found.and_then(unless_refused), Some(revision)))
+        Ok((found.and_then(refusal_as_error), Some(revision)))
     }
 
-    pub(super) async fn find_over_http(
+    pub(super) async fn look_up_via_http(
         &self,
         attempt: Attempt,
         lookup: &Bytes,
         read: Read,
-    ) -> Found<LookupResult> {
-        post_to(&self.shared, attempt, &path("/keys", read), lookup).await.map(decoded)
+    ) -> LookupAttemptResult<LookupResult> {
+        post_to_learner(&self.shared, attempt, &path_with_read_options("/keys", read), lookup)
+            .await
+            .map(decode_lookup_result)
     }
 
     /// Streams the keys as a snapshot file that etcd can restore. The file includes every change
@@ -255,15 +283,18 @@ impl KvClient {
         let path = &format!("/saved-keys?hashes={}{stale}", caller.may_read_user_hashes);
         let ask = |Attempt { learner, .. }| async move {
             let to = address_of(&self.shared, learner)?;
-            let request = post(&Bytes::new());
+            let request = post_request(&Bytes::new());
             let response = self.shared.http.proxy(&to, path, request, STREAM_DURATION_MAX).await?;
             let is_refused =
                 response.status() == StatusCode::FORBIDDEN && !caller.may_read_user_hashes;
-            served_if(response.status() == StatusCode::OK || is_refused, response)
+            accept_if_final(response.status() == StatusCode::OK || is_refused, response)
         };
-        let searching =
-            Box::pin(search(&self.shared, Read::new(&[Route::Http], false, SAVE_TIMEOUT), ask));
-        match timeout(SAVE_TIMEOUT, searching).await {
+        let searching = Box::pin(search_learners(
+            &self.shared,
+            Read::new(&[Route::Http], false, SNAPSHOT_START_TIMEOUT),
+            ask,
+        ));
+        match timeout(SNAPSHOT_START_TIMEOUT, searching).await {
             Ok(Ok(response)) if response.status() == StatusCode::OK => Ok(response),
             Ok(Ok(_)) => Err(CallError::Denied {
                 denial: user_hashes_forbidden_error().into(),
@@ -275,22 +306,26 @@ impl KvClient {
 }
 
 /// Posts `body` to a learner, and returns the body of its response.
-pub(super) async fn post_to(
+pub(super) async fn post_to_learner(
     shared: &Shared,
     attempt: Attempt,
     path: &str,
     body: &Bytes,
 ) -> Result<Bytes, AttemptError<String>> {
     let to = address_of(shared, attempt.learner)?;
-    let http = shared.http.clone().reading(MESSAGE_BYTES_MAX);
-    let reply = http.call(&to, path, post(body), attempt.timeout + GRACE).await?;
+    let http = shared.http.clone().reading(LEARNER_MESSAGE_BYTES_MAX);
+    let reply = http
+        .call(&to, path, post_request(body), attempt.timeout + EXTRA_TIME_FOR_ERROR_RESPONSE)
+        .await?;
     if reply.status != StatusCode::OK {
         return Err(AttemptError::Declined(reason(&reply.body)));
     }
     Ok(reply.body)
 }
 
-pub(super) fn lookup_failed(SearchFailure { error, last, .. }: SearchFailure<String>) -> CallError {
+pub(super) fn search_failure_to_error(
+    SearchFailure { error, last_refusal: last, .. }: SearchFailure<String>,
+) -> CallError {
     error.unwrap_or(CallError::LookupFailed(last))
 }
 
@@ -301,19 +336,24 @@ pub(super) fn needs_higher_limits(limits: TxnLimits, error: Option<&CallError>) 
 }
 
 /// Appends the consistency and the timeout of a read to a learner's `route`.
-pub(super) fn path(route: &str, Read { is_linearizable, timeout, .. }: Read) -> String {
+pub(super) fn path_with_read_options(
+    route: &str,
+    Read { is_linearizable, timeout, .. }: Read,
+) -> String {
     let consistency = if is_linearizable { "linearizable" } else { "stale" };
     format!("{route}?consistency={consistency}&timeout_ms={}", timeout.as_millis())
 }
 
 /// Decodes a learner's lookup result, and also returns its revision.
-pub(super) fn decoded(body: Bytes) -> (Result<LookupResult, CallError>, Option<Revision>) {
+pub(super) fn decode_lookup_result(
+    body: Bytes,
+) -> (Result<LookupResult, CallError>, Option<Revision>) {
     let found = LookupResult::decode(body).map_err(|_| CallError::UnreadableAnswer);
     let revision = found.as_ref().ok().map(|found| found.revision);
-    (found.and_then(unless_refused), revision)
+    (found.and_then(refusal_as_error), revision)
 }
 
-fn unless_refused(found: LookupResult) -> Result<LookupResult, CallError> {
+fn refusal_as_error(found: LookupResult) -> Result<LookupResult, CallError> {
     if let LookupContent::Refused(refusal) = found.content {
         return Err(CallError::Refused(refusal));
     }

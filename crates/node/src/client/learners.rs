@@ -15,14 +15,14 @@ use paxosd_http::{Body, Reply};
 use serde_json::Value;
 
 use super::messages::STREAM_DURATION_MAX;
-use super::search::{AttemptError, SearchFailure, address_of, search, served_if};
+use super::search::{AttemptError, SearchFailure, accept_if_final, address_of, search_learners};
 use super::{CallError, LocalLearner};
 use crate::Shared;
 use crate::gateway::{Call, GatewayHandle};
 
 /// The extra time that a learner gets beyond its own timeout, so that its error response can still
 /// arrive.
-pub(super) const GRACE: Duration = Duration::from_secs(1);
+pub(super) const EXTRA_TIME_FOR_ERROR_RESPONSE: Duration = Duration::from_secs(1);
 
 /// Reads from the learners of the cluster, for the callers of a gateway.
 #[derive(Debug, Clone)]
@@ -42,7 +42,7 @@ pub struct UseHttp {
 }
 
 impl From<SearchFailure<()>> for UseHttp {
-    fn from(SearchFailure { slow, .. }: SearchFailure<()>) -> Self {
+    fn from(SearchFailure { slow_learner: slow, .. }: SearchFailure<()>) -> Self {
         Self { slow }
     }
 }
@@ -60,7 +60,7 @@ impl LearnerClient {
     /// When that learner does not reply soon, or serves this read only over HTTP.
     pub async fn read_over_link(&self, reading: Reading, timeout: Duration) -> OverLink {
         let ask = |attempt: Attempt| async move {
-            match self.ask_over_link(attempt, Subject::Values(reading)).await {
+            match self.send_read_over_link(attempt, Subject::Values(reading)).await {
                 // A learner keeps the newest values in memory, so if it declines to read them, it
                 // cannot serve reads at all now. Declining older values is normal: they are on
                 // disk, which it reads only for HTTP requests.
@@ -71,7 +71,7 @@ impl LearnerClient {
             }
         };
         let read = Read::new(&[Route::Link], reading.linearizable, timeout);
-        Ok(search(&self.shared, read, ask).await?)
+        Ok(search_learners(&self.shared, read, ask).await?)
     }
 
     /// Sends `lookup`, whose encoding is `encoded`, over the link to the nearest learner.
@@ -87,10 +87,12 @@ impl LearnerClient {
     ) -> OverLink {
         let encoded = &encoded;
         let ask = |attempt: Attempt| async move {
-            let body = self.keys_over_link::<()>(attempt, lookup, encoded, linearizable).await?;
+            let body =
+                self.send_lookup_over_link::<()>(attempt, lookup, encoded, linearizable).await?;
             Ok(((attempt.learner, body), None))
         };
-        Ok(search(&self.shared, Read::new(&[Route::Link], linearizable, timeout), ask).await?)
+        Ok(search_learners(&self.shared, Read::new(&[Route::Link], linearizable, timeout), ask)
+            .await?)
     }
 
     /// Forwards `GET path` to one learner after another. Returns the first response whose status is
@@ -107,7 +109,7 @@ impl LearnerClient {
     ) -> Result<(LearnerId, Response<Body>), CallError> {
         let mut read = Read::new(&[Route::Http], is_linearizable, timeout);
         read.slow = slow;
-        self.proxy_get(read, path, timeout + GRACE).await
+        self.proxy_get(read, path, timeout + EXTRA_TIME_FOR_ERROR_RESPONSE).await
     }
 
     /// Forwards `GET path` for an endless streaming response, which must begin within `timeout`.
@@ -143,11 +145,11 @@ impl LearnerClient {
                 response.status(),
                 StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS | StatusCode::GONE
             );
-            served_if(is_final, (learner, response))
+            accept_if_final(is_final, (learner, response))
         };
-        match Box::pin(search(&self.shared, read, ask)).await {
+        match Box::pin(search_learners(&self.shared, read, ask)).await {
             Err(SearchFailure { error: Some(error), .. }) => Err(error),
-            Ok(served) | Err(SearchFailure { last: Some(served), .. }) => Ok(served),
+            Ok(served) | Err(SearchFailure { last_refusal: Some(served), .. }) => Ok(served),
             Err(SearchFailure { foreign_nodes, .. }) if foreign_nodes.is_empty() => {
                 Err(CallError::NoLearners)
             }
@@ -158,7 +160,8 @@ impl LearnerClient {
     /// Returns the format version in force at a healthy learner, if one responds soon.
     #[doc(hidden)]
     pub async fn format_version(&self) -> Option<u32> {
-        let reply = tokio::time::timeout(2 * HEDGE, self.get("/health", 2 * HEDGE)).await;
+        let reply =
+            tokio::time::timeout(2 * HEDGE, self.get_from_any_learner("/health", 2 * HEDGE)).await;
         let health: Value = serde_json::from_slice(&reply.ok()?.ok()?.body).ok()?;
         health.get("format_version")?.as_u64()?.try_into().ok()
     }
@@ -173,7 +176,7 @@ impl LearnerClient {
 
     /// Returns the learner of this process, and a copy of its store. Fails if the store's revision
     /// is below the minimum that `attempt` requires.
-    pub(super) async fn local_store<R>(
+    pub(super) async fn local_learner_and_store<R>(
         &self,
         attempt: Attempt,
         is_linearizable: bool,
@@ -188,7 +191,7 @@ impl LearnerClient {
     }
 
     /// Sends `GET path` to one learner after the other, until one responds with 200.
-    pub(super) async fn get(
+    pub(super) async fn get_from_any_learner(
         &self,
         path: &str,
         timeout: Duration,
@@ -196,13 +199,14 @@ impl LearnerClient {
         let get = |Attempt { learner, .. }| async move {
             let reply =
                 self.shared.http.get(&address_of(&self.shared, learner)?, path, timeout).await?;
-            served_if(reply.status == StatusCode::OK, reply)
+            accept_if_final(reply.status == StatusCode::OK, reply)
         };
-        Box::pin(search(&self.shared, Read::new(&[Route::Http], false, timeout), get)).await
+        Box::pin(search_learners(&self.shared, Read::new(&[Route::Http], false, timeout), get))
+            .await
     }
 
     /// Sends `lookup`, whose encoding is `encoded`, over a link. Returns the encoded result.
-    pub(super) async fn keys_over_link<R>(
+    pub(super) async fn send_lookup_over_link<R>(
         &self,
         attempt: Attempt,
         lookup: &Lookup,
@@ -216,10 +220,11 @@ impl LearnerClient {
         if self.shared.peers.is_too_old(attempt.learner.node(), needs) {
             return Err(AttemptError::Declined(None));
         }
-        self.ask_over_link(attempt, Subject::Keys { linearizable, lookup: encoded.clone() }).await
+        self.send_read_over_link(attempt, Subject::Keys { linearizable, lookup: encoded.clone() })
+            .await
     }
 
-    async fn ask_over_link<R>(
+    async fn send_read_over_link<R>(
         &self,
         attempt: Attempt,
         subject: Subject,
@@ -231,7 +236,7 @@ impl LearnerClient {
 }
 
 /// A POST request with this body.
-pub(super) fn post(body: &Bytes) -> Request<Full<Bytes>> {
+pub(super) fn post_request(body: &Bytes) -> Request<Full<Bytes>> {
     let mut request = Request::new(Full::new(body.clone()));
     *request.method_mut() = Method::POST;
     request

@@ -14,16 +14,16 @@ use tokio::sync::oneshot;
 
 use super::responses::restore_responses;
 use super::search::SearchFailure;
-use super::sizes::check_values;
+use super::sizes::check_values_size;
 use super::{CallError, LearnerClient, Permissions, confirm_users};
 use crate::Shared;
 use crate::gateway::{Call, GatewayHandle, NeverSent, Response, TooManyInFlight, WriteReply};
 
 /// How long a learner may take to describe one value.
-const VALUE_TIMEOUT: Duration = Duration::from_secs(3);
+const VALUE_DETAILS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long a learner may take to search its log.
-pub(super) const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const LOG_SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Writes values for the callers of a client node or a proposer.
 #[derive(Debug, Clone)]
@@ -63,7 +63,7 @@ pub struct Delivery {
 
 /// A delivered value, as a learner describes it.
 #[derive(Deserialize)]
-struct ValueBody {
+struct ValueDetails {
     slot: u64,
     proposal_number: u64,
     request_id: String,
@@ -128,7 +128,7 @@ impl ListClient {
         timeout: Duration,
         wait: bool,
     ) -> Result<Submitted, CallError> {
-        check_values(&self.shared.config(), &values)?;
+        check_values_size(&self.shared.config(), &values)?;
         let (reply, received) = oneshot::channel();
         if !self
             .gateway
@@ -152,11 +152,11 @@ impl ListClient {
             return Ok(Settled::Accepted(id));
         };
         let Some((first, last)) = outcome.indices() else {
-            return Err(CallError::not_written(&self.shared, id, outcome, reason));
+            return Err(CallError::from_write_outcome(&self.shared, id, outcome, reason));
         };
         let (chosen, request_id) = if let Some((slot, ballot)) = chosen {
             (Some((slot.get(), ballot.proposal_number())), id.to_string())
-        } else if let Some(value) = Box::pin(self.value_at(first)).await? {
+        } else if let Some(value) = Box::pin(self.fetch_value_details(first)).await? {
             (Some((value.slot, value.proposal_number)), value.request_id)
         } else {
             (None, id.to_string())
@@ -178,9 +178,13 @@ impl ListClient {
         if let Ok(Some(WriteResult { outcome, chosen, .. })) = known {
             return Ok((outcome, chosen));
         }
-        let described = match self.learners.get(&format!("/requests/{id}"), SEARCH_TIMEOUT).await {
+        let described = match self
+            .learners
+            .get_from_any_learner(&format!("/requests/{id}"), LOG_SEARCH_TIMEOUT)
+            .await
+        {
             Ok(reply) => serde_json::from_slice::<Described>(&reply.body).ok(),
-            Err(SearchFailure { last: Some(reply), .. })
+            Err(SearchFailure { last_refusal: Some(reply), .. })
                 if reply.status == StatusCode::NOT_FOUND =>
             {
                 return Err(match known {
@@ -199,7 +203,7 @@ impl ListClient {
         }
         let Some(described) = described else { return Ok((Outcome::Unknown, None)) };
         Ok(match described.cancel.as_deref().map(str::parse) {
-            Some(Ok(target)) => (self.cancel(target).await?, None),
+            Some(Ok(target)) => (self.cancel_abandoned_command(target).await?, None),
             Some(Err(_)) => (Outcome::Unknown, None),
             None => (described.outcome(), described.chosen()),
         })
@@ -224,11 +228,17 @@ impl ListClient {
 
     /// Fetches the details of the value at `index` from a learner. Returns `None` if the value has
     /// been deleted.
-    async fn value_at(&self, index: Index) -> Result<Option<ValueBody>, CallError> {
+    async fn fetch_value_details(&self, index: Index) -> Result<Option<ValueDetails>, CallError> {
         let failed = CallError::RepeatedWithoutDetails(index);
-        match self.learners.get(&format!("/values/{index}"), VALUE_TIMEOUT).await {
+        match self
+            .learners
+            .get_from_any_learner(&format!("/values/{index}"), VALUE_DETAILS_TIMEOUT)
+            .await
+        {
             Ok(reply) => serde_json::from_slice(&reply.body).map(Some).map_err(|_| failed),
-            Err(SearchFailure { last: Some(reply), .. }) if reply.status == StatusCode::GONE => {
+            Err(SearchFailure { last_refusal: Some(reply), .. })
+                if reply.status == StatusCode::GONE =>
+            {
                 Ok(None)
             }
             Err(_) => Err(failed),
@@ -237,7 +247,7 @@ impl ListClient {
 
     /// Cancels the command `target`, which is no longer retried because its gateway has restarted.
     /// Returns its outcome, which is final after the cancellation.
-    async fn cancel(&self, target: CommandId) -> Result<Outcome, CallError> {
+    async fn cancel_abandoned_command(&self, target: CommandId) -> Result<Outcome, CallError> {
         let timeout = self.shared.client_timeout();
         let result = self.gateway.ask(|done| Call::Cancel { target, timeout, done }).await;
         let outcome = result.ok_or(CallError::Stopping)?.outcome;

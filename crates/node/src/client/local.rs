@@ -89,11 +89,11 @@ impl LocalLearner {
             Err(CallError::ReadTimedOut(quorum)) if highest < after => {
                 return Err(CallError::NotDelivered { after, highest, quorum });
             }
-            planned => planned?.map_err(|error| self.declined_error(error))?,
+            planned => planned?.map_err(|error| self.error_for_declined_read(error))?,
         };
         // The learner may have found a fault while the read waited.
         self.serving()?;
-        unless_deleted(plan)
+        fail_if_deleted(plan)
     }
 
     /// Returns the digest of the cluster's first epoch. It identifies the list's history, and
@@ -141,7 +141,7 @@ impl LocalLearner {
         let piece = self.serving()?.piece(caller, text).await.ok_or(CallError::Stopping)?;
         piece.map_err(|missing| match missing {
             Missing::Deleted { from, oldest } => CallError::Deleted { from, oldest },
-            Missing::Unreadable(error) => log_unreadable(&error),
+            Missing::Unreadable(error) => report_unreadable_log(&error),
         })
     }
 
@@ -152,7 +152,7 @@ impl LocalLearner {
     pub async fn newest(&self, wanted: Wanted) -> Result<Vec<ValueAt>, CallError> {
         let values =
             self.with_timeout(self.shared.client_timeout(), self.handle.newest(wanted)).await?;
-        values.map_err(|error| log_unreadable(&error))
+        values.map_err(|error| report_unreadable_log(&error))
     }
 
     /// Returns the outcome of the command `id`, as a linearizable read. Returns `None` if the
@@ -164,13 +164,15 @@ impl LocalLearner {
         let timeout = self.shared.client_timeout();
         let call = self.serving()?.ask(|reply| Call::LookUp(id, reply));
         match Inquiry::of(
-            self.with_timeout(timeout, call).await?.map_err(|error| self.declined_error(error))?,
+            self.with_timeout(timeout, call)
+                .await?
+                .map_err(|error| self.error_for_declined_read(error))?,
         ) {
             Inquiry::NotFound => Ok(None),
             Inquiry::Decided(verdict) => Ok(Some(verdict)),
             Inquiry::NeedsSearch(undecided) => {
                 let decided = self.with_timeout(timeout, self.handle.decide(id, undecided)).await?;
-                decided.map(Some).map_err(|error| log_unreadable(&error))
+                decided.map(Some).map_err(|error| report_unreadable_log(&error))
             }
         }
     }
@@ -187,7 +189,7 @@ impl LocalLearner {
     ) -> Result<Store, CallError> {
         let learner = self.serving_for(is_linearizable)?;
         let call = learner.ask(|reply| Call::Keys(is_linearizable, reply));
-        self.with_timeout(timeout, call).await?.map_err(|error| self.declined_error(error))
+        self.with_timeout(timeout, call).await?.map_err(|error| self.error_for_declined_read(error))
     }
 
     /// Runs `read`, which looks at many keys, on a thread that may block.
@@ -214,7 +216,7 @@ impl LocalLearner {
 
     /// Returns the error for a read that the learner's task has declined. The task also declines
     /// reads with `TooManyReads` while it loads a snapshot.
-    fn declined_error(&self, full: TooManyReads) -> CallError {
+    fn error_for_declined_read(&self, full: TooManyReads) -> CallError {
         if self.handle.is_loading() {
             CallError::NotServing(LOADING.to_owned())
         } else {
@@ -229,11 +231,13 @@ impl LocalLearner {
         call: impl Future<Output = Option<T>>,
     ) -> Result<T, CallError> {
         let result = tokio::time::timeout(timeout, call).await;
-        result.map_err(|_| CallError::ReadTimedOut(self.quorum()))?.ok_or(CallError::Stopping)
+        result
+            .map_err(|_| CallError::ReadTimedOut(self.acceptor_reachability()))?
+            .ok_or(CallError::Stopping)
     }
 
     /// Returns which acceptors this node can reach, for an error response.
-    fn quorum(&self) -> QuorumState {
+    fn acceptor_reachability(&self) -> QuorumState {
         let shared = &self.shared;
         let acceptors = shared.config().acceptors();
         let is_missing = |id: &&AcceptorId| !shared.peers.is_up(id.node());
@@ -253,14 +257,14 @@ impl From<TooManyReads> for CallError {
     }
 }
 
-fn unless_deleted(plan: Plan) -> Result<Plan, CallError> {
+fn fail_if_deleted(plan: Plan) -> Result<Plan, CallError> {
     match plan.place {
         ValueSource::Deleted(oldest) => Err(CallError::Deleted { from: plan.from, oldest }),
         ValueSource::Memory(_) | ValueSource::Disk(..) => Ok(plan),
     }
 }
 
-fn log_unreadable(error: &JournalError) -> CallError {
+fn report_unreadable_log(error: &JournalError) -> CallError {
     error!(%error, "the log cannot be read back");
     CallError::LogUnreadable(error.to_string())
 }

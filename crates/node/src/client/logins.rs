@@ -15,7 +15,7 @@ impl KvClient {
     #[doc(hidden)]
     pub async fn add_login(&self, token: TokenHash, generation: u64) -> Result<Login, CallError> {
         let now_ms = self.shared.clock.unix_ms();
-        let login = Login::new(token, generation, self.lifetime().end_after(now_ms));
+        let login = Login::new(token, generation, self.login_lifetime().end_after(now_ms));
         self.edit_logins(Edit::LogIn { login, now_ms }).await?;
         Ok(login)
     }
@@ -26,16 +26,16 @@ impl KvClient {
         let shared = self.shared.clone();
         shared.tracker.spawn(shared.stop.clone().run_until_cancelled_owned(async move {
             let _guard = self.shared.failed.on_panic("task that prolongs logins");
-            Box::pin(self.prolong()).await
+            Box::pin(self.prolong_used_logins()).await
         }));
     }
 
     /// Writes recent uses of logins into the log in batches, which extends their lifetimes.
-    async fn prolong(&self) -> Option<()> {
+    async fn prolong_used_logins(&self) -> Option<()> {
         let mut changes = self.shared.config_changes();
         loop {
             let users = self.shared.access.guard().users.clone()?;
-            let lifetime = self.lifetime();
+            let lifetime = self.login_lifetime();
             users.logins().lifetime = lifetime;
             let now_ms = self.shared.clock.unix_ms();
             let edits: Vec<_> = std::iter::from_fn(|| users.logins().take_uses(now_ms)).collect();
@@ -50,9 +50,13 @@ impl KvClient {
                 match self.edit_logins(edit).await {
                     Ok(()) => {
                         // Fetch the new expiry times into this node's copy of the user table.
-                        let confirmations = &self.shared.access.confirmations;
-                        join_all(tokens.into_iter().map(|token| confirmations.next(Some(token))))
-                            .await;
+                        let user_table_lookups = &self.shared.access.user_table_lookups;
+                        join_all(
+                            tokens
+                                .into_iter()
+                                .map(|token| user_table_lookups.wait_for_next_lookup(Some(token))),
+                        )
+                        .await;
                     }
                     // Prolonging needs format version 9, which is not in force yet.
                     Err(CallError::Refused(_)) => {}
@@ -72,7 +76,7 @@ impl KvClient {
         self.change(Change::Users(Box::new(edit)), self.shared.client_timeout()).await.map(drop)
     }
 
-    fn lifetime(&self) -> Lifetime {
+    fn login_lifetime(&self) -> Lifetime {
         let etcd = &self.shared.config().etcd;
         Lifetime { lasts_ms: etcd.login_s * 1000, is_prolonged: etcd.prolong_logins }
     }

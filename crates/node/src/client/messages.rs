@@ -9,24 +9,24 @@ use paxosd_http::body::BodySender;
 use paxosd_http::budget::{MemoryBudget, Permit, hold};
 use tokio::time::timeout;
 
-use super::kv::MESSAGE_BYTES_MAX;
+use super::kv::LEARNER_MESSAGE_BYTES_MAX;
 
 /// If a learner sends nothing for this long, the reader gives up and tries another learner.
-pub(super) const SILENCE_TIMEOUT: Duration = Duration::from_secs(4);
+pub(super) const LEARNER_SILENCE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The maximum duration of a streaming response.
 pub(super) const STREAM_DURATION_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// A message of up to this size is not charged to the memory budget, so it never waits for other
 /// readers.
-const UNCOUNTED_BYTES_MAX: usize = 16 << 10;
+const UNBUDGETED_MESSAGE_BYTES_MAX: usize = 16 << 10;
 
 /// The size of the length prefix, a little-endian `u32`.
-const LENGTH_BYTES: usize = 4;
+const LENGTH_PREFIX_BYTES: usize = 4;
 
 /// Reads the messages of one response.
 #[derive(Debug)]
-pub(super) struct Messages {
+pub(super) struct MessageReader {
     body: Body,
     budget: &'static MemoryBudget,
 
@@ -35,7 +35,7 @@ pub(super) struct Messages {
     permit: Option<Permit>,
 }
 
-impl Messages {
+impl MessageReader {
     pub(super) fn new(body: Body, budget: &'static MemoryBudget) -> Self {
         Self { body, budget, unread: BytesMut::new(), permit: None }
     }
@@ -44,15 +44,15 @@ impl Messages {
     /// falls silent. Cancel-safe.
     pub(super) async fn next(&mut self) -> Option<(Bytes, Option<Permit>)> {
         loop {
-            if let Some(length) = self.next_length() {
-                if length > MESSAGE_BYTES_MAX {
+            if let Some(length) = self.peek_message_length() {
+                if length > LEARNER_MESSAGE_BYTES_MAX {
                     return None;
                 }
                 if self.permit.is_none() {
                     self.permit = permit_for(self.budget, length).await;
                 }
-                if self.unread.len() >= LENGTH_BYTES + length {
-                    self.unread.advance(LENGTH_BYTES);
+                if self.unread.len() >= LENGTH_PREFIX_BYTES + length {
+                    self.unread.advance(LENGTH_PREFIX_BYTES);
                     let message = self.unread.split_to(length).freeze();
                     if self.unread.is_empty() {
                         // Replace the empty buffer, which would otherwise keep the capacity of its
@@ -62,7 +62,7 @@ impl Messages {
                     return Some((message, self.permit.take()));
                 }
             }
-            let data = self.receive().await?;
+            let data = self.receive_body_chunk().await?;
             self.unread.extend_from_slice(&data);
         }
     }
@@ -71,11 +71,11 @@ impl Messages {
     /// [`chunk`](Self::chunk).
     pub(super) async fn begin(&mut self) -> Option<usize> {
         loop {
-            if let Some(length) = self.next_length() {
-                self.unread.advance(LENGTH_BYTES);
+            if let Some(length) = self.peek_message_length() {
+                self.unread.advance(LENGTH_PREFIX_BYTES);
                 return Some(length);
             }
-            let data = self.receive().await?;
+            let data = self.receive_body_chunk().await?;
             self.unread.extend_from_slice(&data);
         }
     }
@@ -86,17 +86,17 @@ impl Messages {
         if !self.unread.is_empty() {
             return Some(self.unread.split_to(bytes_max.min(self.unread.len())).freeze());
         }
-        let mut data = self.receive().await?;
+        let mut data = self.receive_body_chunk().await?;
         let chunk = data.split_to(bytes_max.min(data.len()));
         self.unread = BytesMut::from(&data[..]);
         Some(chunk)
     }
 
-    async fn receive(&mut self) -> Option<Bytes> {
-        timeout(SILENCE_TIMEOUT, self.body.frame()).await.ok()??.ok()?.into_data().ok()
+    async fn receive_body_chunk(&mut self) -> Option<Bytes> {
+        timeout(LEARNER_SILENCE_TIMEOUT, self.body.frame()).await.ok()??.ok()?.into_data().ok()
     }
 
-    fn next_length(&self) -> Option<usize> {
+    fn peek_message_length(&self) -> Option<usize> {
         let length = u32::from_le_bytes(*self.unread.first_chunk()?);
         Some(usize::try_from(length).unwrap_or(usize::MAX))
     }
@@ -104,11 +104,11 @@ impl Messages {
 
 /// Waits until `budget` has memory for a message of `bytes`, unless the message is short.
 pub async fn permit_for(budget: &'static MemoryBudget, bytes: usize) -> Option<Permit> {
-    if bytes > UNCOUNTED_BYTES_MAX { Some(budget.take(bytes).await) } else { None }
+    if bytes > UNBUDGETED_MESSAGE_BYTES_MAX { Some(budget.take(bytes).await) } else { None }
 }
 
 /// Returns the length prefix for a message of `bytes` bytes.
-pub(super) fn length_prefix(bytes: usize) -> [u8; LENGTH_BYTES] {
+pub(super) fn length_prefix(bytes: usize) -> [u8; LENGTH_PREFIX_BYTES] {
     u32::try_from(bytes).expect("messages are far below 4 GiB").to_le_bytes()
 }
 
@@ -120,7 +120,7 @@ pub async fn send_message(
     permit: Option<Permit>,
 ) -> Option<()> {
     let length = length_prefix(message.len());
-    if message.len() <= UNCOUNTED_BYTES_MAX {
+    if message.len() <= UNBUDGETED_MESSAGE_BYTES_MAX {
         // Send a short message in one chunk with its prefix, so that the reader wakes only once.
         return to.send_data([&length, &message[..]].concat().into()).await.ok();
     }
@@ -135,7 +135,8 @@ mod tests {
     #[tokio::test]
     async fn messages_are_read_wherever_their_bytes_are_cut() {
         static BUDGET: MemoryBudget = MemoryBudget::new(1 << 20);
-        let sent = [Bytes::from("first"), Bytes::new(), vec![7; UNCOUNTED_BYTES_MAX + 1].into()];
+        let sent =
+            [Bytes::from("first"), Bytes::new(), vec![7; UNBUDGETED_MESSAGE_BYTES_MAX + 1].into()];
         let (mut to, _gone, body) = Body::channel(8);
         for message in sent.clone() {
             send_message(&mut to, message, None).await.unwrap();
@@ -148,11 +149,11 @@ mod tests {
                 to.send_data(Bytes::copy_from_slice(part)).await.unwrap();
             }
             drop(to);
-            let mut messages = Messages::new(body, &BUDGET);
+            let mut messages = MessageReader::new(body, &BUDGET);
             for message in &sent {
                 let (read, permit) = messages.next().await.unwrap();
                 assert_eq!(read, message, "{chunk}");
-                assert_eq!(permit.is_some(), message.len() > UNCOUNTED_BYTES_MAX);
+                assert_eq!(permit.is_some(), message.len() > UNBUDGETED_MESSAGE_BYTES_MAX);
             }
             assert!(messages.next().await.is_none());
         }

@@ -53,7 +53,7 @@ pub use self::ranges::{Parts, RangeRead};
 pub use self::sizes::node_call_bytes_max;
 #[doc(hidden)]
 pub use self::summary::StoreSummary;
-pub(super) use self::users::follow_users;
+pub(super) use self::users::start_fetching_user_table;
 #[doc(hidden)]
 pub use self::users::{confirm_users, confirm_users_patiently, log_demands_users};
 pub use self::watches::Feed;

@@ -20,9 +20,9 @@ use crate::audit::Origin;
 pub struct Permissions<'a> {
     shared: &'a Shared,
     /// The guard's decision when the call arrived.
-    original: &'a Admission,
+    original_admission: &'a Admission,
     /// The guard's decision after the user table was last refreshed for this call.
-    refreshed: Option<Box<Admission>>,
+    refreshed_admission: Option<Box<Admission>>,
     attempts: Attempts,
     /// Whether the call waits for a leader, instead of failing, if this node was cut off from the
     /// leader only recently.
@@ -33,8 +33,8 @@ impl<'a> Permissions<'a> {
     pub(crate) fn of(shared: &'a Shared, admission: &'a Admission) -> Self {
         Self {
             shared,
-            original: admission,
-            refreshed: None,
+            original_admission: admission,
+            refreshed_admission: None,
             attempts: Attempts::default(),
             waits_for_leader: false,
         }
@@ -64,7 +64,7 @@ impl<'a> Permissions<'a> {
         while let Err(why) = check(self.scope()) {
             if !self.should_refresh_after(Setback::Denied) {
                 Origin::name_object(object(self.scope()));
-                return Err(self.denied(out_of_scope(self.scope(), why).into()));
+                return Err(self.denied_error(out_of_scope(self.scope(), why).into()));
             }
             self.refresh().await?;
         }
@@ -72,11 +72,11 @@ impl<'a> Permissions<'a> {
     }
 
     /// Like [`check`](Self::check), for the values that a transaction appends to the list.
-    pub(super) async fn check_list(&mut self, extras: &Extras) -> Result<(), CallError> {
+    pub(super) async fn check_list_appends(&mut self, extras: &Extras) -> Result<(), CallError> {
         while let Err(problem) = self.admission().check_list(extras) {
             if !self.should_refresh_after(Setback::Denied) {
                 Origin::name_object(Some("the list".to_owned()));
-                return Err(self.denied(problem.into()));
+                return Err(self.denied_error(problem.into()));
             }
             self.refresh().await?;
         }
@@ -112,7 +112,7 @@ impl<'a> Permissions<'a> {
     /// # Errors
     /// When the permissions have been revoked, or cannot be confirmed.
     pub async fn confirm(&mut self) -> Result<(), CallError> {
-        if self.depends_on_users() && self.refreshed.is_none() {
+        if self.depends_on_users() && self.refreshed_admission.is_none() {
             self.refresh().await
         } else {
             Ok(())
@@ -123,15 +123,15 @@ impl<'a> Permissions<'a> {
     /// linearizable, because a lagging learner may not know the new permissions yet and would
     /// refuse the read.
     pub(super) const fn is_refreshed(&self) -> bool {
-        self.refreshed.is_some()
+        self.refreshed_admission.is_some()
     }
 
     fn admission(&self) -> &Admission {
-        self.refreshed.as_deref().unwrap_or(self.original)
+        self.refreshed_admission.as_deref().unwrap_or(self.original_admission)
     }
 
     const fn depends_on_users(&self) -> bool {
-        self.shared.access.depends_on_users(self.original)
+        self.shared.access.depends_on_users(self.original_admission)
     }
 
     /// Records a failed attempt, and returns whether to refresh the permissions and try again.
@@ -144,16 +144,17 @@ impl<'a> Permissions<'a> {
 
     /// Refreshes the node's copy of the user table, and lets the guard decide again.
     async fn refresh(&mut self) -> Result<(), CallError> {
-        let options = (self.original.unknown_login(), self.shared.client_timeout());
+        let options = (self.original_admission.unknown_login(), self.shared.client_timeout());
         Box::pin(confirm_users_patiently(self.shared, options, self.waits_for_leader)).await?;
         if self.depends_on_users() {
-            let refreshed = self.shared.access.guard().readmit(self.original);
-            self.refreshed = Some(Box::new(refreshed.map_err(|denial| self.denied(denial))?));
+            let refreshed = self.shared.access.guard().readmit(self.original_admission);
+            self.refreshed_admission =
+                Some(Box::new(refreshed.map_err(|denial| self.denied_error(denial))?));
         }
         Ok(())
     }
 
-    fn denied(&self, denial: Denial) -> CallError {
-        CallError::Denied { denial, has_token: self.original.has_token() }
+    fn denied_error(&self, denial: Denial) -> CallError {
+        CallError::Denied { denial, has_token: self.original_admission.has_token() }
     }
 }

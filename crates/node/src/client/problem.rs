@@ -19,12 +19,12 @@ pub const FAULT_RETRY: Duration = Duration::from_secs(60);
 impl From<CallError> for Problem {
     fn from(error: CallError) -> Self {
         let detail = (!matches!(error, CallError::Denied { .. })).then(|| error.to_string());
-        detail.into_iter().fold(problem(error), Self::detail)
+        detail.into_iter().fold(problem_without_detail(error), Self::detail)
     }
 }
 
 /// Builds the problem document for `error`, without its `detail` field.
-fn problem(error: CallError) -> Problem {
+fn problem_without_detail(error: CallError) -> Problem {
     match error {
         CallError::Stopping => stopping(),
         CallError::Denied { denial, .. } => denial.into(),
@@ -44,7 +44,9 @@ fn problem(error: CallError) -> Problem {
                  share these keys. A retry must repeat its text byte for byte, with the fields in \
                  the same order; only a new value takes a new key",
             ),
-        CallError::NotApplied { id, why } => not_applied(rejected(why)).request_id(id.to_string()),
+        CallError::NotApplied { id, why } => {
+            not_applied(problem_for_rejection(why)).request_id(id.to_string())
+        }
         CallError::Unknown { id, quorum } => {
             let problem = Problem::gateway_timeout("The outcome is unknown")
                 .request_id(id.to_string())
@@ -67,7 +69,8 @@ fn problem(error: CallError) -> Problem {
         CallError::UnreadableAnswer => Problem::unavailable(error.to_string(), RETRY)
             .hint("run the same version of paxosd on all nodes"),
         CallError::CutOff(quorum) => {
-            let problem = read_too_late().hint("ask another node, or start the missing acceptors");
+            let problem =
+                read_timeout_problem().hint("ask another node, or start the missing acceptors");
             quorum.into_iter().fold(problem, |problem, quorum| problem.member("quorum", quorum))
         }
         CallError::NotServing(_) => {
@@ -79,12 +82,12 @@ fn problem(error: CallError) -> Problem {
         CallError::TooManyWatches => Problem::too_many_requests("Too many watches", RETRY)
             .hint("end some watches, or use another client node"),
         CallError::TooManyReads => Problem::too_many_requests("Too many reads wait", RETRY),
-        CallError::ReadTimedOut(quorum) => read_too_late()
+        CallError::ReadTimedOut(quorum) => read_timeout_problem()
             .quorum(quorum)
             .hint("?consistency=stale reads what this learner has, without a quorum"),
-        CallError::NotDelivered { quorum, .. } => {
-            read_too_late().quorum(quorum).hint("wait longer with timeout_ms, or leave out `after`")
-        }
+        CallError::NotDelivered { quorum, .. } => read_timeout_problem()
+            .quorum(quorum)
+            .hint("wait longer with timeout_ms, or leave out `after`"),
         CallError::Deleted { oldest, .. } => Problem::gone("Value deleted")
             .hint(format!("read from index {oldest} on"))
             .member("oldest_index", oldest.get()),
@@ -95,7 +98,7 @@ fn problem(error: CallError) -> Problem {
     }
 }
 
-fn rejected(why: Rejection) -> Problem {
+fn problem_for_rejection(why: Rejection) -> Problem {
     match why {
         Rejection::Busy => Problem::too_many_requests(why.to_string(), RETRY),
         Rejection::OldPrograms => Problem::unavailable("Not all nodes know keys yet", RETRY)
@@ -136,7 +139,7 @@ fn rejected(why: Rejection) -> Problem {
     }
 }
 
-fn read_too_late() -> Problem {
+fn read_timeout_problem() -> Problem {
     Problem::unavailable("The read was not served in time", RETRY)
 }
 

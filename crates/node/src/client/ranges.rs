@@ -20,21 +20,23 @@ use paxosd_http::access::Admission;
 use paxosd_http::budget::{Budgets, hold};
 use tokio::time::timeout;
 
-use super::kv::{Found, decoded, lookup_failed, path};
-use super::learners::{GRACE, post};
-use super::messages::{Messages, STREAM_DURATION_MAX, permit_for};
-use super::scans::{PARTS_BYTES, Scanned};
-use super::search::{AttemptError, address_of, search};
-use super::sizes::check_lookup;
+use super::kv::{
+    LookupAttemptResult, decode_lookup_result, path_with_read_options, search_failure_to_error,
+};
+use super::learners::{EXTRA_TIME_FOR_ERROR_RESPONSE, post_request};
+use super::messages::{MessageReader, STREAM_DURATION_MAX, permit_for};
+use super::scans::{PARTS_BYTES_HEADER, PartReceiver};
+use super::search::{AttemptError, address_of, search_learners};
+use super::sizes::check_lookup_size;
 use super::{CallError, KvClient};
 use crate::audit;
 
 /// The longest error response of a learner that is read.
-const REASON_BYTES_MAX: usize = 64 << 10;
+const ERROR_BODY_BYTES_MAX: usize = 64 << 10;
 
 /// A part of up to this size is decoded without charging the memory budget. A part is only longer
 /// if it contains a long value.
-const UNCOUNTED_BYTES_MAX: usize = 64 << 10;
+const UNBUDGETED_PART_BYTES_MAX: usize = 64 << 10;
 
 /// The result of a range read.
 #[derive(Debug)]
@@ -56,20 +58,20 @@ pub struct Parts {
     client: KvClient,
     pass: Option<Pass>,
     /// How long the search for another learner may take, if the current one fails.
-    timeout: Duration,
+    failover_timeout: Duration,
 }
 
 /// Where the chunks of a range's parts come from.
 #[derive(Debug)]
 enum ChunkSource {
     /// The task that scans in this process, and the unread chunks of its last part.
-    Scan(Scanned, vec::IntoIter<Bytes>),
+    Scan(PartReceiver, vec::IntoIter<Bytes>),
     /// A learner in another process.
-    Learner(LearnerId, Messages),
+    Learner(LearnerId, MessageReader),
 }
 
 /// The beginning of a learner's response.
-enum Opened {
+enum RangeResponseStart {
     Whole(LookupResult),
     Parts(Extent, ChunkSource),
 }
@@ -85,7 +87,7 @@ impl Parts {
             return Ok(None);
         }
         while self.cursor.left_in_part() == 0 {
-            self.advance().await.map_err(|Aborted| CallError::RangeAborted)?;
+            self.read_next_length_or_chunk().await.map_err(|Aborted| CallError::RangeAborted)?;
         }
         Ok(Some(self.cursor.left_in_part()))
     }
@@ -102,7 +104,10 @@ impl Parts {
     /// As [`begin`](Self::begin).
     pub async fn chunk(&mut self) -> Result<Option<Bytes>, CallError> {
         while self.cursor.left_in_part() > 0 {
-            let chunk = self.advance().await.map_err(|Aborted| CallError::RangeAborted)?;
+            let chunk = self
+                .read_next_length_or_chunk()
+                .await
+                .map_err(|Aborted| CallError::RangeAborted)?;
             if !chunk.is_empty() {
                 return Ok(Some(chunk));
             }
@@ -119,7 +124,7 @@ impl Parts {
         let Some(length) = self.begin().await? else { return Ok(None) };
         // Charge twice the length, because the text that is rendered from the part needs as much
         // memory again.
-        let counted = if length > UNCOUNTED_BYTES_MAX { 2 * length } else { 0 };
+        let counted = if length > UNBUDGETED_PART_BYTES_MAX { 2 * length } else { 0 };
         let permit = permit_for(&Budgets::of_process().range_texts, counted).await;
         let mut part = Vec::with_capacity(length);
         while let Some(chunk) = self.chunk().await? {
@@ -130,7 +135,7 @@ impl Parts {
 
     /// Reads the length or the chunk that the cursor needs next, and switches to another learner on
     /// failure. Returns the bytes that the caller has not seen yet, which may be none.
-    async fn advance(&mut self) -> Result<Bytes, Aborted> {
+    async fn read_next_length_or_chunk(&mut self) -> Result<Bytes, Aborted> {
         if let Need::Bytes(bytes_max) = self.cursor.need() {
             if let Some(chunk) = self.source.chunk(bytes_max).await {
                 return Ok(self.cursor.on_chunk(chunk));
@@ -138,20 +143,22 @@ impl Parts {
         } else if let Some(length) = self.source.begin().await {
             return self.cursor.on_length(length).map(|()| Bytes::new());
         }
-        Box::pin(self.resume()).await.map(|()| Bytes::new())
+        Box::pin(self.resume_at_another_learner()).await.map(|()| Bytes::new())
     }
 
     /// Continues the range at another learner, after the parts that have been read already.
-    async fn resume(&mut self) -> Result<(), Aborted> {
+    async fn resume_at_another_learner(&mut self) -> Result<(), Aborted> {
         let (range, skipped) = self.cursor.on_failure()?;
         let client = &self.client;
         let lookup = Lookup::Range(range).with_pass(self.pass).to_bytes();
-        let mut read = Read::new(&[Route::Http], true, self.timeout);
+        let mut read = Read::new(&[Route::Http], true, self.failover_timeout);
         if let ChunkSource::Learner(failed, _) = self.source {
             read.slow = Some(failed);
         }
-        let ask = |attempt| client.open_over_http(attempt, &lookup, Some(skipped), read);
-        let Ok(Ok(Opened::Parts(extent, source))) = search(&client.shared, read, ask).await else {
+        let ask = |attempt| client.start_range_over_http(attempt, &lookup, Some(skipped), read);
+        let Ok(Ok(RangeResponseStart::Parts(extent, source))) =
+            search_learners(&client.shared, read, ask).await
+        else {
             return Err(Aborted);
         };
         self.source = source;
@@ -213,8 +220,9 @@ impl KvClient {
                 )
                 .await?;
             let lookup = Lookup::Range(range.clone()).with_pass(permissions.pass());
-            let read = self.read(is_linearizable || permissions.is_refreshed(), true, timeout);
-            let opened = self.open(&lookup, read).await;
+            let read =
+                self.read_options(is_linearizable || permissions.is_refreshed(), true, timeout);
+            let opened = self.start_range_read(&lookup, read).await;
             let error = opened.as_ref().err();
             if !permissions.retries(error).await? {
                 return opened;
@@ -222,44 +230,59 @@ impl KvClient {
         }
     }
 
-    async fn open(&self, lookup: &Lookup, read: Read) -> Result<RangeRead, CallError> {
+    async fn start_range_read(&self, lookup: &Lookup, read: Read) -> Result<RangeRead, CallError> {
         let body = &lookup.to_bytes();
-        check_lookup(&self.shared.config(), body)?;
+        check_lookup_size(&self.shared.config(), body)?;
         // The futures of long reads are boxed, so that they do not enlarge the future of every
         // short read.
         let ask = |attempt: Attempt| async move {
             match attempt.route {
-                Route::Link => whole(self.find_over_link(attempt, lookup, body, read).await),
-                Route::Local => Box::pin(self.open_locally(attempt, body, read)).await,
-                Route::Http => Box::pin(self.open_over_http(attempt, body, None, read)).await,
+                Route::Link => {
+                    as_whole_range(self.look_up_via_link(attempt, lookup, body, read).await)
+                }
+                Route::Local => Box::pin(self.start_range_locally(attempt, body, read)).await,
+                Route::Http => {
+                    Box::pin(self.start_range_over_http(attempt, body, None, read)).await
+                }
             }
         };
-        match search(&self.shared, read, ask).await.map_err(lookup_failed)?? {
-            Opened::Whole(found) => {
-                self.feed.record_returned(found.revision);
-                range_in(found).map(|(revision, answer)| RangeRead::Whole(revision, answer))
+        match search_learners(&self.shared, read, ask).await.map_err(search_failure_to_error)?? {
+            RangeResponseStart::Whole(found) => {
+                self.feed.record_returned_revision(found.revision);
+                into_range_result(found)
+                    .map(|(revision, answer)| RangeRead::Whole(revision, answer))
             }
-            Opened::Parts(extent, source) => {
-                self.feed.record_returned(extent.revision);
+            RangeResponseStart::Parts(extent, source) => {
+                self.feed.record_returned_revision(extent.revision);
                 // Decode the range from `body`, so that a long read does not pin the buffer of the
                 // caller's request.
                 let (pass, range) = range_of(body.clone())?;
                 let cursor = Cursor::new(range, extent);
                 let client = self.clone();
                 let timeout = read.timeout;
-                let parts = Parts { extent, cursor, source, client, pass, timeout };
+                let parts =
+                    Parts { extent, cursor, source, client, pass, failover_timeout: timeout };
                 Ok(RangeRead::Parts(Box::new(parts)))
             }
         }
     }
 
-    async fn open_locally(&self, attempt: Attempt, lookup: &Bytes, read: Read) -> Found<Opened> {
-        let (learner, store) = self.learners.local_store(attempt, read.is_linearizable).await?;
+    async fn start_range_locally(
+        &self,
+        attempt: Attempt,
+        lookup: &Bytes,
+        read: Read,
+    ) -> LookupAttemptResult<RangeResponseStart> {
+        let (learner, store) =
+            self.learners.local_learner_and_store(attempt, read.is_linearizable).await?;
         let revision = store.revision();
         let opened = async {
             let (pass, range) = range_of(lookup.clone())?;
-            let (extent, scanned) = learner.scan(store, pass, range, 0, read.timeout).await?;
-            Ok(Opened::Parts(extent, ChunkSource::Scan(scanned, vec::IntoIter::default())))
+            let (extent, scanned) = learner.start_scan(store, pass, range, 0, read.timeout).await?;
+            Ok(RangeResponseStart::Parts(
+                extent,
+                ChunkSource::Scan(scanned, vec::IntoIter::default()),
+            ))
         };
         match opened.await {
             Err(CallError::NotServing(why)) => Err(AttemptError::Declined(Some(why))),
@@ -269,36 +292,40 @@ impl KvClient {
 
     /// Posts `lookup` to a learner, and reads the beginning of its response. `skipped` is `Some`
     /// for a resumed range, and counts the parts that were read already.
-    async fn open_over_http(
+    async fn start_range_over_http(
         &self,
         attempt: Attempt,
         lookup: &Bytes,
         skipped: Option<u64>,
         read: Read,
-    ) -> Found<Opened> {
+    ) -> LookupAttemptResult<RangeResponseStart> {
         let to = address_of(&self.shared, attempt.learner)?;
-        let path = format!("{}&skip={}", path("/ranges", read), skipped.unwrap_or(0));
-        let opened = self.shared.http.proxy(&to, &path, post(lookup), STREAM_DURATION_MAX);
-        let response =
-            timeout(attempt.timeout + GRACE, opened).await.map_err(|_| AttemptError::Failed)??;
+        let path =
+            format!("{}&skip={}", path_with_read_options("/ranges", read), skipped.unwrap_or(0));
+        let opened = self.shared.http.proxy(&to, &path, post_request(lookup), STREAM_DURATION_MAX);
+        let response = timeout(attempt.timeout + EXTRA_TIME_FOR_ERROR_RESPONSE, opened)
+            .await
+            .map_err(|_| AttemptError::Failed)??;
         if response.status() == StatusCode::NOT_FOUND && skipped.is_none() {
             // A learner of format 6 or older lacks this route. It can only send a complete result,
             // of up to 64 MiB.
-            return whole(self.find_over_http(attempt, lookup, read).await);
+            return as_whole_range(self.look_up_via_http(attempt, lookup, read).await);
         }
         if response.status() != StatusCode::OK {
-            return Err(AttemptError::Declined(reason_in(response).await));
+            return Err(AttemptError::Declined(read_error_reason(response).await));
         }
         let bytes = response
             .headers()
-            .get(PARTS_BYTES)
+            .get(PARTS_BYTES_HEADER)
             .and_then(|header| header.to_str().ok()?.parse().ok());
-        let mut messages = Messages::new(response.into_body(), &Budgets::of_process().range_texts);
-        let (first, revision) = decoded(messages.next().await.ok_or(AttemptError::Failed)?.0);
-        let opened = first.and_then(range_in).and_then(|(revision, totals)| {
+        let mut messages =
+            MessageReader::new(response.into_body(), &Budgets::of_process().range_texts);
+        let (first, revision) =
+            decode_lookup_result(messages.next().await.ok_or(AttemptError::Failed)?.0);
+        let opened = first.and_then(into_range_result).and_then(|(revision, totals)| {
             let bytes = bytes.ok_or(CallError::UnreadableAnswer)?;
             let extent = Extent { revision, count: totals.count, has_more: totals.has_more, bytes };
-            Ok(Opened::Parts(extent, ChunkSource::Learner(attempt.learner, messages)))
+            Ok(RangeResponseStart::Parts(extent, ChunkSource::Learner(attempt.learner, messages)))
         });
         Ok((opened, revision))
     }
@@ -315,11 +342,13 @@ pub fn range_of(lookup: Bytes) -> Result<(Option<Pass>, Range), CallError> {
     }
 }
 
-fn whole(found: Found<LookupResult>) -> Found<Opened> {
-    found.map(|(found, revision)| (found.map(Opened::Whole), revision))
+fn as_whole_range(
+    found: LookupAttemptResult<LookupResult>,
+) -> LookupAttemptResult<RangeResponseStart> {
+    found.map(|(found, revision)| (found.map(RangeResponseStart::Whole), revision))
 }
 
-fn range_in(found: LookupResult) -> Result<(Revision, RangeResult), CallError> {
+fn into_range_result(found: LookupResult) -> Result<(Revision, RangeResult), CallError> {
     let LookupContent::Range(answer) = found.content else {
         return Err(CallError::UnreadableAnswer);
     };
@@ -327,7 +356,7 @@ fn range_in(found: LookupResult) -> Result<(Revision, RangeResult), CallError> {
 }
 
 /// The reason in a learner's error response.
-async fn reason_in(response: Response<Body>) -> Option<String> {
-    let body = Limited::new(response.into_body(), REASON_BYTES_MAX).collect();
-    super::kv::reason(&timeout(GRACE, body).await.ok()?.ok()?.to_bytes())
+async fn read_error_reason(response: Response<Body>) -> Option<String> {
+    let body = Limited::new(response.into_body(), ERROR_BODY_BYTES_MAX).collect();
+    super::kv::reason(&timeout(EXTRA_TIME_FOR_ERROR_RESPONSE, body).await.ok()?.ok()?.to_bytes())
 }

@@ -13,8 +13,8 @@ use serde_json::value::RawValue;
 use tokio::time::sleep;
 use tracing::debug;
 
-use super::list::SEARCH_TIMEOUT;
-use super::search::learners;
+use super::list::LOG_SEARCH_TIMEOUT;
+use super::search::learners_with_addresses;
 use crate::Shared;
 use crate::gateway::{self, Call, GatewayHandle};
 
@@ -42,8 +42,8 @@ pub(super) async fn restore_responses(shared: Arc<Shared>, gateway: GatewayHandl
         // Query all learners and keep the most advanced result. Some may lag, but at least one has
         // delivered every acknowledged value.
         let mut furthest: Option<Vec<gateway::Response>> = None;
-        for (_, address) in learners(&shared) {
-            let Some(older) = deliveries(&shared, &address).await else { continue };
+        for (_, address) in learners_with_addresses(&shared) {
+            let Some(older) = fetch_deliveries(&shared, &address).await else { continue };
             let newest = |responses: &Vec<gateway::Response>| {
                 responses.last().map(|response| response.index)
             };
@@ -65,13 +65,13 @@ pub(super) async fn restore_responses(shared: Arc<Shared>, gateway: GatewayHandl
 }
 
 /// Fetches the newest values that were written through this gateway from the learner at `address`.
-async fn deliveries(shared: &Shared, address: &Address) -> Option<Vec<gateway::Response>> {
+async fn fetch_deliveries(shared: &Shared, address: &Address) -> Option<Vec<gateway::Response>> {
     let mut limit = shared.config().client.responses_kept;
     loop {
         let path = format!("/deliveries/{}?limit={limit}", shared.me.id);
-        match shared.http.get(address, &path, SEARCH_TIMEOUT).await {
+        match shared.http.get(address, &path, LOG_SEARCH_TIMEOUT).await {
             Ok(reply) if reply.status == StatusCode::OK => {
-                return read_deliveries(&reply.body, shared.clock.unix_ms());
+                return parse_deliveries(&reply.body, shared.clock.unix_ms());
             }
             // An older learner returns all requested values, however large the response becomes.
             // Retry with a lower limit.
@@ -82,7 +82,7 @@ async fn deliveries(shared: &Shared, address: &Address) -> Option<Vec<gateway::R
     }
 }
 
-fn read_deliveries(body: &[u8], now_ms: u64) -> Option<Vec<gateway::Response>> {
+fn parse_deliveries(body: &[u8], now_ms: u64) -> Option<Vec<gateway::Response>> {
     let body: DeliveriesBody<'_> = serde_json::from_slice(body).ok()?;
     let learner = LearnerId(NodeId::new(body.learner_id).ok()?);
     body.deliveries

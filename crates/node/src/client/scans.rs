@@ -24,16 +24,16 @@ use super::{CallError, LocalLearner};
 ///
 /// A client node resumes a range at another learner by counting parts, so all learners must split a
 /// range identically: see [`Scan::next_part`].
-const PART_BYTES: usize = 32 << 10;
+const PART_TARGET_BYTES: usize = 32 << 10;
 
 /// How often a scan checks how much memory its copy of the store keeps.
-const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+const PINNED_MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The response header in which a learner reports the total size of the parts.
-pub(super) const PARTS_BYTES: HeaderName = HeaderName::from_static("paxos-parts-bytes");
+pub(super) const PARTS_BYTES_HEADER: HeaderName = HeaderName::from_static("paxos-parts-bytes");
 
 /// Receives the encoded parts of a scan, each as a list of chunks.
-pub(super) type Scanned = mpsc::Receiver<Vec<Bytes>>;
+pub(super) type PartReceiver = mpsc::Receiver<Vec<Bytes>>;
 
 impl LocalLearner {
     /// Serves a client node's range read, omitting the first `skipped` parts. The first message of
@@ -67,9 +67,9 @@ impl LocalLearner {
         let (mut to, gone, body) = Body::channel(2);
         let mut response = Response::new(body);
         let (pass, range) = range;
-        let (content, parts) = match self.scan(store, pass, range, skipped, timeout).await {
+        let (content, parts) = match self.start_scan(store, pass, range, skipped, timeout).await {
             Ok((Extent { has_more, count, bytes, .. }, parts)) => {
-                response.headers_mut().insert(PARTS_BYTES, bytes.into());
+                response.headers_mut().insert(PARTS_BYTES_HEADER, bytes.into());
                 (
                     LookupContent::Range(RangeResult { entries: Vec::new(), has_more, count }),
                     Some(parts),
@@ -91,14 +91,14 @@ impl LocalLearner {
 
     /// Counts the entries and bytes of `range`, and starts the task that encodes its parts after
     /// the first `skipped`.
-    pub(super) async fn scan(
+    pub(super) async fn start_scan(
         &self,
         store: Store,
         pass: Option<Pass>,
         range: Range,
         skipped: u64,
         timeout: Duration,
-    ) -> Result<(Extent, Scanned), CallError> {
+    ) -> Result<(Extent, PartReceiver), CallError> {
         if !store.admits(pass) {
             return Err(CallError::Refused(Refusal::NotAdmitted));
         }
@@ -109,7 +109,7 @@ impl LocalLearner {
         let begin = move || {
             let mut begun =
                 Scan::begin(store, range, known, |entry| part_bytes(entry, with_values))?;
-            let parts = std::iter::from_fn(|| begun.0.next_part(PART_BYTES));
+            let parts = std::iter::from_fn(|| begun.0.next_part(PART_TARGET_BYTES));
             parts
                 .filter(|entries| !entries.is_empty())
                 .take(usize::try_from(skipped).unwrap_or(usize::MAX))
@@ -129,8 +129,8 @@ impl LocalLearner {
             tokio::select! {
                 biased;
                 () = learner.shared.stop.cancelled() => {}
-                () = learner.until_too_old(age) => {}
-                () = encode(scan, &to) => {}
+                () = learner.until_scan_must_abort(age) => {}
+                () = encode_parts(scan, &to) => {}
             }
         });
         Ok((extent, parts))
@@ -138,10 +138,10 @@ impl LocalLearner {
 
     /// Waits until a scan must be aborted: either later writes have made its copy of the store pin
     /// too much memory, or the learner has a fault.
-    async fn until_too_old(&self, copy: CopyAge) {
+    async fn until_scan_must_abort(&self, copy: CopyAge) {
         loop {
-            sleep(CHECK_INTERVAL).await;
-            match self.store(false, CHECK_INTERVAL).await {
+            sleep(PINNED_MEMORY_CHECK_INTERVAL).await;
+            match self.store(false, PINNED_MEMORY_CHECK_INTERVAL).await {
                 Ok(now) if copy.keeps_too_much(&now) => {
                     return warn!(
                         "a long read was aborted: its caller reads too slowly for the write load"
@@ -155,9 +155,9 @@ impl LocalLearner {
 }
 
 /// Encodes the next part whenever the reader has taken the previous one.
-async fn encode(mut scan: Scan, to: &mpsc::Sender<Vec<Bytes>>) {
+async fn encode_parts(mut scan: Scan, to: &mpsc::Sender<Vec<Bytes>>) {
     while let Ok(next) = to.reserve().await
-        && let Some(entries) = scan.next_part(PART_BYTES)
+        && let Some(entries) = scan.next_part(PART_TARGET_BYTES)
     {
         if entries.is_empty() {
             tokio::task::yield_now().await;
@@ -168,7 +168,7 @@ async fn encode(mut scan: Scan, to: &mpsc::Sender<Vec<Bytes>>) {
 }
 
 /// Sends each part as a message. Returns `None` if the client node has disconnected.
-async fn send_parts(mut parts: Scanned, to: &mut BodySender) -> Option<()> {
+async fn send_parts(mut parts: PartReceiver, to: &mut BodySender) -> Option<()> {
     while let Some(chunks) = parts.recv().await {
         let length = length_prefix(chunks.iter().map(Bytes::len).sum());
         for chunk in std::iter::once(Bytes::copy_from_slice(&length)).chain(chunks) {

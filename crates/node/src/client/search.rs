@@ -14,14 +14,15 @@ use serde_json::Value;
 use tokio::time::sleep_until;
 
 use super::CallError;
-use crate::peers::learners::candidates;
+use crate::peers::learners::learners_in_read_order;
 use crate::{Break, Shared};
 
 /// A linearizable read that returns no values, because no list reaches that index. Its timeout is
 /// short, so that a learner names the missing acceptors before this node gives up.
-const EMPTY_READ: &str = "/get-values?limit=1&from=9000000000000000000&timeout_ms=350";
+const QUORUM_PROBE_PATH: &str = "/get-values?limit=1&from=9000000000000000000&timeout_ms=350";
 
-const LAGGING: &str = "no learner that answers has the writes that this node has confirmed";
+const ALL_LEARNERS_LAG_MESSAGE: &str =
+    "no learner that answers has the writes that this node has confirmed";
 
 /// The outcome of one attempt: the learner's result with its revision, if it has one, or why there
 /// is no result.
@@ -52,24 +53,24 @@ pub(super) struct SearchFailure<R> {
     /// Why the search has ended early, if it has.
     pub(super) error: Option<CallError>,
     /// The last refusal of a learner.
-    pub(super) last: Option<R>,
+    pub(super) last_refusal: Option<R>,
     /// Descriptions of the learner addresses at which a node of another cluster responded.
     pub(super) foreign_nodes: Vec<String>,
     /// A learner that was slow or has failed.
-    pub(super) slow: Option<LearnerId>,
+    pub(super) slow_learner: Option<LearnerId>,
 }
 
 /// Calls `attempt` for each learner and route that the core's [`Search`] chooses, until the search
 /// accepts a result.
 ///
 /// HTTP attempts run concurrently, so that a second learner can be tried while the first is slow.
-pub(super) async fn search<T, R, F: Future<Output = AttemptResult<T, R>>>(
+pub(super) async fn search_learners<T, R, F: Future<Output = AttemptResult<T, R>>>(
     shared: &Shared,
     read: Read,
     attempt: impl Fn(Attempt) -> F,
 ) -> Result<T, SearchFailure<R>> {
     let mut now = shared.clock.now();
-    let mut search = Search::new(now, read, candidates(shared));
+    let mut search = Search::new(now, read, learners_in_read_order(shared));
     let mut last = None;
     let mut foreign_nodes = Vec::new();
     let quorum = OnceLock::new();
@@ -92,16 +93,18 @@ pub(super) async fn search<T, R, F: Future<Output = AttemptResult<T, R>>>(
             Step::Wait(until) => tokio::select! {
                 biased;
                 Some(ended) = running.get_or_insert_default().next() => Some(ended),
-                lacks_quorum = or_never(probe.as_mut()) => {
+                lacks_quorum = await_if_some(probe.as_mut()) => {
                     probe = None;
                     search.on_probe(shared.clock.now(), lacks_quorum);
                     None
                 }
-                () = or_never(until.map(|at| sleep_until(shared.clock.to_tokio(at)))) => None,
+                () = await_if_some(until.map(|at| sleep_until(shared.clock.to_tokio(at)))) => None,
                 () = shared.until_break(fatal_break), if !is_cut_off => None,
             },
             Step::Unanswered => break None,
-            Step::Lagging => break Some(CallError::LookupFailed(Some(LAGGING.to_owned()))),
+            Step::Lagging => {
+                break Some(CallError::LookupFailed(Some(ALL_LEARNERS_LAG_MESSAGE.to_owned())));
+            }
             Step::CutOff => break Some(CallError::CutOff(quorum.get().cloned())),
         };
         now = shared.clock.now();
@@ -125,11 +128,11 @@ pub(super) async fn search<T, R, F: Future<Output = AttemptResult<T, R>>>(
             return Ok(result);
         }
     };
-    Err(SearchFailure { error, last, foreign_nodes, slow: search.slow() })
+    Err(SearchFailure { error, last_refusal: last, foreign_nodes, slow_learner: search.slow() })
 }
 
 /// Treats `response` as the read's result if it `is_final`, and otherwise as a refusal.
-pub(super) fn served_if<T>(is_final: bool, response: T) -> AttemptResult<T, T> {
+pub(super) fn accept_if_final<T>(is_final: bool, response: T) -> AttemptResult<T, T> {
     if is_final { Ok((response, None)) } else { Err(AttemptError::Declined(Some(response))) }
 }
 
@@ -144,8 +147,8 @@ pub(super) fn address_of<R>(
 }
 
 /// Returns the learners with their addresses, in the order in which to try them.
-pub(super) fn learners(shared: &Shared) -> Vec<(LearnerId, Address)> {
-    let ids = candidates(shared).into_iter().map(Candidate::id);
+pub(super) fn learners_with_addresses(shared: &Shared) -> Vec<(LearnerId, Address)> {
+    let ids = learners_in_read_order(shared).into_iter().map(Candidate::id);
     ids.filter_map(|id| Some((id, address_of::<()>(shared, id).ok()?))).collect()
 }
 
@@ -155,20 +158,21 @@ fn lacks_quorum<'a>(shared: &'a Shared, quorum: &'a OnceLock<Value>) -> BoxFutur
     Box::pin(async move {
         let reported = &OnceLock::new();
         let probe = move |Attempt { learner, timeout, .. }| async move {
-            let reply = shared.http.get(&address_of(shared, learner)?, EMPTY_READ, timeout).await?;
+            let reply =
+                shared.http.get(&address_of(shared, learner)?, QUORUM_PROBE_PATH, timeout).await?;
             let body: Value = serde_json::from_slice(&reply.body).unwrap_or_default();
             if let Some(state) = body.get("quorum") {
                 reported.get_or_init(|| quorum.get_or_init(|| state.clone()));
             }
-            served_if(reply.status == StatusCode::OK, ())
+            accept_if_final(reply.status == StatusCode::OK, ())
         };
         let read = Read::new(&[Route::Http], false, PROBE_INTERVAL);
-        search(shared, read, probe).await.is_err() && reported.get().is_some()
+        search_learners(shared, read, probe).await.is_err() && reported.get().is_some()
     })
 }
 
 /// Awaits `future`, or waits forever if there is none.
-async fn or_never<F: Future>(future: Option<F>) -> F::Output {
+async fn await_if_some<F: Future>(future: Option<F>) -> F::Output {
     match future {
         Some(future) => future.await,
         None => pending().await,

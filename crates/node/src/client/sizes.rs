@@ -10,39 +10,39 @@ use super::CallError;
 
 /// An upper bound on the bytes that a command needs in addition to its values or its key-value
 /// request.
-const HEAD_BYTES: usize = 64;
+const COMMAND_HEADER_BYTES_MAX: usize = 64;
 
 /// Bytes that a command needs for the length of each value.
-const LENGTH_BYTES: usize = 4;
+const VALUE_LENGTH_PREFIX_BYTES: usize = 4;
 
 /// The size limit for calls between nodes is never lower than this. These calls use HTTP, so they
 /// need not fit into a frame. Every gossip message and every watch request is shorter than this.
-const NODE_CALL_BYTES_MIN: usize = 4 << 20;
+const NODE_CALL_LIMIT_MIN_BYTES: usize = 4 << 20;
 
 /// Returns the maximum body size of a call from another node. The limit for callers does not apply,
 /// because an encoded read can be longer than the request that it came from.
 #[must_use]
 pub fn node_call_bytes_max(config: &Config) -> usize {
-    config.command_bytes_max().max(NODE_CALL_BYTES_MIN)
+    config.command_bytes_max().max(NODE_CALL_LIMIT_MIN_BYTES)
 }
 
 /// Checks that the command for these values fits into a message and a segment.
-pub(super) fn check_values(config: &Config, values: &[Bytes]) -> Result<(), CallError> {
-    let bytes: usize = values.iter().map(|value| LENGTH_BYTES + value.len()).sum();
-    check(HEAD_BYTES + bytes, config.command_bytes_max())
+pub(super) fn check_values_size(config: &Config, values: &[Bytes]) -> Result<(), CallError> {
+    let bytes: usize = values.iter().map(|value| VALUE_LENGTH_PREFIX_BYTES + value.len()).sum();
+    check_size(COMMAND_HEADER_BYTES_MAX + bytes, config.command_bytes_max())
 }
 
 /// Checks that the command for this encoded key-value request fits into a message and a segment.
-pub(super) fn check_change(config: &Config, request: &[u8]) -> Result<(), CallError> {
-    check(HEAD_BYTES + request.len(), config.command_bytes_max())
+pub(super) fn check_change_size(config: &Config, request: &[u8]) -> Result<(), CallError> {
+    check_size(COMMAND_HEADER_BYTES_MAX + request.len(), config.command_bytes_max())
 }
 
 /// Checks that this encoded lookup is short enough for a learner to accept.
-pub(super) fn check_lookup(config: &Config, lookup: &[u8]) -> Result<(), CallError> {
-    check(lookup.len(), node_call_bytes_max(config))
+pub(super) fn check_lookup_size(config: &Config, lookup: &[u8]) -> Result<(), CallError> {
+    check_size(lookup.len(), node_call_bytes_max(config))
 }
 
-fn check(bytes: usize, bytes_max: usize) -> Result<(), CallError> {
+fn check_size(bytes: usize, bytes_max: usize) -> Result<(), CallError> {
     if bytes <= bytes_max { Ok(()) } else { Err(CallError::TooLarge { bytes, bytes_max }) }
 }
 
@@ -64,7 +64,7 @@ mod tests {
         };
         let key = Some(IdempotencyKey::of(b"key"));
         let write = length(Operation::Write { key, values: vec![Bytes::new(); 100] });
-        assert!(write <= HEAD_BYTES + 100 * LENGTH_BYTES, "{write}");
-        assert!(length(Operation::Keys { request: Bytes::new() }) <= HEAD_BYTES);
+        assert!(write <= COMMAND_HEADER_BYTES_MAX + 100 * VALUE_LENGTH_PREFIX_BYTES, "{write}");
+        assert!(length(Operation::Keys { request: Bytes::new() }) <= COMMAND_HEADER_BYTES_MAX);
     }
 }

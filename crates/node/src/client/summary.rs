@@ -13,7 +13,7 @@ use super::{KvClient, LocalLearner};
 use crate::learner::Call;
 
 /// How long a client node waits for a summary.
-const TIMEOUT: Duration = Duration::from_secs(1);
+const SUMMARY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A learner's summary of its store.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
@@ -47,15 +47,21 @@ impl KvClient {
     #[doc(hidden)]
     pub async fn summary(&self) -> Option<StoreSummary> {
         if let Some((_, learner)) = self.learners.local()
-            && let Ok(Some(summary)) = timeout(TIMEOUT / 2, learner.summary()).await
+            && let Ok(Some(summary)) = timeout(SUMMARY_TIMEOUT / 2, learner.summary()).await
         {
             return Some(summary);
         }
-        match timeout(TIMEOUT, self.learners.get("/peer/store", TIMEOUT)).await.ok()? {
+        match timeout(
+            SUMMARY_TIMEOUT,
+            self.learners.get_from_any_learner("/peer/store", SUMMARY_TIMEOUT),
+        )
+        .await
+        .ok()?
+        {
             Ok(reply) => serde_json::from_slice(&reply.body).ok(),
             // A learner without this route cannot read format version 8. So the store has an older
             // format, in which the cluster id is the hash of the cluster's name.
-            Err(SearchFailure { last: Some(reply), .. })
+            Err(SearchFailure { last_refusal: Some(reply), .. })
                 if reply.status == StatusCode::NOT_FOUND =>
             {
                 let cluster_id = xxh3_64(self.shared.config().cluster.name.as_bytes());

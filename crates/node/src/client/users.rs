@@ -10,10 +10,10 @@ use paxosd_core::kv::{Lookup, LookupContent, LookupResult};
 use paxosd_core::reads::{Read, Route};
 use tokio::time::{sleep, timeout};
 
-use super::kv::{path, post_to};
-use super::search::search;
+use super::kv::{path_with_read_options, post_to_learner};
+use super::search::search_learners;
 use super::{CallError, LocalLearner};
-use crate::clock::next_second;
+use crate::clock::sleep_until_next_second;
 use crate::{Shared, send_reply};
 
 /// How long a learner may take for one lookup.
@@ -22,19 +22,19 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause before a call retries a failed lookup.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-const UNCONFIRMED: &str =
+const USERS_UNCONFIRMED_MESSAGE: &str =
     "no learner with a quorum answers, so this node cannot look up the users, if there are any";
 
 /// Starts the task that fetches the user table until the node stops. Does nothing unless the node
 /// enforces users.
-pub(crate) fn follow_users(shared: &Arc<Shared>) {
+pub(crate) fn start_fetching_user_table(shared: &Arc<Shared>) {
     if !shared.access.obeys_users {
         return;
     }
     let node = shared.clone();
     shared.tracker.spawn(async move {
         let _guard = node.failed.on_panic("follower of the users");
-        node.stop.run_until_cancelled(Box::pin(fetch_periodically(&node))).await;
+        node.stop.run_until_cancelled(Box::pin(fetch_user_table_periodically(&node))).await;
     });
 }
 
@@ -49,13 +49,13 @@ pub async fn confirm_users(
     time_limit: Duration,
 ) -> Result<(), CallError> {
     let confirmed = shared.unless_cut_off(async {
-        while !shared.access.confirmations.next(login).await {
+        while !shared.access.user_table_lookups.wait_for_next_lookup(login).await {
             sleep(RETRY_PAUSE).await;
         }
     });
     // The future is boxed, so that it does not enlarge the future of every call.
     let confirmed = Box::pin(timeout(time_limit, confirmed)).await.ok().flatten();
-    confirmed.ok_or_else(|| CallError::LookupFailed(Some(UNCONFIRMED.to_owned())))
+    confirmed.ok_or_else(|| CallError::LookupFailed(Some(USERS_UNCONFIRMED_MESSAGE.to_owned())))
 }
 
 /// Like [`confirm_users`], but if `waits_for_leader` is set and this node was cut off from the
@@ -82,37 +82,42 @@ pub fn log_demands_users(shared: &Shared) -> bool {
 ///
 /// The periodic fetch closes a caller's streams about a second after its permissions are revoked.
 /// All nodes of a process fetch at the same moment, so they share one quorum round.
-async fn fetch_periodically(shared: &Arc<Shared>) {
-    let confirmations = &shared.access.confirmations;
-    let mut second = pin!(next_second());
+async fn fetch_user_table_periodically(shared: &Arc<Shared>) {
+    let user_table_lookups = &shared.access.user_table_lookups;
+    let mut second = pin!(sleep_until_next_second());
     loop {
-        let (logins, replies): (Vec<_>, Vec<_>) = confirmations.take().into_iter().unzip();
+        let (logins, replies): (Vec<_>, Vec<_>) =
+            user_table_lookups.take_waiting_calls().into_iter().unzip();
         let logins: Vec<TokenHash> = logins.into_iter().flatten().collect();
-        if fetch(shared, logins.clone(), true).await.is_some() {
+        if fetch_user_table(shared, logins.clone(), true).await.is_some() {
             for reply in replies {
                 send_reply(reply, ());
             }
         } else {
             // Fall back to a stale copy, so that stale reads and the status work without a quorum.
             // Dropping the replies tells the waiting calls that nothing was confirmed.
-            fetch(shared, logins, false).await;
+            fetch_user_table(shared, logins, false).await;
             drop(replies);
         }
         tokio::select! {
-            () = confirmations.wanted.notified() => {}
-            () = &mut second => second.set(next_second()),
+            () = user_table_lookups.lookup_requested.notified() => {}
+            () = &mut second => second.set(sleep_until_next_second()),
         }
     }
 }
 
-async fn fetch(shared: &Arc<Shared>, logins: Vec<TokenHash>, is_linearizable: bool) -> Option<()> {
+async fn fetch_user_table(
+    shared: &Arc<Shared>,
+    logins: Vec<TokenHash>,
+    is_linearizable: bool,
+) -> Option<()> {
     let lookup = shared.access.guard().users.as_ref()?.replica().lookup(logins);
     let found = match look_up_locally(shared, &lookup, is_linearizable).await {
         Some(found) => found,
         None => look_up_over_http(shared, &lookup, is_linearizable).await?,
     };
     let LookupContent::Users(fetched) = found.content else { return None };
-    shared.access.take_users(&fetched, is_linearizable);
+    shared.access.update_user_table(&fetched, is_linearizable);
     Some(())
 }
 
@@ -132,8 +137,9 @@ async fn look_up_over_http(
     is_linearizable: bool,
 ) -> Option<LookupResult> {
     let read = Read::new(&[Route::Http], is_linearizable, LOOKUP_TIMEOUT);
-    let path = &path("/keys", read);
+    let path = &path_with_read_options("/keys", read);
     let body = &lookup.to_bytes();
-    let ask = |attempt| async move { Ok((post_to(shared, attempt, path, body).await?, None)) };
-    LookupResult::decode(search(shared, read, ask).await.ok()?).ok()
+    let ask =
+        |attempt| async move { Ok((post_to_learner(shared, attempt, path, body).await?, None)) };
+    LookupResult::decode(search_learners(shared, read, ask).await.ok()?).ok()
 }

@@ -11,9 +11,9 @@ use std::time::SystemTime;
 pub(crate) struct DeletionCheck {
     /// The folder's inode and creation time. They reveal a deletion even if a busy node has already
     /// recreated the folder.
-    folder: Option<(u64, Option<SystemTime>)>,
+    folder_identity: Option<(u64, Option<SystemTime>)>,
     /// The segment to which the node appends. Later segments have names that sort higher.
-    newest: Option<PathBuf>,
+    newest_segment: Option<PathBuf>,
 }
 
 impl DeletionCheck {
@@ -22,10 +22,10 @@ impl DeletionCheck {
         let path = directory.join("segments");
         let files = fs::read_dir(&path).into_iter().flatten().flatten().map(|it| it.path());
         Self {
-            newest: files
+            newest_segment: files
                 .filter(|file| file.extension().is_some_and(|extension| extension == "seg"))
                 .max(),
-            folder: fs::metadata(&path)
+            folder_identity: fs::metadata(&path)
                 .ok()
                 .map(|metadata| (metadata.ino(), metadata.created().ok())),
         }
@@ -34,6 +34,7 @@ impl DeletionCheck {
     /// Returns whether segments seem to have been deleted since `before`. A repair can look the
     /// same, which only costs one needless scrub.
     pub(crate) fn has_lost_files_since(&self, before: &Self) -> bool {
-        self.newest < before.newest || before.folder.is_some() && self.folder != before.folder
+        self.newest_segment < before.newest_segment
+            || before.folder_identity.is_some() && self.folder_identity != before.folder_identity
     }
 }

@@ -25,7 +25,7 @@ pub(super) use self::space::SpaceReporter;
 use super::Shared;
 
 /// How often the thread that owns the files checks its disk while there are no writes.
-pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const IDLE_DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The health of a node's files, and the trigger for a scrub.
 #[derive(Debug, Default)]
@@ -60,7 +60,7 @@ pub(super) fn open_directory(shared: &Shared) -> anyhow::Result<Directory> {
     let (directory, was_damaged) =
         opened.with_context(|| format!("open the {}'s directory", me.role))?;
     if was_damaged {
-        note_identity_repaired(shared);
+        report_identity_file_repaired(shared);
     }
     Ok(directory)
 }
@@ -77,7 +77,7 @@ pub(super) fn retry_while_disk_full<T, E: std::error::Error + 'static>(
                 if !std::mem::replace(&mut has_warned, true) {
                     warn!(%error, "the disk is full; this node starts when there is space");
                 }
-                std::thread::sleep(CHECK_INTERVAL);
+                std::thread::sleep(IDLE_DISK_CHECK_INTERVAL);
             }
             result => return result,
         }
@@ -85,13 +85,13 @@ pub(super) fn retry_while_disk_full<T, E: std::error::Error + 'static>(
 }
 
 /// Logs a description of damage, and adds it to the event ring.
-pub(super) fn note_damage(shared: &Shared, text: String) {
+pub(super) fn report_damage(shared: &Shared, text: String) {
     warn!("{text}");
     shared.ring.note("damaged", None, text);
 }
 
 /// Records in the report, the metrics and the log that `files` damaged files were replaced.
-pub(super) fn note_repaired(shared: &Shared, files: u64) {
+pub(super) fn report_repaired_files(shared: &Shared, files: u64) {
     if files > 0 {
         shared.disk.report().repaired += files;
         shared.metrics.files().repaired.inc_by(files);
@@ -100,7 +100,7 @@ pub(super) fn note_repaired(shared: &Shared, files: u64) {
     }
 }
 
-fn note_identity_repaired(shared: &Shared) {
-    note_damage(shared, "identity.json is damaged or missing".to_owned());
-    note_repaired(shared, 1);
+fn report_identity_file_repaired(shared: &Shared) {
+    report_damage(shared, "identity.json is damaged or missing".to_owned());
+    report_repaired_files(shared, 1);
 }

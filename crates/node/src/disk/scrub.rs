@@ -16,17 +16,17 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::warn;
 
-use super::{CHECK_INTERVAL, note_damage, note_identity_repaired};
+use super::{IDLE_DISK_CHECK_INTERVAL, report_damage, report_identity_file_repaired};
 use crate::Shared;
 
 /// The default of `journal.scrub_hours`.
-const SCRUB_HOURS: u64 = 24;
+const DEFAULT_SCRUB_INTERVAL_HOURS: u64 = 24;
 
 /// A background pass pauses after each file for this multiple of the time that the file took.
-const PAUSE_FACTOR: u32 = 9;
+const BACKGROUND_SCRUB_PAUSE_FACTOR: u32 = 9;
 
 /// The minimum pause between two checks of files in which a read has failed.
-const SUSPECT_PAUSE: Duration = Duration::from_millis(100);
+const PAUSE_BETWEEN_SUSPECT_CHECKS: Duration = Duration::from_millis(100);
 
 /// A request from the scrubber to the thread that owns the files.
 #[derive(Debug)]
@@ -45,7 +45,7 @@ pub(crate) trait FileOwner: Send + Sync + 'static {
 
     /// Returns whether the state in memory passes its consistency check. If not, the owner repairs
     /// it.
-    fn check_memory(&self) -> impl Future<Output = bool> + Send {
+    fn is_memory_intact(&self) -> impl Future<Output = bool> + Send {
         ready(true)
     }
 }
@@ -76,10 +76,10 @@ pub(crate) fn start_scrubber(
         let _guard = scrubber.shared.failed.on_panic("scrubber");
         tokio::select! {
             () = scrubber.shared.stop.cancelled() => {}
-            () = scrubber.wake_owner() => {}
+            () = scrubber.wake_owner_periodically() => {}
             () = super::probe::probe_periodically(&scrubber.shared, &path) => {}
-            _ = scrubber.check_suspects() => {}
-            _ = scrubber.make_passes(last_pass) => {}
+            _ = scrubber.check_files_with_read_errors() => {}
+            _ = scrubber.scrub_when_due(last_pass) => {}
         }
     });
     inbox
@@ -89,43 +89,47 @@ pub(crate) fn start_scrubber(
 impl<O: FileOwner, R: Fn() -> Result<bool, DiskError> + Clone + Send + Sync + 'static>
     Scrubber<O, R>
 {
-    async fn wake_owner(&self) {
+    async fn wake_owner_periodically(&self) {
         loop {
             self.owner.wake();
-            sleep(CHECK_INTERVAL).await;
+            sleep(IDLE_DISK_CHECK_INTERVAL).await;
         }
     }
 
     /// Checks each file in which a read fails, unless it is already known to be damaged.
-    async fn check_suspects(&self) -> Option<()> {
+    async fn check_files_with_read_errors(&self) -> Option<()> {
         loop {
             let mut files = self.reader.suspects().await;
             files.retain(|file| !self.shared.disk.report().damaged.contains(&file.to_string()));
             self.confirm_damage(&files).await?;
-            sleep(SUSPECT_PAUSE).await;
+            sleep(PAUSE_BETWEEN_SUSPECT_CHECKS).await;
         }
     }
 
     /// Runs a pass whenever one is due or requested. `last` is when the previous pass began.
-    async fn make_passes(&self, mut last: Option<Instant>) -> Option<()> {
+    async fn scrub_when_due(&self, mut last: Option<Instant>) -> Option<()> {
         let mut config = self.shared.config_changes();
-        let first = Instant::now() + CHECK_INTERVAL;
+        let first = Instant::now() + IDLE_DISK_CHECK_INTERVAL;
         loop {
-            let hours = config.borrow_and_update().journal.scrub_hours.unwrap_or(SCRUB_HOURS);
+            let hours = config
+                .borrow_and_update()
+                .journal
+                .scrub_hours
+                .unwrap_or(DEFAULT_SCRUB_INTERVAL_HOURS);
             let due = last.map_or(first, |last| last + Duration::from_secs(hours * 3600));
             tokio::select! {
                 Ok(()) = config.changed() => continue,
                 () = sleep_until(due), if hours > 0 => {}
-                () = self.until_requested() => {}
+                () = self.until_scrub_requested() => {}
             }
             last = Some(Instant::now());
-            self.pass().await?;
+            self.scrub_all_files().await?;
         }
     }
 
     /// Checks all files once. A background pass pauses between files, and is abandoned when a pass
     /// is requested.
-    async fn pass(&self) -> Option<()> {
+    async fn scrub_all_files(&self) -> Option<()> {
         let is_requested = self.with_report(|report| {
             report.begun += 1;
             report.checked = 0;
@@ -133,28 +137,28 @@ impl<O: FileOwner, R: Fn() -> Result<bool, DiskError> + Clone + Send + Sync + 's
             report.error = None;
             report.wanted == report.begun
         });
-        if !self.owner.check_memory().await {
-            self.found(&"the keys in memory");
+        if !self.owner.is_memory_intact().await {
+            self.record_damaged_file(&"the keys in memory");
         }
-        let checks = self.ask(ScrubRequest::Checks).await?;
+        let checks = self.ask_file_owner(ScrubRequest::Checks).await?;
         self.with_report(|report| report.files = checks.len());
         for check in checks {
             let file = check.file();
             let begun = Instant::now();
-            if self.fails(check).await? && self.confirm_damage(&[file].into()).await? {
-                self.found(&file);
+            if self.does_check_fail(check).await? && self.confirm_damage(&[file].into()).await? {
+                self.record_damaged_file(&file);
             }
             self.with_report(|report| report.checked += 1);
             if !is_requested {
                 tokio::select! {
-                    () = sleep(begun.elapsed() * PAUSE_FACTOR) => {}
-                    () = self.until_requested() => return Some(()),
+                    () = sleep(begun.elapsed() * BACKGROUND_SCRUB_PAUSE_FACTOR) => {}
+                    () = self.until_scrub_requested() => return Some(()),
                 }
             }
         }
         if self.finds_damage(self.repair_identity.clone()).await? {
-            note_identity_repaired(&self.shared);
-            self.found(&"identity.json");
+            report_identity_file_repaired(&self.shared);
+            self.record_damaged_file(&"identity.json");
         }
         let now_s = self.shared.clock.unix_ms() / 1000;
         self.with_report(|report| {
@@ -171,12 +175,12 @@ impl<O: FileOwner, R: Fn() -> Result<bool, DiskError> + Clone + Send + Sync + 's
     /// it first failed.
     async fn confirm_damage(&self, files: &BTreeSet<FileId>) -> Option<bool> {
         let mut is_damaged = false;
-        for check in self.ask(ScrubRequest::Checks).await? {
+        for check in self.ask_file_owner(ScrubRequest::Checks).await? {
             let file = check.file();
-            if files.contains(&file) && self.fails(check).await? {
-                let is_new = self.ask(|reply| ScrubRequest::Damage(file, reply)).await?;
+            if files.contains(&file) && self.does_check_fail(check).await? {
+                let is_new = self.ask_file_owner(|reply| ScrubRequest::Damage(file, reply)).await?;
                 if is_new {
-                    note_damage(&self.shared, format!("{file} is damaged or missing"));
+                    report_damage(&self.shared, format!("{file} is damaged or missing"));
                 }
                 is_damaged |=
                     is_new || self.shared.disk.report().damaged.contains(&file.to_string());
@@ -185,7 +189,7 @@ impl<O: FileOwner, R: Fn() -> Result<bool, DiskError> + Clone + Send + Sync + 's
         Some(is_damaged)
     }
 
-    async fn fails(&self, check: Check) -> Option<bool> {
+    async fn does_check_fail(&self, check: Check) -> Option<bool> {
         let reader = self.reader.clone();
         self.finds_damage(move || check.passes(&reader).map(|passes| !passes)).await
     }
@@ -207,13 +211,16 @@ impl<O: FileOwner, R: Fn() -> Result<bool, DiskError> + Clone + Send + Sync + 's
     }
 
     /// Waits until a pass is requested that has not begun yet.
-    async fn until_requested(&self) {
+    async fn until_scrub_requested(&self) {
         while self.with_report(|report| report.wanted <= report.begun) {
             self.shared.disk.scrub_requested.notified().await;
         }
     }
 
-    async fn ask<T>(&self, request: impl FnOnce(oneshot::Sender<T>) -> ScrubRequest) -> Option<T> {
+    async fn ask_file_owner<T>(
+        &self,
+        request: impl FnOnce(oneshot::Sender<T>) -> ScrubRequest,
+    ) -> Option<T> {
         let (reply, result) = oneshot::channel();
         self.scrub_requests.send(request(reply)).await.ok()?;
         self.owner.wake();
@@ -221,7 +228,7 @@ impl<O: FileOwner, R: Fn() -> Result<bool, DiskError> + Clone + Send + Sync + 's
     }
 
     /// Adds `file` to the damaged files that the current pass reports, up to a maximum.
-    fn found(&self, file: &impl ToString) {
+    fn record_damaged_file(&self, file: &impl ToString) {
         self.with_report(|report| {
             report.found.extend((report.found.len() < NAMED_MAX).then(|| file.to_string()));
         });

@@ -12,7 +12,7 @@ use crate::Shared;
 
 /// How long a measurement stays valid while there is enough space, and how often a shortage is
 /// reported again.
-const PERIOD: Duration = Duration::from_millis(250);
+const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Tracks the free space of one data directory. The thread that writes the files owns this value.
 #[derive(Debug)]
@@ -21,12 +21,12 @@ pub(crate) struct SpaceReporter {
     space: Space,
     /// The size of the journal at the last measurement.
     used_bytes: u64,
-    due_at: Instant,
+    next_check_at: Instant,
 }
 
 impl SpaceReporter {
     pub(crate) fn new(path: PathBuf) -> Self {
-        Self { path, space: Space::Enough, used_bytes: 0, due_at: Instant::default() }
+        Self { path, space: Space::Enough, used_bytes: 0, next_check_at: Instant::default() }
     }
 
     /// Whether the disk was short of space at the last measurement.
@@ -47,16 +47,16 @@ impl SpaceReporter {
         let now = shared.clock.now();
         let before = self.space;
         let was_full = self.is_full();
-        if before == Space::Enough && used_bytes == self.used_bytes && now < self.due_at {
+        if before == Space::Enough && used_bytes == self.used_bytes && now < self.next_check_at {
             return;
         }
         let free_bytes = free_bytes(&self.path);
         self.space = classify(free_bytes);
         self.used_bytes = used_bytes;
-        if self.space == before && now < self.due_at {
+        if self.space == before && now < self.next_check_at {
             return;
         }
-        self.due_at = now + PERIOD;
+        self.next_check_at = now + SPACE_CHECK_INTERVAL;
         if self.space.max(before) > Space::Enough {
             let proposers = shared.peers.known().proposers();
             for proposer in proposers {

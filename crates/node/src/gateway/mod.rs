@@ -27,11 +27,11 @@ use paxosd_core::types::{
 use tokio::sync::{mpsc, oneshot};
 
 use self::link_reads::LinkReads;
-use self::responses::{Responses, appended};
+use self::responses::{Responses, appended_values};
 use super::Shared;
 use super::breaks::Break;
 use super::inbox::{Input, Received};
-use super::peers::learners::first_learner;
+use super::peers::learners::preferred_learner;
 use super::wakeups::{Wakeup, Wakeups};
 
 /// A request to the gateway's task from the rest of the node.
@@ -174,7 +174,7 @@ struct OpenRequest {
     /// The values of a write to the list, or the one encoded key-value request. Empty for a
     /// cancellation.
     values: Vec<Bytes>,
-    since: Instant,
+    submitted_at: Instant,
 }
 
 /// The caller that waits for a request's outcome.
@@ -199,32 +199,32 @@ struct Task {
     shared: Arc<Shared>,
     config: Arc<Config>,
     gateway: Gateway,
-    out: Vec<Effect>,
-    open: BTreeMap<CommandId, OpenRequest>,
-    /// Bytes that the values in `open` take.
-    open_bytes: usize,
+    pending_effects: Vec<Effect>,
+    open_requests: BTreeMap<CommandId, OpenRequest>,
+    /// Bytes that the values in `open_requests` take.
+    open_request_bytes: usize,
     /// The newest outcomes, oldest first. This is a queue instead of a map because every write adds
     /// an entry, while lookups are rare.
-    settled: VecDeque<(CommandId, WriteResult)>,
+    recent_outcomes: VecDeque<(CommandId, WriteResult)>,
     responses: Responses,
     /// The request id that was issued last.
-    newest: Option<CommandId>,
+    last_issued_id: Option<CommandId>,
     /// The learner whose message is being handled.
-    reporter: Option<LearnerId>,
+    reporting_learner: Option<LearnerId>,
     link_reads: LinkReads,
     /// The messages to send after the current round of inputs.
-    sends: Vec<Outbound>,
+    outgoing_messages: Vec<Outbound>,
     /// Whether the gateway is cut off from the leader, as last published to the rest of the node.
-    cut_off: Break,
+    published_cut_off: Break,
 }
 
 /// The estimated memory of a value in addition to its bytes. This overhead matters because one
 /// request can have ten thousand short values.
-const VALUE_BYTES: usize = 128;
+const VALUE_OVERHEAD_BYTES: usize = 128;
 
 /// Estimates the memory, in bytes, that `values` occupy.
-fn bytes_of(values: &[Bytes]) -> usize {
-    values.iter().map(|value| value.len() + VALUE_BYTES).sum()
+fn memory_bytes_of(values: &[Bytes]) -> usize {
+    values.iter().map(|value| value.len() + VALUE_OVERHEAD_BYTES).sum()
 }
 
 /// Starts the gateway's task.
@@ -235,16 +235,16 @@ pub fn start(shared: &Arc<Shared>, inbox: mpsc::Receiver<Input<ToGateway, Call>>
         shared: shared.clone(),
         config: shared.config(),
         gateway: Gateway::new(config, now, shared.random_seed()).with_tags(),
-        out: Vec::new(),
-        open: BTreeMap::new(),
-        open_bytes: 0,
-        settled: VecDeque::new(),
+        pending_effects: Vec::new(),
+        open_requests: BTreeMap::new(),
+        open_request_bytes: 0,
+        recent_outcomes: VecDeque::new(),
         responses: Responses::default(),
-        newest: None,
-        reporter: None,
+        last_issued_id: None,
+        reporting_learner: None,
         link_reads: LinkReads::new(shared.random_u64()),
-        sends: Vec::new(),
-        cut_off: Break::None,
+        outgoing_messages: Vec::new(),
+        published_cut_off: Break::None,
     };
     shared.tracker.spawn(task.run(inbox));
 }
@@ -280,33 +280,37 @@ impl Task {
             }
             let now = self.shared.clock.now();
             if self.gateway.deadline().is_some_and(|deadline| deadline <= now) {
-                self.gateway.tick(now, &mut self.out);
+                self.gateway.tick(now, &mut self.pending_effects);
             }
-            self.gateway.flush(now, &mut self.out);
-            if Break::of(&self.gateway) != self.cut_off {
-                self.cut_off = Break::of(&self.gateway);
-                self.shared.set_cut_off(self.cut_off);
+            self.gateway.flush(now, &mut self.pending_effects);
+            if Break::of(&self.gateway) != self.published_cut_off {
+                self.published_cut_off = Break::of(&self.gateway);
+                self.shared.set_cut_off(self.published_cut_off);
             }
             self.perform_effects();
             self.queue_link_reads();
-            self.shared.send_now(self.gateway.epoch(), std::mem::take(&mut self.sends));
+            self.shared.send_now(self.gateway.epoch(), std::mem::take(&mut self.outgoing_messages));
         }
     }
 
     fn set_settings(&mut self, config: &Arc<Config>) {
         self.config = config.clone();
         let now = self.shared.clock.now();
-        self.gateway.step(now, gateway::Input::Settings(settings_of(config)), &mut self.out);
+        self.gateway.step(
+            now,
+            gateway::Input::Settings(settings_of(config)),
+            &mut self.pending_effects,
+        );
         let timeout = Duration::from_millis(config.election.timeout_ms);
-        self.gateway.step(now, gateway::Input::ElectionTimeout(timeout), &mut self.out);
+        self.gateway.step(now, gateway::Input::ElectionTimeout(timeout), &mut self.pending_effects);
     }
 
-    /// Moves the unsent reads into `self.sends`.
+    /// Moves the unsent reads into `self.outgoing_messages`.
     fn queue_link_reads(&mut self) {
         let gateway = self.shared.me.id;
-        for (learner, questions) in self.link_reads.take() {
+        for (learner, questions) in self.link_reads.take_unsent_messages() {
             let message = ToLearner::Questions { gateway, questions };
-            self.sends.push(Outbound::Learner(learner, message));
+            self.outgoing_messages.push(Outbound::Learner(learner, message));
         }
     }
 
@@ -317,17 +321,17 @@ impl Task {
             proposers.insert(me);
             // A proposer reaches itself without a link.
             let up = gateway::Input::LinkUp(self.shared.me.id);
-            self.gateway.step(self.shared.clock.now(), up, &mut self.out);
+            self.gateway.step(self.shared.clock.now(), up, &mut self.pending_effects);
         }
         let input = gateway::Input::Proposers(proposers);
-        self.gateway.step(self.shared.clock.now(), input, &mut self.out);
+        self.gateway.step(self.shared.clock.now(), input, &mut self.pending_effects);
     }
 
     fn on_input(&mut self, now: Instant, input: Input<ToGateway, Call>) {
         match input {
             Input::Messages(messages) => {
                 for Received { from, epoch, mut message } in messages {
-                    if !self.admits(epoch, &mut message) {
+                    if !self.admit_unless_foreign(epoch, &mut message) {
                         continue;
                     }
                     if let ToGateway::Pages { pages, .. } = message {
@@ -336,7 +340,7 @@ impl Task {
                         }
                         continue;
                     }
-                    self.reporter = match &message {
+                    self.reporting_learner = match &message {
                         ToGateway::Notices { learner, .. } => Some(*learner),
                         ToGateway::Refused { .. }
                         | ToGateway::Abandoned { .. }
@@ -346,21 +350,21 @@ impl Task {
                     if let ToGateway::Leading { ballot } = &message {
                         self.shared.see_leader(*ballot);
                         let relay = gateway::Input::Detour(self.shared.peers.leader_by_detour());
-                        self.gateway.step(now, relay, &mut self.out);
+                        self.gateway.step(now, relay, &mut self.pending_effects);
                     }
                     let input = gateway::Input::Received { from, epoch, message };
-                    self.gateway.step(now, input, &mut self.out);
-                    // Carry out the effects now, while `self.reporter` still names this message's
-                    // learner.
+                    self.gateway.step(now, input, &mut self.pending_effects);
+                    // Carry out the effects now, while `self.reporting_learner` still names this
+                    // message's learner.
                     self.perform_effects();
                 }
             }
             Input::LinkUp(node) => {
-                self.gateway.step(now, gateway::Input::LinkUp(node), &mut self.out);
+                self.gateway.step(now, gateway::Input::LinkUp(node), &mut self.pending_effects);
             }
             Input::LinkDown(node) => {
-                self.link_reads.on_down(LearnerId(node));
-                self.gateway.step(now, gateway::Input::LinkDown(node), &mut self.out);
+                self.link_reads.on_link_down(LearnerId(node));
+                self.gateway.step(now, gateway::Input::LinkDown(node), &mut self.pending_effects);
             }
             Input::Call(call) => self.on_call(now, call, None),
         }
@@ -370,7 +374,7 @@ impl Task {
     /// current term, which etcd's API reports.
     fn on_page(&mut self, learner: NodeId, page: ReadPage) {
         let Some(term) = KnownTerms::announced(&page) else { return self.link_reads.on_page(page) };
-        let serves_reads = first_learner(&self.shared) == Some(LearnerId(learner));
+        let serves_reads = preferred_learner(&self.shared) == Some(LearnerId(learner));
         self.shared.terms.send_modify(|terms| terms.hear(term, serves_reads));
     }
 
@@ -379,7 +383,7 @@ impl Task {
             Call::WithPass(pass, call) => self.on_call(now, *call, Some(pass)),
             Call::Send { values, key, timeout, wait, reply } => {
                 let write = Operation::Write { key, values: values.clone() }.with_pass(pass);
-                match self.submit(now, write, bytes_of(&values), timeout) {
+                match self.submit(now, write, memory_bytes_of(&values), timeout) {
                     Ok(id) => {
                         // While the gateway refuses writes, let even a caller without `wait`
                         // receive the refusal.
@@ -389,9 +393,10 @@ impl Task {
                             super::send_reply(reply, Ok(WriteReply { id, answer: None }));
                             None
                         };
-                        self.newest = Some(id);
-                        self.open_bytes += bytes_of(&values);
-                        self.open.insert(id, OpenRequest { waiter, values, since: now });
+                        self.last_issued_id = Some(id);
+                        self.open_request_bytes += memory_bytes_of(&values);
+                        self.open_requests
+                            .insert(id, OpenRequest { waiter, values, submitted_at: now });
                     }
                     Err(full) => super::send_reply(reply, Err(full)),
                 }
@@ -400,11 +405,12 @@ impl Task {
                 let change = Operation::Keys { request: request.clone() }.with_pass(pass);
                 match self.submit(now, change, request.len(), timeout) {
                     Ok(id) => {
-                        self.newest = Some(id);
+                        self.last_issued_id = Some(id);
                         let waiter = Some(Waiter::Write(reply));
                         let values = vec![request];
-                        self.open_bytes += bytes_of(&values);
-                        self.open.insert(id, OpenRequest { waiter, values, since: now });
+                        self.open_request_bytes += memory_bytes_of(&values);
+                        self.open_requests
+                            .insert(id, OpenRequest { waiter, values, submitted_at: now });
                     }
                     Err(full) => super::send_reply(reply, Err(full)),
                 }
@@ -413,21 +419,26 @@ impl Task {
                 match self.gateway.cancel(now, target, now + timeout) {
                     Ok(id) => {
                         let waiter = Some(Waiter::Cancel(done));
-                        self.open
-                            .insert(id, OpenRequest { waiter, values: Vec::new(), since: now });
+                        self.open_requests.insert(
+                            id,
+                            OpenRequest { waiter, values: Vec::new(), submitted_at: now },
+                        );
                     }
                     Err(_) => super::send_reply(done, WriteResult::of(Outcome::Unknown)),
                 }
             }
-            Call::Read(learner, subject, reply) => self.link_reads.ask(learner, subject, reply),
+            Call::Read(learner, subject, reply) => {
+                self.link_reads.queue_read(learner, subject, reply);
+            }
             Call::Request(id, reply) => {
                 let settled = self
-                    .settled
+                    .recent_outcomes
                     .iter()
                     .rfind(|(settled_id, _)| *settled_id == id)
                     .map(|(_, result)| result.clone());
-                let pending = self.open.get(&id).map(|_| WriteResult::of(Outcome::Pending));
-                let is_ahead = self.newest.is_some_and(|newest| {
+                let pending =
+                    self.open_requests.get(&id).map(|_| WriteResult::of(Outcome::Pending));
+                let is_ahead = self.last_issued_id.is_some_and(|newest| {
                     newest.session == id.session && newest.sequence < id.sequence
                 });
                 let known = settled.or(pending);
@@ -462,19 +473,19 @@ impl Task {
         timeout: Duration,
     ) -> Result<CommandId, TooManyInFlight> {
         let bytes_max = self.config.client.in_flight_bytes_max;
-        let is_full = self.open_bytes > 0 && self.open_bytes + bytes > bytes_max;
+        let is_full = self.open_request_bytes > 0 && self.open_request_bytes + bytes > bytes_max;
         if is_full && !operation.is_renewal() && !self.gateway.refuses_writes() {
-            return Err(TooManyInFlight::Bytes(self.open_bytes));
+            return Err(TooManyInFlight::Bytes(self.open_request_bytes));
         }
         Ok(self.gateway.accept(now, operation, now + timeout)?)
     }
 
     fn perform_effects(&mut self) {
-        // Loop, because `send` may refuse a message and so produce further effects.
-        while !self.out.is_empty() {
-            for effect in std::mem::take(&mut self.out) {
+        // Loop, because `queue_or_refuse` may refuse a message and so produce further effects.
+        while !self.pending_effects.is_empty() {
+            for effect in std::mem::take(&mut self.pending_effects) {
                 match effect {
-                    Effect::Send(outbound) => self.send(outbound),
+                    Effect::Send(outbound) => self.queue_or_refuse(outbound),
                     Effect::Event(event) => self.shared.ring.event(event),
                     Effect::Done { id, answer } => self.on_done(id, answer),
                 }
@@ -485,17 +496,17 @@ impl Task {
     /// Passes the outcome of the request `id` to its caller, and remembers it for later queries.
     fn on_done(&mut self, id: CommandId, result: WriteResult) {
         let now = self.shared.clock.now();
-        if let Some(open) = self.open.get_mut(&id) {
+        if let Some(open) = self.open_requests.get_mut(&id) {
             if let Some(waiter) = open.waiter.take() {
                 waiter.reply(id, result.clone());
-                self.shared.metrics.commit(now.since(open.since), result.outcome);
+                self.shared.metrics.commit(now.since(open.submitted_at), result.outcome);
             }
             // An unknown outcome may be corrected later, so the values are kept until then. A
             // cancellation has no values, and its outcome is never corrected.
             if (result.outcome != Outcome::Unknown || open.values.is_empty())
-                && let Some(open) = self.open.remove(&id)
+                && let Some(open) = self.open_requests.remove(&id)
             {
-                self.open_bytes -= bytes_of(&open.values);
+                self.open_request_bytes -= memory_bytes_of(&open.values);
                 self.remember_values(id, &result, open.values);
             }
         }
@@ -505,18 +516,18 @@ impl Task {
         let is_kept = matches!(result.outcome, Outcome::KeyReused);
         let keys = if is_kept { Bytes::copy_from_slice(&result.keys) } else { Bytes::new() };
         let result = WriteResult { keys, ..result };
-        self.settled.push_back((id, result));
-        while self.settled.len() > self.config.client.requests_kept {
-            self.settled.pop_front();
+        self.recent_outcomes.push_back((id, result));
+        while self.recent_outcomes.len() > self.config.client.requests_kept {
+            self.recent_outcomes.pop_front();
         }
     }
 
     /// Remembers the values that a delivered command has appended, for `/get-responses`. This
     /// happens once per command, even if several learners report it.
     fn remember_values(&mut self, request: CommandId, result: &WriteResult, values: Vec<Bytes>) {
-        let Some((first, values)) = appended(result, values) else { return };
+        let Some((first, values)) = appended_values(result, values) else { return };
         let Some((_, ballot)) = result.chosen else { return };
-        let Some(learner) = self.reporter.or_else(|| self.any_learner()) else { return };
+        let Some(learner) = self.reporting_learner.or_else(|| self.any_learner()) else { return };
         let at_ms = self.shared.clock.unix_ms();
         let kept = self.config.client.responses_kept;
         let mut index = first;
@@ -544,7 +555,7 @@ impl Drop for Task {
     /// Replies "unknown" to every waiting caller, because an attempt of its request may still
     /// succeed.
     fn drop(&mut self) {
-        for (id, open) in std::mem::take(&mut self.open) {
+        for (id, open) in std::mem::take(&mut self.open_requests) {
             if let Some(waiter) = open.waiter {
                 waiter.reply(id, WriteResult::of(Outcome::Unknown));
             }

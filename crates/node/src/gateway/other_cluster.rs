@@ -12,7 +12,11 @@ impl Task {
     ///
     /// Read replies from another cluster are kept but emptied, so that the reader tries another
     /// learner at once.
-    pub(super) fn admits(&self, epoch: Option<EpochId>, message: &mut ToGateway) -> bool {
+    pub(super) fn admit_unless_foreign(
+        &self,
+        epoch: Option<EpochId>,
+        message: &mut ToGateway,
+    ) -> bool {
         let ours = self.gateway.epoch();
         let is_foreign =
             ours.is_some_and(|ours| !epoch.is_some_and(|theirs| theirs.shares_cluster(&ours)));

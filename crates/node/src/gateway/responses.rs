@@ -12,11 +12,14 @@ use super::Response;
 
 /// The maximum total size of the kept values. The newest value is kept whatever its size. A learner
 /// applies the same limit when it restores the values after a restart.
-const BYTES_MAX: usize = 4 << 20;
+const KEPT_VALUE_BYTES_MAX: usize = 4 << 20;
 
 /// Returns the index of the first value that a command has appended, and these values. `sent`
 /// contains either the values of a write to the list, or one encoded key-value request.
-pub(super) fn appended(result: &WriteResult, sent: Vec<Bytes>) -> Option<(Index, Vec<Bytes>)> {
+pub(super) fn appended_values(
+    result: &WriteResult,
+    sent: Vec<Bytes>,
+) -> Option<(Index, Vec<Bytes>)> {
     if let Outcome::Applied { first, .. } = result.outcome {
         return Some((first, sent));
     }
@@ -54,7 +57,9 @@ impl Responses {
     pub(super) fn push(&mut self, response: Response, count_max: usize) {
         self.bytes += response.value.len();
         self.kept.push_back(response);
-        while self.kept.len() > 1 && (self.kept.len() > count_max || self.bytes > BYTES_MAX) {
+        while self.kept.len() > 1
+            && (self.kept.len() > count_max || self.bytes > KEPT_VALUE_BYTES_MAX)
+        {
             let Some(oldest) = self.kept.pop_front() else { return };
             self.bytes -= oldest.value.len();
         }
@@ -67,7 +72,7 @@ impl Responses {
         let unknown = older.into_iter().rev().filter(|response| !known.contains(&response.index));
         for response in unknown {
             let bytes = self.bytes + response.value.len();
-            let fits = self.kept.len() < count_max && bytes <= BYTES_MAX;
+            let fits = self.kept.len() < count_max && bytes <= KEPT_VALUE_BYTES_MAX;
             if !fits && !self.kept.is_empty() {
                 return;
             }
@@ -107,7 +112,7 @@ mod tests {
         assert_eq!(indices(&responses), (201..=1200).collect::<Vec<_>>());
         (1201..=1210).for_each(|index| responses.push(response(index, 1 << 20), 1000));
         assert_eq!(indices(&responses), [1207, 1208, 1209, 1210]);
-        responses.push(response(1211, 2 * BYTES_MAX), 1000);
+        responses.push(response(1211, 2 * KEPT_VALUE_BYTES_MAX), 1000);
         assert_eq!(indices(&responses), [1211]);
         responses.push(response(1212, 1), 1000);
         assert_eq!(indices(&responses), [1212]);
@@ -126,7 +131,7 @@ mod tests {
         few.restore((1..=9).map(|index| response(index, 1)).collect(), 3);
         assert_eq!(indices(&few), [7, 8, 9]);
         let mut long = Responses::default();
-        long.restore((1..=2).map(|index| response(index, 2 * BYTES_MAX)).collect(), 3);
+        long.restore((1..=2).map(|index| response(index, 2 * KEPT_VALUE_BYTES_MAX)).collect(), 3);
         assert_eq!(indices(&long), [2]);
     }
 }

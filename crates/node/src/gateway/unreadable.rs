@@ -9,19 +9,21 @@ use super::Task;
 impl Task {
     /// Queues a message for sending. If its receiver is too old to decode the commands in it,
     /// passes a refusal to the core instead.
-    pub(super) fn send(&mut self, outbound: Outbound) {
+    pub(super) fn queue_or_refuse(&mut self, outbound: Outbound) {
         let peers = &self.shared.peers;
-        let refusal = refusal(&outbound, |node, format| peers.is_too_old(node, || format));
-        let Some(message) = refusal else { return self.sends.push(outbound) };
+        let refusal = refusal_if_proposer_too_old(&outbound, |node, format| {
+            peers.is_too_old(node, || format)
+        });
+        let Some(message) = refusal else { return self.outgoing_messages.push(outbound) };
         let input = Input::Received { from: outbound.to(), epoch: None, message };
-        self.gateway.step(self.shared.clock.now(), input, &mut self.out);
+        self.gateway.step(self.shared.clock.now(), input, &mut self.pending_effects);
     }
 }
 
 /// If `outbound` submits commands that the proposer is too old to decode, returns a refusal to
 /// handle in place of the proposer's reply. Otherwise the link would silently drop the message, and
 /// the callers would wait until their timeout.
-fn refusal(
+fn refusal_if_proposer_too_old(
     outbound: &Outbound,
     is_too_old: impl FnOnce(NodeId, FormatVersion) -> bool,
 ) -> Option<ToGateway> {
@@ -55,8 +57,9 @@ mod tests {
             let commands = vec![Submission { id, command: command.to_bytes() }];
             let submit = ToProposer::Submit { session, number: 5, commands };
             let outbound = Outbound::Proposer(ProposerId(old), submit);
-            let refusal =
-                refusal(&outbound, |node, format| node == old && format > FormatVersion::FIRST);
+            let refusal = refusal_if_proposer_too_old(&outbound, |node, format| {
+                node == old && format > FormatVersion::FIRST
+            });
             refusal.map(|refusal| (id, refusal))
         };
         let write = Operation::Write { key: None, values: vec![Bytes::from_static(b"1")] };

@@ -12,10 +12,10 @@ use paxosd_core::paxos::log_file::BackgroundJob;
 use paxosd_storage::{Directory, Reader};
 
 /// After a job has failed, the next one waits for this multiple of the time that the failed job
-/// took, but at least [`PAUSE_MIN`]. Each attempt on a full disk takes the last free space away
-/// from other writers.
-const PAUSE_FACTOR: u32 = 9;
-const PAUSE_MIN: Duration = Duration::from_millis(500);
+/// took, but at least [`FAILED_JOB_PAUSE_MIN`]. Each attempt on a full disk takes the last free
+/// space away from other writers.
+const FAILED_JOB_PAUSE_FACTOR: u32 = 9;
+const FAILED_JOB_PAUSE_MIN: Duration = Duration::from_millis(500);
 
 /// Runs one background job at a time, and lends it the learner's directory.
 #[derive(Debug)]
@@ -23,18 +23,18 @@ pub(super) struct BackgroundJobs {
     /// `None` while a job is running and has borrowed the directory.
     directory: Option<Directory>,
     reader: Reader,
-    running: Option<Running>,
+    running: Option<RunningJob>,
     /// After a job has failed, the time until which the next one must wait.
     pause_until: Option<Instant>,
 }
 
 #[derive(Debug)]
-struct Running {
+struct RunningJob {
     /// The thread returns the directory, and the job if all its steps are done.
     thread: JoinHandle<(Directory, Result<Option<BackgroundJob>, StorageError>)>,
     /// Set by the thread when it is done, or by the owner to cancel the job.
-    is_over: Arc<AtomicBool>,
-    begun: Instant,
+    is_done_or_cancelled: Arc<AtomicBool>,
+    started_at: Instant,
 }
 
 impl BackgroundJobs {
@@ -47,7 +47,7 @@ impl BackgroundJobs {
     }
 
     /// Returns whether no job is running, and the pause after a failure is over.
-    pub(super) fn is_ready(&self) -> bool {
+    pub(super) fn can_start_job(&self) -> bool {
         self.is_idle() && self.pause_until.is_none_or(|until| until <= Instant::now())
     }
 
@@ -60,8 +60,8 @@ impl BackgroundJobs {
     ) -> anyhow::Result<()> {
         let mut directory = self.directory.take().expect("only one job runs at a time");
         let reader = self.reader.clone();
-        let is_over = Arc::new(AtomicBool::new(false));
-        let flag = Arc::clone(&is_over);
+        let is_done_or_cancelled = Arc::new(AtomicBool::new(false));
+        let flag = Arc::clone(&is_done_or_cancelled);
         let work = move || {
             let mut has_more_steps = Ok(true);
             while matches!(has_more_steps, Ok(true)) && !flag.load(Ordering::Acquire) {
@@ -72,27 +72,27 @@ impl BackgroundJobs {
             (directory, has_more_steps.map(|has_more_steps| (!has_more_steps).then_some(job)))
         };
         let thread = thread::Builder::new().name("chores".to_owned()).spawn(work);
-        self.running = Some(Running {
+        self.running = Some(RunningJob {
             thread: thread.context("start a thread")?,
-            is_over,
-            begun: Instant::now(),
+            is_done_or_cancelled,
+            started_at: Instant::now(),
         });
         Ok(())
     }
 
     /// Returns the job that has finished, if there is one, without waiting.
-    pub(super) fn take_done(&mut self) -> Result<Option<BackgroundJob>, StorageError> {
-        let is_over = |running: &mut Running| {
-            running.is_over.load(Ordering::Acquire) || running.thread.is_finished()
+    pub(super) fn take_finished_job(&mut self) -> Result<Option<BackgroundJob>, StorageError> {
+        let is_done_or_cancelled = |running: &mut RunningJob| {
+            running.is_done_or_cancelled.load(Ordering::Acquire) || running.thread.is_finished()
         };
-        self.running.take_if(is_over).map_or(Ok(None), |running| self.join(running))
+        self.running.take_if(is_done_or_cancelled).map_or(Ok(None), |running| self.join(running))
     }
 
     /// Cancels the running job, and waits for its thread. Returns the job if it had already
     /// finished, because its files are then valid and the log must take them over.
     pub(super) fn cancel(&mut self) -> Result<Option<BackgroundJob>, StorageError> {
         let Some(running) = self.running.take() else { return Ok(None) };
-        running.is_over.store(true, Ordering::Release);
+        running.is_done_or_cancelled.store(true, Ordering::Release);
         self.join(running)
     }
 
@@ -101,11 +101,12 @@ impl BackgroundJobs {
         self.directory.as_mut().expect("no job is running")
     }
 
-    fn join(&mut self, running: Running) -> Result<Option<BackgroundJob>, StorageError> {
+    fn join(&mut self, running: RunningJob) -> Result<Option<BackgroundJob>, StorageError> {
         let (directory, job) =
             running.thread.join().map_err(|_| StorageError::new("a background job panicked"))?;
         self.directory.insert(directory).drop_draft();
-        let pause = (running.begun.elapsed() * PAUSE_FACTOR).max(PAUSE_MIN);
+        let pause =
+            (running.started_at.elapsed() * FAILED_JOB_PAUSE_FACTOR).max(FAILED_JOB_PAUSE_MIN);
         self.pause_until = self.pause_until.max(job.is_err().then(|| Instant::now() + pause));
         job
     }

@@ -11,21 +11,21 @@ use paxosd_core::paxos::learner::Learner;
 use tracing::warn;
 
 /// The name of the marker file. The file is empty, and older binaries ignore it.
-const NAME: &str = "catching-up";
+const MARKER_FILE_NAME: &str = "catching-up";
 
 /// A marker file that exists on disk.
 #[derive(Debug)]
-pub(super) struct Marker(PathBuf);
+pub(super) struct CatchUpMarker(PathBuf);
 
-impl Marker {
+impl CatchUpMarker {
     /// Tells `learner` whether its directory is marked, and creates the marker if the learner must
     /// catch up. Returns the marker in that case. Call this before the learner writes to its log.
-    pub(super) fn restore(
+    pub(super) fn create_if_catching_up(
         directory: &Path,
         learner: &mut Learner,
         may_lack_slots: bool,
     ) -> io::Result<Option<Self>> {
-        let path = directory.join(NAME);
+        let path = directory.join(MARKER_FILE_NAME);
         learner.begin_catching_up(may_lack_slots || path.try_exists()?);
         if learner.has_stored_catch_up() {
             return Ok(None);

@@ -17,7 +17,7 @@ use paxosd_storage::{Contents, Reader, Snapshots};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 use super::HubChannel;
-use super::log_writer::Progress;
+use super::log_writer::LogProgress;
 use super::read::{PieceBudget, Plan};
 use crate::inbox::Input;
 
@@ -140,9 +140,9 @@ pub struct LearnerHandle {
     /// Whether the learner is loading a snapshot or reloading its own state.
     pub(super) loading: watch::Receiver<bool>,
     /// The progress of the log's thread: which slots it has written and deleted.
-    pub(super) progress: Arc<Progress>,
+    pub(super) progress: Arc<LogProgress>,
     /// Allows one search of the log at a time.
-    pub(super) searching: Arc<Semaphore>,
+    pub(super) log_search_permit: Arc<Semaphore>,
     /// Limits how many responses read the log at the same time, because each needs megabytes.
     #[doc(hidden)]
     pub reading: Arc<Semaphore>,

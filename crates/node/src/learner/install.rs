@@ -11,7 +11,7 @@ use paxosd_core::paxos::message::ToLearner;
 use tokio::sync::mpsc;
 use tracing::{info, warn};
 
-use super::log_writer::{Checked, LogWrite, Reopening};
+use super::log_writer::{LogWrite, ReopenReason, TransferCheck};
 use super::read::Tail;
 use super::{Call, Task, TooManyReads};
 use crate::inbox::Input;
@@ -22,31 +22,35 @@ pub(super) type Inbox = mpsc::Receiver<Input<ToLearner, Call>>;
 impl Task {
     /// Checks the snapshot that has arrived, drops the old state, and loads the new one. Returns
     /// `None` if the node must stop.
-    pub(super) async fn install(&mut self, arrived: Arrived, inbox: &mut Inbox) -> Option<()> {
+    pub(super) async fn install_snapshot(
+        &mut self,
+        arrived: Arrived,
+        inbox: &mut Inbox,
+    ) -> Option<()> {
         self.published.loading.send_replace(true);
-        let loaded = self.load(arrived, inbox).await;
+        let loaded = self.check_and_load_snapshot(arrived, inbox).await;
         self.published.loading.send_replace(false);
         loaded
     }
 
-    async fn load(&mut self, arrived: Arrived, inbox: &mut Inbox) -> Option<()> {
+    async fn check_and_load_snapshot(&mut self, arrived: Arrived, inbox: &mut Inbox) -> Option<()> {
         let Arrived { from, slot } = arrived;
         let status = self.learner.status();
         let learner = self.shared.name_of(from.node());
         let check = self.log_writer.clone().ask(|reply| LogWrite::Check(slot, reply));
         let transfer = match self.await_while_loading(check, status, inbox).await? {
-            Checked::Intact(transfer) if self.learner.prefers_acceptors_to(&transfer) => {
+            TransferCheck::Intact(transfer) if self.learner.prefers_acceptors_to(&transfer) => {
                 self.learner.put_off_arrived(self.shared.clock.now(), arrived);
                 self.log_writer.send(LogWrite::DropParts).await;
                 return Some(());
             }
-            Checked::Intact(transfer) => transfer,
-            Checked::Damaged => {
+            TransferCheck::Intact(transfer) => transfer,
+            TransferCheck::Damaged => {
                 warn!(%slot, %learner, "the snapshot is damaged; fetching another one");
                 self.learner.refuse_arrived(self.shared.clock.now(), arrived, &mut self.out);
                 return Some(());
             }
-            Checked::NoSpace => {
+            TransferCheck::NoSpace => {
                 warn!(%slot, %learner, "the disk has no space for the snapshot");
                 self.learner.put_off_arrived(self.shared.clock.now(), arrived);
                 return Some(());
@@ -58,7 +62,7 @@ impl Task {
         let unpack =
             self.log_writer.clone().ask(|reply| LogWrite::Unpack(transfer, old_keys, reply));
         let Some(unpacked) = self.await_while_loading(unpack, status, inbox).await? else {
-            self.reopen(Reopening::FailedTransfer, inbox).await?;
+            self.reopen(ReopenReason::FailedTransfer, inbox).await?;
             self.learner.put_off_arrived(self.shared.clock.now(), arrived);
             return Some(());
         };
@@ -72,7 +76,7 @@ impl Task {
     }
 
     /// Resets the task to continue after `snapshot`, and passes the snapshot to the log writer.
-    pub(super) async fn restore(&mut self, snapshot: Snapshot) {
+    pub(super) async fn continue_after_snapshot(&mut self, snapshot: Snapshot) {
         let slot = snapshot.slot();
         let index = snapshot.index();
         self.tail = Tail::after(index);
@@ -83,7 +87,7 @@ impl Task {
         self.checkpoints.count_from(slot);
         self.log_writer.send(LogWrite::Restore(snapshot)).await;
         self.publish_delivered();
-        self.serve_delivered();
+        self.serve_reads_awaiting_delivery();
     }
 
     /// Waits for `work` while the learner's state is unusable, and drains the inbox meanwhile.
@@ -103,7 +107,7 @@ impl Task {
                 // Messages are dropped. The learner later requests what it has missed.
                 input = inbox.recv() => if let Input::Call(call) = input? {
                     self.on_call_while_loading(call, status);
-                    self.send_pages();
+                    self.send_read_replies();
                 },
             }
         }
@@ -115,9 +119,9 @@ impl Task {
             Call::Status(reply) => {
                 send_reply(reply, LearnerStatus { is_far_behind: true, ..status });
             }
-            Call::Read(_, asker) => self.decline(asker),
+            Call::Read(_, asker) => self.decline_read(asker),
             Call::Ask(_, _, gateway, number) => {
-                self.decline(super::Asker::Gateway { gateway, number });
+                self.decline_read(super::Asker::Gateway { gateway, number });
             }
             Call::LookUp(_, reply) => send_reply(reply, Err(TooManyReads)),
             Call::Keys(_, reply) => send_reply(reply, Err(TooManyReads)),

@@ -23,9 +23,11 @@ use tokio::sync::{mpsc, oneshot};
 use tracing::{debug, warn};
 
 use super::background_jobs::BackgroundJobs;
-use super::log_writer::{Backlog, Checked, DiskState, LogWrite, Progress, Reopening, Waker};
-use super::opening::{Loaded, open};
-use super::unwritten::Unwritten;
+use super::log_writer::{
+    DiskState, LogProgress, LogThreadWaker, LogWrite, ReopenReason, TransferCheck, WriteQueue,
+};
+use super::opening::{LoadedState, open_log};
+use super::unwritten::UnwrittenEntries;
 use crate::clock::Jumps;
 use crate::disk::{self, FileOwner as _, ScrubRequest, SpaceReporter};
 use crate::{Shared, send_reply};
@@ -36,39 +38,39 @@ type Log = LogFile<Segments>;
 /// failed write consumes it.
 pub(super) struct LogThread {
     shared: Arc<Shared>,
-    progress: Arc<Progress>,
-    waker: Waker,
+    progress: Arc<LogProgress>,
+    waker: LogThreadWaker,
     scrub_requests: mpsc::Receiver<ScrubRequest>,
-    path: PathBuf,
-    space: SpaceReporter,
+    directory_path: PathBuf,
+    space_reporter: SpaceReporter,
     jobs: BackgroundJobs,
-    unwritten: Unwritten,
+    unwritten: UnwrittenEntries,
     /// The memory permits of the writes in the current turn.
-    permits: Vec<OwnedPermit>,
+    write_permits: Vec<OwnedPermit>,
     /// A checkpoint that waits for the running job to end, or for its slots to be written.
-    checkpoint: Option<Snapshot>,
+    waiting_checkpoint: Option<Snapshot>,
     /// How many checkpoints the learner has requested.
     checkpoints_requested: u64,
     /// How many of the requested checkpoints were written or dropped.
     checkpoints_handled: u64,
     /// The file that receives another learner's snapshot. It is `None` during a transfer if the
     /// disk has no space for it.
-    incoming: Option<Incoming>,
+    incoming_snapshot_file: Option<Incoming>,
     /// Tracks the transfer of another learner's snapshot, from its first part until it is checked.
-    reception: Option<Reception>,
+    snapshot_reception: Option<Reception>,
     /// The condition of the files that was last reported.
-    reported: Condition,
-    jumps: Jumps,
+    reported_condition: Condition,
+    clock_jumps: Jumps,
     /// How many times the files that were quarantined as damaged were found to be readable again.
-    found_readable: u32,
+    quarantine_readable_count: u32,
 }
 
 impl LogThread {
     pub(super) fn new(
         shared: Arc<Shared>,
         directory: Directory,
-        progress: Arc<Progress>,
-        waker: Waker,
+        progress: Arc<LogProgress>,
+        waker: LogThreadWaker,
     ) -> Self {
         let path = directory.path().to_owned();
         let reader = directory.reader();
@@ -77,45 +79,45 @@ impl LogThread {
             shared,
             progress,
             waker,
-            space: SpaceReporter::new(path.clone()),
-            path,
+            space_reporter: SpaceReporter::new(path.clone()),
+            directory_path: path,
             jobs: BackgroundJobs::new(directory, reader),
-            unwritten: Unwritten::default(),
-            permits: Vec::new(),
-            checkpoint: None,
+            unwritten: UnwrittenEntries::default(),
+            write_permits: Vec::new(),
+            waiting_checkpoint: None,
             checkpoints_requested: 0,
             checkpoints_handled: 0,
-            incoming: None,
-            reception: None,
-            reported: Condition::default(),
-            jumps: Jumps::default(),
-            found_readable: 0,
+            incoming_snapshot_file: None,
+            snapshot_reception: None,
+            reported_condition: Condition::default(),
+            clock_jumps: Jumps::default(),
+            quarantine_readable_count: 0,
         }
     }
 
     /// Handles the queued writes in turns, with one sync per turn, until the learner's task has
     /// exited.
-    pub(super) fn run(mut self, mut log: Log, mut backlog: Backlog) -> anyhow::Result<()> {
-        self.report(&log);
-        while let Some(first) = backlog.first() {
+    pub(super) fn run(mut self, mut log: Log, mut backlog: WriteQueue) -> anyhow::Result<()> {
+        self.report_file_condition(&log);
+        while let Some(first) = backlog.wait_for_first_write() {
             let mut next = Some(first);
             let mut bytes = 0;
             while let Some(write) = next {
-                let earlier_permits = self.permits.len();
+                let earlier_permits = self.write_permits.len();
                 log = self.handle_write(log, write, &mut backlog)?;
                 bytes += self
-                    .permits
+                    .write_permits
                     .iter()
                     .skip(earlier_permits)
                     .map(OwnedPermit::bytes)
                     .sum::<usize>();
-                next = backlog.next(bytes);
+                next = backlog.next_write_if_room(bytes);
             }
-            let done = self.jobs.take_done();
-            self.end_job(&mut log, done)?;
-            self.serve_scrubber(&mut log);
-            log = self.append(log)?.settle()?;
-            self.begin_job(&mut log)?;
+            let done = self.jobs.take_finished_job();
+            self.apply_job_result(&mut log, done)?;
+            self.handle_scrub_requests(&mut log);
+            log = self.append_unwritten_entries(log)?.settle()?;
+            self.report_and_start_due_job(&mut log)?;
         }
         Ok(())
     }
@@ -124,12 +126,12 @@ impl LogThread {
         &mut self,
         mut log: Log,
         write: LogWrite,
-        backlog: &mut Backlog,
+        backlog: &mut WriteQueue,
     ) -> anyhow::Result<Log> {
         match write {
             LogWrite::Entries(entries, permit) => {
                 self.unwritten.entries.extend(entries);
-                self.permits.push(permit);
+                self.write_permits.push(permit);
             }
             LogWrite::Epoch(epoch) => {
                 self.unwritten.epoch = Some(epoch);
@@ -140,36 +142,40 @@ impl LogThread {
                     self.checkpoints_requested == self.checkpoints_handled,
                     "the learner waits until a checkpoint is written"
                 );
-                self.checkpoint = Some(snapshot);
+                self.waiting_checkpoint = Some(snapshot);
                 self.checkpoints_requested += 1;
             }
             LogWrite::Part(offset, bytes, permit) => {
-                match self.keep_part(&log, offset, &bytes) {
-                    Err(DiskError::Full { .. }) => self.drop_parts(),
+                match self.store_snapshot_part(&log, offset, &bytes) {
+                    Err(DiskError::Full { .. }) => self.drop_snapshot_parts(),
                     kept => kept?,
                 }
-                self.permits.push(permit);
+                self.write_permits.push(permit);
             }
-            LogWrite::DropParts => self.drop_parts(),
-            LogWrite::Check(slot, reply) => send_reply(reply, self.check(&mut log, slot)),
+            LogWrite::DropParts => self.drop_snapshot_parts(),
+            LogWrite::Check(slot, reply) => {
+                send_reply(reply, self.check_received_snapshot(&mut log, slot));
+            }
             LogWrite::Unpack(transfer, old_keys, reply) => {
                 self.cancel_job(&mut log)?;
                 drop(old_keys);
-                send_reply(reply, self.unpack(&mut log, &transfer));
+                send_reply(reply, self.unpack_received_snapshot(&mut log, &transfer));
             }
-            LogWrite::Restore(snapshot) => log = self.restore(log, snapshot, backlog)?,
+            LogWrite::Restore(snapshot) => {
+                log = self.continue_after_snapshot(log, snapshot, backlog)?;
+            }
             LogWrite::Supply(supply, permit) => {
                 if supply == Supply::Stuck
                     && let Some(why) = self.reason_to_reopen(&log)
                 {
-                    self.progress.update(|progress| progress.reopening = Some(why));
+                    self.progress.update(|progress| progress.reopen_reason = Some(why));
                 }
                 log.supply(supply);
-                self.permits.push(permit);
+                self.write_permits.push(permit);
             }
             LogWrite::Reopen(why, old_keys, reply) => {
                 self.cancel_job(&mut log)?;
-                drop((self.append(log)?, old_keys));
+                drop((self.append_unwritten_entries(log)?, old_keys));
                 log = self.reopen(why, reply)?;
             }
             LogWrite::Barrier(reply) => send_reply(reply, ()),
@@ -183,44 +189,49 @@ impl LogThread {
     ///
     /// Reopening may not help, so it is tried only the first, second, fourth, eighth, ... time that
     /// the state is found readable.
-    fn reason_to_reopen(&mut self, log: &Log) -> Option<Reopening> {
-        let why = if has_quarantined_state(&self.path) {
-            Reopening::Readable
+    fn reason_to_reopen(&mut self, log: &Log) -> Option<ReopenReason> {
+        let why = if has_quarantined_state(&self.directory_path) {
+            ReopenReason::Readable
         } else {
-            let quarantined = quarantined_snapshot(&self.path, log.slot())?;
-            log.is_outdated_by(&quarantined).then_some(Reopening::Outdated)?
+            let quarantined = quarantined_snapshot(&self.directory_path, log.slot())?;
+            log.is_outdated_by(&quarantined).then_some(ReopenReason::Outdated)?
         };
-        self.found_readable += 1;
-        self.found_readable.is_power_of_two().then_some(why)
+        self.quarantine_readable_count += 1;
+        self.quarantine_readable_count.is_power_of_two().then_some(why)
     }
 
     /// Appends a part of another learner's snapshot to the incoming file. Offset 0 begins a new
     /// transfer.
-    fn keep_part(&mut self, log: &Log, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
+    fn store_snapshot_part(
+        &mut self,
+        log: &Log,
+        offset: u64,
+        bytes: &[u8],
+    ) -> Result<(), DiskError> {
         if offset == 0 {
-            self.incoming = Some(Incoming::begin(&self.path)?);
-            self.reception = Some(Reception::beside(self.progress.needs().1));
+            self.incoming_snapshot_file = Some(Incoming::begin(&self.directory_path)?);
+            self.snapshot_reception = Some(Reception::beside(self.progress.retention_needs().1));
         }
-        let Some(incoming) = &mut self.incoming else { return Ok(()) };
-        if self.reception.as_mut().is_some_and(|reception| reception.add(bytes)) {
+        let Some(incoming) = &mut self.incoming_snapshot_file else { return Ok(()) };
+        if self.snapshot_reception.as_mut().is_some_and(|reception| reception.add(bytes)) {
             incoming.add(bytes)?;
         }
         if offset == 0 {
-            let skipped_range = log.needless_bytes(&read(incoming));
+            let skipped_range = log.needless_bytes(&reader_of(incoming));
             incoming.skipped_range = skipped_range.unwrap_or_default();
         }
         Ok(())
     }
 
-    fn drop_parts(&mut self) {
-        self.incoming = None;
-        self.reception = None;
+    fn drop_snapshot_parts(&mut self) {
+        self.incoming_snapshot_file = None;
+        self.snapshot_reception = None;
     }
 
     /// Checks the received transfer, which should contain the snapshot at `slot`. Drops the
     /// transfer unless it is intact and there is space to load it.
-    fn check(&mut self, log: &mut Log, slot: Slot) -> Checked {
-        let Some(reception) = self.reception.take() else { return Checked::NoSpace };
+    fn check_received_snapshot(&mut self, log: &mut Log, slot: Slot) -> TransferCheck {
+        let Some(reception) = self.snapshot_reception.take() else { return TransferCheck::NoSpace };
         let can_write_log = self.unwritten.epoch.is_none() && log.has_space_to_restore();
         let fits = |incoming: &Incoming| {
             // While it is unpacked, the incoming data exists twice. If its file can be freed step
@@ -229,37 +240,40 @@ impl LogThread {
             let stored_twice_max = if incoming.can_shrink() { freed_in_steps } else { u64::MAX };
             let unwritten = reception.bytes() - incoming.bytes();
             can_write_log
-                && unwritten + incoming.bytes().min(stored_twice_max) < free_bytes(&self.path)
+                && unwritten + incoming.bytes().min(stored_twice_max)
+                    < free_bytes(&self.directory_path)
         };
-        let Some(incoming) = self.incoming.take().filter(fits) else { return Checked::NoSpace };
-        let Some(transfer) = reception.check(slot, &read(&incoming), &incoming.skipped_range)
+        let Some(incoming) = self.incoming_snapshot_file.take().filter(fits) else {
+            return TransferCheck::NoSpace;
+        };
+        let Some(transfer) = reception.check(slot, &reader_of(&incoming), &incoming.skipped_range)
         else {
-            return Checked::Damaged;
+            return TransferCheck::Damaged;
         };
-        self.incoming = Some(incoming);
-        Checked::Intact(transfer)
+        self.incoming_snapshot_file = Some(incoming);
+        TransferCheck::Intact(transfer)
     }
 
-    fn unpack(&mut self, log: &mut Log, transfer: &Transfer) -> Option<Unpacked> {
-        let incoming = self.incoming.take()?;
+    fn unpack_received_snapshot(&mut self, log: &mut Log, transfer: &Transfer) -> Option<Unpacked> {
+        let incoming = self.incoming_snapshot_file.take()?;
         let consume = |offset, length| {
             incoming.free_before(offset);
-            read(&incoming)(offset, length)
+            reader_of(&incoming)(offset, length)
         };
         let unpacked = log.unpack(self.jobs.directory(), transfer, &consume);
         let unpacked =
             unpacked.inspect_err(|error| warn!(%error, "cannot load the snapshot")).ok()?;
-        self.report(log);
-        self.progress.update(|progress| progress.begin_at(&unpacked.start));
+        self.report_file_condition(log);
+        self.progress.update(|progress| progress.advance_log_start(&unpacked.start));
         Some(unpacked)
     }
 
     /// Makes the log continue after another learner's `snapshot`.
-    fn restore(
+    fn continue_after_snapshot(
         &mut self,
         log: Log,
         snapshot: Snapshot,
-        backlog: &mut Backlog,
+        backlog: &mut WriteQueue,
     ) -> anyhow::Result<Log> {
         // The snapshot covers all entries that are still unwritten.
         self.unwritten.entries.clear();
@@ -268,11 +282,12 @@ impl LogThread {
         // Write only one copy of the snapshot, because the sending learner has a second one.
         let restored = directory.with_one_copy(|files| log.restore(files, &snapshot, now_ms));
         drop(snapshot);
-        if matches!(&restored, Err(JournalError::Storage { source, .. }) if is_full(source)) {
+        if matches!(&restored, Err(JournalError::Storage { source, .. }) if is_disk_full(source)) {
             // The files still hold the old state, so the learner must return to it. Discard all
             // writes until the learner asks to reopen the log.
-            self.progress.update(|progress| progress.reopening = Some(Reopening::FailedTransfer));
-            while let Some(write) = backlog.first() {
+            self.progress
+                .update(|progress| progress.reopen_reason = Some(ReopenReason::FailedTransfer));
+            while let Some(write) = backlog.wait_for_first_write() {
                 if let LogWrite::Barrier(reply) = write {
                     send_reply(reply, ());
                 } else if let LogWrite::Reopen(why, keys, reply) = write {
@@ -284,11 +299,11 @@ impl LogThread {
         let log = restored?;
         // Report the ranges of missing values first: the learner must know of them before it
         // reports the slot as stored.
-        self.report(&log);
+        self.report_file_condition(&log);
         self.progress.update(|progress| {
             progress.slot = log.slot();
             progress.marks.clear();
-            progress.begin_at(log.start());
+            progress.advance_log_start(log.start());
         });
         Ok(log)
     }
@@ -297,44 +312,44 @@ impl LogThread {
     /// state to the learner's task.
     fn reopen(
         &mut self,
-        why: Reopening,
-        reply: oneshot::Sender<Box<Loaded>>,
+        why: ReopenReason,
+        reply: oneshot::Sender<Box<LoadedState>>,
     ) -> anyhow::Result<Log> {
         let shared = &self.shared;
         let directory = self.jobs.directory();
         match why {
-            Reopening::FailedTransfer | Reopening::Readable => {}
-            Reopening::Outdated => directory.drop_state()?,
-            Reopening::WrongMemory => {
-                disk::note_damage(
+            ReopenReason::FailedTransfer | ReopenReason::Readable => {}
+            ReopenReason::Outdated => directory.drop_state()?,
+            ReopenReason::WrongMemory => {
+                disk::report_damage(
                     shared,
                     format!("{}; loading them again", WrongMemory::default()),
                 );
             }
-            Reopening::Outvoted => {
+            ReopenReason::Outvoted => {
                 let folder = disk::retry_while_disk_full(|| directory.quarantine_outvoted_state())?;
                 let text = format!(
                     "most learners have another state; taking theirs, and keeping this one in {}",
                     folder.display()
                 );
-                disk::note_damage(shared, text);
+                disk::report_damage(shared, text);
             }
         }
-        let (log, loaded) = open(shared, directory)?;
-        self.unwritten = Unwritten::default();
-        self.drop_parts();
+        let (log, loaded) = open_log(shared, directory)?;
+        self.unwritten = UnwrittenEntries::default();
+        self.drop_snapshot_parts();
         self.checkpoints_requested = 0;
         self.checkpoints_handled = 0;
-        self.reported.repaired = 0;
+        self.reported_condition.repaired = 0;
         self.progress.update(|progress| *progress = DiskState::of(&log));
         send_reply(reply, Box::new(loaded));
         Ok(log)
     }
 
     /// Writes and syncs as many unwritten entries as fit, and releases this turn's memory permits.
-    fn append(&mut self, mut log: Log) -> Result<Log, JournalError> {
+    fn append_unwritten_entries(&mut self, mut log: Log) -> Result<Log, JournalError> {
         // On a full disk, leave the reserved space to the running job.
-        if self.jobs.is_idle() || !self.space.is_full() {
+        if self.jobs.is_idle() || !self.space_reporter.is_full() {
             let started = Instant::now();
             let waiting = self.unwritten.entries.len();
             let marks;
@@ -347,17 +362,17 @@ impl LogThread {
                 });
             }
         }
-        self.permits.clear();
+        self.write_permits.clear();
         Ok(log)
     }
 
-    fn serve_scrubber(&mut self, log: &mut Log) {
+    fn handle_scrub_requests(&mut self, log: &mut Log) {
         while let Ok(request) = self.scrub_requests.try_recv() {
             match request {
                 ScrubRequest::Checks(reply) => send_reply(reply, log.checks()),
                 ScrubRequest::Damage(file, reply) => {
                     let is_new = log.on_damage(file);
-                    self.report(log);
+                    self.report_file_condition(log);
                     send_reply(reply, is_new);
                 }
             }
@@ -365,14 +380,14 @@ impl LogThread {
     }
 
     /// Reports the condition of the files to the learner and to operators, if it has changed.
-    fn report(&mut self, log: &Log) {
+    fn report_file_condition(&mut self, log: &Log) {
         let condition = log.condition();
-        if condition == self.reported {
+        if condition == self.reported_condition {
             return;
         }
-        disk::note_repaired(
+        disk::report_repaired_files(
             &self.shared,
-            condition.repaired.saturating_sub(self.reported.repaired),
+            condition.repaired.saturating_sub(self.reported_condition.repaired),
         );
         self.progress.update(|progress| progress.condition = condition.clone());
         let holes = condition.holes.iter().map(|hole| [hole.start().get(), hole.end().get()]);
@@ -381,24 +396,24 @@ impl LogThread {
         report.missing = holes.clone().take(NAMED_MAX).collect();
         report.missing_count = holes.map(|[first, last]| last + 1 - first).sum();
         report.has_aside = condition.has_aside;
-        self.reported = condition;
+        self.reported_condition = condition;
     }
 
     /// Cancels the running job and drops a waiting checkpoint, either of which could keep the old
     /// keys in memory.
     fn cancel_job(&mut self, log: &mut Log) -> anyhow::Result<()> {
         let done = self.jobs.cancel();
-        self.checkpoint = None;
-        self.end_job(log, done)
+        self.waiting_checkpoint = None;
+        self.apply_job_result(log, done)
     }
 
     /// Applies the result of a background job to the log, if a job has ended.
-    fn end_job(
+    fn apply_job_result(
         &mut self,
         log: &mut Log,
         done: Result<Option<BackgroundJob>, StorageError>,
     ) -> anyhow::Result<()> {
-        if self.jobs.is_idle() && self.checkpoint.is_none() {
+        if self.jobs.is_idle() && self.waiting_checkpoint.is_none() {
             self.checkpoints_handled = self.checkpoints_requested;
         }
         match done.inspect_err(|_| log.abandon_chore()) {
@@ -408,15 +423,16 @@ impl LogThread {
                 // Publish the log's new start now. The next write or job deletes files, and a
                 // reader that finds a file missing must be able to tell a deletion from damage.
                 self.progress.update(|progress| {
-                    progress.begin_at(log.start());
-                    progress.salvaged.extend(log.take_salvaged());
+                    progress.advance_log_start(log.start());
+                    progress.salvaged_entries.extend(log.take_salvaged());
                 });
             }
-            Err(error) if is_full(&error) => {
+            Err(error) if is_disk_full(&error) => {
                 debug!(%error, "a background job waits for disk space");
             }
             Err(error) if error.cause::<WrongMemory>().is_some() => {
-                self.progress.update(|progress| progress.reopening = Some(Reopening::WrongMemory));
+                self.progress
+                    .update(|progress| progress.reopen_reason = Some(ReopenReason::WrongMemory));
             }
             Err(error) if error.cause::<JournalError>().is_some() => {
                 warn!(%error, "cannot move old values; checking all files");
@@ -429,18 +445,20 @@ impl LogThread {
 
     /// Reports the free space and the log's condition, and starts the next background job if one is
     /// due.
-    fn begin_job(&mut self, log: &mut Log) -> anyhow::Result<()> {
-        let (held, keys_bytes) = self.progress.needs();
+    fn report_and_start_due_job(&mut self, log: &mut Log) -> anyhow::Result<()> {
+        let (held, keys_bytes) = self.progress.retention_needs();
         log.hold(held);
-        self.space.update(&self.shared, log.bytes_in_use(), |free| log.space(free, keys_bytes));
+        self.space_reporter
+            .update(&self.shared, log.bytes_in_use(), |free| log.space(free, keys_bytes));
         self.shared.disk.report().repair_lacks_bytes = log.repair_lacks_bytes();
-        let (retention, now_ms) = self.retention_now();
+        let (retention, now_ms) = self.retention_and_unix_ms();
         let mut next = None;
-        if self.jobs.is_ready() {
+        if self.jobs.can_start_job() {
             // Run deletions first, so that they free space before a checkpoint needs it.
             next = log.next_chore(retention, now_ms);
-            if let Some(snapshot) =
-                self.checkpoint.take_if(|snapshot| next.is_none() && snapshot.slot() <= log.slot())
+            if let Some(snapshot) = self
+                .waiting_checkpoint
+                .take_if(|snapshot| next.is_none() && snapshot.slot() <= log.slot())
             {
                 next = log.checkpoint_chore(&snapshot, retention, now_ms);
                 self.checkpoints_handled += u64::from(next.is_none());
@@ -448,11 +466,11 @@ impl LogThread {
         } else if self.jobs.is_idle() {
             next = log.tidy_chore();
         }
-        self.report(log);
+        self.report_file_condition(log);
         self.progress.update(|progress| {
             progress.is_save_due = log.is_save_due(retention, now_ms);
-            progress.is_paused = self.unwritten.is_over_limit();
-            progress.checkpoints = self.checkpoints_handled;
+            progress.must_pause_delivery = self.unwritten.is_over_limit();
+            progress.checkpoints_handled = self.checkpoints_handled;
         });
         let waker = self.waker.clone();
         next.map_or(Ok(()), |job| self.jobs.begin(job, move || waker.wake()))
@@ -460,10 +478,10 @@ impl LogThread {
 
     /// Returns the retention limits, and the wall-clock time in milliseconds since 1970. The age
     /// limit is suspended after the clock has jumped, because the time may be wrong.
-    fn retention_now(&mut self) -> (Retention, u64) {
+    fn retention_and_unix_ms(&mut self) -> (Retention, u64) {
         let config = self.shared.config();
         let now_ms = self.shared.clock.unix_ms();
-        let is_steady = self.jumps.is_steady(self.shared.clock.now(), now_ms);
+        let is_steady = self.clock_jumps.is_steady(self.shared.clock.now(), now_ms);
         let limit = |setting: u64| (setting > 0).then_some(setting);
         let hours = limit(config.learner.retain_hours).filter(|_| is_steady);
         let retention = Retention {
@@ -477,10 +495,10 @@ impl LogThread {
 
 /// Returns whether `error` only means that a new file did not fit. That is recoverable, while after
 /// any other error the content of the disk is unknown.
-fn is_full(error: &StorageError) -> bool {
+fn is_disk_full(error: &StorageError) -> bool {
     matches!(error.cause(), Some(DiskError::Full { .. }))
 }
 
-fn read(incoming: &Incoming) -> impl ReadAt {
+fn reader_of(incoming: &Incoming) -> impl ReadAt {
     |offset, length| incoming.read(offset, length).map_err(StorageError::from)
 }

@@ -21,7 +21,7 @@ use tracing::{Span, error};
 
 use super::Call;
 use super::log_thread::LogThread;
-use super::opening::Loaded;
+use super::opening::LoadedState;
 use crate::Shared;
 use crate::disk::FileOwner;
 use crate::inbox::Input;
@@ -31,24 +31,24 @@ const WRITES_WAITING_MAX: usize = 1 << 20;
 
 /// How long the learner waits for memory in a full write queue. After that, it overdraws the budget
 /// and delivers no more slots until the disk has caught up, but continues to serve reads.
-const STALL_TIMEOUT: Duration = Duration::from_millis(250);
+const QUEUE_MEMORY_WAIT_MAX: Duration = Duration::from_millis(250);
 
 /// The log's thread stops collecting writes for one sync at this many bytes. The entries of one
 /// turn of the learner are never split.
 ///
 /// The limit is small because data that is written together has one checksum, so a reader of any
 /// part must read all of it.
-const TURN_BYTES: usize = 512 << 10;
+const BYTES_PER_SYNC_TARGET: usize = 512 << 10;
 
 /// The memory of an entry, in addition to its batch and its deliveries.
-const ENTRY_BYTES: usize = size_of::<Entry>();
+const ENTRY_OVERHEAD_BYTES: usize = size_of::<Entry>();
 
-/// How long delivered entries are collected before they are written, unless [`TURN_BYTES`] are
-/// already waiting.
+/// How long delivered entries are collected before they are written, unless
+/// [`BYTES_PER_SYNC_TARGET`] are already waiting.
 ///
 /// If a crash loses these entries, the learner fetches them from the acceptors. No response waits
 /// for this sync, but it competes with the acceptors' syncs on a shared disk, so it should be rare.
-const GATHER_DELAY: Duration = Duration::from_millis(20);
+const WRITE_BATCHING_DELAY: Duration = Duration::from_millis(20);
 
 /// A request to the log's thread. Requests are handled in order.
 #[derive(Debug)]
@@ -62,7 +62,7 @@ pub(super) enum LogWrite {
     Part(u64, Bytes, OwnedPermit),
     DropParts,
     /// Checks the received parts, which should contain the snapshot at this slot.
-    Check(Slot, oneshot::Sender<Checked>),
+    Check(Slot, oneshot::Sender<TransferCheck>),
     /// Frees the old store, and then loads the received parts.
     Unpack(Transfer, Option<Store>, oneshot::Sender<Option<Unpacked>>),
     /// Makes the log continue after this snapshot, which was just loaded.
@@ -75,12 +75,12 @@ pub(super) enum LogWrite {
     /// permit for its memory.
     Supply(Supply, OwnedPermit),
     /// Frees the old store, closes the log, and opens it again.
-    Reopen(Reopening, Option<Store>, oneshot::Sender<Box<Loaded>>),
+    Reopen(ReopenReason, Option<Store>, oneshot::Sender<Box<LoadedState>>),
 }
 
 /// The result of checking the parts of a snapshot transfer.
 #[derive(Debug)]
-pub(super) enum Checked {
+pub(super) enum TransferCheck {
     Intact(Transfer),
     Damaged,
     NoSpace,
@@ -88,7 +88,7 @@ pub(super) enum Checked {
 
 /// Why a learner discards its state in memory, and loads it from disk again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reopening {
+pub(super) enum ReopenReason {
     /// The learner dropped its keys to install another learner's snapshot, and the installation
     /// failed.
     FailedTransfer,
@@ -105,13 +105,13 @@ pub(super) enum Reopening {
 
 /// The state that the log's thread and the learner's task share.
 #[derive(Debug, Default)]
-pub(super) struct Progress {
+pub(super) struct LogProgress {
     /// Locked only briefly, never across an await.
     disk: Mutex<DiskState>,
     changed: Notify,
     /// The learner's two requirements: the slot after which the log must be kept for other
     /// learners, and the disk space, in bytes, to reserve for a checkpoint.
-    needs: Mutex<(Option<Slot>, u64)>,
+    retention_needs: Mutex<(Option<Slot>, u64)>,
 }
 
 /// The state of the log on disk, as the log's thread reports it.
@@ -119,20 +119,20 @@ pub(super) struct Progress {
 pub(super) struct DiskState {
     /// All slots through this one are on disk.
     pub(super) slot: Slot,
-    /// The positions of the entries that were written since the last [`Progress::take`].
+    /// The positions of the entries that were written since the last [`LogProgress::take`].
     pub(super) marks: Vec<Mark>,
     pub(super) start: LogStart,
     /// How many requested checkpoints were written or dropped.
-    pub(super) checkpoints: u64,
+    pub(super) checkpoints_handled: u64,
     /// Whether a new checkpoint is needed now, so that old files can be deleted.
     pub(super) is_save_due: bool,
     pub(super) condition: Condition,
-    /// The slots that were found in damaged files since the last [`Progress::take`].
-    pub(super) salvaged: Vec<StoredEntry>,
+    /// The slots that were found in damaged files since the last [`LogProgress::take`].
+    pub(super) salvaged_entries: Vec<StoredEntry>,
     /// Whether so many entries are waiting for disk space that the learner must stop delivering.
-    pub(super) is_paused: bool,
+    pub(super) must_pause_delivery: bool,
     /// `Some` if the learner must discard its state and load it again, with the reason.
-    pub(super) reopening: Option<Reopening>,
+    pub(super) reopen_reason: Option<ReopenReason>,
 }
 
 impl DiskState {
@@ -147,20 +147,20 @@ impl DiskState {
     }
 
     /// Records that the log begins at `start`, unless a later start is already known.
-    pub(super) fn begin_at(&mut self, start: &LogStart) {
+    pub(super) fn advance_log_start(&mut self, start: &LogStart) {
         if !start.is_before(&self.start) {
             self.start = start.clone();
         }
     }
 }
 
-impl Progress {
+impl LogProgress {
     /// Returns the initial progress, which is the state of `log` when it was opened.
     fn of(log: &LogFile<Segments>) -> Self {
         Self { disk: Mutex::new(DiskState::of(log)), ..Self::default() }
     }
 
-    /// Completes when more was written since the last [`Progress::take`].
+    /// Completes when more was written since the last [`LogProgress::take`].
     pub(super) async fn changed(&self) {
         self.changed.notified().await;
     }
@@ -171,7 +171,7 @@ impl Progress {
         let mut disk = self.disk.lock();
         DiskState {
             marks: std::mem::take(&mut disk.marks),
-            salvaged: std::mem::take(&mut disk.salvaged),
+            salvaged_entries: std::mem::take(&mut disk.salvaged_entries),
             start: disk.start.clone(),
             condition: disk.condition.clone(),
             ..*disk
@@ -185,7 +185,7 @@ impl Progress {
     }
 
     /// The last deleted slot.
-    pub(super) fn deleted(&self) -> Slot {
+    pub(super) fn last_deleted_slot(&self) -> Slot {
         self.disk.lock().start.cut.slot
     }
 
@@ -195,8 +195,8 @@ impl Progress {
         self.changed.notify_one();
     }
 
-    pub(super) fn needs(&self) -> (Option<Slot>, u64) {
-        *self.needs.lock()
+    pub(super) fn retention_needs(&self) -> (Option<Slot>, u64) {
+        *self.retention_needs.lock()
     }
 }
 
@@ -209,7 +209,7 @@ pub(super) struct LogWriter {
     writes: mpsc::Sender<LogWrite>,
     /// Limits the bytes that wait in `writes`.
     budget: Arc<MemoryBudget>,
-    progress: Arc<Progress>,
+    progress: Arc<LogProgress>,
 }
 
 impl LogWriter {
@@ -222,9 +222,9 @@ impl LogWriter {
     ) -> anyhow::Result<Self> {
         let (sender, writes) = mpsc::channel(WRITES_WAITING_MAX);
         let budget = Budgets::of_process().log_queue.create();
-        let backlog = Backlog { writes, budget: budget.clone() };
-        let progress = Arc::new(Progress::of(&log));
-        let waker = Waker { writes: sender.downgrade(), task, progress: progress.clone() };
+        let backlog = WriteQueue { writes, budget: budget.clone() };
+        let progress = Arc::new(LogProgress::of(&log));
+        let waker = LogThreadWaker { writes: sender.downgrade(), task, progress: progress.clone() };
         let thread = LogThread::new(shared.clone(), directory, progress.clone(), waker);
         let shared = shared.clone();
         let span = Span::current();
@@ -240,17 +240,17 @@ impl LogWriter {
         Ok(Self { writes: sender, budget, progress })
     }
 
-    pub(super) fn progress(&self) -> Arc<Progress> {
+    pub(super) fn progress(&self) -> Arc<LogProgress> {
         self.progress.clone()
     }
 
     /// Tells the log's thread to keep the slots after `slot` for other learners, and to reserve
     /// `keys_bytes` of space for a checkpoint.
-    pub(super) fn set_needs(&self, slot: Option<Slot>, keys_bytes: u64) {
-        *self.progress.needs.lock() = (slot, keys_bytes);
+    pub(super) fn set_retention_needs(&self, slot: Option<Slot>, keys_bytes: u64) {
+        *self.progress.retention_needs.lock() = (slot, keys_bytes);
     }
 
-    pub(super) async fn send_part(&self, offset: u64, bytes: Bytes) {
+    pub(super) async fn send_snapshot_part(&self, offset: u64, bytes: Bytes) {
         let permit = self.budget.take_owned(bytes.len()).await;
         self.send(LogWrite::Part(offset, bytes, permit)).await;
     }
@@ -266,18 +266,19 @@ impl LogWriter {
         result.await.ok()
     }
 
-    pub(super) async fn send_supply(&self, supply: Supply) {
+    pub(super) async fn send_repair_data(&self, supply: Supply) {
         let entries = if let Supply::Values(entries) = &supply { &entries[..] } else { &[] };
         let permit =
             self.budget.take_owned(entries.iter().map(|entry| entry.batch.len()).sum()).await;
         self.send(LogWrite::Supply(supply, permit)).await;
     }
 
-    /// Queues delivered entries. Waits at most [`STALL_TIMEOUT`] for memory, and then overdraws the
-    /// budget.
+    /// Queues delivered entries. Waits at most [`QUEUE_MEMORY_WAIT_MAX`] for memory, and then
+    /// overdraws the budget.
     pub(super) async fn send_entries(&self, entries: Vec<Entry>) {
-        let bytes = bytes_of(&entries);
-        let taken = tokio::time::timeout(STALL_TIMEOUT, self.budget.take_owned(bytes)).await;
+        let bytes = memory_bytes_of(&entries);
+        let taken =
+            tokio::time::timeout(QUEUE_MEMORY_WAIT_MAX, self.budget.take_owned(bytes)).await;
         let permit = taken.unwrap_or_else(|_| {
             let mut permit = self.budget.empty_permit();
             permit.grow(bytes);
@@ -287,7 +288,7 @@ impl LogWriter {
     }
 
     /// Returns whether the queue's memory budget is exhausted, so that the learner must pause.
-    pub(super) fn is_overdrawn(&self) -> bool {
+    pub(super) fn is_queue_memory_exhausted(&self) -> bool {
         self.budget.free_bytes() == 0
     }
 
@@ -301,13 +302,13 @@ impl LogWriter {
 /// Lets the scrubber and the background jobs wake the log's thread. Its references are weak, so it
 /// does not keep the learner running.
 #[derive(Debug, Clone)]
-pub(super) struct Waker {
+pub(super) struct LogThreadWaker {
     writes: mpsc::WeakSender<LogWrite>,
     task: mpsc::WeakSender<Input<ToLearner, Call>>,
-    progress: Arc<Progress>,
+    progress: Arc<LogProgress>,
 }
 
-impl FileOwner for Waker {
+impl FileOwner for LogThreadWaker {
     fn wake(&self) {
         // If the queue is full, the thread is awake anyway.
         if let Some(writes) = self.writes.upgrade() {
@@ -315,7 +316,7 @@ impl FileOwner for Waker {
         }
     }
 
-    async fn check_memory(&self) -> bool {
+    async fn is_memory_intact(&self) -> bool {
         let checked = async {
             let (reply, keys) = oneshot::channel();
             self.task.upgrade()?.send(Input::Call(Call::Keys(false, reply))).await.ok()?;
@@ -324,46 +325,46 @@ impl FileOwner for Waker {
         };
         let is_wrong = checked.await == Some(false);
         if is_wrong {
-            self.progress.update(|disk| disk.reopening = Some(Reopening::WrongMemory));
+            self.progress.update(|disk| disk.reopen_reason = Some(ReopenReason::WrongMemory));
         }
         !is_wrong
     }
 }
 
 /// Estimates the memory, in bytes, that `entries` occupy.
-pub(super) fn bytes_of(entries: &[Entry]) -> usize {
+pub(super) fn memory_bytes_of(entries: &[Entry]) -> usize {
     let bytes = |Entry { delivered, .. }: &Entry| {
-        ENTRY_BYTES + delivered.batch.len() + size_of_val(&delivered.deliveries[..])
+        ENTRY_OVERHEAD_BYTES + delivered.batch.len() + size_of_val(&delivered.deliveries[..])
     };
     entries.iter().map(bytes).sum()
 }
 
 /// The receiving end of the write queue, which the log's thread owns.
 #[derive(Debug)]
-pub(super) struct Backlog {
+pub(super) struct WriteQueue {
     writes: mpsc::Receiver<LogWrite>,
     budget: Arc<MemoryBudget>,
 }
 
-impl Backlog {
-    /// Blocks until the first write of a turn arrives, and then waits for [`GATHER_DELAY`] so that
-    /// more writes share its sync. Returns `None` when the learner's task has exited.
-    pub(super) fn first(&mut self) -> Option<LogWrite> {
+impl WriteQueue {
+    /// Blocks until the first write of a turn arrives, and then waits for [`WRITE_BATCHING_DELAY`]
+    /// so that more writes share its sync. Returns `None` when the learner's task has exited.
+    pub(super) fn wait_for_first_write(&mut self) -> Option<LogWrite> {
         let first = self.writes.blocking_recv()?;
-        if !self.has_enough() {
-            std::thread::sleep(GATHER_DELAY);
+        if !self.has_enough_bytes_for_sync() {
+            std::thread::sleep(WRITE_BATCHING_DELAY);
         }
         Some(first)
     }
 
     /// Returns whether enough bytes for a full turn are queued.
-    fn has_enough(&self) -> bool {
-        self.budget.bytes_max() - self.budget.free_bytes() >= TURN_BYTES
+    fn has_enough_bytes_for_sync(&self) -> bool {
+        self.budget.bytes_max() - self.budget.free_bytes() >= BYTES_PER_SYNC_TARGET
     }
 
     /// Returns the next queued write, unless the turn is full with the `bytes` that it has so far.
-    pub(super) fn next(&mut self, bytes: usize) -> Option<LogWrite> {
-        if bytes < TURN_BYTES { self.writes.try_recv().ok() } else { None }
+    pub(super) fn next_write_if_room(&mut self, bytes: usize) -> Option<LogWrite> {
+        if bytes < BYTES_PER_SYNC_TARGET { self.writes.try_recv().ok() } else { None }
     }
 }
 
@@ -374,13 +375,13 @@ mod tests {
     use super::*;
     use crate::learner::read::entry_of;
 
-    fn backlog() -> (mpsc::Sender<LogWrite>, Backlog) {
+    fn backlog() -> (mpsc::Sender<LogWrite>, WriteQueue) {
         let (sender, writes) = mpsc::channel(WRITES_WAITING_MAX);
-        (sender, Backlog { writes, budget: Budgets::of_process().log_queue.create() })
+        (sender, WriteQueue { writes, budget: Budgets::of_process().log_queue.create() })
     }
 
     /// Queues entries that take `bytes`.
-    fn put(sender: &mpsc::Sender<LogWrite>, backlog: &Backlog, bytes: usize) {
+    fn put(sender: &mpsc::Sender<LogWrite>, backlog: &WriteQueue, bytes: usize) {
         let permit = backlog.budget.try_take_owned(bytes);
         sender.try_send(LogWrite::Entries(Vec::new(), permit.unwrap())).unwrap();
     }
@@ -400,42 +401,42 @@ mod tests {
         let segments = directory.segments(1 << 20).unwrap();
         let (store, _) = LogFile::open(directory.storage_id(), segments, None).unwrap();
         let (store, _) = store.append(&[entry_of(1, b"0".to_vec().into())]).unwrap();
-        assert_eq!(Progress::of(&store).take().slot, Slot::FIRST);
+        assert_eq!(LogProgress::of(&store).take().slot, Slot::FIRST);
     }
 
     #[test]
     fn a_turn_takes_what_waits_until_it_has_enough() {
         let (sender, mut backlog) = backlog();
-        for bytes in [1, TURN_BYTES / 2, TURN_BYTES / 2, 1] {
+        for bytes in [1, BYTES_PER_SYNC_TARGET / 2, BYTES_PER_SYNC_TARGET / 2, 1] {
             put(&sender, &backlog, bytes);
         }
-        let first = permit(backlog.first().unwrap());
+        let first = permit(backlog.wait_for_first_write().unwrap());
         let mut bytes = first.bytes();
         let mut turn = vec![first];
-        while let Some(write) = backlog.next(bytes) {
+        while let Some(write) = backlog.next_write_if_room(bytes) {
             turn.push(permit(write));
             bytes += turn.last().unwrap().bytes();
         }
         assert_eq!(turn.len(), 3, "the last one is left for the next turn");
-        assert!(backlog.next(0).is_some() && backlog.next(0).is_none());
+        assert!(backlog.next_write_if_room(0).is_some() && backlog.next_write_if_room(0).is_none());
     }
 
     #[test]
     fn a_turn_gathers_until_enough_waits() {
         let (sender, backlog) = backlog();
-        put(&sender, &backlog, TURN_BYTES - 1);
-        assert!(!backlog.has_enough());
+        put(&sender, &backlog, BYTES_PER_SYNC_TARGET - 1);
+        assert!(!backlog.has_enough_bytes_for_sync());
         put(&sender, &backlog, 1);
-        assert!(backlog.has_enough());
+        assert!(backlog.has_enough_bytes_for_sync());
     }
 
     #[test]
     fn a_batch_larger_than_the_budget_takes_all_of_it() {
         let (_, backlog) = backlog();
         let entry = |bytes| entry_of(1, vec![0; bytes].into());
-        assert!((1000..2000).contains(&bytes_of(&[entry(1000)])));
-        let bytes = bytes_of(&[entry(backlog.budget.bytes_max())]);
+        assert!((1000..2000).contains(&memory_bytes_of(&[entry(1000)])));
+        let bytes = memory_bytes_of(&[entry(backlog.budget.bytes_max())]);
         let _permit = backlog.budget.try_take_owned(bytes).unwrap();
-        assert!(backlog.budget.free_bytes() == 0 && backlog.has_enough());
+        assert!(backlog.budget.free_bytes() == 0 && backlog.has_enough_bytes_for_sync());
     }
 }

@@ -24,28 +24,28 @@ use crate::wakeups::Wakeup;
 
 /// The maximum number of inputs that are held back during a long turn. Held messages also keep
 /// their memory permits.
-const HELD_MAX: usize = 1 << 16;
+const HELD_INPUTS_MAX: usize = 1 << 16;
 
 /// For this long after a long turn begins, a status request waits for the turn to end. After that,
 /// it gets the status from before the turn.
-const OLD_STATUS_AFTER: Duration = Duration::from_millis(50);
+const WAIT_BEFORE_STALE_STATUS: Duration = Duration::from_millis(50);
 
 /// How long the status from before the turn is served. A turn that takes even longer is stuck, and
 /// health probes must notice that.
-const OLD_STATUS_FOR: Duration = Duration::from_secs(60);
+const STALE_STATUS_DURATION_MAX: Duration = Duration::from_secs(60);
 
 /// The source of the learner's inputs: its inbox, and the inputs that were held back.
 pub(super) struct TurnInputs {
     pub(super) inbox: mpsc::Receiver<Input<ToLearner, Call>>,
     /// The inputs that arrived during a long turn. They are handled before those in the inbox.
-    held: VecDeque<Input<ToLearner, Call>>,
+    held_back_inputs: VecDeque<Input<ToLearner, Call>>,
     /// The inputs of the next turn.
     pub(super) inputs: Vec<Input<ToLearner, Call>>,
 }
 
 impl TurnInputs {
     pub(super) const fn new(inbox: mpsc::Receiver<Input<ToLearner, Call>>) -> Self {
-        Self { inbox, held: VecDeque::new(), inputs: Vec::new() }
+        Self { inbox, held_back_inputs: VecDeque::new(), inputs: Vec::new() }
     }
 
     /// Yields to other tasks if inputs are still held back, before the next batch of them is
@@ -54,31 +54,33 @@ impl TurnInputs {
     /// This must not happen inside [`TurnInputs::receive`], which races against the learner's
     /// timer: an expired timer would then always win, and the inputs would never be handled.
     pub(super) async fn yield_between_held_inputs(&mut self) {
-        if !self.held.is_empty() {
+        if !self.held_back_inputs.is_empty() {
             tokio::task::yield_now().await;
         }
     }
 
     /// Waits for the inputs of the next turn. Cancel-safe.
     pub(super) async fn receive(&mut self) {
-        if self.held.is_empty() {
+        if self.held_back_inputs.is_empty() {
             self.inbox.recv_many(&mut self.inputs, INPUTS_PER_TURN).await;
             return;
         }
-        self.inputs.extend(self.held.drain(..self.held.len().min(INPUTS_PER_TURN)));
-        self.held.shrink_to(2 * self.held.len());
+        self.inputs.extend(
+            self.held_back_inputs.drain(..self.held_back_inputs.len().min(INPUTS_PER_TURN)),
+        );
+        self.held_back_inputs.shrink_to(2 * self.held_back_inputs.len());
     }
 
     /// Receives inputs during a long turn, passes them to `responder`, and holds them for the
     /// learner. Replies to status requests if `status` is `Some`. Returns when no more inputs can
     /// be held, or the inbox is closed. Cancel-safe.
-    async fn serve(
+    async fn serve_during_long_turn(
         &mut self,
         mut responder: Option<&mut RenewalResponder>,
         status: Option<&LearnerStatus>,
         shared: &Shared,
     ) {
-        self.held = mem::take(&mut self.held)
+        self.held_back_inputs = mem::take(&mut self.held_back_inputs)
             .into_iter()
             .filter_map(|input| reply_if_status(input, status))
             .collect();
@@ -91,9 +93,9 @@ impl TurnInputs {
                 shared
                     .send_now(Some(responder.epoch()), out.into_iter().filter_map(sent).collect());
             }
-            self.held
+            self.held_back_inputs
                 .extend(self.inputs.drain(..).filter_map(|input| reply_if_status(input, status)));
-            let limit = INPUTS_PER_TURN.min(HELD_MAX - self.held.len());
+            let limit = INPUTS_PER_TURN.min(HELD_INPUTS_MAX - self.held_back_inputs.len());
             if self.inbox.recv_many(&mut self.inputs, limit).await == 0 {
                 return;
             }
@@ -106,10 +108,10 @@ impl Task {
     /// slot or reads a large revision for a watch.
     pub(super) fn expects_long_turn(&mut self, inputs: &[Input<ToLearner, Call>]) -> bool {
         let long_slots =
-            messages(inputs).filter_map(|input| self.learner.long_slot_in(&input.message));
-        self.long_slot = long_slots.fold(self.long_slot, Ord::max);
+            messages_in(inputs).filter_map(|input| self.learner.long_slot_in(&input.message));
+        self.highest_expensive_slot = long_slots.fold(self.highest_expensive_slot, Ord::max);
         self.watches.needs_long_turn
-            || self.learner.log().is_some_and(|log| log.slot() < self.long_slot)
+            || self.learner.log().is_some_and(|log| log.slot() < self.highest_expensive_slot)
     }
 
     /// Like [`Task::begin_turn`], but runs on another thread, and also delivers the chosen slots
@@ -141,14 +143,19 @@ impl Task {
         let mut responder = None;
         let during_turn = async {
             if let Ok(Some(created)) = responder_receiver.await {
-                pass_to_responder(responder.insert(created), &turns.held);
+                pass_to_responder(responder.insert(created), &turns.held_back_inputs);
             }
-            for (duration, status) in [(OLD_STATUS_AFTER, None), (OLD_STATUS_FOR, Some(&status))] {
-                timeout(duration, turns.serve(responder.as_mut(), status, &shared))
-                    .await
-                    .unwrap_or(());
+            for (duration, status) in
+                [(WAIT_BEFORE_STALE_STATUS, None), (STALE_STATUS_DURATION_MAX, Some(&status))]
+            {
+                timeout(
+                    duration,
+                    turns.serve_during_long_turn(responder.as_mut(), status, &shared),
+                )
+                .await
+                .unwrap_or(());
             }
-            turns.serve(responder.as_mut(), None, &shared).await;
+            turns.serve_during_long_turn(responder.as_mut(), None, &shared).await;
             pending().await
         };
         let task = tokio::select! {
@@ -184,15 +191,15 @@ fn pass_to_responder<'a>(
     responder: &mut RenewalResponder,
     inputs: impl IntoIterator<Item = &'a Input<ToLearner, Call>>,
 ) {
-    messages(inputs).for_each(|received| responder.step(received.epoch, &received.message));
+    messages_in(inputs).for_each(|received| responder.step(received.epoch, &received.message));
 }
 
-fn messages<'a>(
+fn messages_in<'a>(
     inputs: impl IntoIterator<Item = &'a Input<ToLearner, Call>>,
 ) -> impl Iterator<Item = &'a Received<ToLearner>> {
     inputs
         .into_iter()
-        .flat_map(|input| if let Input::Messages(all) = input { all.waiting() } else { &[] })
+        .flat_map(|input| if let Input::Messages(all) = input { all.remaining() } else { &[] })
 }
 
 #[cfg(test)]
@@ -204,7 +211,7 @@ mod tests {
     #[tokio::test]
     async fn held_inputs_are_ready_before_any_deadline() {
         let mut turns = TurnInputs::new(mpsc::channel(1).1);
-        turns.held.push_back(Input::Call(Call::Status(oneshot::channel().0)));
+        turns.held_back_inputs.push_back(Input::Call(Call::Status(oneshot::channel().0)));
         assert_eq!((turns.receive().now_or_never(), turns.inputs.len()), (Some(()), 1));
     }
 }

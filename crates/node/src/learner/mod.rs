@@ -53,23 +53,23 @@ use paxosd_survey::files::FileReport;
 use tokio::sync::{Semaphore, mpsc};
 use tracing::{error, info};
 
-use self::catching_up::Marker;
+use self::catching_up::CatchUpMarker;
 #[doc(hidden)]
 pub use self::handle::WATCHES_MAX;
 pub use self::handle::{Asker, Call, LearnerHandle, Start, TooManyReads};
-use self::log_writer::{LogWrite, LogWriter, Reopening};
+use self::log_writer::{LogWrite, LogWriter, ReopenReason};
 use self::long_turns::TurnInputs;
-use self::published::Published;
+use self::published::PublishedState;
 #[doc(hidden)]
 pub use self::read::Selection;
 pub use self::read::{Caller, Missing, Origin, PieceBudget, Plan, Text, ValueSource, Wanted};
-use self::read::{Pages, Tail};
-use self::reads::Waiting;
+use self::read::{PendingReadReplies, Tail};
+use self::reads::WaitingRead;
 use self::start::settings_of;
 pub use self::start::start;
 use self::transfer::Transfers;
 pub use self::watches::HubChannel;
-pub(crate) use self::watches::TURNS_WAITING_MAX;
+pub(crate) use self::watches::QUEUED_HUB_BATCHES_MAX;
 use self::watches::{CHANGES_PER_TURN, Watches};
 use super::Shared;
 use super::inbox::{Input, Received};
@@ -79,11 +79,11 @@ use super::wakeups::{Wakeup, Wakeups};
 const INPUTS_PER_TURN: usize = 1024;
 
 /// How many responses may read the log at the same time. Each holds one batch in memory, a few MiB.
-const READING_MAX: usize = 4;
+const CONCURRENT_LOG_READS_MAX: usize = 4;
 
 /// The maximum bytes of delivered slots in one message to another learner, if the frame limit
 /// allows that many.
-const ENTRIES_BYTES_MAX: usize = 1 << 20;
+const CATCH_UP_MESSAGE_BYTES_MAX: usize = 1 << 20;
 
 struct Task {
     shared: Arc<Shared>,
@@ -93,33 +93,33 @@ struct Task {
     epoch: Option<EpochId>,
     log_writer: LogWriter,
     /// The known positions of slots in the log's files.
-    marks: Marks,
+    log_positions: Marks,
     /// The newest delivered entries, in memory.
     tail: Tail,
     /// The last slot that is on disk.
-    durable: Slot,
-    reads: ReadQueue<Waiting>,
+    durable_slot: Slot,
+    reads: ReadQueue<WaitingRead>,
     /// The replies to gateways' reads, which are sent at the end of the turn.
-    pages: Pages,
+    unsent_read_replies: PendingReadReplies,
     watches: Watches,
     /// The maximum number of bytes of notices in one message.
     notices_bytes_max: usize,
-    published: Published,
+    published: PublishedState,
     /// The marker file of a new learner. It is removed once the learner has caught up and stored
     /// those slots.
-    marker: Option<Marker>,
+    catch_up_marker: Option<CatchUpMarker>,
     reader: Reader,
     snapshots: Snapshots,
     inbox: mpsc::WeakSender<Input<ToLearner, Call>>,
     checkpoints: CheckpointSchedule,
     /// `Some` if the learner must discard its state and load it from disk again, with the reason.
-    reopening: Option<Reopening>,
+    reopen_reason: Option<ReopenReason>,
     /// Limits the reads of the log that run at the same time.
-    reading: Arc<Semaphore>,
+    log_read_permits: Arc<Semaphore>,
     transfers: Transfers,
     /// The highest slot whose delivery is expected to take long.
-    long_slot: Slot,
-    announcer: Announcer,
+    highest_expensive_slot: Slot,
+    term_announcer: Announcer,
 }
 
 impl Task {
@@ -167,7 +167,7 @@ impl Task {
                     self.on_input(now, input);
                 }
             }
-            Wakeup::Time => self.forget_abandoned(),
+            Wakeup::Time => self.drop_abandoned_reads(),
         }
         let now = self.shared.clock.now();
         if self.learner.deadline().is_some_and(|deadline| deadline <= now) {
@@ -192,20 +192,20 @@ impl Task {
             self.announce_term(now);
             self.perform_effects().await;
             self.perform_repair_actions().await;
-            if let Some(why) = self.reopening.take() {
+            if let Some(why) = self.reopen_reason.take() {
                 Box::pin(self.reopen(why, inbox)).await?;
                 now = self.shared.clock.now();
             } else if let Some(arrived) = self.learner.take_arrived() {
-                self.install(arrived, inbox).await?;
+                self.install_snapshot(arrived, inbox).await?;
                 now = self.shared.clock.now();
             } else if !self.serve_watches(now, CHANGES_PER_TURN) {
                 break;
             }
         }
-        self.log_writer.set_needs(self.learner.held_slot(now), self.keys_bytes());
+        self.log_writer.set_retention_needs(self.learner.held_slot(now), self.checkpoint_bytes());
         self.publish_caught_up();
-        self.publish_keys();
-        self.write_checkpoint().await;
+        self.publish_store_copy();
+        self.write_checkpoint_if_due().await;
         Some(())
     }
 
@@ -222,7 +222,7 @@ impl Task {
         let proposers = directory.proposers();
         let acceptors = directory.acceptors();
         drop(directory);
-        self.announcer = Announcer::default();
+        self.term_announcer = Announcer::default();
         let input = learner::Input::Peers { learners, proposers, acceptors };
         self.learner.step(self.shared.clock.now(), input, &mut self.out);
     }
@@ -245,7 +245,7 @@ impl Task {
                 }
             }
             Input::LinkUp(node) => {
-                self.announcer = Announcer::default();
+                self.term_announcer = Announcer::default();
                 self.learner.step(now, learner::Input::LinkUp(node), &mut self.out);
             }
             Input::LinkDown(_) => {}
@@ -260,7 +260,7 @@ impl Task {
                 self.on_key_lookup(now, linearizable, lookup, gateway, number);
             }
             Call::LookUp(request, reply) => self.on_outcome_query(now, request, reply),
-            Call::Keys(linearizable, reply) => self.on_keys(now, linearizable, reply),
+            Call::Keys(linearizable, reply) => self.on_store_request(now, linearizable, reply),
             Call::OpenChannel(reply) => super::send_reply(reply, self.watches.open()),
             Call::ToHub(channel, messages) => {
                 for message in messages {
@@ -275,9 +275,9 @@ impl Task {
             }
             Call::Status(reply) => super::send_reply(reply, self.learner.status()),
             Call::Find(from, until, reply) => {
-                super::send_reply(reply, self.tail.find(self.marks.all(), from, until));
+                super::send_reply(reply, self.tail.find(self.log_positions.all(), from, until));
             }
-            Call::Search(from, reply) => super::send_reply(reply, self.search(from)),
+            Call::Search(from, reply) => super::send_reply(reply, self.locate_values_from(from)),
             Call::Entries(to, entries) => {
                 self.on_read_finished(to);
                 self.send_entries(to, entries);
@@ -291,36 +291,40 @@ impl Task {
             // the learner was rebuilt.
             Call::Passed(_) if !self.learner.has_caught_up() => {}
             Call::Passed(marks) => self.add_marks(marks),
-            Call::Contents(reply) => super::send_reply(reply, self.contents()),
-            Call::Copy(reply) => super::send_reply(reply, self.copy()),
-            Call::Head(with_copy, reply) => super::send_reply(reply, self.head(with_copy)),
+            Call::Contents(reply) => super::send_reply(reply, self.backup_contents()),
+            Call::Copy(reply) => super::send_reply(reply, self.backup_snapshot()),
+            Call::Head(with_copy, reply) => super::send_reply(reply, self.archive_head(with_copy)),
             Call::Start(reply) => {
-                let deleted = self.marks.start().cut;
+                let deleted = self.log_positions.start().cut;
                 let snapshots = self.snapshots.clone();
-                let marks = self.marks.clone();
-                let volumes = self.marks.start().volumes.clone();
+                let marks = self.log_positions.clone();
+                let volumes = self.log_positions.start().volumes.clone();
                 super::send_reply(reply, Start { deleted, marks, snapshots, volumes });
             }
         }
     }
 
     /// Returns where to find all values from the index `from` on, on disk and in memory.
-    fn search(&self, from: Index) -> Search {
+    fn locate_values_from(&self, from: Index) -> Search {
         let tail = self.tail.from(from).cloned().collect();
-        Search { marks: self.marks.from(from).to_vec(), durable: self.durable, tail }
+        Search { marks: self.log_positions.from(from).to_vec(), durable: self.durable_slot, tail }
     }
 
     /// Describes what a backup made now would contain. Returns `None` until the cluster is formed.
-    fn contents(&self) -> Option<Contents> {
+    fn backup_contents(&self) -> Option<Contents> {
         Some(Contents::of(self.learner.formed()?.clone(), self.learner.log()?))
     }
 
     /// Describes the end of the log for an archiver. With `with_copy`, includes a snapshot of the
     /// state.
-    fn head(&self, with_copy: bool) -> Option<(Head, Contents, Option<Snapshot>)> {
-        let contents = self.contents()?;
+    fn archive_head(&self, with_copy: bool) -> Option<(Head, Contents, Option<Snapshot>)> {
+        let contents = self.backup_contents()?;
         let head = Head::of(&contents.epoch, self.learner.log()?, self.shared.clock.unix_ms());
-        Some((head, contents, with_copy.then(|| self.copy()).flatten().map(|(_, state)| state)))
+        Some((
+            head,
+            contents,
+            with_copy.then(|| self.backup_snapshot()).flatten().map(|(_, state)| state),
+        ))
     }
 
     /// Returns the contents of a backup with a snapshot of the state, or `None` if the backup
@@ -329,7 +333,7 @@ impl Task {
     /// Slots are preferred when no key was ever written, because they then contain no deleted data.
     /// They are also needed while the format version is too old for a snapshot, so that older
     /// binaries can read the backup.
-    fn copy(&self) -> Option<(Contents, Snapshot)> {
+    fn backup_snapshot(&self) -> Option<(Contents, Snapshot)> {
         // A disk that is full or damaged may not have all slots.
         let has_slots = |files: &FileReport| !files.is_full && files.damaged_count == 0;
         let log = self
@@ -337,7 +341,7 @@ impl Task {
             .log()
             .filter(|log| log.has_requests() || !has_slots(&self.shared.disk.report()))?;
         let contents =
-            self.contents().filter(|contents| contents.format >= FormatVersion::VOLUMES)?;
+            self.backup_contents().filter(|contents| contents.format >= FormatVersion::VOLUMES)?;
         Some((contents, log.snapshot()))
     }
 
@@ -345,19 +349,19 @@ impl Task {
     /// slots are on disk. Call this after [`Task::perform_effects`], so that readers see every
     /// delivered value.
     fn publish_caught_up(&mut self) {
-        if self.marker.is_none() || !self.learner.has_caught_up() {
+        if self.catch_up_marker.is_none() || !self.learner.has_caught_up() {
             return;
         }
         if !self.published.caught_up.send_replace(true) {
             info!(slot = %self.learner.status().delivered_slot, "caught up; serving reads");
         }
-        if let Some(marker) = self.marker.take_if(|_| self.learner.has_stored_catch_up()) {
+        if let Some(marker) = self.catch_up_marker.take_if(|_| self.learner.has_stored_catch_up()) {
             self.shared.tracker.spawn_blocking(move || marker.remove());
         }
     }
 
     /// Publishes a copy of the store for the watches of older client nodes, if there are any.
-    fn publish_keys(&self) {
+    fn publish_store_copy(&self) {
         if self.published.keys.receiver_count() == 0 {
             // Without such watches, drop the copy, which would only keep old values in memory.
             self.published.keys.send_if_modified(|published| published.take().is_some());
@@ -373,22 +377,23 @@ impl Task {
     /// Passes the progress of the log's thread to the core, and frees entries that are now on disk.
     fn on_log_progress(&mut self) {
         let progress = self.log_writer.progress().take();
-        self.durable = progress.slot;
+        self.durable_slot = progress.slot;
         self.add_marks(progress.marks);
-        self.begin_at(&progress.start);
-        self.checkpoints.on_written(progress.checkpoints, progress.is_save_due);
-        self.tail.trim(self.durable);
+        self.on_log_start_moved(&progress.start);
+        self.checkpoints.on_written(progress.checkpoints_handled, progress.is_save_due);
+        self.tail.trim(self.durable_slot);
         let now = self.shared.clock.now();
         self.learner.on_condition(progress.condition);
-        self.learner.pause(progress.is_paused || self.log_writer.is_overdrawn());
+        self.learner
+            .pause(progress.must_pause_delivery || self.log_writer.is_queue_memory_exhausted());
         self.learner.step(now, learner::Input::Durable(progress.slot), &mut self.out);
-        self.learner.on_salvaged(now, progress.salvaged, &mut self.out);
-        self.reopening = self.reopening.or(progress.reopening);
+        self.learner.on_salvaged(now, progress.salvaged_entries, &mut self.out);
+        self.reopen_reason = self.reopen_reason.or(progress.reopen_reason);
     }
 
     /// Records that the log on disk now begins at `start`, because earlier slots were deleted.
-    fn begin_at(&mut self, start: &LogStart) {
-        if self.marks.begin_at(start, self.durable) {
+    fn on_log_start_moved(&mut self, start: &LogStart) {
+        if self.log_positions.begin_at(start, self.durable_slot) {
             let slot = start.cut.slot;
             let index = start.deleted_index();
             self.reader.expect_value_files(start.volumes.clone());
@@ -402,7 +407,7 @@ impl Task {
 
     fn add_marks(&mut self, marks: Vec<Mark>) {
         for mark in marks {
-            self.marks.add(mark);
+            self.log_positions.add(mark);
         }
     }
 
@@ -414,7 +419,7 @@ impl Task {
         for effect in std::mem::take(&mut self.out) {
             match effect {
                 Effect::Send(outbound) => {
-                    notices::push_fitting(outbound, self.notices_bytes_max, &mut sends);
+                    notices::push_split_to_fit(outbound, self.notices_bytes_max, &mut sends);
                 }
                 Effect::Tick(tick) => sends.push(tick.read_at(self.shared.clock.steady_us())),
                 // The event ring derives these events from the delivery, which also says what was
@@ -428,7 +433,7 @@ impl Task {
                     self.log_writer.send(LogWrite::Epoch(epoch)).await;
                 }
                 Effect::Deliver(mut delivered) => {
-                    self.shared.ring.delivery(&delivered);
+                    self.shared.ring.record_delivery(&delivered);
                     for changes in std::mem::take(&mut delivered.changes) {
                         self.watches.step(hub::Input::Applied(changes));
                     }
@@ -439,17 +444,17 @@ impl Task {
                     }
                     entries.push(entry);
                 }
-                Effect::Ready { token, index } => self.on_ready(token, index),
-                Effect::SendEntries { to, from_slot } => self.read_entries(to, from_slot),
-                Effect::SendSnapshot { to, part } => self.read_snapshot(to, part),
+                Effect::Ready { token, index } => self.on_quorum_round_done(token, index),
+                Effect::SendEntries { to, from_slot } => self.read_and_send_entries(to, from_slot),
+                Effect::SendSnapshot { to, part } => self.read_and_send_snapshot_part(to, part),
                 Effect::KeepPart { offset, bytes } => {
-                    self.log_writer.send_part(offset, bytes).await;
+                    self.log_writer.send_snapshot_part(offset, bytes).await;
                 }
                 Effect::DropParts => self.log_writer.send(LogWrite::DropParts).await,
                 Effect::Restore(snapshot) => {
                     // The snapshot covers all entries that were delivered before it.
                     entries.clear();
-                    self.restore(*snapshot).await;
+                    self.continue_after_snapshot(*snapshot).await;
                 }
                 Effect::Unreadable(error) => self.shared.failed.fail(error.into()),
                 Effect::Diverged { learner, index } => {
@@ -475,7 +480,7 @@ impl Task {
         if !entries.is_empty() {
             self.on_delivered(entries).await;
         }
-        self.send_pages();
+        self.send_read_replies();
     }
 
     async fn on_delivered(&mut self, entries: Vec<Entry>) {
@@ -483,12 +488,12 @@ impl Task {
             self.checkpoints.on_delivered(&entry.delivered);
         }
         self.log_writer.send_entries(entries).await;
-        if self.log_writer.is_overdrawn() {
+        if self.log_writer.is_queue_memory_exhausted() {
             self.learner.pause(true);
         }
         self.publish_delivered();
-        self.serve_delivered();
-        self.tail.trim(self.durable);
+        self.serve_reads_awaiting_delivery();
+        self.tail.trim(self.durable_slot);
     }
 
     /// Publishes the highest delivered index, and whether authentication is enabled.
@@ -504,11 +509,11 @@ impl Task {
     }
 
     /// Passes a checkpoint to the log writer, if one is due.
-    async fn write_checkpoint(&mut self) {
+    async fn write_checkpoint_if_due(&mut self) {
         let Some(log) = self.learner.log() else { return };
         let every = self.shared.config().learner.checkpoint_slots;
         self.checkpoints.stagger(self.learner.place());
-        if self.checkpoints.begins(log.slot(), every, self.keys_bytes()) {
+        if self.checkpoints.begins(log.slot(), every, self.checkpoint_bytes()) {
             let snapshot = log.snapshot();
             self.log_writer.send(LogWrite::Checkpoint(snapshot)).await;
         }
@@ -516,14 +521,14 @@ impl Task {
 
     /// Returns the size of a checkpoint in bytes. It includes the history, which can be far larger
     /// than the current keys.
-    fn keys_bytes(&self) -> u64 {
+    fn checkpoint_bytes(&self) -> u64 {
         let Some(log) = self.learner.log() else { return 0 };
         log.store().bytes() + log.store().history_bytes() + log.receipt_bytes()
     }
 
     /// The maximum number of bytes of values in one message.
     fn message_bytes_max(&self) -> usize {
-        ENTRIES_BYTES_MAX.min(self.shared.config().limits.frame_bytes_max / 2)
+        CATCH_UP_MESSAGE_BYTES_MAX.min(self.shared.config().limits.frame_bytes_max / 2)
     }
 }
 

@@ -8,18 +8,18 @@ use paxosd_core::kv::RequestResult;
 use paxosd_core::paxos::message::{Notice, Outbound, ToGateway};
 
 /// An upper bound on the bytes that a notice needs in a message, in addition to the store's result.
-const NOTICE_BYTES: usize = 160;
+const NOTICE_OVERHEAD_BYTES: usize = 160;
 
 /// Appends `outbound` to `sends`, splitting notices into messages of at most `bytes_max` bytes.
 ///
 /// A store result that is too long for any message is omitted. The gateway fetches it over HTTP.
-pub(super) fn push_fitting(outbound: Outbound, bytes_max: usize, sends: &mut Vec<Outbound>) {
+pub(super) fn push_split_to_fit(outbound: Outbound, bytes_max: usize, sends: &mut Vec<Outbound>) {
     match outbound {
         Outbound::Gateway(gateway, ToGateway::Notices { learner, notices })
-            if notices.iter().map(bytes_of).sum::<usize>() > bytes_max =>
+            if notices.iter().map(encoded_notice_bytes).sum::<usize>() > bytes_max =>
         {
             let message = |notices| ToGateway::Notices { learner, notices };
-            let parts = split(notices, bytes_max).into_iter();
+            let parts = split_notices(notices, bytes_max).into_iter();
             sends.extend(parts.map(|part| Outbound::Gateway(gateway, message(part))));
         }
         Outbound::Acceptor(..)
@@ -30,28 +30,28 @@ pub(super) fn push_fitting(outbound: Outbound, bytes_max: usize, sends: &mut Vec
     }
 }
 
-fn split(notices: Vec<Notice>, bytes_max: usize) -> Vec<Vec<Notice>> {
+fn split_notices(notices: Vec<Notice>, bytes_max: usize) -> Vec<Vec<Notice>> {
     let mut parts = Vec::new();
     let mut part = Vec::new();
     let mut bytes = 0;
     for mut notice in notices {
-        if bytes_of(&notice) > bytes_max {
+        if encoded_notice_bytes(&notice) > bytes_max {
             let short = RequestResult::decode(notice.keys).ok().and_then(|it| it.shortened());
             notice.keys = short.map_or_else(Bytes::new, |it| it.to_bytes());
         }
-        if bytes + bytes_of(&notice) > bytes_max {
+        if bytes + encoded_notice_bytes(&notice) > bytes_max {
             parts.push(std::mem::take(&mut part));
             bytes = 0;
         }
-        bytes += bytes_of(&notice);
+        bytes += encoded_notice_bytes(&notice);
         part.push(notice);
     }
     parts.push(part);
     parts
 }
 
-fn bytes_of(notice: &Notice) -> usize {
-    NOTICE_BYTES + notice.keys.len()
+fn encoded_notice_bytes(notice: &Notice) -> usize {
+    NOTICE_OVERHEAD_BYTES + notice.keys.len()
 }
 
 #[cfg(test)]
@@ -75,7 +75,7 @@ mod tests {
         let message = ToGateway::Notices { learner: LearnerId(node), notices };
 
         let mut sends = Vec::new();
-        push_fitting(Outbound::Gateway(node, message), BYTES_MAX, &mut sends);
+        push_split_to_fit(Outbound::Gateway(node, message), BYTES_MAX, &mut sends);
 
         let mut arrived = Vec::new();
         for outbound in sends {

@@ -7,24 +7,24 @@ use paxosd_core::types::LearnerId;
 use paxosd_storage::{Directory, Segments};
 use tracing::info;
 
-use super::catching_up::Marker;
+use super::catching_up::CatchUpMarker;
 use super::start::settings_of;
 use crate::{Shared, disk};
 
 /// The state that the learner's task receives from a newly opened log.
 #[derive(Debug)]
-pub(super) struct Loaded {
+pub(super) struct LoadedState {
     pub(super) learner: Learner,
-    pub(super) marker: Option<Marker>,
+    pub(super) marker: Option<CatchUpMarker>,
     pub(super) marks: Vec<Mark>,
     pub(super) checkpoints: CheckpointSchedule,
 }
 
 /// Replays the log in `directory`, or as much of it as is intact. Blocks.
-pub(super) fn open(
+pub(super) fn open_log(
     shared: &Shared,
     directory: &mut Directory,
-) -> anyhow::Result<(LogFile<Segments>, Loaded)> {
+) -> anyhow::Result<(LogFile<Segments>, LoadedState)> {
     let config = shared.config();
     let reader = directory.reader();
     let storage = directory.storage_id();
@@ -47,11 +47,11 @@ pub(super) fn open(
     if let Some(damage) = damage {
         let consequence = "a new log begins with all that is intact, and other nodes must \
                            send the rest; if this learner does not serve, see `paxosd why`";
-        disk::note_damage(shared, format!("{damage}; {consequence}"));
-        disk::note_repaired(shared, 1);
+        disk::report_damage(shared, format!("{damage}; {consequence}"));
+        disk::report_repaired_files(shared, 1);
     }
     for file in log.condition().damaged {
-        disk::note_damage(shared, format!("{file} is damaged or missing"));
+        disk::report_damage(shared, format!("{file} is damaged or missing"));
     }
     if let Some((epoch, _)) = kept.state.as_ref().filter(|(epoch, _)| epoch.has_members()) {
         shared.adopt_epoch(epoch);
@@ -72,9 +72,9 @@ pub(super) fn open(
         learner.only_join();
     }
     let marker = disk::retry_while_disk_full(|| {
-        Marker::restore(directory.path(), &mut learner, log.may_lack_slots())
+        CatchUpMarker::create_if_catching_up(directory.path(), &mut learner, log.may_lack_slots())
     });
     let marker = marker.context("mark the directory as new")?;
     let checkpoints = log.schedule();
-    Ok((log, Loaded { learner, marker, marks: kept.marks, checkpoints }))
+    Ok((log, LoadedState { learner, marker, marks: kept.marks, checkpoints }))
 }

@@ -8,7 +8,7 @@ use tokio::sync::watch::Sender;
 /// The senders of the published state. The receivers are in
 /// [`LearnerHandle`](super::LearnerHandle), which documents each field.
 #[derive(Default)]
-pub(super) struct Published {
+pub(super) struct PublishedState {
     pub(super) delivered: Sender<Index>,
     pub(super) oldest: Sender<Index>,
     pub(super) gaps: Sender<Gaps>,

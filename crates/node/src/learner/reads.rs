@@ -10,17 +10,17 @@ use paxosd_core::types::{CommandId, Index, Instant, LearnerId, NodeId};
 use paxosd_core::watch::hub;
 use tokio::sync::oneshot;
 
-use super::read::{SHORT_BYTES_MAX, short_reply};
+use super::read::{SHORT_RESPONSE_BYTES_MAX, link_read_reply};
 use super::{Asker, Task, TooManyReads};
 use crate::send_reply;
 
 /// How long a gateway's read is kept waiting. The gateway itself gives up much earlier.
-const GATEWAY_TIMEOUT: Duration = Duration::from_secs(5);
+const GATEWAY_READ_WAIT_MAX: Duration = Duration::from_secs(5);
 
 type Reply<T> = oneshot::Sender<Result<T, TooManyReads>>;
 
 /// A read that waits for a quorum round, or for an index to be delivered.
-pub(super) struct Waiting {
+pub(super) struct WaitingRead {
     read: Read,
     since: Instant,
 }
@@ -48,10 +48,10 @@ impl Task {
             Subject::Keys { linearizable, lookup } => (linearizable, Lookup::decode(lookup)),
         };
         match lookup {
-            Ok(lookup) if !self.is_long(&lookup) => {
+            Ok(lookup) if !self.is_too_long_for_link(&lookup) => {
                 self.on_key_lookup(now, linearizable, lookup, gateway, number);
             }
-            Ok(_) | Err(_) => self.decline(asker),
+            Ok(_) | Err(_) => self.decline_read(asker),
         }
     }
 
@@ -59,14 +59,14 @@ impl Task {
     /// serve, so only a gateway's read is checked here.
     pub(super) fn on_read(&mut self, now: Instant, reading: Reading, asker: Asker) {
         let is_refused = matches!(asker, Asker::Gateway { .. }) && !self.admits_link_reads();
-        if is_refused || self.is_full() {
-            self.decline(asker);
+        if is_refused || self.has_too_many_waiting_reads() {
+            self.decline_read(asker);
         } else if reading.linearizable {
-            self.await_round(now, reading.after, Read::Values(reading, asker));
+            self.queue_for_quorum_round(now, reading.after, Read::Values(reading, asker));
         } else {
-            let waiting = Waiting { read: Read::Values(reading, asker), since: now };
+            let waiting = WaitingRead { read: Read::Values(reading, asker), since: now };
             self.reads.push_stale(reading.after, waiting);
-            self.serve_delivered();
+            self.serve_reads_awaiting_delivery();
         }
     }
 
@@ -80,12 +80,12 @@ impl Task {
         number: u64,
     ) {
         let read = Read::Lookup(lookup, gateway, number);
-        if !self.admits_link_reads() || self.is_full() {
-            self.decline(Asker::Gateway { gateway, number });
+        if !self.admits_link_reads() || self.has_too_many_waiting_reads() {
+            self.decline_read(Asker::Gateway { gateway, number });
         } else if linearizable {
-            self.await_round(now, Index::ZERO, read);
+            self.queue_for_quorum_round(now, Index::ZERO, read);
         } else {
-            self.serve_read(Waiting { read, since: now });
+            self.serve_read(WaitingRead { read, since: now });
         }
     }
 
@@ -96,40 +96,45 @@ impl Task {
         request: CommandId,
         reply: Reply<Known>,
     ) {
-        if self.is_full() {
+        if self.has_too_many_waiting_reads() {
             send_reply(reply, Err(TooManyReads));
         } else {
-            self.await_round(now, Index::ZERO, Read::Outcome(request, reply));
+            self.queue_for_quorum_round(now, Index::ZERO, Read::Outcome(request, reply));
         }
     }
 
     /// Handles an HTTP handler's request for a copy of the key-value store.
-    pub(super) fn on_keys(&mut self, now: Instant, linearizable: bool, reply: Reply<Store>) {
+    pub(super) fn on_store_request(
+        &mut self,
+        now: Instant,
+        linearizable: bool,
+        reply: Reply<Store>,
+    ) {
         if !linearizable {
-            send_reply(reply, Ok(self.keys()));
-        } else if self.is_full() {
+            send_reply(reply, Ok(self.store_copy()));
+        } else if self.has_too_many_waiting_reads() {
             send_reply(reply, Err(TooManyReads));
         } else {
-            self.await_round(now, Index::ZERO, Read::Store(reply));
+            self.queue_for_quorum_round(now, Index::ZERO, Read::Store(reply));
         }
     }
 
     /// Begins a quorum round, by which the watch hub checks that the learner is up to date. The hub
     /// has only one round at a time, so it is exempt from the limit on waiting reads.
-    pub(super) fn confirm_for_hub(&mut self, now: Instant) {
-        self.await_round(now, Index::ZERO, Read::Confirmation);
+    pub(super) fn start_quorum_round_for_hub(&mut self, now: Instant) {
+        self.queue_for_quorum_round(now, Index::ZERO, Read::Confirmation);
     }
 
     /// Handles the end of a quorum round: the learner now has every write that was confirmed before
     /// the read `token` arrived.
-    pub(super) fn on_ready(&mut self, token: ReadToken, index: Index) {
+    pub(super) fn on_quorum_round_done(&mut self, token: ReadToken, index: Index) {
         if let Some(waiting) = self.reads.on_ready(token, index) {
             self.serve_read(waiting);
         }
     }
 
     /// Serves the reads that wait for an index that has now been delivered.
-    pub(super) fn serve_delivered(&mut self) {
+    pub(super) fn serve_reads_awaiting_delivery(&mut self) {
         while let Some(waiting) = self.reads.pop_delivered(self.tail.delivered()) {
             self.serve_read(waiting);
         }
@@ -140,12 +145,12 @@ impl Task {
     /// Faults are checked here instead of when a read arrives, because the learner may have found
     /// one since then. The reply is then emptied, so the gateway retries over HTTP and gets the
     /// reason.
-    pub(super) fn send_pages(&mut self) {
+    pub(super) fn send_read_replies(&mut self) {
         let learner = LearnerId(self.shared.me.id);
         let epoch = self.learner.epoch();
         let serves = self.published.fault.borrow().is_none();
         let mut sends = Vec::new();
-        for (gateway, mut pages) in self.pages.take(self.message_bytes_max()) {
+        for (gateway, mut pages) in self.unsent_read_replies.take(self.message_bytes_max()) {
             for page in &mut pages {
                 page.body.take_if(|_| !serves);
             }
@@ -155,7 +160,7 @@ impl Task {
     }
 
     /// Drops the reads whose callers have disconnected.
-    pub(super) fn forget_abandoned(&mut self) {
+    pub(super) fn drop_abandoned_reads(&mut self) {
         let now = self.shared.clock.now();
         for input in self.reads.forget(|waiting| waiting.is_abandoned(now)) {
             self.learner.step(now, input, &mut self.out);
@@ -163,7 +168,7 @@ impl Task {
     }
 
     /// Drops all waiting reads. Their callers then try other learners.
-    pub(super) fn decline_waiting(&mut self) {
+    pub(super) fn drop_waiting_reads(&mut self) {
         self.reads = ReadQueue::default();
     }
 
@@ -177,10 +182,10 @@ impl Task {
 
     /// Whether the limit on waiting reads is reached. Reads whose callers have disconnected do not
     /// count.
-    fn is_full(&mut self) -> bool {
+    fn has_too_many_waiting_reads(&mut self) -> bool {
         let waiting_max = self.shared.config().learner.read_waiters_max;
         if self.reads.waiting() >= waiting_max {
-            self.forget_abandoned();
+            self.drop_abandoned_reads();
         }
         self.reads.waiting() >= waiting_max
     }
@@ -188,73 +193,75 @@ impl Task {
     /// Returns whether `lookup` would block this task for too long, or its result would be too long
     /// for a link. This is also checked before the quorum round, so that a gateway that must retry
     /// over HTTP does not wait for two rounds.
-    fn is_long(&self, lookup: &Lookup) -> bool {
-        self.learner.log().is_some_and(|log| !log.store().is_short(lookup, SHORT_BYTES_MAX))
+    fn is_too_long_for_link(&self, lookup: &Lookup) -> bool {
+        self.learner
+            .log()
+            .is_some_and(|log| !log.store().is_short(lookup, SHORT_RESPONSE_BYTES_MAX))
     }
 
     /// Starts a quorum round for `read`, which is served once the round has ended and the index
     /// `after` is delivered.
-    fn await_round(&mut self, now: Instant, after: Index, read: Read) {
-        let input = self.reads.push_linearizable(after, Waiting { read, since: now });
+    fn queue_for_quorum_round(&mut self, now: Instant, after: Index, read: Read) {
+        let input = self.reads.push_linearizable(after, WaitingRead { read, since: now });
         self.learner.step(now, input, &mut self.out);
     }
 
-    fn serve_read(&mut self, waiting: Waiting) {
+    fn serve_read(&mut self, waiting: WaitingRead) {
         if !matches!(waiting.read, Read::Confirmation) {
             self.shared.metrics.read(self.shared.clock.now().since(waiting.since));
         }
         match waiting.read {
             Read::Confirmation => self.watches.step(hub::Input::Confirmed),
             Read::Values(reading, asker) => {
-                let plan = self.tail.plan(self.marks.all(), &reading);
+                let plan = self.tail.plan(self.log_positions.all(), &reading);
                 match asker {
                     Asker::Handler(reply) => send_reply(reply, Ok(plan)),
                     // With authentication enabled, only a gateway that enforces permissions may
                     // read. It can declare that only over HTTP, so decline reads over links.
-                    Asker::Gateway { .. } if self.are_users_enabled() => self.decline(asker),
+                    Asker::Gateway { .. } if self.are_users_enabled() => self.decline_read(asker),
                     Asker::Gateway { gateway, number } => {
-                        self.pages.push(
+                        self.unsent_read_replies.push(
                             gateway,
-                            short_reply(number, &plan, self.shared.cluster.founded()),
+                            link_read_reply(number, &plan, self.shared.cluster.founded()),
                         );
                     }
                 }
             }
             Read::Lookup(lookup, gateway, number) => {
-                let log = self.learner.log().filter(|_| !self.is_long(&lookup));
+                let log = self.learner.log().filter(|_| !self.is_too_long_for_link(&lookup));
                 let found = log.map(|log| log.store().look_up(&lookup).to_bytes());
                 // A long result needs a memory budget, which only HTTP responses have.
-                let body = found.filter(|found| found.len() <= SHORT_BYTES_MAX);
-                self.pages.push(gateway, ReadPage { number, body });
+                let body = found.filter(|found| found.len() <= SHORT_RESPONSE_BYTES_MAX);
+                self.unsent_read_replies.push(gateway, ReadPage { number, body });
             }
             Read::Outcome(request, reply) => send_reply(reply, Ok(self.learner.look_up(request))),
-            Read::Store(reply) => send_reply(reply, Ok(self.keys())),
+            Read::Store(reply) => send_reply(reply, Ok(self.store_copy())),
         }
     }
 
     /// Refuses a read. A gateway gets an empty reply, which makes it retry over HTTP.
-    pub(super) fn decline(&mut self, asker: Asker) {
+    pub(super) fn decline_read(&mut self, asker: Asker) {
         match asker {
             Asker::Handler(reply) => send_reply(reply, Err(TooManyReads)),
             Asker::Gateway { gateway, number } => {
-                self.pages.push(gateway, ReadPage { number, body: None });
+                self.unsent_read_replies.push(gateway, ReadPage { number, body: None });
             }
         }
     }
 
     /// Returns a copy-on-write copy of the key-value store.
-    fn keys(&self) -> Store {
+    fn store_copy(&self) -> Store {
         self.learner.log().map(|log| log.store().clone()).unwrap_or_default()
     }
 }
 
-impl Waiting {
+impl WaitingRead {
     /// Returns whether the read's caller has stopped waiting.
     fn is_abandoned(&self, now: Instant) -> bool {
         match &self.read {
             Read::Values(_, Asker::Handler(reply)) => reply.is_closed(),
             Read::Values(_, Asker::Gateway { .. }) | Read::Lookup(..) => {
-                now.since(self.since) > GATEWAY_TIMEOUT
+                now.since(self.since) > GATEWAY_READ_WAIT_MAX
             }
             Read::Outcome(_, reply) => reply.is_closed(),
             Read::Store(reply) => reply.is_closed(),

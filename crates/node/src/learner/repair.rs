@@ -7,8 +7,8 @@ use paxosd_core::types::{Index, LearnerId};
 
 use super::Task;
 use super::install::Inbox;
-use super::log_writer::{LogWrite, Reopening};
-use super::opening::Loaded;
+use super::log_writer::{LogWrite, ReopenReason};
+use super::opening::LoadedState;
 
 impl Task {
     /// Carries out the repair actions that the core has requested. Also publishes whether the
@@ -17,9 +17,9 @@ impl Task {
         for action in self.learner.take_duties() {
             match action {
                 RepairAction::SendValues(to, from, last) => self.send_values(to, from, last),
-                RepairAction::Supply(supply) => self.log_writer.send_supply(supply).await,
+                RepairAction::Supply(supply) => self.log_writer.send_repair_data(supply).await,
                 RepairAction::Scrub => self.shared.disk.scrub_now(),
-                RepairAction::BeginAgain => self.reopening = Some(Reopening::Outvoted),
+                RepairAction::BeginAgain => self.reopen_reason = Some(ReopenReason::Outvoted),
             }
         }
         if self.published.fault.borrow().is_some() && !self.learner.readiness().is_faulty {
@@ -32,18 +32,18 @@ impl Task {
 
     /// Discards the state in memory, and loads it from disk as after a restart. Returns `None` if
     /// the node must stop.
-    pub(super) async fn reopen(&mut self, why: Reopening, inbox: &mut Inbox) -> Option<()> {
+    pub(super) async fn reopen(&mut self, why: ReopenReason, inbox: &mut Inbox) -> Option<()> {
         self.published.loading.send_replace(true);
         self.published.keys.send_replace(None);
-        self.decline_waiting();
+        self.drop_waiting_reads();
         self.watches.close_all();
         let status = self.learner.status();
         let old_keys = self.learner.begin_install();
         let reopened = self.log_writer.clone().ask(|reply| LogWrite::Reopen(why, old_keys, reply));
-        let Loaded { learner, marker, marks, checkpoints } =
+        let LoadedState { learner, marker, marks, checkpoints } =
             *self.await_while_loading(reopened, status, inbox).await?;
         self.learner = learner;
-        self.marker = marker;
+        self.catch_up_marker = marker;
         self.checkpoints = checkpoints;
         self.out.clear();
         self.initialize(marks);
@@ -56,12 +56,12 @@ impl Task {
     /// learner `to`. Does nothing if too many reads are running, because that learner repeats its
     /// request.
     fn send_values(&self, to: LearnerId, from: Index, last: Index) {
-        let Ok(permit) = self.reading.clone().try_acquire_owned() else { return };
+        let Ok(permit) = self.log_read_permits.clone().try_acquire_owned() else { return };
         let shared = self.shared.clone();
         let reader = self.reader.clone();
-        let search = self.search(from);
+        let search = self.locate_values_from(from);
         let epoch = self.epoch;
-        let deleted = self.marks.start().deleted_index();
+        let deleted = self.log_positions.start().deleted_index();
         let bytes_max = self.message_bytes_max();
         let is_lacking = self.learner.lacks_value(from);
         self.shared.tracker.spawn_blocking(move || {

@@ -12,15 +12,18 @@ use paxosd_core::types::{Index, Slot};
 use tokio::sync::{Semaphore, mpsc};
 
 use super::log_writer::LogWriter;
-use super::opening::{Loaded, open};
-use super::read::{Pages, PieceBudget, Tail};
-use super::{Call, LearnerHandle, Published, READING_MAX, Task, Transfers, WATCHES_MAX, Watches};
+use super::opening::{LoadedState, open_log};
+use super::read::{PendingReadReplies, PieceBudget, Tail};
+use super::{
+    CONCURRENT_LOG_READS_MAX, Call, LearnerHandle, PublishedState, Task, Transfers, WATCHES_MAX,
+    Watches,
+};
 use crate::inbox::Input;
 use crate::{Shared, disk};
 
 /// How many bytes of another learner's log are fetched without a pause. A busy cluster writes this
 /// much in seconds, and fetching it takes a few tenths of a second.
-const PROMPT_BYTES: usize = 32 << 20;
+const UNTHROTTLED_FETCH_BYTES: usize = 32 << 20;
 
 /// Opens the directory, and starts the task and the thread that writes the log.
 ///
@@ -33,38 +36,39 @@ pub fn start(
 ) -> anyhow::Result<LearnerHandle> {
     let config = shared.config();
     let mut directory = disk::open_directory(shared)?;
-    shared.metrics.archive().persist_in(directory.path());
+    shared.metrics.archive().load_and_persist_in(directory.path());
     let snapshots = directory.snapshots();
     let reader = directory.reader();
-    let (log, Loaded { learner, marker, marks, checkpoints }) = open(shared, &mut directory)?;
+    let (log, LoadedState { learner, marker, marks, checkpoints }) =
+        open_log(shared, &mut directory)?;
     let log_writer = LogWriter::start(shared, directory, log, sender.downgrade())?;
     let mut task = Task {
         shared: shared.clone(),
         epoch: None,
-        marker,
+        catch_up_marker: marker,
         learner,
         out: Vec::new(),
         log_writer,
-        marks: Marks::default(),
+        log_positions: Marks::default(),
         tail: Tail::after(Index::ZERO),
-        durable: Slot::ZERO,
+        durable_slot: Slot::ZERO,
         reads: ReadQueue::default(),
-        pages: Pages::default(),
+        unsent_read_replies: PendingReadReplies::default(),
         watches: Watches::new(),
         notices_bytes_max: config.command_bytes_max(),
         reader,
         snapshots,
         inbox: sender.downgrade(),
         checkpoints,
-        reopening: None,
-        reading: Arc::new(Semaphore::new(READING_MAX)),
+        reopen_reason: None,
+        log_read_permits: Arc::new(Semaphore::new(CONCURRENT_LOG_READS_MAX)),
         transfers: Transfers::default(),
-        published: Published::default(),
-        long_slot: Slot::ZERO,
-        announcer: Announcer::default(),
+        published: PublishedState::default(),
+        highest_expensive_slot: Slot::ZERO,
+        term_announcer: Announcer::default(),
     };
     task.initialize(marks);
-    let handle = task.handle(sender.clone());
+    let handle = task.create_handle(sender.clone());
     shared.tracker.spawn(task.run(inbox));
     Ok(handle)
 }
@@ -78,7 +82,7 @@ pub(super) fn settings_of(config: &Config) -> LearnerSettings {
         resend: ms(config.election.timeout_ms) / 2,
         report: ms(config.election.timeout_ms) / 3,
         checkpoint_indices: config.learner.checkpoint_slots,
-        prompt_bytes: PROMPT_BYTES,
+        prompt_bytes: UNTHROTTLED_FETCH_BYTES,
         kept_bytes_max: LearnerSettings::kept_bytes_of(config.journal.max_bytes),
     }
 }
@@ -90,7 +94,7 @@ impl Task {
         self.learner.offer_current_state(self.message_bytes_max());
         self.learner.keep_revisions(self.shared.config().etcd.history_revisions.unwrap_or(0));
         self.epoch = self.learner.epoch();
-        self.marks = Marks::default();
+        self.log_positions = Marks::default();
         self.tail = Tail::after(self.learner.status().delivered_index);
         let gaps = self.learner.log().map(|log| log.gaps().clone()).unwrap_or_default();
         self.tail.set_gaps(gaps.clone());
@@ -103,7 +107,7 @@ impl Task {
         self.on_log_progress();
     }
 
-    fn handle(&self, inbox: mpsc::Sender<Input<ToLearner, Call>>) -> LearnerHandle {
+    fn create_handle(&self, inbox: mpsc::Sender<Input<ToLearner, Call>>) -> LearnerHandle {
         LearnerHandle {
             inbox,
             delivered: self.published.delivered.subscribe(),
@@ -117,8 +121,8 @@ impl Task {
             room: PieceBudget::default(),
             caught_up: self.published.caught_up.subscribe(),
             progress: self.log_writer.progress(),
-            searching: Arc::new(Semaphore::new(1)),
-            reading: self.reading.clone(),
+            log_search_permit: Arc::new(Semaphore::new(1)),
+            reading: self.log_read_permits.clone(),
             stranded: self.published.stranded.subscribe(),
             demands_users: self.published.demands_users.subscribe(),
             watches: Arc::new(Semaphore::new(WATCHES_MAX)),

@@ -12,7 +12,7 @@ impl Task {
     /// of a turn are sent, so that no reply arrives before its term.
     pub(super) fn announce_term(&mut self, now: Instant) {
         let term = self.learner.log().map_or(Term::FIRST, StateMachine::term);
-        if !self.announcer.announces(now, term) {
+        if !self.term_announcer.announces(now, term) {
             return;
         }
         let learner = LearnerId(self.shared.me.id);

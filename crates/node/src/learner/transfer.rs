@@ -16,7 +16,7 @@ use crate::inbox::Input;
 #[derive(Default)]
 pub(super) struct Transfers {
     /// The learners for which a read is running. A repeated request from one of them is ignored.
-    reading_for: BTreeSet<LearnerId>,
+    learners_being_served: BTreeSet<LearnerId>,
     /// For each running read of the current state, the channel on which its thread returns the
     /// borrowed stream.
     lent_streams: BTreeMap<LearnerId, oneshot::Receiver<Box<StateStream>>>,
@@ -25,15 +25,16 @@ pub(super) struct Transfers {
 impl Task {
     /// Sends delivered slots from `from_slot` on to the learner `to`. Slots that are not in memory
     /// are read on a blocking thread.
-    pub(super) fn read_entries(&mut self, to: LearnerId, from_slot: Slot) {
+    pub(super) fn read_and_send_entries(&mut self, to: LearnerId, from_slot: Slot) {
         let bytes_max = self.message_bytes_max();
         let tail = self.tail.entries();
-        let page = match self.learner.find_entries(from_slot, tail, &self.marks, bytes_max) {
+        let page = match self.learner.find_entries(from_slot, tail, &self.log_positions, bytes_max)
+        {
             Some(EntriesSource::Memory(entries)) => return self.send_entries(to, entries),
             Some(EntriesSource::Disk(page)) => page,
             None => return,
         };
-        if !self.transfers.reading_for.insert(to) {
+        if !self.transfers.learners_being_served.insert(to) {
             return;
         }
         let reader = self.reader.clone();
@@ -57,13 +58,13 @@ impl Task {
 
     /// Reads a part of a snapshot on a blocking thread, and sends it to the learner `to`. The part
     /// comes from a stream of the current state, or from the snapshot at the start of the log.
-    pub(super) fn read_snapshot(&mut self, to: LearnerId, part: SnapshotPart) {
-        if !self.transfers.reading_for.insert(to) {
+    pub(super) fn read_and_send_snapshot_part(&mut self, to: LearnerId, part: SnapshotPart) {
+        if !self.transfers.learners_being_served.insert(to) {
             return;
         }
         let snapshots = self.snapshots.clone();
         let inbox = self.inbox.clone();
-        let start = self.marks.start().clone();
+        let start = self.log_positions.start().clone();
         let reader = self.reader.clone();
         let shared = self.shared.clone();
         let bytes_max = self.message_bytes_max();
@@ -106,7 +107,7 @@ impl Task {
 
     /// Records that the read for the learner `to` has finished, and returns its stream to the core.
     pub(super) fn on_read_finished(&mut self, to: LearnerId) {
-        self.transfers.reading_for.remove(&to);
+        self.transfers.learners_being_served.remove(&to);
         if let Some(mut lent) = self.transfers.lent_streams.remove(&to) {
             self.learner.return_stream(self.shared.clock.now(), to, lent.try_recv().ok());
         }
@@ -119,8 +120,8 @@ impl Task {
         to: LearnerId,
         part: SnapshotPart,
     ) -> Option<(Box<StateStream>, oneshot::Sender<Box<StateStream>>)> {
-        let start = self.marks.start();
-        let log = (start.clone(), self.search(start.cut.index.next()));
+        let start = self.log_positions.start();
+        let log = (start.clone(), self.locate_values_from(start.cut.index.next()));
         let stream = self.learner.lend_stream(self.shared.clock.now(), (to, part), log)?;
         let (give_back, lent) = oneshot::channel();
         self.transfers.lent_streams.insert(to, lent);

@@ -5,21 +5,21 @@ use paxosd_core::paxos::log_file::{Entry, LogFile, Mark};
 use paxosd_core::types::Epoch;
 use paxosd_storage::Segments;
 
-use super::log_writer::bytes_of;
+use super::log_writer::memory_bytes_of;
 
 /// When this many bytes are unwritten, the learner stops delivering slots.
-const BYTES_MAX: usize = 16 << 20;
+const UNWRITTEN_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Debug, Default)]
-pub(super) struct Unwritten {
+pub(super) struct UnwrittenEntries {
     /// A new epoch, which must be written before the entries.
     pub(super) epoch: Option<Epoch>,
     pub(super) entries: Vec<Entry>,
 }
 
-impl Unwritten {
+impl UnwrittenEntries {
     pub(super) fn is_over_limit(&self) -> bool {
-        bytes_of(&self.entries) >= BYTES_MAX
+        memory_bytes_of(&self.entries) >= UNWRITTEN_BYTES_MAX
     }
 
     /// Writes the epoch, if there is one and the disk has the space.
@@ -76,7 +76,7 @@ mod tests {
         assert_eq!(spares.count(), 1);
     }
 
-    fn backlog(node: NodeId, slots: u64) -> Unwritten {
+    fn backlog(node: NodeId, slots: u64) -> UnwrittenEntries {
         let limits = LogLimits { idempotency_window: 1, session_window: 1, sessions_max: 1 };
         let ballot = Ballot { round: 1, proposer: ProposerId(node), incarnation: Incarnation(1) };
         let epoch = Epoch::restored("a".to_owned(), limits, EpochDigest(1), (Slot::ZERO, ballot));
@@ -85,6 +85,6 @@ mod tests {
             delivered: state.deliver(Slot::new(slot), ballot, Batch::of(&[])).unwrap(),
             at_ms: 0,
         });
-        Unwritten { epoch: Some(epoch), entries: entries.collect() }
+        UnwrittenEntries { epoch: Some(epoch), entries: entries.collect() }
     }
 }

@@ -17,7 +17,7 @@ const CHANNELS_MAX: usize = 512;
 
 /// The maximum number of message batches that may wait in a channel. A channel that exceeds it is
 /// closed. The bytes of the events are limited separately, by credit.
-pub(crate) const TURNS_WAITING_MAX: usize = 1 << 16;
+pub(crate) const QUEUED_HUB_BATCHES_MAX: usize = 1 << 16;
 
 /// The maximum number of changes that one turn reads from the history, unless it runs on another
 /// thread.
@@ -39,7 +39,7 @@ pub(super) struct Watches {
     hub: Hub,
     out: Vec<Effect>,
     channels: BTreeMap<ChannelId, ChannelSender>,
-    last_id: ChannelId,
+    last_channel_id: ChannelId,
     /// Whether a watch waits for more changes than the last turn could read.
     pub(super) needs_long_turn: bool,
 }
@@ -48,7 +48,7 @@ pub(super) struct Watches {
 struct ChannelSender {
     to: mpsc::Sender<Vec<FromHub>>,
     /// The messages of this turn.
-    turn: Vec<FromHub>,
+    unsent_messages: Vec<FromHub>,
 }
 
 impl Watches {
@@ -58,7 +58,7 @@ impl Watches {
             hub,
             out: Vec::new(),
             channels: BTreeMap::new(),
-            last_id: ChannelId(0),
+            last_channel_id: ChannelId(0),
             needs_long_turn: false,
         }
     }
@@ -72,17 +72,17 @@ impl Watches {
         if self.channels.len() >= CHANNELS_MAX {
             return None;
         }
-        self.last_id.0 += 1;
-        let id = self.last_id;
-        let (to, messages) = mpsc::channel(TURNS_WAITING_MAX);
-        self.channels.insert(id, ChannelSender { to, turn: Vec::new() });
+        self.last_channel_id.0 += 1;
+        let id = self.last_channel_id;
+        let (to, messages) = mpsc::channel(QUEUED_HUB_BATCHES_MAX);
+        self.channels.insert(id, ChannelSender { to, unsent_messages: Vec::new() });
         self.step(Input::Connected(id));
         Some(HubChannel { id, messages })
     }
 
     /// Closes all channels, and forgets their watches.
     pub(super) fn close_all(&mut self) {
-        *self = Self { last_id: self.last_id, ..Self::new() };
+        *self = Self { last_channel_id: self.last_channel_id, ..Self::new() };
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
@@ -91,19 +91,19 @@ impl Watches {
 
     /// Sends the messages of this turn, and closes channels that are full. Returns whether the hub
     /// requests a quorum round.
-    fn send(&mut self) -> bool {
+    fn flush_channels(&mut self) -> bool {
         let mut wants_round = false;
         for effect in self.out.drain(..) {
             match effect {
                 Effect::Confirm => wants_round = true,
                 Effect::Send(id, message) => {
                     if let Some(outlet) = self.channels.get_mut(&id) {
-                        outlet.turn.push(message);
+                        outlet.unsent_messages.push(message);
                     }
                 }
             }
         }
-        self.channels.retain(|&id, ChannelSender { to, turn }| {
+        self.channels.retain(|&id, ChannelSender { to, unsent_messages: turn }| {
             let is_open = if turn.is_empty() {
                 !to.is_closed()
             } else {
@@ -135,9 +135,9 @@ impl Task {
         watches.needs_long_turn = self.learner.log().is_some_and(|log| {
             watches.hub.flush_within(changes_max, log.store(), &mut watches.out)
         });
-        let wants_round = watches.send();
+        let wants_round = watches.flush_channels();
         if wants_round {
-            self.confirm_for_hub(now);
+            self.start_quorum_round_for_hub(now);
         }
         wants_round
     }

@@ -30,7 +30,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// How long to wait for the leader's response after the call's deadline has passed.
-const RESPONSE_MARGIN: Duration = Duration::from_millis(500);
+const RESPONSE_WAIT_AFTER_DEADLINE: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct CallRequest {
@@ -68,7 +68,7 @@ pub async fn ask_leader(shared: &Shared, call: MemberCall, timeout: Duration) ->
             let response = tokio::select! {
                 biased;
                 response = send_to_leader(shared, leader, &request, deadline) => response,
-                () = until_replaced(shared, leader) => no_leader(true),
+                () = until_leader_replaced(shared, leader) => not_leader_response(true),
             };
             has_begun |= response.has_begun;
             if let Ok(Some(epoch)) = &response.result {
@@ -80,7 +80,7 @@ pub async fn ask_leader(shared: &Shared, call: MemberCall, timeout: Duration) ->
         }
         sleep(RETRY_PAUSE).await;
     }
-    no_leader(has_begun)
+    not_leader_response(has_begun)
 }
 
 /// Sends `request` to `leader` once. A failure after which the leader may have received the request
@@ -93,33 +93,38 @@ async fn send_to_leader(
 ) -> CallResponse {
     let Some(to) = shared.config().node(leader).map(|node| Address::new(&node.host, node.api_port))
     else {
-        return no_leader(false);
+        return not_leader_response(false);
     };
     let remaining = deadline.saturating_duration_since(Instant::now());
     let path = format!("{PATH}?timeout_ms={}", remaining.as_millis().max(1));
     match shared
         .http
-        .post_json(&to, &path, json!(request).to_string().into(), remaining + RESPONSE_MARGIN)
+        .post_json(
+            &to,
+            &path,
+            json!(request).to_string().into(),
+            remaining + RESPONSE_WAIT_AFTER_DEADLINE,
+        )
         .await
     {
         Ok(reply) if reply.status == StatusCode::NOT_FOUND => {
             CallResponse { result: Err(CallRefusal::Format), has_begun: false }
         }
         Ok(reply) => serde_json::from_slice(&reply.body)
-            .unwrap_or(no_leader(!reply.status.is_client_error())),
-        Err(error) => no_leader(!matches!(error, ClientError::NotSent { .. })),
+            .unwrap_or(not_leader_response(!reply.status.is_client_error())),
+        Err(error) => not_leader_response(!matches!(error, ClientError::NotSent { .. })),
     }
 }
 
 /// Waits until a node other than `leader` is the leader. The caller uses this to stop waiting for a
 /// hung leader, which never responds.
-async fn until_replaced(shared: &Shared, leader: NodeId) {
+async fn until_leader_replaced(shared: &Shared, leader: NodeId) {
     while shared.leader_node().is_none_or(|current| current == leader) {
         sleep(RETRY_PAUSE).await;
     }
 }
 
-const fn no_leader(has_begun: bool) -> CallResponse {
+const fn not_leader_response(has_begun: bool) -> CallResponse {
     CallResponse { result: Err(CallRefusal::NotLeader), has_begun }
 }
 
@@ -129,12 +134,12 @@ pub async fn run_here(
     CallRequest { call, has_begun }: CallRequest,
     timeout: Duration,
 ) -> Option<CallResponse> {
-    let exposed_key = exposed_key(shared, &call);
+    let exposed_key = exposed_key_fingerprint(shared, &call);
     let mut calling = Box::new(Calling::new(call, shared.clock.now() + timeout));
     calling.has_begun = has_begun.unwrap_or(false);
     calling.exposed_key = exposed_key;
     loop {
-        calling.first = agreed_table(shared, gossip).await;
+        calling.first = agreed_initial_table(shared, gossip).await;
         let polled;
         (calling, polled) = proposer.poll_call(calling).await?;
         if let Poll::Ready(result) = polled {
@@ -150,7 +155,7 @@ pub async fn run_here(
 /// If the cluster has no table of machines yet, returns its initial table. That is the list of
 /// machines in this node's configuration file, provided that most voting machines have the same
 /// list.
-async fn agreed_table(shared: &Shared, gossip: &GossipHandle) -> Option<Table> {
+async fn agreed_initial_table(shared: &Shared, gossip: &GossipHandle) -> Option<Table> {
     let epoch = shared.epoch.borrow().clone().filter(|epoch| epoch.machines.is_none())?;
     let file = shared.config().lines()?;
     let view = gossip.ask(Call::View).await?;
@@ -162,7 +167,7 @@ async fn agreed_table(shared: &Shared, gossip: &GossipHandle) -> Option<Table> {
 ///
 /// A removed machine keeps the key. And before `auth enable`, any caller can add or move a machine,
 /// and so obtain the key.
-fn exposed_key(shared: &Shared, call: &MemberCall) -> Option<u32> {
+fn exposed_key_fingerprint(shared: &Shared, call: &MemberCall) -> Option<u32> {
     let guard = shared.access.guard();
     let is_exposed = match call {
         MemberCall::Remove(_) => true,
@@ -208,11 +213,12 @@ pub fn address_fault(shared: &Shared, call: &MemberCall) -> Option<String> {
         | MemberCall::Remove(_)
         | MemberCall::Edit(..) => return None,
     };
-    machine_fault(&config, &table, &machine).filter(|_| table.at(&machine.address).is_none())
+    machine_address_error(&config, &table, &machine)
+        .filter(|_| table.at(&machine.address).is_none())
 }
 
 /// Returns why `machine` cannot run at its address alongside the other machines in `table`.
-fn machine_fault(config: &Config, table: &Table, machine: &Machine) -> Option<String> {
+fn machine_address_error(config: &Config, table: &Table, machine: &Machine) -> Option<String> {
     if let Err(error) = machine.address.host.parse::<Host>() {
         return Some(error.to_string());
     }

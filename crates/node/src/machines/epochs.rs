@@ -10,9 +10,9 @@ use paxosd_storage::member_table::TableEpoch;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::{TIMEOUT, dialled, keyless_client};
+use super::{PEER_RESPONSE_TIMEOUT, client_without_node_key, dialled};
 use crate::Shared;
-use crate::clock::next_second;
+use crate::clock::sleep_until_next_second;
 
 /// The path at which a proposer exchanges a [`KnownEpoch`].
 pub const PATH: &str = "/members/epoch";
@@ -40,10 +40,10 @@ pub fn answer(shared: &Shared, proven: Option<&TableEpoch>) -> KnownEpoch {
 
 /// Once a second, exchanges epochs with the machines that have no link. Returns at once unless this
 /// node shares the ports of a machine.
-pub(super) async fn exchange_periodically(shared: &Shared) -> Option<()> {
+pub(super) async fn exchange_epochs_periodically(shared: &Shared) -> Option<()> {
     let own = shared.config().sharing_machine(&shared.me.name)?.number();
     loop {
-        next_second().await;
+        sleep_until_next_second().await;
         let mut others = shared.config().lines().unwrap_or_default();
         others.retain(|machine| machine.number != own);
         let lacks_link = |machine: &Machine| !shared.peers.is_up(machine.proposer().node());
@@ -53,19 +53,21 @@ pub(super) async fn exchange_periodically(shared: &Shared) -> Option<()> {
             let has_table = shared.member_table.borrow().is_some();
             others.retain(|machine| has_table && lacks_link(machine));
         }
-        join_all(others.iter().map(|machine| exchange_with(shared, machine))).await;
+        join_all(others.iter().map(|machine| exchange_epoch_with(shared, machine))).await;
     }
 }
 
 /// Sends this machine's epoch to `machine`, and adopts the epoch in the response if it is newer.
-async fn exchange_with(shared: &Shared, machine: &Machine) -> Option<()> {
+async fn exchange_epoch_with(shared: &Shared, machine: &Machine) -> Option<()> {
     // Identify neither this node nor its cluster in the request, because the receiver may refuse a
     // node or a cluster that it does not know.
-    let client = keyless_client(shared).showing(shared.access.bearer());
+    let client = client_without_node_key(shared).showing(shared.access.bearer());
     let path = format!("/proposer{PATH}");
     let body = json!(KnownEpoch::of(shared)).to_string();
-    let reply =
-        client.post_json(&dialled(&machine.address), &path, body.into(), TIMEOUT).await.ok()?;
+    let reply = client
+        .post_json(&dialled(&machine.address), &path, body.into(), PEER_RESPONSE_TIMEOUT)
+        .await
+        .ok()?;
     let theirs = serde_json::from_slice::<KnownEpoch>(&reply.body).ok()?.epoch?;
     let is_newer = shared.life.get().is_news(theirs.epoch());
     is_newer.then(|| shared.take_table(theirs.epoch()))

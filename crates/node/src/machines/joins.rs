@@ -26,7 +26,7 @@ use serde_json::json;
 use tokio::task::spawn_blocking;
 
 use super::calls::ask_leader;
-use super::{TIMEOUT, dialled, keyless_client};
+use super::{PEER_RESPONSE_TIMEOUT, client_without_node_key, dialled};
 use crate::Shared;
 use crate::access::NamedFile;
 use crate::audit::Origin;
@@ -96,18 +96,19 @@ pub async fn answer(shared: &Shared, request: &JoinRequest) -> JoinResponse {
         return JoinResponse::NoTable(shared.config().cluster.name.clone());
     };
     let Some(entry) = request.entry_in(member_table.table()) else { return JoinResponse::NotAdded };
-    admit(shared, request, entry).await.unwrap_or_else(JoinResponse::NotNow)
+    verify_and_admit(shared, request, entry).await.unwrap_or_else(JoinResponse::NotNow)
 }
 
 /// Verifies by a callback that the requester listens at the address of `entry`, and then admits it.
 /// The error says why the machine must try again.
-async fn admit(
+async fn verify_and_admit(
     shared: &Shared,
     request: &JoinRequest,
     entry: &Entry,
 ) -> Result<JoinResponse, String> {
     let to = dialled(&entry.machine.address);
-    let callback = keyless_client(shared).get(&to, CHECK_PATH, TIMEOUT).await;
+    let callback =
+        client_without_node_key(shared).get(&to, CHECK_PATH, PEER_RESPONSE_TIMEOUT).await;
     let callback =
         callback.map_err(|error| format!("it cannot call this machine back: {error}"))?;
     if serde_json::from_slice(&callback.body).ok() != Some(proof(&request.secret)) {
@@ -128,7 +129,7 @@ async fn admit(
         return Err("the members have just changed".to_owned());
     }
     if gets_key(entry) {
-        send_key(shared, entry, &request.secret).await?;
+        send_node_key_if_needed(shared, entry, &request.secret).await?;
         epoch = call_leader(shared, MemberCall::Start(entry.id, request.name.clone())).await?;
     }
     Ok(JoinResponse::Welcome(epoch, entry.machine.number))
@@ -144,7 +145,11 @@ async fn call_leader(shared: &Shared, call: MemberCall) -> Result<TableEpoch, St
 /// Sends the nodes' shared key to the new machine, if the cluster was started with etcd's flags and
 /// has no TLS. A member that was added with etcd's tools has no token, so without TLS it has no
 /// credentials yet.
-async fn send_key(shared: &Shared, entry: &Entry, secret: &str) -> Result<(), String> {
+async fn send_node_key_if_needed(
+    shared: &Shared,
+    entry: &Entry,
+    secret: &str,
+) -> Result<(), String> {
     let config = shared.config();
     let is_needed = config.is_from_flags() && config.tls.ca_file.is_empty();
     let Some(file) = NamedFile::node_keys(&config).filter(|_| is_needed) else { return Ok(()) };
@@ -153,7 +158,7 @@ async fn send_key(shared: &Shared, entry: &Entry, secret: &str) -> Result<(), St
     let body = json!(KeyDelivery { secret: secret.to_owned(), keys });
     let detail = format!("send the key of the nodes to member {} at {to}", entry.id);
     let mut line = Origin::current().map(|origin| origin.line("administer", Some(detail)));
-    let reply = keyless_client(shared)
+    let reply = client_without_node_key(shared)
         .post_json(&to, CHECK_PATH, body.to_string().into(), CALL_TIMEOUT)
         .await;
     if !reply.map_err(|error| error.to_string())?.status.is_success() {

@@ -30,7 +30,7 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::Shared;
-use super::clock::next_second;
+use super::clock::sleep_until_next_second;
 use super::gossip::{Call, GossipHandle};
 use super::start::client_limits;
 
@@ -38,16 +38,16 @@ use super::start::client_limits;
 pub const EPOCH_PATH: &str = "/peer/epoch";
 
 /// How long another machine may take for a short response.
-const TIMEOUT: Duration = Duration::from_secs(3);
+const PEER_RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// After a machine has acknowledged an epoch, the same epoch is not sent to it again for this long.
-const RESEND_PAUSE: Duration = Duration::from_secs(30);
+const EPOCH_RESEND_PAUSE: Duration = Duration::from_secs(30);
 
 /// How long one attempt to apply an edit may take.
 const EDIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The event kind under which changes of the machines are logged.
-const KIND: &str = "machines";
+const EVENT_KIND: &str = "machines";
 
 pub(super) fn start(shared: &Arc<Shared>, gossip: &GossipHandle) {
     if shared.me.role != Role::Proposer {
@@ -60,9 +60,9 @@ pub(super) fn start(shared: &Arc<Shared>, gossip: &GossipHandle) {
         let all = async {
             tokio::join!(
                 publish_machines(&node, &gossip),
-                persist_and_announce(&node),
-                epochs::exchange_periodically(&node),
-                contact_machines(&node, &gossip),
+                save_and_announce_member_table(&node),
+                epochs::exchange_epochs_periodically(&node),
+                probe_moving_and_update_outdated(&node, &gossip),
                 apply_edits(&node, &gossip)
             )
         };
@@ -91,7 +91,7 @@ async fn publish_machines(shared: &Shared, gossip: &GossipHandle) -> Option<()> 
 
 /// Saves each change of the local member table to disk, and announces each new epoch to this
 /// machine's nodes once they have all started.
-async fn persist_and_announce(shared: &Shared) -> Option<()> {
+async fn save_and_announce_member_table(shared: &Shared) -> Option<()> {
     let mut member_tables = shared.member_table.subscribe();
     let mut announced = None;
     let mut has_failed = false;
@@ -107,7 +107,7 @@ async fn persist_and_announce(shared: &Shared) -> Option<()> {
         {
             announced = epoch;
             shared.send_now(epoch, member_table.announcements().into());
-            note(shared, report::describe_table(member_table));
+            log_machines_event(shared, report::describe_table(member_table));
         }
         let file = config.member_table_file(&config.machine_of(&shared.me.name)?.name);
         let stored = spawn_blocking(move || store(&file, member_table.as_ref())).await.ok()?;
@@ -117,7 +117,8 @@ async fn persist_and_announce(shared: &Shared) -> Option<()> {
         has_failed = stored.is_err();
         tokio::select! {
             changed = member_tables.changed() => changed.ok()?,
-            () = next_second(), if has_failed || epoch.is_some() && announced != epoch => {}
+            () = sleep_until_next_second(),
+                if has_failed || epoch.is_some() && announced != epoch => {}
         }
     }
 }
@@ -125,13 +126,13 @@ async fn persist_and_announce(shared: &Shared) -> Option<()> {
 /// Once a second, probes the new addresses of moving machines, and sends the current epoch to
 /// machines that report an older one. Such a machine may have been down for so long that it knows
 /// no current member to ask.
-async fn contact_machines(shared: &Shared, gossip: &GossipHandle) -> Option<()> {
+async fn probe_moving_and_update_outdated(shared: &Shared, gossip: &GossipHandle) -> Option<()> {
     // When each machine acknowledged an epoch, by machine number and epoch number.
     let mut acknowledged = BTreeMap::<(u64, u64), Instant>::new();
     loop {
-        let member_table = next_member_table(shared).await?;
-        shared.metrics.members_pending(report::pending_nodes(&member_table));
-        acknowledged.retain(|_, at| at.elapsed() < RESEND_PAUSE);
+        let member_table = poll_member_table(shared).await?;
+        shared.metrics.members_pending(report::pending_node_count(&member_table));
+        acknowledged.retain(|_, at| at.elapsed() < EPOCH_RESEND_PAUSE);
         let epoch = member_table.epoch().number();
         let mut outdated =
             member_table.sleepers(&gossip.ask(Call::View).await?.published(MACHINES_KEY));
@@ -158,11 +159,16 @@ async fn send_epoch(
 ) -> Option<u64> {
     // Do not identify this node in the request, because the receiver would refuse a node that its
     // outdated table does not list.
-    let client = keyless_client(shared).showing(shared.access.bearer());
+    let client = client_without_node_key(shared).showing(shared.access.bearer());
     let path = format!("/learner{EPOCH_PATH}");
     let body = json!({ "epoch": TableEpoch::of(member_table) });
     let reply = client
-        .post_json(&dialled(&machine.address), &path, body.to_string().into(), TIMEOUT)
+        .post_json(
+            &dialled(&machine.address),
+            &path,
+            body.to_string().into(),
+            PEER_RESPONSE_TIMEOUT,
+        )
         .await
         .ok()?;
     (!reply.status.is_server_error()).then_some(machine.number)
@@ -176,8 +182,11 @@ async fn probe_new_address(
 ) -> Option<()> {
     let cluster = ClusterId::new(&member_table.epoch().cluster);
     cluster.set_epoch(member_table.epoch().id().founded);
-    let client = keyless_client(shared).within(cluster);
-    let reply = client.get(&dialled(&machine.address), "/proposer/health", TIMEOUT).await.ok()?;
+    let client = client_without_node_key(shared).within(cluster);
+    let reply = client
+        .get(&dialled(&machine.address), "/proposer/health", PEER_RESPONSE_TIMEOUT)
+        .await
+        .ok()?;
     let health: Value = serde_json::from_slice(&reply.body).ok()?;
     if *health.get("name")? == format!("{}{}", Role::Proposer, machine.number) {
         shared.change_member_table(|member_table| {
@@ -195,7 +204,7 @@ async fn probe_new_address(
 async fn apply_edits(shared: &Shared, gossip: &GossipHandle) -> Option<()> {
     let mut last_refusal = None;
     loop {
-        let member_table = next_member_table(shared).await?;
+        let member_table = poll_member_table(shared).await?;
         if let Some(call) =
             member_table.arrival().filter(|_| shared.leader_node() == Some(shared.me.id))
         {
@@ -212,7 +221,7 @@ async fn apply_edits(shared: &Shared, gossip: &GossipHandle) -> Option<()> {
         };
         let refusal = calls::ask_leader(shared, call, EDIT_TIMEOUT).await.result.err();
         if let Some(why) = refusal.as_ref().filter(|_| refusal != last_refusal) {
-            note(shared, format!("the edit of the machines waits: {why}"));
+            log_machines_event(shared, format!("the edit of the machines waits: {why}"));
         }
         last_refusal = refusal;
     }
@@ -220,14 +229,14 @@ async fn apply_edits(shared: &Shared, gossip: &GossipHandle) -> Option<()> {
 
 /// Waits about a second, and returns the local member table. If the cluster has no table yet, waits
 /// for one, so that the callers do not wake up needlessly.
-async fn next_member_table(shared: &Shared) -> Option<LocalMemberTable> {
-    next_second().await;
+async fn poll_member_table(shared: &Shared) -> Option<LocalMemberTable> {
+    sleep_until_next_second().await;
     shared.member_table.subscribe().wait_for(Option::is_some).await.ok()?.clone()
 }
 
 /// Creates an HTTP client that does not send the nodes' key, for an address at which any process
 /// may be listening.
-fn keyless_client(shared: &Shared) -> HttpClient {
+fn client_without_node_key(shared: &Shared) -> HttpClient {
     HttpClient::with_tls(&client_limits(&shared.config()), shared.access.tls()).reading(64 << 10)
 }
 
@@ -237,7 +246,7 @@ pub fn dialled(address: &PeerAddress) -> Address {
     Address::new(&address.host, address.port)
 }
 
-fn note(shared: &Shared, text: String) {
-    info!(kind = KIND, "{text}");
-    shared.ring.note(KIND, None, text);
+fn log_machines_event(shared: &Shared, text: String) {
+    info!(kind = EVENT_KIND, "{text}");
+    shared.ring.note(EVENT_KIND, None, text);
 }

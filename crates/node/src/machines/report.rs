@@ -18,7 +18,7 @@ pub fn table(shared: &Shared) -> Option<TableReport> {
         name: entry.machine.name.clone(),
         member_name: entry.machine.member_name.clone(),
         peer_url: config.peer_url(&entry.machine.address).to_string(),
-        stage: stage(&member_table, entry),
+        stage: membership_stage(&member_table, entry),
         has_successor: entries.iter().any(|other| other.replaces.contains(&entry.machine.number)),
     };
     let machines = entries.iter().map(describe).collect();
@@ -52,12 +52,12 @@ pub async fn pending_edit(shared: &Shared, gossip: &GossipHandle) -> Option<Pend
 
 /// Returns how many acceptors and learners are waiting to join, move or leave. Each machine has one
 /// of each.
-pub(super) fn pending_nodes(member_table: &LocalMemberTable) -> usize {
+pub(super) fn pending_node_count(member_table: &LocalMemberTable) -> usize {
     let waiting = member_table
         .table()
         .entries
         .iter()
-        .filter(|entry| stage(member_table, entry) != MachineStage::Voting);
+        .filter(|entry| membership_stage(member_table, entry) != MachineStage::Voting);
     2 * (waiting.count()
         + member_table.edit().len()
         + usize::from(member_table.void_line().is_some()))
@@ -69,13 +69,14 @@ pub(super) fn describe_table(member_table: &LocalMemberTable) -> String {
         return "the cluster does not list this machine; if you have removed it, stop it"
             .to_owned();
     }
-    let describe =
-        |entry: &Entry| format!("{} ({})", entry.machine.name, stage(member_table, entry).words());
+    let describe = |entry: &Entry| {
+        format!("{} ({})", entry.machine.name, membership_stage(member_table, entry).words())
+    };
     let machines: Vec<_> = member_table.table().entries.iter().map(describe).collect();
     format!("epoch {} has the machines {}", member_table.epoch().number(), machines.join(", "))
 }
 
-fn stage(member_table: &LocalMemberTable, entry: &Entry) -> MachineStage {
+fn membership_stage(member_table: &LocalMemberTable, entry: &Entry) -> MachineStage {
     if !entry.has_started {
         MachineStage::Unstarted
     } else if entry.is_automatic {

@@ -15,32 +15,32 @@ use paxosd_survey::cluster::{Archived, Destination};
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-const FILE: &str = "archives.json";
+const REPORTS_FILE: &str = "archives.json";
 
 /// The file that stores the time up to which archivers' reports are retired, which means ignored.
-const RETIRED_FILE: &str = "archives-retired";
+const RETIREMENT_TIME_FILE: &str = "archives-retired";
 
 /// The maximum number of archive URLs that a learner remembers, and the maximum length of each.
-const PLACES_MAX: usize = 8;
+const ARCHIVE_URLS_MAX: usize = 8;
 const URL_CHARS_MAX: usize = 1024;
 
 /// For each archive URL, the time up to which the archive is complete, in milliseconds since 1970,
 /// and its last slot.
-type Reports = BTreeMap<String, (u64, u64)>;
+type ReportsByUrl = BTreeMap<String, (u64, u64)>;
 
 /// The reports of archivers, and their gauges.
 #[derive(Debug, Clone, Default)]
 pub struct ArchiveMetrics {
-    slot: Gauge<u64, AtomicU64>,
+    last_archived_slot: Gauge<u64, AtomicU64>,
     /// The time up to which the newest archive is complete, in seconds since 1970; 0 before the
     /// first report.
-    complete_s: Gauge<u64, AtomicU64>,
+    complete_as_of_s: Gauge<u64, AtomicU64>,
     /// The setting `backup.max_age_s`.
     pub max_age_s: Gauge<u64, AtomicU64>,
-    reports: Arc<Mutex<Reports>>,
+    reports: Arc<Mutex<ReportsByUrl>>,
     /// Reports up to this time, in milliseconds since 1970, are retired: they are ignored even if
     /// another learner gossips them again.
-    retired_ms: Arc<AtomicU64>,
+    reports_ignored_through_ms: Arc<AtomicU64>,
     /// The path of the reports file. The lock is held while the file is written.
     file: Arc<Mutex<Option<PathBuf>>>,
 }
@@ -48,15 +48,15 @@ pub struct ArchiveMetrics {
 impl ArchiveMetrics {
     /// Loads the reports that were saved in the learner's directory `dir`, and saves later ones
     /// there.
-    pub(crate) fn persist_in(&self, dir: &Path) {
-        let saved = fs::read(dir.join(FILE)).unwrap_or_default();
+    pub(crate) fn load_and_persist_in(&self, dir: &Path) {
+        let saved = fs::read(dir.join(REPORTS_FILE)).unwrap_or_default();
         *self.reports.lock() = serde_json::from_slice(&saved).unwrap_or_default();
         if let Some(&(complete_ms, slot)) = self.reports.lock().values().max() {
-            self.on_report(Slot::new(slot), 0, complete_ms);
+            self.update_gauges(Slot::new(slot), 0, complete_ms);
         }
-        let retired = fs::read_to_string(dir.join(RETIRED_FILE)).unwrap_or_default();
-        self.retire_through(retired.parse().unwrap_or(0));
-        *self.file.lock() = Some(dir.join(FILE));
+        let retired = fs::read_to_string(dir.join(RETIREMENT_TIME_FILE)).unwrap_or_default();
+        self.discard_reports_through(retired.parse().unwrap_or(0));
+        *self.file.lock() = Some(dir.join(REPORTS_FILE));
     }
 
     /// Writes an initial archiver report into `dir`, the directory of a learner that was just
@@ -65,7 +65,7 @@ impl ArchiveMetrics {
     #[doc(hidden)]
     pub fn expect_archiver(dir: &Path, now_ms: u64) {
         let metrics = Self::default();
-        metrics.persist_in(dir);
+        metrics.load_and_persist_in(dir);
         metrics.on_report_of("", Slot::ZERO, 0, now_ms);
         metrics.save();
     }
@@ -78,9 +78,12 @@ impl ArchiveMetrics {
             return;
         };
         let json = serde_json::to_vec(&*self.reports.lock()).unwrap_or_default();
-        let retired = match self.retired_ms.load(Ordering::Relaxed) {
+        let retired = match self.reports_ignored_through_ms.load(Ordering::Relaxed) {
             0 => Ok(()),
-            at_ms => replace_file(&file.with_file_name(RETIRED_FILE), at_ms.to_string().as_bytes()),
+            at_ms => replace_file(
+                &file.with_file_name(RETIREMENT_TIME_FILE),
+                at_ms.to_string().as_bytes(),
+            ),
         };
         if let Err(error) = replace_file(file, &json).and(retired) {
             tracing::debug!(%error, "cannot save the reports of archivers");
@@ -90,13 +93,13 @@ impl ArchiveMetrics {
     /// Records that the archive at `url` ends at `slot`, and was complete `age_ms` before `now_ms`.
     /// Older archivers send an empty `url`.
     pub fn on_report_of(&self, url: &str, slot: Slot, age_ms: u64, now_ms: u64) {
-        self.on_report(slot, age_ms, now_ms);
+        self.update_gauges(slot, age_ms, now_ms);
         let mut reports = self.reports.lock();
         // Drop reports from the future, which were recorded while the clock was ahead.
         reports.retain(|_, (complete_ms, _)| *complete_ms <= now_ms + 60_000);
         let known = reports.entry(url.chars().take(URL_CHARS_MAX).collect()).or_default();
         *known = (now_ms.saturating_sub(age_ms), slot.get()).max(*known);
-        let oldest = reports.values().min().copied().filter(|_| reports.len() > PLACES_MAX);
+        let oldest = reports.values().min().copied().filter(|_| reports.len() > ARCHIVE_URLS_MAX);
         reports.retain(|_, report| Some(*report) != oldest);
     }
 
@@ -105,21 +108,21 @@ impl ArchiveMetrics {
     #[doc(hidden)]
     pub fn retire(&self, now_ms: u64) {
         let [complete_ms, ..] = self.summary();
-        self.retire_through(now_ms.max(complete_ms));
+        self.discard_reports_through(now_ms.max(complete_ms));
     }
 
     /// Returns the summary that is gossiped to other learners: the time and the slot of the newest
     /// report, and the time of the last retirement.
     pub(crate) fn summary(&self) -> [u64; 3] {
         let (complete_ms, slot) = self.reports.lock().values().max().copied().unwrap_or_default();
-        [complete_ms, slot, self.retired_ms.load(Ordering::Relaxed)]
+        [complete_ms, slot, self.reports_ignored_through_ms.load(Ordering::Relaxed)]
     }
 
     /// Merges the summary of another learner. Times that are still in the future by this node's
     /// clock are ignored.
     pub(crate) fn on_summary(&self, [complete_ms, slot, retired_ms]: [u64; 3], now_ms: u64) {
         if retired_ms <= now_ms {
-            self.retire_through(retired_ms);
+            self.discard_reports_through(retired_ms);
         }
         let [known_ms, _, retired_ms] = self.summary();
         if known_ms.max(retired_ms) < complete_ms && complete_ms <= now_ms {
@@ -127,13 +130,13 @@ impl ArchiveMetrics {
         }
     }
 
-    fn retire_through(&self, at_ms: u64) {
+    fn discard_reports_through(&self, at_ms: u64) {
         let mut reports = self.reports.lock();
-        if self.retired_ms.fetch_max(at_ms, Ordering::Relaxed) < at_ms {
+        if self.reports_ignored_through_ms.fetch_max(at_ms, Ordering::Relaxed) < at_ms {
             reports.retain(|_, (complete_ms, _)| *complete_ms > at_ms);
             let (complete_ms, slot) = reports.values().max().copied().unwrap_or_default();
-            self.complete_s.set(complete_ms / 1000);
-            self.slot.set(slot);
+            self.complete_as_of_s.set(complete_ms / 1000);
+            self.last_archived_slot.set(slot);
         }
     }
 
@@ -149,28 +152,37 @@ impl ArchiveMetrics {
 
     /// Updates the gauges for an archive that ends at `slot`, and contains every write that was
     /// confirmed `age_ms` before `now_ms`.
-    fn on_report(&self, slot: Slot, age_ms: u64, now_ms: u64) {
+    fn update_gauges(&self, slot: Slot, age_ms: u64, now_ms: u64) {
         // Forget an earlier report that was recorded while the clock was ahead.
-        if self.complete_s.get() > now_ms / 1000 {
-            self.complete_s.set(0);
+        if self.complete_as_of_s.get() > now_ms / 1000 {
+            self.complete_as_of_s.set(0);
         }
-        self.slot.inner().fetch_max(slot.get(), Ordering::Relaxed);
-        self.complete_s.inner().fetch_max(now_ms.saturating_sub(age_ms) / 1000, Ordering::Relaxed);
+        self.last_archived_slot.inner().fetch_max(slot.get(), Ordering::Relaxed);
+        self.complete_as_of_s
+            .inner()
+            .fetch_max(now_ms.saturating_sub(age_ms) / 1000, Ordering::Relaxed);
     }
 
     /// The newest report.
     #[must_use]
     pub fn newest(&self, now_ms: u64) -> Option<Archived> {
-        let complete_s = Some(self.complete_s.get()).filter(|at| *at > 0)?;
-        Some(Archived::new((now_ms / 1000).checked_sub(complete_s)?, self.slot.get()))
+        let complete_as_of_s = Some(self.complete_as_of_s.get()).filter(|at| *at > 0)?;
+        Some(Archived::new(
+            (now_ms / 1000).checked_sub(complete_as_of_s)?,
+            self.last_archived_slot.get(),
+        ))
     }
 
     pub(super) fn register(&self, registry: &mut Registry) {
-        registry.register("archive_slot", "The last slot in the archive", self.slot.clone());
+        registry.register(
+            "archive_slot",
+            "The last slot in the archive",
+            self.last_archived_slot.clone(),
+        );
         registry.register(
             "archive_complete_timestamp_seconds",
             "When the archive was last known to be complete",
-            self.complete_s.clone(),
+            self.complete_as_of_s.clone(),
         );
         registry.register(
             "archive_max_age_seconds",
@@ -188,13 +200,13 @@ mod tests {
     fn a_learner_that_was_down_does_not_revive_a_retired_report() {
         let dir = tempfile::tempdir().unwrap();
         let [sleeper, other, restarted] = <[ArchiveMetrics; 3]>::default();
-        other.persist_in(dir.path());
+        other.load_and_persist_in(dir.path());
         sleeper.on_report_of("/a", Slot::FIRST, 0, 10_000);
         other.on_summary(sleeper.summary(), 12_000);
         assert_eq!(other.newest(15_000), Some(Archived::new(5, 1)));
         other.retire(15_000);
         other.save();
-        restarted.persist_in(dir.path());
+        restarted.load_and_persist_in(dir.path());
         restarted.on_summary(sleeper.summary(), 20_000);
         sleeper.on_summary(restarted.summary(), 20_000);
         assert_eq!([restarted, sleeper].map(|it| it.newest(20_000)), [None; 2]);
@@ -203,9 +215,9 @@ mod tests {
     #[test]
     fn a_report_from_a_clock_that_was_ahead_does_not_count() {
         let metrics = ArchiveMetrics::default();
-        metrics.on_report(Slot::FIRST, 0, 900_000);
+        metrics.update_gauges(Slot::FIRST, 0, 900_000);
         assert_eq!(metrics.newest(10_000), None);
-        metrics.on_report(Slot::FIRST, 2000, 10_000);
+        metrics.update_gauges(Slot::FIRST, 2000, 10_000);
         assert_eq!(metrics.newest(15_000).unwrap().age_s, 7);
     }
 }

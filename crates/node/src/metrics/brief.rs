@@ -5,23 +5,23 @@ use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 
-use super::{CERTIFICATE_EXPIRY, Durations, Metrics};
+use super::{CERTIFICATE_EXPIRY_METRIC, DurationHistogram, Metrics};
 
 impl Metrics {
     /// The few metrics that surveys use.
     #[doc(hidden)]
     #[must_use]
     pub fn measured(&self) -> Measured {
-        let histogram = |durations: &Durations| durations.cumulative().into();
+        let histogram = |durations: &DurationHistogram| durations.cumulative_buckets().into();
         Measured {
             version: Some(env!("CARGO_PKG_VERSION").to_owned()),
             config: self.config.digest.borrow().clone(),
-            config_waits: self.config.pending_restart.get().try_into().unwrap_or(0),
-            config_refused: self.config.refused.get() == 1,
+            config_waits: self.config.settings_awaiting_restart.get().try_into().unwrap_or(0),
+            config_refused: self.config.is_file_refused.get() == 1,
             certificate_ends_s: self.gauges.certificate_ends.get().try_into().unwrap_or(0),
-            writes: histogram(&self.commit),
-            reads: histogram(&self.read),
-            syncs: histogram(&self.disk_sync),
+            writes: histogram(&self.commit_durations),
+            reads: histogram(&self.read_wait_durations),
+            syncs: histogram(&self.disk_sync_durations),
         }
     }
 
@@ -32,12 +32,16 @@ impl Metrics {
         let mut registry = Registry::with_prefix("paxosd");
         let version = vec![("version", env!("CARGO_PKG_VERSION"))];
         registry.register("build", "", Info::new(version));
-        registry.register("commit_duration_seconds", "", self.commit.clone());
-        registry.register("read_duration_seconds", "", self.read.clone());
-        registry.register("disk_sync_duration_seconds", "", self.disk_sync.clone());
-        registry.register("config_pending_restart", "", self.config.pending_restart.clone());
-        registry.register("config_refused", "", self.config.refused.clone());
-        registry.register(CERTIFICATE_EXPIRY, "", self.gauges.certificate_ends.clone());
+        registry.register("commit_duration_seconds", "", self.commit_durations.clone());
+        registry.register("read_duration_seconds", "", self.read_wait_durations.clone());
+        registry.register("disk_sync_duration_seconds", "", self.disk_sync_durations.clone());
+        registry.register(
+            "config_pending_restart",
+            "",
+            self.config.settings_awaiting_restart.clone(),
+        );
+        registry.register("config_refused", "", self.config.is_file_refused.clone());
+        registry.register(CERTIFICATE_EXPIRY_METRIC, "", self.gauges.certificate_ends.clone());
         registry.register("config_info", "", self.config.running_digest.clone());
         let mut text = String::new();
         if encode(&mut text, &registry).is_err() {

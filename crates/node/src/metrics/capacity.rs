@@ -54,14 +54,14 @@ impl CapacityGauges {
     }
 
     /// Sets the gauges of the disk and the memory.
-    pub(crate) fn set_machine(&self, disk: Disk, memory_bytes: u64) {
+    pub(crate) fn set_disk_and_memory(&self, disk: Disk, memory_bytes: u64) {
         self.disk_free.set(disk.free_bytes);
         self.disk_size.set(disk.size_bytes);
         self.memory.set(memory_bytes);
     }
 
     /// Returns the last measurement of the disk and the memory.
-    pub(crate) fn machine(&self) -> Capacity {
+    pub(crate) fn disk_and_memory(&self) -> Capacity {
         let disk = Disk { free_bytes: self.disk_free.get(), size_bytes: self.disk_size.get() };
         Capacity {
             keys: None,

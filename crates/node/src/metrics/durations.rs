@@ -12,21 +12,21 @@ use prometheus_client::metrics::histogram::exponential_buckets;
 
 /// A histogram of durations in seconds. Clones share their counts.
 #[derive(Debug, Clone)]
-pub(super) struct Durations(Arc<Mutex<Counts>>);
+pub(super) struct DurationHistogram(Arc<Mutex<BucketCounts>>);
 
 #[derive(Debug)]
-struct Counts {
+struct BucketCounts {
     sum: f64,
     /// Each bucket's upper bound in seconds, and its non-cumulative count. The last bound is
     /// infinite.
     buckets: Vec<(f64, u64)>,
 }
 
-impl Durations {
+impl DurationHistogram {
     pub(super) fn new() -> Self {
         let bounds = exponential_buckets(0.000_05, 2.0, 18).chain([f64::INFINITY]);
         let buckets = bounds.map(|bound| (bound, 0)).collect();
-        Self(Arc::new(Mutex::new(Counts { sum: 0.0, buckets })))
+        Self(Arc::new(Mutex::new(BucketCounts { sum: 0.0, buckets })))
     }
 
     pub(super) fn observe(&self, seconds: f64) {
@@ -39,7 +39,7 @@ impl Durations {
 
     /// Returns each bucket's upper bound with the number of all durations up to it. The last bucket
     /// has no bound.
-    pub(super) fn cumulative(&self) -> Vec<(Option<f64>, u64)> {
+    pub(super) fn cumulative_buckets(&self) -> Vec<(Option<f64>, u64)> {
         let mut total = 0;
         let up_to = |&(bound, count): &(f64, u64)| {
             total += count;
@@ -48,12 +48,12 @@ impl Durations {
         self.counts().buckets.iter().map(up_to).collect()
     }
 
-    fn counts(&self) -> MutexGuard<'_, Counts> {
+    fn counts(&self) -> MutexGuard<'_, BucketCounts> {
         self.0.lock()
     }
 }
 
-impl EncodeMetric for Durations {
+impl EncodeMetric for DurationHistogram {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
         let counts = self.counts();
         let count = counts.buckets.iter().map(|(_, count)| count).sum();
@@ -67,11 +67,11 @@ impl EncodeMetric for Durations {
 
 /// The durations of the last two syncs, and the age of the running one. Clones share this state.
 #[derive(Debug, Clone, Default)]
-pub(super) struct LastSyncs(Arc<Mutex<Syncs>>);
+pub(super) struct LastSyncs(Arc<Mutex<SyncTimes>>);
 
 #[derive(Debug, Default)]
-struct Syncs {
-    took: [Duration; 2],
+struct SyncTimes {
+    last_two_durations: [Duration; 2],
     ended_at: Option<Instant>,
     /// When the running journal turn began, if there is one.
     running_since: Option<Instant>,
@@ -79,28 +79,33 @@ struct Syncs {
 
 impl LastSyncs {
     /// The last syncs are ignored once they are this old.
-    const RECENT: Duration = Duration::from_secs(20);
+    const RECENT_SYNC_AGE_MAX: Duration = Duration::from_secs(20);
 
     /// A running sync counts as hanging after this long. A shorter delay may be a single outlier.
-    const HANGING: Duration = Duration::from_secs(2);
+    const HANGING_SYNC_AGE_MIN: Duration = Duration::from_secs(2);
 
     pub(super) fn observe(&self, took: Duration) {
         let mut last = self.0.lock();
-        last.took = [last.took[1], took];
+        last.last_two_durations = [last.last_two_durations[1], took];
         last.ended_at = Some(Instant::now());
     }
 
-    pub(super) fn set_running(&self, since: Option<Instant>) {
+    pub(super) fn set_running_since(&self, since: Option<Instant>) {
         self.0.lock().running_since = since;
     }
 
     /// Estimates the current duration of a sync: the faster of the last two if they are recent, or
     /// the age of a hanging sync if that is longer.
-    pub(super) fn time(&self) -> Duration {
+    pub(super) fn estimated_sync_duration(&self) -> Duration {
         let last = self.0.lock();
-        let hanging =
-            last.running_since.map(|since| since.elapsed()).filter(|age| *age >= Self::HANGING);
-        let recent = last.ended_at.filter(|ended_at| ended_at.elapsed() < Self::RECENT);
-        hanging.max(recent.map(|_| last.took[0].min(last.took[1]))).unwrap_or_default()
+        let hanging = last
+            .running_since
+            .map(|since| since.elapsed())
+            .filter(|age| *age >= Self::HANGING_SYNC_AGE_MIN);
+        let recent =
+            last.ended_at.filter(|ended_at| ended_at.elapsed() < Self::RECENT_SYNC_AGE_MAX);
+        hanging
+            .max(recent.map(|_| last.last_two_durations[0].min(last.last_two_durations[1])))
+            .unwrap_or_default()
     }
 }

@@ -12,28 +12,29 @@ use crate::{Roles, Shared};
 
 /// The outcomes that count as failed proposals: the write was not applied, or its caller did not
 /// learn the outcome.
-const FAILED: [Outcome; 3] = [Outcome::NotApplied, Outcome::Pending, Outcome::Unknown];
+const FAILED_PROPOSAL_OUTCOMES: [Outcome; 3] =
+    [Outcome::NotApplied, Outcome::Pending, Outcome::Unknown];
 
 /// Returns etcd's metrics in the `OpenMetrics` format, without the final `# EOF` line.
 pub async fn etcd_text(shared: &Shared, roles: &Roles) -> String {
     let metrics = &shared.metrics;
     let mut registry = Registry::default();
-    for (name, help, value) in gauges(shared, roles).await {
+    for (name, help, value) in etcd_gauge_values(shared, roles).await {
         registry.register(name, help, ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX)));
     }
     let count = |outcome: &Outcome| {
-        Some(metrics.results.get(&ResultLabels { result: outcome.label() })?.get())
+        Some(metrics.command_outcomes.get(&ResultLabels { result: outcome.label() })?.get())
     };
-    let failed = ConstCounter::new(FAILED.iter().filter_map(count).sum::<u64>());
+    let failed = ConstCounter::new(FAILED_PROPOSAL_OUTCOMES.iter().filter_map(count).sum::<u64>());
     registry.register("etcd_server_proposals_failed", "Writes that failed or timed out", failed);
     let changes = metrics.leader_changes.clone();
     registry.register("etcd_server_leader_changes_seen", "Leader changes seen", changes);
     if let Some((_, acceptor_metrics)) = shared.neighbours.acceptor.get() {
-        let syncs = acceptor_metrics.disk_sync.clone();
+        let syncs = acceptor_metrics.disk_sync_durations.clone();
         registry.register("etcd_disk_wal_fsync_duration_seconds", "Syncs of the journal", syncs);
     }
     if let Some(learner_metrics) = shared.neighbours.learner_metrics.get() {
-        let syncs = learner_metrics.disk_sync.clone();
+        let syncs = learner_metrics.disk_sync_durations.clone();
         registry.register("etcd_disk_backend_commit_duration_seconds", "Syncs of the log", syncs);
     }
     shared.neighbours.traffic.get_or_init(Traffic::default).register(shared, &mut registry);
@@ -43,7 +44,10 @@ pub async fn etcd_text(shared: &Shared, roles: &Roles) -> String {
 }
 
 /// Returns the name, the help text and the current value of each gauge.
-async fn gauges(shared: &Shared, roles: &Roles) -> Vec<(&'static str, &'static str, u64)> {
+async fn etcd_gauge_values(
+    shared: &Shared,
+    roles: &Roles,
+) -> Vec<(&'static str, &'static str, u64)> {
     let leader = shared.leader_node().filter(|_| !shared.is_cut_off());
     let leads = leader.is_some_and(|leader| shared.neighbours.has(leader));
     let mut gauges = vec![

@@ -13,7 +13,7 @@ type Labels<const COUNT: usize> = [(&'static str, &'static str); COUNT];
 
 /// The names of gRPC's status codes, by their numbers.
 #[rustfmt::skip]
-const CODES: [&str; 17] = [
+const STATUS_CODE_NAMES: [&str; 17] = [
     "OK", "Canceled", "Unknown", "InvalidArgument", "DeadlineExceeded", "NotFound", "AlreadyExists",
     "PermissionDenied", "ResourceExhausted", "FailedPrecondition", "Aborted", "OutOfRange",
     "Unimplemented", "Internal", "Unavailable", "DataLoss", "Unauthenticated",
@@ -48,9 +48,9 @@ impl GrpcBytes {
 /// Counts gRPC calls, and measures their durations.
 #[derive(Debug, Clone)]
 pub struct GrpcMetrics {
-    started: Family<Labels<3>, Counter>,
-    handled: Family<Labels<4>, Counter>,
-    seconds: Family<Labels<3>, Histogram>,
+    calls_started: Family<Labels<3>, Counter>,
+    calls_handled: Family<Labels<4>, Counter>,
+    call_durations: Family<Labels<3>, Histogram>,
 }
 
 /// A call in progress. Dropping it without [`end`](Self::end) counts it as cancelled. The default
@@ -62,23 +62,32 @@ impl GrpcMetrics {
     pub(super) fn new() -> Self {
         let seconds: fn() -> Histogram = || Histogram::new(exponential_buckets(0.001, 2.0, 14));
         let seconds = Family::new_with_constructor(seconds);
-        Self { started: Family::default(), handled: Family::default(), seconds }
+        Self {
+            calls_started: Family::default(),
+            calls_handled: Family::default(),
+            call_durations: seconds,
+        }
     }
 
     /// Counts the start of a call.
     #[must_use]
     pub fn begin(&self, rpc: Rpc) -> CountedCall {
         CountedCall((rpc != Rpc::Unknown).then(|| {
-            self.started.get_or_create(&labels(rpc)).inc();
+            self.calls_started.get_or_create(&labels(rpc)).inc();
             (self.clone(), rpc, Instant::now())
         }))
     }
 
     pub(super) fn register(&self, registry: &mut Registry) {
         for labels @ [method, service, kind] in COMMON_RPCS.map(labels) {
-            drop(self.started.get_or_create(&labels));
+            drop(self.calls_started.get_or_create(&labels));
             for code in ["OK", "Unavailable", "DeadlineExceeded", "ResourceExhausted"] {
-                drop(self.handled.get_or_create(&[("grpc_code", code), method, service, kind]));
+                drop(self.calls_handled.get_or_create(&[
+                    ("grpc_code", code),
+                    method,
+                    service,
+                    kind,
+                ]));
             }
         }
         let network = registry.sub_registry_with_prefix("etcd_network_client_grpc");
@@ -91,17 +100,17 @@ impl GrpcMetrics {
         registry.register(
             "grpc_server_started",
             "gRPC calls that were admitted",
-            self.started.clone(),
+            self.calls_started.clone(),
         );
         registry.register(
             "grpc_server_handled",
             "Completed gRPC calls by status code",
-            self.handled.clone(),
+            self.calls_handled.clone(),
         );
         registry.register(
             "grpc_server_handling_seconds",
             "Duration of gRPC calls",
-            self.seconds.clone(),
+            self.call_durations.clone(),
         );
     }
 }
@@ -110,20 +119,20 @@ impl CountedCall {
     /// Counts the end of the call, by the code of its `error`.
     pub fn end(mut self, error: Option<&Error>) {
         let number = error.map_or(0, |error| error.code.number());
-        self.count(CODES.get(usize::from(number)).unwrap_or(&"Unknown"));
+        self.record_end(STATUS_CODE_NAMES.get(usize::from(number)).unwrap_or(&"Unknown"));
     }
 
-    fn count(&mut self, code: &'static str) {
+    fn record_end(&mut self, code: &'static str) {
         let Some((metrics, rpc, begun)) = self.0.take() else { return };
         let labels @ [method, service, kind] = labels(rpc);
-        metrics.handled.get_or_create(&[("grpc_code", code), method, service, kind]).inc();
-        metrics.seconds.get_or_create(&labels).observe(begun.elapsed().as_secs_f64());
+        metrics.calls_handled.get_or_create(&[("grpc_code", code), method, service, kind]).inc();
+        metrics.call_durations.get_or_create(&labels).observe(begun.elapsed().as_secs_f64());
     }
 }
 
 impl Drop for CountedCall {
     fn drop(&mut self) {
-        self.count("Canceled");
+        self.record_end("Canceled");
     }
 }
 

@@ -34,7 +34,7 @@ use tokio::sync::watch;
 pub use self::archive::ArchiveMetrics;
 #[doc(hidden)]
 pub use self::capacity::CapacityGauges;
-use self::durations::{Durations, LastSyncs};
+use self::durations::{DurationHistogram, LastSyncs};
 #[doc(hidden)]
 pub use self::etcd::etcd_text;
 #[doc(hidden)]
@@ -76,9 +76,9 @@ struct NameLabels {
 #[derive(Debug, Clone, Default)]
 struct ConfigMetrics {
     reloads: Family<ResultLabels, Counter>,
-    pending_restart: Gauge,
-    refused: Gauge,
-    members: Gauge,
+    settings_awaiting_restart: Gauge,
+    is_file_refused: Gauge,
+    pending_member_changes: Gauge,
     /// An info metric whose label is the digest of the configuration in use.
     running_digest: Family<DigestLabels, Gauge>,
     /// The digest of the configuration in use, in a form that surveys can read.
@@ -89,18 +89,18 @@ struct ConfigMetrics {
 #[derive(Debug, Clone)]
 pub struct Metrics {
     registry: Arc<Registry>,
-    http: Family<HttpLabels, Counter>,
-    results: Family<ResultLabels, Counter>,
-    commit: Durations,
-    read: Durations,
-    journal_turn: Durations,
-    disk_sync: Durations,
+    http_requests: Family<HttpLabels, Counter>,
+    command_outcomes: Family<ResultLabels, Counter>,
+    commit_durations: DurationHistogram,
+    read_wait_durations: DurationHistogram,
+    journal_turn_durations: DurationHistogram,
+    disk_sync_durations: DurationHistogram,
     last_syncs: LastSyncs,
     round_trips: RoundTrips,
-    backlog: watch::Sender<Option<Duration>>,
-    turn_records: Histogram,
-    dropped: Counter,
-    repeated_changes: Counter,
+    write_backlog_duration: watch::Sender<Option<Duration>>,
+    records_per_journal_turn: Histogram,
+    dropped_messages: Counter,
+    deduplicated_key_writes: Counter,
     leader_changes: Counter,
     watches: WatchMetrics,
     archive: ArchiveMetrics,
@@ -112,7 +112,7 @@ pub struct Metrics {
 }
 
 /// The name of the certificate expiry metric, which surveys read too.
-const CERTIFICATE_EXPIRY: &str = "certificate_expiry_timestamp_seconds";
+const CERTIFICATE_EXPIRY_METRIC: &str = "certificate_expiry_timestamp_seconds";
 
 /// Gauges that are set just before they are shown.
 #[derive(Debug, Clone, Default)]
@@ -176,10 +176,10 @@ pub struct Gauges {
     /// The version of this node's copy of the user table.
     #[doc(hidden)]
     pub users_version: Gauge<u64, AtomicU64>,
-    twins: Gauge,
+    duplicate_processes: Gauge,
     acceptors: Gauge,
     acceptors_missing: Gauge,
-    queues: Family<QueueLabels, Gauge>,
+    queue_depths: Family<QueueLabels, Gauge>,
     members: Gauge,
     members_alive: Gauge,
     nodes_alive: Family<NameLabels, Gauge>,
@@ -192,18 +192,18 @@ impl Metrics {
         let mut registry = Registry::with_prefix("paxosd");
 
         let metrics = Self {
-            http: Family::default(),
-            results: Family::default(),
-            commit: Durations::new(),
-            read: Durations::new(),
-            journal_turn: Durations::new(),
-            disk_sync: Durations::new(),
+            http_requests: Family::default(),
+            command_outcomes: Family::default(),
+            commit_durations: DurationHistogram::new(),
+            read_wait_durations: DurationHistogram::new(),
+            journal_turn_durations: DurationHistogram::new(),
+            disk_sync_durations: DurationHistogram::new(),
             last_syncs: LastSyncs::default(),
             round_trips: RoundTrips::default(),
-            backlog: watch::Sender::default(),
-            turn_records: Histogram::new(exponential_buckets(1.0, 4.0, 8)),
-            dropped: Counter::default(),
-            repeated_changes: Counter::default(),
+            write_backlog_duration: watch::Sender::default(),
+            records_per_journal_turn: Histogram::new(exponential_buckets(1.0, 4.0, 8)),
+            dropped_messages: Counter::default(),
+            deduplicated_key_writes: Counter::default(),
             leader_changes: Counter::default(),
             watches: WatchMetrics::default(),
             archive: ArchiveMetrics::default(),
@@ -214,54 +214,56 @@ impl Metrics {
             grpc: GrpcMetrics::new(),
             registry: Arc::default(),
         };
-        let info = Info::new(vec![
-            ("version", env!("CARGO_PKG_VERSION").to_owned()),
-            ("role", node.role.to_string()),
-            ("name", node.name.clone()),
-            ("id", node.id.to_string()),
-        ]);
-        registry.register("build", "This node and its version", info);
-        registry.register("http_requests", "Requests by route and code", metrics.http.clone());
-        registry.register("commands", "Commands by their outcome", metrics.results.clone());
+        register_build_info(&mut registry, node);
+        registry.register(
+            "http_requests",
+            "Requests by route and code",
+            metrics.http_requests.clone(),
+        );
+        registry.register(
+            "commands",
+            "Commands by their outcome",
+            metrics.command_outcomes.clone(),
+        );
         registry.register(
             "commit_duration_seconds",
             "Time from a command's arrival at this gateway to its outcome",
-            metrics.commit.clone(),
+            metrics.commit_durations.clone(),
         );
         registry.register(
             "read_duration_seconds",
             "Time that a read waits at this learner before it may be served",
-            metrics.read.clone(),
+            metrics.read_wait_durations.clone(),
         );
         registry.register(
             "journal_turn_duration_seconds",
             "Time of one journal turn: handle requests, write and sync",
-            metrics.journal_turn.clone(),
+            metrics.journal_turn_durations.clone(),
         );
         registry.register(
             "fsync_duration_seconds",
             "Deprecated: the same as journal_turn_duration_seconds; see disk_sync_duration_seconds",
-            metrics.journal_turn.clone(),
+            metrics.journal_turn_durations.clone(),
         );
         registry.register(
             "disk_sync_duration_seconds",
             "Time of one sync of the journal to disk",
-            metrics.disk_sync.clone(),
+            metrics.disk_sync_durations.clone(),
         );
         registry.register(
             "turn_records",
             "Requests or entries in one journal turn",
-            metrics.turn_records.clone(),
+            metrics.records_per_journal_turn.clone(),
         );
         registry.register(
             "messages_dropped",
             "Messages to other nodes that were dropped because the link was down or full",
-            metrics.dropped.clone(),
+            metrics.dropped_messages.clone(),
         );
         registry.register(
             "keys_repeated_writes",
             "Writes of keys that were not applied again, because of their idempotency key",
-            metrics.repeated_changes.clone(),
+            metrics.deduplicated_key_writes.clone(),
         );
         registry.register(
             "leader_changes",
@@ -281,50 +283,51 @@ impl Metrics {
         metrics.capacity.register(&mut registry);
         metrics.files.register(&mut registry);
         registry.register_collector(Box::new(network::NetworkMetrics(metrics.round_trips.clone())));
-        LazyLock::force(&process::STARTED_S);
+        LazyLock::force(&process::PROCESS_START_UNIX_S);
         Self { registry: Arc::new(registry), ..metrics }
     }
 
     /// Counts a request.
     pub fn request(&self, route: &'static str, code: u16) {
-        self.http.get_or_create(&HttpLabels { route, code }).inc();
+        self.http_requests.get_or_create(&HttpLabels { route, code }).inc();
     }
 
     /// Counts a command by its outcome, and records its latency if it was applied.
     pub fn commit(&self, took: Duration, outcome: Outcome) {
-        self.results.get_or_create(&ResultLabels { result: outcome.label() }).inc();
+        self.command_outcomes.get_or_create(&ResultLabels { result: outcome.label() }).inc();
         if matches!(outcome, Outcome::Applied { .. } | Outcome::Keys { .. }) {
-            self.commit.observe(took.as_secs_f64());
+            self.commit_durations.observe(took.as_secs_f64());
         }
     }
 
     /// Counts a write of keys that was not applied again, because its idempotency key was already
     /// used.
-    pub(crate) fn repeated_change(&self) {
-        self.repeated_changes.inc();
+    pub(crate) fn count_deduplicated_key_write(&self) {
+        self.deduplicated_key_writes.inc();
     }
 
     /// Records how long a read waited until it could be served.
     pub fn read(&self, took: Duration) {
-        self.read.observe(took.as_secs_f64());
+        self.read_wait_durations.observe(took.as_secs_f64());
     }
 
     /// Records when the current journal turn began, so that a hanging sync can be detected.
     pub(crate) fn begin_journal_turn(&self, at: std::time::Instant) {
-        self.last_syncs.set_running(Some(at));
+        self.last_syncs.set_running_since(Some(at));
     }
 
     /// Records the duration of a journal turn, which handles `records` requests or entries with one
     /// sync.
     pub fn journal_turn(&self, took: Duration, records: usize) {
-        self.last_syncs.set_running(None);
-        self.journal_turn.observe(took.as_secs_f64());
-        self.turn_records.observe(f64::from(u32::try_from(records).unwrap_or(u32::MAX)));
+        self.last_syncs.set_running_since(None);
+        self.journal_turn_durations.observe(took.as_secs_f64());
+        self.records_per_journal_turn
+            .observe(f64::from(u32::try_from(records).unwrap_or(u32::MAX)));
     }
 
     /// Returns a function that records the time of each sync of a journal.
     pub fn sync_observer(&self) -> impl Fn(Duration) + Send + 'static {
-        let all = self.disk_sync.clone();
+        let all = self.disk_sync_durations.clone();
         let last = self.last_syncs.clone();
         move |took| {
             all.observe(took.as_secs_f64());
@@ -344,14 +347,14 @@ impl Metrics {
     #[doc(hidden)]
     #[must_use]
     pub const fn backlog(&self) -> &watch::Sender<Option<Duration>> {
-        &self.backlog
+        &self.write_backlog_duration
     }
 
     /// Returns how long a disk sync currently takes.
     #[doc(hidden)]
     #[must_use]
     pub fn sync_time(&self) -> Duration {
-        self.last_syncs.time()
+        self.last_syncs.estimated_sync_duration()
     }
 
     #[doc(hidden)]
@@ -374,7 +377,7 @@ impl Metrics {
 
     /// Counts a message that was dropped because the link was down or full.
     pub fn dropped(&self) {
-        self.dropped.inc();
+        self.dropped_messages.inc();
     }
 
     /// Counts a new leader.
@@ -394,8 +397,8 @@ impl Metrics {
     /// start.
     pub fn config_applied(&self, digest: u64, waiting: usize) {
         self.config.reloads.get_or_create(&ResultLabels { result: "applied" }).inc();
-        self.config.refused.set(0);
-        set(&self.config.pending_restart, waiting);
+        self.config.is_file_refused.set(0);
+        set_gauge(&self.config.settings_awaiting_restart, waiting);
         self.config_runs(digest);
     }
 
@@ -403,19 +406,19 @@ impl Metrics {
     /// node cannot apply the change.
     pub fn config_refused(&self, result: &'static str) {
         self.config.reloads.get_or_create(&ResultLabels { result }).inc();
-        self.config.refused.set(1);
+        self.config.is_file_refused.set(1);
     }
 
     /// Sets how many acceptors and learners the configuration file adds or removes without the
     /// cluster having applied that yet.
     pub fn members_pending(&self, count: usize) {
-        set(&self.config.members, count);
+        set_gauge(&self.config.pending_member_changes, count);
     }
 
     /// Sets how many nodes gossip knows, and how many of them are up.
     pub fn members(&self, alive: usize, all: usize) {
-        set(&self.gauges.members_alive, alive);
-        set(&self.gauges.members, all);
+        set_gauge(&self.gauges.members_alive, alive);
+        set_gauge(&self.gauges.members, all);
     }
 
     /// Sets, for each other configured node by name, whether it is up.
@@ -430,18 +433,18 @@ impl Metrics {
     /// Sets how many acceptors the leader has, and how many of them are missing. Both are 0 on
     /// every other node.
     pub fn acceptors(&self, all: usize, missing: usize) {
-        set(&self.gauges.acceptors, all);
-        set(&self.gauges.acceptors_missing, missing);
+        set_gauge(&self.gauges.acceptors, all);
+        set_gauge(&self.gauges.acceptors_missing, missing);
     }
 
     /// Sets how many duplicate processes use the id of an existing node.
     pub fn twins(&self, count: usize) {
-        set(&self.gauges.twins, count);
+        set_gauge(&self.gauges.duplicate_processes, count);
     }
 
     /// Sets the length of a queue.
     pub fn queue(&self, queue: &'static str, depth: usize) {
-        set(&self.gauges.queues.get_or_create(&QueueLabels { queue }), depth);
+        set_gauge(&self.gauges.queue_depths.get_or_create(&QueueLabels { queue }), depth);
     }
 
     /// Returns the gauges, so that the caller can set them before a scrape.
@@ -469,7 +472,7 @@ impl Metrics {
     pub fn text(&self) -> String {
         let mut text = String::new();
         let encoded = encode_registry(&mut text, &self.registry);
-        if encoded.and_then(|()| encode(&mut text, &process::measured())).is_err() {
+        if encoded.and_then(|()| encode(&mut text, &process::measure_process())).is_err() {
             // This should not happen, because writing to a string cannot fail. Return an empty but
             // valid page.
             text.clear();
@@ -490,17 +493,17 @@ impl ConfigMetrics {
         registry.register(
             "config_pending_restart",
             "Changed settings that take effect at the next start",
-            self.pending_restart.clone(),
+            self.settings_awaiting_restart.clone(),
         );
         registry.register(
             "config_refused",
             "Whether the configuration file was refused or is invalid",
-            self.refused.clone(),
+            self.is_file_refused.clone(),
         );
         registry.register(
             "config_pending_members",
             "Acceptors and learners whose addition or removal is still pending",
-            self.members.clone(),
+            self.pending_member_changes.clone(),
         );
         registry.register("config_info", "Digest of the file in use", self.running_digest.clone());
     }
@@ -539,7 +542,7 @@ impl Gauges {
             self.journal_bytes_max.clone(),
         );
         registry.register(
-            CERTIFICATE_EXPIRY,
+            CERTIFICATE_EXPIRY_METRIC,
             "Earliest expiry in the certificate chain, in seconds since 1970; 0 without TLS",
             self.certificate_ends.clone(),
         );
@@ -582,7 +585,7 @@ impl Gauges {
         registry.register(
             "twins",
             "Refused duplicate processes that use the id of a node",
-            self.twins.clone(),
+            self.duplicate_processes.clone(),
         );
         registry.register(
             "acceptors",
@@ -594,7 +597,7 @@ impl Gauges {
             "Acceptors that do not vote or do not respond to the leader",
             self.acceptors_missing.clone(),
         );
-        registry.register("queue_depth", "Length of each queue", self.queues.clone());
+        registry.register("queue_depth", "Length of each queue", self.queue_depths.clone());
         registry.register("gossip_members", "Other nodes known", self.members.clone());
         let alive = self.members_alive.clone();
         registry.register("gossip_members_alive", "Other nodes that are up", alive);
@@ -603,7 +606,18 @@ impl Gauges {
     }
 }
 
-fn set(gauge: &Gauge, count: usize) {
+/// Registers the `build` metric, whose labels identify `node` and its version.
+fn register_build_info(registry: &mut Registry, node: &NodeConfig) {
+    let info = Info::new(vec![
+        ("version", env!("CARGO_PKG_VERSION").to_owned()),
+        ("role", node.role.to_string()),
+        ("name", node.name.clone()),
+        ("id", node.id.to_string()),
+    ]);
+    registry.register("build", "This node and its version", info);
+}
+
+fn set_gauge(gauge: &Gauge, count: usize) {
     gauge.set(i64::try_from(count).unwrap_or(i64::MAX));
 }
 
@@ -620,7 +634,7 @@ mod tests {
         let config = Config::load(&path("config/cluster.yaml"), &Env::new()).unwrap();
         let metrics = Metrics::new(&config.nodes[0]);
         // The text of `/metrics` leaves out a metric with labels until it has a value.
-        let registries = format!("{:?} {:?}", metrics.registry, process::measured());
+        let registries = format!("{:?} {:?}", metrics.registry, process::measure_process());
         let names = registries.split("Descriptor { name: \"").skip(1);
         let in_code = names.filter_map(|rest| rest.split('"').next());
         let text = metrics.text();

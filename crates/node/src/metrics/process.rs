@@ -11,11 +11,11 @@ use rustix::process::{Resource, getrlimit};
 use rustix::time::{ClockId, clock_gettime};
 
 /// When the first node of this process started, in seconds since 1970.
-pub(super) static STARTED_S: LazyLock<i64> =
+pub(super) static PROCESS_START_UNIX_S: LazyLock<i64> =
     LazyLock::new(|| clock_gettime(ClockId::Realtime).tv_sec);
 
 /// Measures the process now. Metrics that cannot be read are omitted.
-pub(super) fn measured() -> Registry {
+pub(super) fn measure_process() -> Registry {
     let mut registry = Registry::with_prefix("process");
     let cpu = Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default();
     registry.register("cpu_seconds", "CPU time", ConstCounter::new(cpu.as_secs_f64()));
@@ -32,7 +32,11 @@ pub(super) fn measured() -> Registry {
         ("threads", "Threads", number("Threads:")),
         ("open_fds", "Open files and sockets", open),
         ("max_fds", "The limit on open files and sockets", limit),
-        ("start_time_seconds", "Start of the process, in seconds since 1970", Some(*STARTED_S)),
+        (
+            "start_time_seconds",
+            "Start of the process, in seconds since 1970",
+            Some(*PROCESS_START_UNIX_S),
+        ),
     ] {
         if let Some(value) = value {
             registry.register(name, help, ConstGauge::new(value));

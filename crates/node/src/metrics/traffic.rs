@@ -13,22 +13,22 @@ use prometheus_client::registry::Registry;
 use crate::Shared;
 
 /// A metric family with one label, whose value is a member id.
-type ByMember<M> = Family<[(&'static str, String); 1], M>;
+type FamilyByMember<M> = Family<[(&'static str, String); 1], M>;
 
 /// The traffic between this process and one node of another process.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Counts {
+pub(crate) struct TrafficCounts {
     pub(crate) sent_bytes: usize,
     pub(crate) received_bytes: usize,
-    pub(crate) failures: usize,
+    pub(crate) send_failures: usize,
 }
 
 /// Counters for the protocol messages on the links. Gossip and HTTP calls are not included.
 #[derive(Debug)]
 pub(crate) struct Traffic {
     /// Locked only to count.
-    by_node: Mutex<BTreeMap<NodeId, Counts>>,
-    round_trips: ByMember<Histogram>,
+    by_node: Mutex<BTreeMap<NodeId, TrafficCounts>>,
+    round_trips: FamilyByMember<Histogram>,
 }
 
 impl Default for Traffic {
@@ -39,12 +39,12 @@ impl Default for Traffic {
 }
 
 impl Traffic {
-    pub(crate) fn count(&self, node: NodeId, add: impl FnOnce(&mut Counts)) {
+    pub(crate) fn count(&self, node: NodeId, add: impl FnOnce(&mut TrafficCounts)) {
         add(self.by_node.lock().entry(node).or_default());
     }
 
     pub(crate) fn on_round_trip(&self, shared: &Shared, to: NodeId, took: Duration) {
-        if let Some(member) = member_of(shared, to) {
+        if let Some(member) = remote_member_id(shared, to) {
             self.round_trips.get_or_create(&[("To", member)]).observe(took.as_secs_f64());
         }
     }
@@ -52,10 +52,11 @@ impl Traffic {
     pub(super) fn register(&self, shared: &Shared, registry: &mut Registry) {
         let registry = registry.sub_registry_with_prefix("etcd_network_peer");
         let by_node = self.by_node.lock().clone();
-        let mut add = |name, help, label, count: fn(&Counts) -> usize| {
-            let family = ByMember::<Counter>::default();
+        let mut add = |name, help, label, count: fn(&TrafficCounts) -> usize| {
+            let family = FamilyByMember::<Counter>::default();
             for (node, counts) in &by_node {
-                if let (Some(id), Ok(count)) = (member_of(shared, *node), count(counts).try_into())
+                if let (Some(id), Ok(count)) =
+                    (remote_member_id(shared, *node), count(counts).try_into())
                 {
                     family.get_or_create(&[(label, id)]).inc_by(count);
                 }
@@ -64,7 +65,7 @@ impl Traffic {
         };
         add("sent_bytes", "Bytes of messages to a member", "To", |it| it.sent_bytes);
         add("received_bytes", "Bytes of messages from a member", "From", |it| it.received_bytes);
-        add("sent_failures", "Messages sent while the link was down", "To", |it| it.failures);
+        add("sent_failures", "Messages sent while the link was down", "To", |it| it.send_failures);
         registry.register(
             "round_trip_time_seconds",
             "Round-trip time of probes to a member",
@@ -75,7 +76,7 @@ impl Traffic {
 
 /// Returns the id that `etcdctl member list` shows for the machine of `node`, or `None` if `node`
 /// runs in this process.
-fn member_of(shared: &Shared, node: NodeId) -> Option<String> {
+fn remote_member_id(shared: &Shared, node: NodeId) -> Option<String> {
     let config = shared.config();
     let machine = config.machine_of(&config.node(node)?.name);
     let client = machine.and_then(|machine| config.named(&machine.node_name(Role::Client)));

@@ -14,25 +14,29 @@ struct ReasonLabels {
 /// The metrics of the watches.
 #[derive(Debug, Clone, Default)]
 pub struct WatchMetrics {
-    all: Gauge,
+    watch_count: Gauge,
     catching_up: Gauge,
-    ended: Family<ReasonLabels, Counter>,
+    ended_by_reason: Family<ReasonLabels, Counter>,
 }
 
 impl WatchMetrics {
     /// Sets how many watches there are, and how many of them are catching up.
     pub fn set(&self, (all, catching_up): (usize, usize)) {
-        self.all.set(i64::try_from(all).unwrap_or(i64::MAX));
+        self.watch_count.set(i64::try_from(all).unwrap_or(i64::MAX));
         self.catching_up.set(i64::try_from(catching_up).unwrap_or(i64::MAX));
     }
 
     /// Counts a watch or stream that was closed without its caller cancelling it.
     pub fn on_ended(&self, reason: &'static str) {
-        self.ended.get_or_create(&ReasonLabels { reason }).inc();
+        self.ended_by_reason.get_or_create(&ReasonLabels { reason }).inc();
     }
 
     pub(super) fn register(&self, registry: &mut Registry) {
-        registry.register("watches", "Watches of keys at this client node", self.all.clone());
+        registry.register(
+            "watches",
+            "Watches of keys at this client node",
+            self.watch_count.clone(),
+        );
         registry.register(
             "watches_catching_up",
             "Watches that are behind, because their callers are slow or they began in the past",
@@ -41,7 +45,7 @@ impl WatchMetrics {
         registry.register(
             "watches_ended",
             "Watches and watch streams that this node has closed, by reason",
-            self.ended.clone(),
+            self.ended_by_reason.clone(),
         );
     }
 }

@@ -6,13 +6,13 @@ use paxosd_core::types::{LearnerId, Role};
 use crate::Shared;
 
 /// Returns the learner that this node tries first.
-pub(crate) fn first_learner(shared: &Shared) -> Option<LearnerId> {
+pub(crate) fn preferred_learner(shared: &Shared) -> Option<LearnerId> {
     let local = shared.neighbours.learner().map(|(id, _)| *id);
-    local.or_else(|| Some(candidates(shared).first()?.id()))
+    local.or_else(|| Some(learners_in_read_order(shared).first()?.id()))
 }
 
 /// Returns the learners in the order in which to try them.
-pub(crate) fn candidates(shared: &Shared) -> Vec<Candidate> {
+pub(crate) fn learners_in_read_order(shared: &Shared) -> Vec<Candidate> {
     let candidate =
         |id| Candidate::new(LearnerId(id), shared.peers.is_up(id), shared.neighbours.has(id));
     let known = shared.peers.known();

@@ -100,7 +100,7 @@ impl Peers {
     /// dropped: the protocol repeats every message that matters.
     pub fn send(&self, epoch: Option<EpochId>, outbound: Outbound) -> bool {
         let mut is_taken = false;
-        self.route(epoch, outbound, |to, envelope| is_taken |= self.send_hop(to, envelope));
+        self.route(epoch, outbound, |to, envelope| is_taken |= self.send_to_next_hop(to, envelope));
         is_taken
     }
 
@@ -113,9 +113,9 @@ impl Peers {
         for outbound in outbounds {
             self.route(epoch, outbound, |to, envelope| {
                 if self.neighbours.has(to) {
-                    add(&mut for_neighbours, to, envelope);
-                } else if let Some(frame) = self.frame(to, &envelope) {
-                    add(&mut by_node, to, frame);
+                    push_for_node(&mut for_neighbours, to, envelope);
+                } else if let Some(frame) = self.encode_frame_for(to, &envelope) {
+                    push_for_node(&mut by_node, to, frame);
                 } else {
                     dropped += 1;
                 }
@@ -154,7 +154,7 @@ impl Peers {
         let Some(relay) = &self.relay else { return T::default() };
         let (result, hops) = relay.step(step);
         for (to, envelope) in hops {
-            self.send_hop(to, envelope);
+            self.send_to_next_hop(to, envelope);
         }
         result
     }
@@ -175,11 +175,11 @@ impl Peers {
     }
 
     /// Sends a message directly to `to`. Returns whether the link accepted it.
-    fn send_hop(&self, to: NodeId, envelope: Envelope) -> bool {
+    fn send_to_next_hop(&self, to: NodeId, envelope: Envelope) -> bool {
         if self.neighbours.has(to) {
             return self.neighbours.send(to, vec![envelope]) == 0;
         }
-        let Some(frame) = self.frame(to, &envelope) else { return false };
+        let Some(frame) = self.encode_frame_for(to, &envelope) else { return false };
         let sent = self.links.send_parts(to, frame);
         if let Err(error) = &sent {
             debug!(%to, %error, "message dropped");
@@ -189,7 +189,7 @@ impl Peers {
 
     /// Encodes `envelope` for the node `to`, and counts the traffic. Returns `None` if that node's
     /// binary is too old for the message, because it could misread it.
-    fn frame(&self, to: NodeId, envelope: &Envelope) -> Option<Parts> {
+    fn encode_frame_for(&self, to: NodeId, envelope: &Envelope) -> Option<Parts> {
         if self.is_too_old(to, || envelope.format()) {
             debug!(%to, "message dropped: the node needs a newer version of paxosd to read it");
             return None;
@@ -199,7 +199,7 @@ impl Peers {
             Some(traffic) if self.links.is_up(to) => {
                 traffic.count(to, |counts| counts.sent_bytes += frame.bytes());
             }
-            Some(traffic) => traffic.count(to, |counts| counts.failures += 1),
+            Some(traffic) => traffic.count(to, |counts| counts.send_failures += 1),
             None => {}
         }
         Some(frame)
@@ -245,7 +245,7 @@ impl Peers {
 
 /// Adds a message to those for `to`, in sending order. There are few nodes, so searching a list is
 /// fast enough.
-fn add<T>(by_node: &mut Vec<(NodeId, Vec<T>)>, to: NodeId, message: T) {
+fn push_for_node<T>(by_node: &mut Vec<(NodeId, Vec<T>)>, to: NodeId, message: T) {
     match by_node.iter_mut().find(|(node, _)| *node == to) {
         Some((_, messages)) => messages.push(message),
         None => by_node.push((to, vec![message])),

@@ -22,15 +22,15 @@ use crate::wakeups::{Wakeup, Wakeups};
 #[derive(Debug)]
 pub(crate) struct Relay {
     clock: Clock,
-    detours: Mutex<RelayRouter>,
+    router: Mutex<RelayRouter>,
     /// Whether any node is reached through a relay. It lets most messages skip the lock.
     has_routes: AtomicBool,
 }
 
 impl Relay {
     pub(crate) fn new(me: &NodeConfig, config: &Config, clock: Clock) -> Self {
-        let detours = RelayRouter::new(me.id, me.role, clock.now(), timeout_of(config));
-        Self { clock, detours: Mutex::new(detours), has_routes: AtomicBool::new(false) }
+        let router = RelayRouter::new(me.id, me.role, clock.now(), election_timeout(config));
+        Self { clock, router: Mutex::new(router), has_routes: AtomicBool::new(false) }
     }
 
     /// Calls `hop` with a message from this node, and with the next node on its route to `to`.
@@ -43,7 +43,7 @@ impl Relay {
         if !self.has_routes.load(Ordering::Relaxed) && !RelayRouter::concerns(&envelope.message) {
             return hop(to, envelope);
         }
-        let ((), hops) = self.step(|detours, now, out| detours.send(now, to, envelope, out));
+        let ((), hops) = self.step(|router, now, out| router.send(now, to, envelope, out));
         for (to, envelope) in hops {
             hop(to, envelope);
         }
@@ -54,12 +54,12 @@ impl Relay {
         if !self.has_routes.load(Ordering::Relaxed) {
             return BTreeMap::new();
         }
-        self.detours.lock().routes().collect()
+        self.router.lock().routes().collect()
     }
 
     /// Returns the leader, if it is reached through a relay.
     pub(super) fn leader(&self) -> Option<NodeId> {
-        self.has_routes.load(Ordering::Relaxed).then(|| self.detours.lock().leader())?
+        self.has_routes.load(Ordering::Relaxed).then(|| self.router.lock().leader())?
     }
 
     /// Runs `step` on the relay state, and returns its result with the messages to send.
@@ -71,9 +71,9 @@ impl Relay {
         step: impl FnOnce(&mut RelayRouter, Instant, &mut Hops) -> T,
     ) -> (T, Hops) {
         let mut hops = Hops::new();
-        let mut detours = self.detours.lock();
-        let result = step(&mut detours, self.clock.now(), &mut hops);
-        self.has_routes.store(detours.routes().next().is_some(), Ordering::Relaxed);
+        let mut router = self.router.lock();
+        let result = step(&mut router, self.clock.now(), &mut hops);
+        self.has_routes.store(router.routes().next().is_some(), Ordering::Relaxed);
         (result, hops)
     }
 }
@@ -95,27 +95,27 @@ async fn run(shared: Arc<Shared>) {
             Wakeup::Peers => {
                 let peers: Vec<_> =
                     shared.peers.known().0.values().map(|peer| (peer.id, peer.role)).collect();
-                shared.peers.with_relay_state(|detours, _, _| detours.set_peers(peers));
+                shared.peers.with_relay_state(|router, _, _| router.set_peers(peers));
             }
             Wakeup::Settings(config) => {
-                let timeout = timeout_of(&config);
-                shared.peers.with_relay_state(|detours, now, _| detours.set_timeout(now, timeout));
+                let timeout = election_timeout(&config);
+                shared.peers.with_relay_state(|router, now, _| router.set_timeout(now, timeout));
             }
             Wakeup::Inputs | Wakeup::Time => {}
         }
         let is_arriving = shared.neighbours.trunks.arriving_for().is_some();
-        let (deadline, leader_route) = shared.peers.with_relay_state(|detours, now, out| {
-            if detours.deadline().is_some_and(|deadline| deadline <= now) {
+        let (deadline, leader_route) = shared.peers.with_relay_state(|router, now, out| {
+            if router.deadline().is_some_and(|deadline| deadline <= now) {
                 if is_arriving {
-                    detours.on_arriving(now);
+                    router.on_arriving(now);
                 }
-                detours.tick(now, out);
+                router.tick(now, out);
             }
-            let leader_route = detours.routes().find(|&(node, _)| Some(node) == detours.leader());
-            (detours.deadline(), leader_route)
+            let leader_route = router.routes().find(|&(node, _)| Some(node) == router.leader());
+            (router.deadline(), leader_route)
         });
         if std::mem::replace(&mut reported, leader_route) != leader_route {
-            report(&shared, leader_route);
+            log_leader_route(&shared, leader_route);
         }
         wakeup = wakeups.next(std::future::pending::<()>(), deadline).await;
     }
@@ -123,7 +123,7 @@ async fn run(shared: Arc<Shared>) {
 
 /// Logs that the route to the leader has changed. `route` is the leader and the node that relays
 /// for it, or `None` if the route is direct again.
-fn report(shared: &Shared, route: Option<(NodeId, NodeId)>) {
+fn log_leader_route(shared: &Shared, route: Option<(NodeId, NodeId)>) {
     let Some((node, helper)) = route else {
         let text = "this node no longer uses a relay to reach the leader";
         info!("{text}");
@@ -139,6 +139,6 @@ fn report(shared: &Shared, route: Option<(NodeId, NodeId)>) {
     shared.ring.note("detour", Some(node), text);
 }
 
-fn timeout_of(config: &Config) -> Duration {
+fn election_timeout(config: &Config) -> Duration {
     Duration::from_millis(config.election.timeout_ms)
 }

@@ -15,7 +15,7 @@ use paxosd_survey::PendingEdit;
 use tracing::info;
 
 use super::ProposerHandle;
-use crate::clock::next_second;
+use crate::clock::sleep_until_next_second;
 use crate::gossip::{Call, GossipHandle};
 use crate::{Roles, Shared};
 
@@ -27,7 +27,7 @@ const REMOVED_LEADER_KEY: &str = "file_removes";
 const EVENT_KIND: &str = "file-members";
 
 /// Returns the acceptors and learners that the configuration file lists.
-pub(super) fn listed(config: &Config) -> Members {
+pub(super) fn listed_members(config: &Config) -> Members {
     Members {
         acceptors: config.acceptors(),
         learners: config.with_role(Role::Learner).map(|node| LearnerId(node.id)).collect(),
@@ -45,7 +45,7 @@ pub async fn plan(
 ) -> Option<FilePlan> {
     let view = gossip.ask(Call::View).await?;
     let edits = proposer.edits().await?;
-    let file = proposer.file().await?;
+    let file = proposer.known_config_file().await?;
     let leader = shared.leader().map(|ballot| ballot.proposer.node());
     let mut proposers = file.listed().with_role(Role::Proposer);
     let unlisted_leader = leader.filter(|node| !proposers.contains(node));
@@ -63,11 +63,11 @@ pub fn shown(shared: &Shared, plan: &FilePlan, epoch: &Epoch) -> Option<PendingE
     let (added, removed) = plan.edit.against(epoch);
     let is_shown = !added.is_empty() || !removed.is_empty() || !plan.unconfirmed_by.is_empty();
     is_shown.then(|| PendingEdit {
-        adds: names(shared, &added),
-        removes: names(shared, &removed),
+        adds: node_names(shared, &added),
+        removes: node_names(shared, &removed),
         moves: Vec::new(),
-        waits_for: names(shared, &plan.edit.waits_for),
-        unconfirmed_by: names(shared, &plan.unconfirmed_by),
+        waits_for: node_names(shared, &plan.edit.waits_for),
+        unconfirmed_by: node_names(shared, &plan.unconfirmed_by),
     })
 }
 
@@ -94,16 +94,19 @@ pub fn start(shared: &Arc<Shared>, roles: &Roles, gossip: &GossipHandle) {
 async fn watch_edits(shared: &Shared, proposer: &ProposerHandle, gossip: &GossipHandle) {
     let mut last_logged = None;
     loop {
-        next_second().await;
+        sleep_until_next_second().await;
         let Some((epoch, status)) = proposer.members().await else { return };
-        let known = (epoch, proposer.edits().await, proposer.file().await);
+        let known = (epoch, proposer.edits().await, proposer.known_config_file().await);
         let (Some(epoch), Some(edits), Some(file)) = known else { continue };
         let plan = plan(shared, proposer, gossip, &epoch).await;
         let is_removed = |leader: &Ballot| {
             plan.as_ref().is_some_and(|plan| plan.needs_successor_of(leader.proposer.node()))
         };
         let removed = status.leader.filter(is_removed).map_or(0, Ballot::proposal_number);
-        let file = shared.removing_file.borrow().map_or(file, |listing| file.with_listing(listing));
+        let file = shared
+            .rejected_listing_without_me
+            .borrow()
+            .map_or(file, |listing| file.with_listing(listing));
         let reports = vec![
             (REPORT_KEY, edits.report(&epoch)),
             (RECORD_KEY, file.report()),
@@ -167,6 +170,6 @@ fn describe_progress(edit: &PendingEdit, begun: Option<Result<(), ChangeRefusal>
     }
 }
 
-fn names<'n>(shared: &Shared, nodes: impl IntoIterator<Item = &'n NodeId>) -> Vec<String> {
+fn node_names<'n>(shared: &Shared, nodes: impl IntoIterator<Item = &'n NodeId>) -> Vec<String> {
     nodes.into_iter().map(|node| shared.name_of(*node)).collect()
 }

@@ -93,7 +93,7 @@ impl ProposerHandle {
 
     /// Returns this proposer's configuration file and the one that the cluster last recorded.
     /// Returns `None` until the epoch is known, or if the node is stopping.
-    async fn file(&self) -> Option<KnownFile> {
+    async fn known_config_file(&self) -> Option<KnownFile> {
         let (reply, file) = oneshot::channel();
         self.0.send(Input::Call(Call::File(reply))).await.ok()?;
         file.await.ok()?
@@ -139,12 +139,12 @@ const INPUTS_PER_TURN: usize = 256;
 struct Task {
     shared: Arc<Shared>,
     proposer: Proposer,
-    out: Vec<Effect>,
+    pending_effects: Vec<Effect>,
     /// The epoch that outgoing messages currently carry.
     epoch: Option<EpochId>,
     edits: Edits,
     /// The callers that wait until leadership is handed over.
-    leaving: Vec<oneshot::Sender<()>>,
+    handover_waiters: Vec<oneshot::Sender<()>>,
 }
 
 /// Starts the proposer's task.
@@ -169,10 +169,10 @@ pub fn start(shared: &Arc<Shared>, inbox: mpsc::Receiver<Input<ToProposer, Call>
     let task = Task {
         shared: shared.clone(),
         proposer,
-        out: Vec::new(),
+        pending_effects: Vec::new(),
         epoch: None,
-        edits: Edits::new(file::listed(&config)),
-        leaving: Vec::new(),
+        edits: Edits::new(file::listed_members(&config)),
+        handover_waiters: Vec::new(),
     };
     shared.tracker.spawn(task.run(inbox));
 }
@@ -226,9 +226,9 @@ impl Task {
             let now = self.shared.clock.now();
             if self.proposer.deadline().is_some_and(|deadline| deadline <= now) {
                 self.proposer.set_clock(now, self.shared.clock.unix_ms());
-                self.proposer.tick(now, &mut self.out);
+                self.proposer.tick(now, &mut self.pending_effects);
             }
-            self.proposer.flush(now, &mut self.out);
+            self.proposer.flush(now, &mut self.pending_effects);
             self.perform_effects();
             if let Some(traffic) = self.shared.neighbours.traffic.get() {
                 for (to, took) in self.proposer.take_probes() {
@@ -243,18 +243,18 @@ impl Task {
             Input::Messages(messages) => {
                 for Received { from, epoch, message } in messages {
                     let input = proposer::Input::Received { from, epoch, message };
-                    self.proposer.step(now, input, &mut self.out);
+                    self.proposer.step(now, input, &mut self.pending_effects);
                 }
             }
             Input::LinkUp(node) => {
-                self.proposer.step(now, proposer::Input::LinkUp(node), &mut self.out);
+                self.proposer.step(now, proposer::Input::LinkUp(node), &mut self.pending_effects);
                 if let Some(format) = self.shared.peers.readable_by(node) {
                     let readable = proposer::Input::Readable(node, format);
-                    self.proposer.step(now, readable, &mut self.out);
+                    self.proposer.step(now, readable, &mut self.pending_effects);
                 }
             }
             Input::LinkDown(node) => {
-                self.proposer.step(now, proposer::Input::LinkDown(node), &mut self.out);
+                self.proposer.step(now, proposer::Input::LinkDown(node), &mut self.pending_effects);
             }
             Input::Call(Call::Status(reply)) => {
                 // Refresh the round-trip metrics here, because every reader of them requests the
@@ -289,17 +289,17 @@ impl Task {
                 super::send_reply(reply, (calling, polled));
             }
             Input::Call(Call::Leave(reply)) => {
-                self.leaving.push(reply);
-                self.proposer.step(now, proposer::Input::Leave, &mut self.out);
+                self.handover_waiters.push(reply);
+                self.proposer.step(now, proposer::Input::Leave, &mut self.pending_effects);
             }
         }
     }
 
     fn set_settings(&mut self, config: &Config) {
-        self.edits.follow(file::listed(config), self.proposer.formed());
+        self.edits.follow(file::listed_members(config), self.proposer.formed());
         self.proposer.set_file(config.listing());
         let input = proposer::Input::Settings(settings_of(config));
-        self.proposer.step(self.shared.clock.now(), input, &mut self.out);
+        self.proposer.step(self.shared.clock.now(), input, &mut self.pending_effects);
         self.set_quota(config);
     }
 
@@ -307,7 +307,7 @@ impl Task {
         let Keys { max_bytes, history_minutes } = config.keys;
         let history_ms = history_minutes.map(|minutes| minutes * 60_000);
         let input = proposer::Input::Quota(NamedQuota { max_bytes, history_ms });
-        self.proposer.step(self.shared.clock.now(), input, &mut self.out);
+        self.proposer.step(self.shared.clock.now(), input, &mut self.pending_effects);
     }
 
     fn set_peers(&mut self) {
@@ -324,18 +324,18 @@ impl Task {
         };
         drop(directory);
         let now = self.shared.clock.now();
-        self.proposer.step(now, proposer::Input::Peers(peers), &mut self.out);
+        self.proposer.step(now, proposer::Input::Peers(peers), &mut self.pending_effects);
     }
 
     fn perform_effects(&mut self) {
         let mut sends = Vec::new();
         let mut has_left = false;
-        for effect in &self.out {
+        for effect in &self.pending_effects {
             if let Effect::Send(Outbound::Acceptor(_, request)) = effect {
                 self.shared.ring.observe_request(request);
             }
         }
-        for effect in self.out.drain(..) {
+        for effect in self.pending_effects.drain(..) {
             match effect {
                 Effect::Send(outbound) => sends.push(outbound),
                 Effect::Event(event) => {
@@ -355,7 +355,7 @@ impl Task {
         }
         self.shared.send_now(self.epoch, sends);
         if has_left {
-            for reply in self.leaving.drain(..) {
+            for reply in self.handover_waiters.drain(..) {
                 super::send_reply(reply, ());
             }
         }

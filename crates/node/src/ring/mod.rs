@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tracing::{info, trace};
 
 pub use self::sampled::Sample;
-use self::ticks::TickSlots;
+use self::ticks::LeaseTickSlots;
 use self::written::SlotWrites;
 use super::clock::{Clock, rfc3339};
 
@@ -125,59 +125,63 @@ impl Entry {
 #[derive(Debug, Clone)]
 pub struct Ring {
     clock: Clock,
-    inner: Arc<Inner>,
+    inner: Arc<SharedRingState>,
 }
 
 #[derive(Debug)]
-struct Inner {
+struct SharedRingState {
     /// Locked only to add or copy events, never across an await.
-    state: Mutex<State>,
-    newest: watch::Sender<u64>,
+    state: Mutex<RingState>,
+    newest_seq: watch::Sender<u64>,
     /// The difference between `id` and `seq`: the node's start time in microseconds since 1970. An
     /// earlier run produced less than one event per microsecond, so all its ids are lower.
     id_offset: u64,
 }
 
 #[derive(Debug)]
-struct State {
+struct RingState {
     /// The events, each with its `seq` and its time in milliseconds since 1970.
     entries: VecDeque<(u64, u64, Content)>,
     names: Arc<Names>,
-    size: usize,
-    seq: u64,
+    capacity: usize,
+    last_seq: u64,
     slots_per_s_max: u64,
-    /// The second, since 1970, in which `slots` is counted.
-    second: u64,
+    /// The second, since 1970, in which `slots_in_rate_window` is counted.
+    rate_window_unix_s: u64,
     highest_slot: u64,
     /// How many new slots were seen in that second.
-    slots: u64,
-    ticks: TickSlots,
+    slots_in_rate_window: u64,
+    lease_tick_slots: LeaseTickSlots,
 }
 
 /// The maximum length of a note's text; longer texts are truncated. Texts of protocol events are
 /// always shorter.
-const TEXT_CHARS_MAX: usize = 1000;
+const NOTE_CHARS_MAX: usize = 1000;
 
 /// Above `slots_per_s_max`, only the events of slots that are a multiple of this number are kept.
-const SAMPLE_EVERY: u64 = 64;
+const SAMPLED_SLOT_INTERVAL: u64 = 64;
 
 impl Ring {
     /// A ring of `size` events that keeps about `slots_per_s_max` slots a second.
     #[must_use]
     pub fn new(clock: Clock, size: usize, slots_per_s_max: u64) -> Self {
-        let state = State {
+        let state = RingState {
             entries: VecDeque::new(),
             names: Arc::default(),
-            size,
-            seq: 0,
+            capacity: size,
+            last_seq: 0,
             slots_per_s_max,
-            second: 0,
+            rate_window_unix_s: 0,
             highest_slot: 0,
-            slots: 0,
-            ticks: TickSlots::default(),
+            slots_in_rate_window: 0,
+            lease_tick_slots: LeaseTickSlots::default(),
         };
         let id_offset = clock.unix_ms().saturating_mul(1000);
-        let inner = Inner { state: Mutex::new(state), newest: watch::Sender::new(0), id_offset };
+        let inner = SharedRingState {
+            state: Mutex::new(state),
+            newest_seq: watch::Sender::new(0),
+            id_offset,
+        };
         Self { clock, inner: Arc::new(inner) }
     }
 
@@ -197,7 +201,7 @@ impl Ring {
         let mut state = self.inner.state.lock();
         let excess = state.entries.len().saturating_sub(size);
         state.entries.drain(..excess);
-        state.size = size;
+        state.capacity = size;
         state.slots_per_s_max = slots_per_s_max;
     }
 
@@ -216,9 +220,9 @@ impl Ring {
     }
 
     /// Adds the events of a slot that this learner has learned and delivered.
-    pub(super) fn delivery(&self, delivered: &Delivered) {
+    pub(super) fn record_delivery(&self, delivered: &Delivered) {
         let Delivered { slot, ballot, last_index: index, ref batch, .. } = *delivered;
-        self.hide_ticks(slot, ballot, batch);
+        self.hide_slot_if_only_ticks(slot, ballot, batch);
         self.event(Event::Learned { ballot, slot });
         let event = Event::Delivered { slot, ballot, index };
         trace!(kind = event.kind(), "{event}");
@@ -229,19 +233,19 @@ impl Ring {
     /// only lease ticks, that slot's events are hidden.
     pub(super) fn observe_request(&self, request: &ToAcceptor) {
         if let ToAcceptor::Accept { slot, ballot, batch, .. } = request {
-            self.hide_ticks(*slot, *ballot, batch);
+            self.hide_slot_if_only_ticks(*slot, *ballot, batch);
         }
     }
 
-    fn hide_ticks(&self, slot: Slot, ballot: Ballot, batch: &Batch) {
+    fn hide_slot_if_only_ticks(&self, slot: Slot, ballot: Ballot, batch: &Batch) {
         if batch.has_only_ticks() {
-            self.inner.state.lock().ticks.add(slot, ballot);
+            self.inner.state.lock().lease_tick_slots.add(slot, ballot);
         }
     }
 
     /// Adds an event that does not come from the protocol.
     pub fn note(&self, kind: &'static str, peer: Option<NodeId>, text: String) {
-        let text = match text.char_indices().nth(TEXT_CHARS_MAX) {
+        let text = match text.char_indices().nth(NOTE_CHARS_MAX) {
             Some((end, _)) => format!("{}…", text.split_at(end).0),
             None => text,
         };
@@ -270,7 +274,7 @@ impl Ring {
     /// then 0, so that the reader gets every event.
     #[must_use]
     pub fn seen(&self, last: u64) -> u64 {
-        let newest = self.inner.state.lock().seq;
+        let newest = self.inner.state.lock().last_seq;
         let seq = last.checked_sub(self.inner.id_offset).unwrap_or(last);
         if seq <= newest { seq } else { 0 }
     }
@@ -291,7 +295,7 @@ impl Ring {
     /// Signals each new event, with its number.
     #[must_use]
     pub fn changes(&self) -> watch::Receiver<u64> {
-        self.inner.newest.subscribe()
+        self.inner.newest_seq.subscribe()
     }
 
     fn push(&self, content: Content) {
@@ -300,43 +304,45 @@ impl Ring {
         if let Content::Protocol(event, _) = &content
             && !event.is_notable()
             && let Some(slot) = event.slot()
-            && (state.ticks.hides(event) || !state.admits(at_ms / 1000, slot.get()))
+            && (state.lease_tick_slots.should_hide(event)
+                || !state.count_slot_and_should_keep(at_ms / 1000, slot.get()))
         {
             return;
         }
-        state.seq += 1;
-        let seq = state.seq;
-        if state.entries.len() == state.size {
+        state.last_seq += 1;
+        let seq = state.last_seq;
+        if state.entries.len() == state.capacity {
             state.entries.pop_front();
         }
         state.entries.push_back((seq, at_ms, content));
         drop(state);
         // Notify only if there is a subscriber: a notification costs more than the event, and
         // usually there is none.
-        self.inner.newest.send_if_modified(|newest| {
+        self.inner.newest_seq.send_if_modified(|newest| {
             *newest = seq;
-            self.inner.newest.receiver_count() > 0
+            self.inner.newest_seq.receiver_count() > 0
         });
     }
 }
 
-impl State {
+impl RingState {
     fn entry(&self, id_offset: u64, (seq, at_ms, content): &(u64, u64, Content)) -> Entry {
         let names = Arc::clone(&self.names);
         Entry { seq: *seq, id: id_offset + seq, at_ms: *at_ms, content: content.clone(), names }
     }
 
     /// Counts `slot` towards the rate in `second`, and returns whether its events are kept.
-    fn admits(&mut self, second: u64, slot: u64) -> bool {
-        if second != self.second {
-            self.second = second;
-            self.slots = 0;
+    fn count_slot_and_should_keep(&mut self, second: u64, slot: u64) -> bool {
+        if second != self.rate_window_unix_s {
+            self.rate_window_unix_s = second;
+            self.slots_in_rate_window = 0;
         }
         if slot > self.highest_slot {
             self.highest_slot = slot;
-            self.slots += 1;
+            self.slots_in_rate_window += 1;
         }
-        self.slots <= self.slots_per_s_max || slot.is_multiple_of(SAMPLE_EVERY)
+        self.slots_in_rate_window <= self.slots_per_s_max
+            || slot.is_multiple_of(SAMPLED_SLOT_INTERVAL)
     }
 }
 
@@ -380,9 +386,9 @@ mod tests {
         let ring = Ring::new(Clock::start(), 3, 1000);
         ring.note("damaged", None, "é".repeat(1 << 20));
         let line = ring.newest(1)[0].line();
-        assert_eq!(line.text.chars().count(), TEXT_CHARS_MAX + 1);
-        ring.note("damaged", None, "é".repeat(TEXT_CHARS_MAX));
-        assert_eq!(ring.newest(1)[0].line().text, "é".repeat(TEXT_CHARS_MAX));
+        assert_eq!(line.text.chars().count(), NOTE_CHARS_MAX + 1);
+        ring.note("damaged", None, "é".repeat(NOTE_CHARS_MAX));
+        assert_eq!(ring.newest(1)[0].line().text, "é".repeat(NOTE_CHARS_MAX));
     }
 
     #[test]

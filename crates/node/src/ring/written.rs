@@ -6,7 +6,7 @@ use paxosd_core::paxos::state_machine::Delivered;
 use paxosd_core::types::Revision;
 
 /// How many bytes of a key the event shows.
-const KEY_BYTES_MAX: usize = 48;
+const SHOWN_KEY_BYTES_MAX: usize = 48;
 
 /// A summary of the list values and the keys that a slot has written.
 #[derive(Debug, Clone)]
@@ -24,8 +24,8 @@ pub(super) struct ChangedKeys {
     count: usize,
     /// The beginning of the first changed key. It is copied, so that the ring does not pin the
     /// key's value in memory.
-    first: Vec<u8>,
-    is_deletion: bool,
+    first_key_prefix: Vec<u8>,
+    is_first_change_deletion: bool,
 }
 
 impl SlotWrites {
@@ -36,8 +36,14 @@ impl SlotWrites {
             Some(Box::new(ChangedKeys {
                 revision: delivered.changes.last()?.revision,
                 count: delivered.changes.iter().map(|changes| changes.events.len()).sum(),
-                first: first.key().as_bytes().iter().copied().take(KEY_BYTES_MAX + 1).collect(),
-                is_deletion: first.is_deletion(),
+                first_key_prefix: first
+                    .key()
+                    .as_bytes()
+                    .iter()
+                    .copied()
+                    .take(SHOWN_KEY_BYTES_MAX + 1)
+                    .collect(),
+                is_first_change_deletion: first.is_deletion(),
             }))
         };
         Self { values, keys: keys() }
@@ -46,9 +52,10 @@ impl SlotWrites {
 
 impl fmt::Display for ChangedKeys {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let verb = if self.is_deletion { "deletes" } else { "writes" };
-        let shown = self.first.get(..KEY_BYTES_MAX).unwrap_or(&self.first);
-        let cut = if shown.len() < self.first.len() { "…" } else { "" };
+        let verb = if self.is_first_change_deletion { "deletes" } else { "writes" };
+        let shown =
+            self.first_key_prefix.get(..SHOWN_KEY_BYTES_MAX).unwrap_or(&self.first_key_prefix);
+        let cut = if shown.len() < self.first_key_prefix.len() { "…" } else { "" };
         write!(f, "{verb} {}{cut}", String::from_utf8_lossy(shown).escape_debug())?;
         if self.count > 1 {
             write!(f, " and changes {} more", self.count - 1)?;

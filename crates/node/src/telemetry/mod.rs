@@ -18,12 +18,12 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::reload::{Error, Handle};
 
 pub use self::queue::LINES_DROPPED;
-use self::queue::Queue;
-use self::targets::{ReleasedTargets, with_crates};
-use super::audit::TARGET;
+use self::queue::LogLineQueue;
+use self::targets::{LegacyTargetFormatter, with_crate_name_targets};
+use super::audit::AUDIT_LOG_TARGET;
 
 /// How long the process waits, before it exits, for the last lines to be written.
-const LAST_LINES_TIMEOUT: Duration = Duration::from_secs(1);
+const EXIT_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Replaces the filter of the log.
 type SetFilter = Box<dyn Fn(EnvFilter) -> Result<(), Error> + Send + Sync>;
@@ -32,7 +32,7 @@ type SetFilter = Box<dyn Fn(EnvFilter) -> Result<(), Error> + Send + Sync>;
 pub struct LogControl {
     /// Replaces the filter. `None` if `RUST_LOG` sets the filter, or if another subscriber was
     /// installed first.
-    set: Option<SetFilter>,
+    set_filter: Option<SetFilter>,
 }
 
 impl LogControl {
@@ -40,13 +40,15 @@ impl LogControl {
     /// is set, which has precedence.
     #[must_use]
     pub fn set_level(&self, level: LogLevel) -> bool {
-        self.set.as_ref().is_some_and(|set| set(EnvFilter::new(with_audit(level.as_str()))).is_ok())
+        self.set_filter
+            .as_ref()
+            .is_some_and(|set| set(EnvFilter::new(with_audit_log_enabled(level.as_str()))).is_ok())
     }
 }
 
 impl fmt::Debug for LogControl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LogControl").field("is_free", &self.set.is_some()).finish()
+        f.debug_struct("LogControl").field("is_free", &self.set_filter.is_some()).finish()
     }
 }
 
@@ -54,11 +56,11 @@ impl fmt::Debug for LogControl {
 /// for at most a second.
 #[derive(Debug)]
 #[must_use = "keep it until the end: dropping it writes the last log lines"]
-pub struct LastLines(Arc<Queue>);
+pub struct LastLines(Arc<LogLineQueue>);
 
 impl Drop for LastLines {
     fn drop(&mut self) {
-        self.0.flush(LAST_LINES_TIMEOUT);
+        self.0.flush(EXIT_FLUSH_TIMEOUT);
     }
 }
 
@@ -69,15 +71,17 @@ impl Drop for LastLines {
 pub fn init(log: &Log) -> io::Result<(LogControl, LastLines)> {
     // Use a duplicate of the descriptor instead of `io::stderr()`, whose lock would stay held while
     // a write blocks.
-    let queue = Queue::start(File::from(io::stderr().as_fd().try_clone_to_owned()?))?;
+    let queue = LogLineQueue::start(File::from(io::stderr().as_fd().try_clone_to_owned()?))?;
     log_panics(queue.clone());
     // An empty variable counts as unset, because Docker Compose passes unset variables that way.
     let directives =
         std::env::var(EnvFilter::DEFAULT_ENV).ok().filter(|value| !value.trim().is_empty());
-    let directives = directives
-        .and_then(|directives| EnvFilter::try_new(with_audit(&with_crates(&directives))).ok());
+    let directives = directives.and_then(|directives| {
+        EnvFilter::try_new(with_audit_log_enabled(&with_crate_name_targets(&directives))).ok()
+    });
     let is_level_adjustable = directives.is_none();
-    let filter = directives.unwrap_or_else(|| EnvFilter::new(with_audit(log.level.as_str())));
+    let filter =
+        directives.unwrap_or_else(|| EnvFilter::new(with_audit_log_enabled(log.level.as_str())));
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
         // Files and pipes are read later, where colour codes only disturb.
@@ -88,34 +92,35 @@ pub fn init(log: &Log) -> io::Result<(LogControl, LastLines)> {
     let (set, installed) = match log.format {
         LogFormat::Text => {
             let builder = builder.with_target(false).with_filter_reloading();
-            (setter(builder.reload_handle()), builder.try_init())
+            (filter_setter(builder.reload_handle()), builder.try_init())
         }
         LogFormat::Json => {
-            let builder = builder.json().map_event_format(ReleasedTargets).with_filter_reloading();
-            (setter(builder.reload_handle()), builder.try_init())
+            let builder =
+                builder.json().map_event_format(LegacyTargetFormatter).with_filter_reloading();
+            (filter_setter(builder.reload_handle()), builder.try_init())
         }
     };
     if let Err(error) = &installed {
         tracing::debug!(%error, "another log is already set up");
     }
     Ok((
-        LogControl { set: (is_level_adjustable && installed.is_ok()).then_some(set) },
+        LogControl { set_filter: (is_level_adjustable && installed.is_ok()).then_some(set) },
         LastLines(queue),
     ))
 }
 
 /// Enables the audit log in the `directives` of a filter, unless they already mention its target.
-fn with_audit(directives: &str) -> String {
-    if directives.contains(TARGET) {
+fn with_audit_log_enabled(directives: &str) -> String {
+    if directives.contains(AUDIT_LOG_TARGET) {
         directives.to_owned()
     } else {
-        format!("{directives},{TARGET}=info")
+        format!("{directives},{AUDIT_LOG_TARGET}=info")
     }
 }
 
 /// Installs a panic hook that writes into `queue`, in Rust's usual format. Writing to standard
 /// error could block the panicking thread forever, and the process would then never exit.
-fn log_panics(queue: Arc<Queue>) {
+fn log_panics(queue: Arc<LogLineQueue>) {
     std::panic::set_hook(Box::new(move |panic| {
         let thread = thread::current();
         let name = thread.name().unwrap_or("unnamed");
@@ -129,6 +134,6 @@ fn log_panics(queue: Arc<Queue>) {
     }));
 }
 
-fn setter<S: 'static>(handle: Handle<EnvFilter, S>) -> SetFilter {
+fn filter_setter<S: 'static>(handle: Handle<EnvFilter, S>) -> SetFilter {
     Box::new(move |filter| handle.reload(filter))
 }

@@ -10,10 +10,10 @@ use prometheus_client::metrics::counter::Counter;
 use tracing::warn;
 
 /// The maximum number of queued bytes. The thread may be writing up to this many more.
-const BYTES_MAX: usize = 1 << 20;
+const QUEUED_BYTES_MAX: usize = 1 << 20;
 
 /// How long the thread waits after a write that would block.
-const PAUSE: Duration = Duration::from_millis(10);
+const WOULD_BLOCK_RETRY_PAUSE: Duration = Duration::from_millis(10);
 
 /// Counts the lines that were dropped because the log was not read in time.
 pub static LINES_DROPPED: LazyLock<Counter> = LazyLock::new(Counter::default);
@@ -23,12 +23,12 @@ pub static LINES_DROPPED: LazyLock<Counter> = LazyLock::new(Counter::default);
 /// Once a line has been dropped, all further lines are dropped until the earlier ones are written.
 /// The gap is thus contiguous, and the log then says how many lines are missing there.
 #[derive(Debug, Default)]
-pub(super) struct Queue {
+pub(super) struct LogLineQueue {
     state: Mutex<State>,
     /// Signals that there is something to write.
-    filled: Condvar,
+    line_queued: Condvar,
     /// Signals that everything is written.
-    emptied: Condvar,
+    all_written: Condvar,
 }
 
 #[derive(Debug, Default)]
@@ -36,19 +36,19 @@ struct State {
     /// The queued lines, each complete.
     text: Vec<u8>,
     /// How many lines were dropped after those in `text`.
-    dropped: u64,
+    dropped_lines: u64,
     /// Whether the thread has written everything and is waiting.
-    is_idle: bool,
+    is_writer_idle: bool,
 }
 
 /// What the thread does next.
 #[derive(Debug, PartialEq, Eq)]
-enum Next {
+enum WriterAction {
     Write(Vec<u8>),
     ReportGap { dropped: u64 },
 }
 
-impl Queue {
+impl LogLineQueue {
     /// Starts the thread that writes to `to`.
     pub(super) fn start(to: impl Write + Send + 'static) -> io::Result<Arc<Self>> {
         let queue = Arc::new(Self::default());
@@ -60,52 +60,54 @@ impl Queue {
     /// Adds a line, or counts it as dropped if the queue is full.
     pub(super) fn push(&self, line: &[u8]) {
         let mut state = self.state.lock();
-        if state.dropped > 0 || state.text.len() + line.len() > BYTES_MAX {
-            state.dropped += 1;
+        if state.dropped_lines > 0 || state.text.len() + line.len() > QUEUED_BYTES_MAX {
+            state.dropped_lines += 1;
             LINES_DROPPED.inc();
             return;
         }
         state.text.extend_from_slice(line);
-        if std::mem::take(&mut state.is_idle) {
-            self.filled.notify_one();
+        if std::mem::take(&mut state.is_writer_idle) {
+            self.line_queued.notify_one();
         }
     }
 
     /// Waits until everything is written, but no longer than `timeout`.
     pub(super) fn flush(&self, timeout: Duration) {
-        let is_busy = |state: &mut State| !state.is_idle;
-        drop(self.emptied.wait_timeout_while(self.state.lock(), timeout, is_busy));
+        let is_busy = |state: &mut State| !state.is_writer_idle;
+        drop(self.all_written.wait_timeout_while(self.state.lock(), timeout, is_busy));
     }
 
     fn run(&self, mut to: impl Write) {
         loop {
-            match self.next() {
-                Next::Write(text) => write_all_or_discard(&mut to, &text),
-                Next::ReportGap { dropped } => {
+            match self.wait_for_next_action() {
+                WriterAction::Write(text) => write_all_or_discard(&mut to, &text),
+                WriterAction::ReportGap { dropped } => {
                     warn!(dropped, "log lines are missing here: nobody read the log in time");
                 }
             }
         }
     }
 
-    fn next(&self) -> Next {
+    fn wait_for_next_action(&self) -> WriterAction {
         let mut state = self.state.lock();
         loop {
             if !state.text.is_empty() {
-                return Next::Write(std::mem::take(&mut state.text));
+                return WriterAction::Write(std::mem::take(&mut state.text));
             }
-            if state.dropped > 0 {
-                return Next::ReportGap { dropped: std::mem::take(&mut state.dropped) };
+            if state.dropped_lines > 0 {
+                return WriterAction::ReportGap {
+                    dropped: std::mem::take(&mut state.dropped_lines),
+                };
             }
-            state.is_idle = true;
-            self.emptied.notify_all();
-            state = self.filled.wait(state).unwrap_or_else(PoisonError::into_inner);
+            state.is_writer_idle = true;
+            self.all_written.notify_all();
+            state = self.line_queued.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
     }
 }
 
 /// Each call of `write` is one line, because the subscriber writes each event in one call.
-impl Write for &Queue {
+impl Write for &LogLineQueue {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         self.push(line);
         Ok(line.len())
@@ -125,7 +127,9 @@ fn write_all_or_discard(to: &mut impl Write, mut text: &[u8]) {
             Ok(count) => text = text.get(count..).unwrap_or_default(),
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
             // Another process that shares the terminal or pipe has made it non-blocking.
-            Err(error) if error.kind() == ErrorKind::WouldBlock => thread::sleep(PAUSE),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                thread::sleep(WOULD_BLOCK_RETRY_PAUSE);
+            }
             Err(_) => return,
         }
     }
@@ -142,7 +146,7 @@ mod tests {
     #[test]
     fn lines_are_written_in_their_order_and_a_flush_waits_for_them() {
         let (reader, writer) = io::pipe().unwrap();
-        let queue = Queue::start(writer).unwrap();
+        let queue = LogLineQueue::start(writer).unwrap();
         for line in ["one\n", "two\n", "three\n"] {
             queue.push(line.as_bytes());
         }
@@ -155,17 +159,17 @@ mod tests {
     #[test]
     fn without_a_reader_no_caller_waits_and_dropped_lines_are_counted() {
         let (reader, writer) = io::pipe().unwrap();
-        let queue = Queue::start(writer).unwrap();
+        let queue = LogLineQueue::start(writer).unwrap();
         let line = [&[b'x'; 1023][..], b"\n"].concat();
-        let sent = 3 * BYTES_MAX / line.len();
+        let sent = 3 * QUEUED_BYTES_MAX / line.len();
         for _ in 0..sent {
             queue.push(&line);
         }
         queue.flush(Duration::from_millis(1));
-        let dropped = queue.state.lock().dropped;
-        assert!(queue.state.lock().text.len() <= BYTES_MAX && dropped > 0);
+        let dropped = queue.state.lock().dropped_lines;
+        assert!(queue.state.lock().text.len() <= QUEUED_BYTES_MAX && dropped > 0);
         queue.push(b"short\n");
-        assert_eq!(queue.state.lock().dropped, dropped + 1, "a gap has no lines in it");
+        assert_eq!(queue.state.lock().dropped_lines, dropped + 1, "a gap has no lines in it");
         // Once somebody reads, the kept lines come first, and then new ones.
         let kept = sent - usize::try_from(dropped).unwrap();
         let mut lines = BufReader::new(reader).lines();
@@ -179,13 +183,13 @@ mod tests {
 
     #[test]
     fn a_gap_is_reported_after_the_lines_before_it() {
-        let queue = Queue::default();
+        let queue = LogLineQueue::default();
         queue.push(b"one\n");
-        queue.push(&vec![b'x'; BYTES_MAX]);
+        queue.push(&vec![b'x'; QUEUED_BYTES_MAX]);
         queue.push(b"two\n");
-        assert_eq!(queue.next(), Next::Write(b"one\n".to_vec()));
-        assert_eq!(queue.next(), Next::ReportGap { dropped: 2 });
+        assert_eq!(queue.wait_for_next_action(), WriterAction::Write(b"one\n".to_vec()));
+        assert_eq!(queue.wait_for_next_action(), WriterAction::ReportGap { dropped: 2 });
         queue.push(b"three\n");
-        assert_eq!(queue.next(), Next::Write(b"three\n".to_vec()));
+        assert_eq!(queue.wait_for_next_action(), WriterAction::Write(b"three\n".to_vec()));
     }
 }

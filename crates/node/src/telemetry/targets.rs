@@ -12,14 +12,14 @@ use tracing_subscriber::registry::LookupSpan;
 
 /// Returns the filter `directives`, followed by a copy in which `paxosd::node` and the like are
 /// replaced by the real crate names.
-pub(super) fn with_crates(directives: &str) -> String {
+pub(super) fn with_crate_name_targets(directives: &str) -> String {
     format!("{directives},{}", directives.replace("paxosd::", "paxosd_"))
 }
 
 /// Wraps a JSON log formatter, and rewrites each line's target to its released name.
-pub(super) struct ReleasedTargets<F>(pub(super) F);
+pub(super) struct LegacyTargetFormatter<F>(pub(super) F);
 
-impl<S, N, F> FormatEvent<S, N> for ReleasedTargets<F>
+impl<S, N, F> FormatEvent<S, N> for LegacyTargetFormatter<F>
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
     N: for<'a> FormatFields<'a> + 'static,

@@ -12,12 +12,12 @@ use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;
 
-use super::{KvClient, has_hub, without_hub};
-use crate::learner::{Call, HubChannel, LearnerHandle, TURNS_WAITING_MAX};
+use super::{KvClient, supports_watch_hub, without_hub};
+use crate::learner::{Call, HubChannel, LearnerHandle, QUEUED_HUB_BATCHES_MAX};
 
 /// A report from a channel to the watch task.
 #[derive(Debug)]
-pub(super) enum Arrival {
+pub(super) enum ChannelEvent {
     Messages(ChannelId, Vec<FromHub>),
     Closed(ChannelId),
 }
@@ -27,15 +27,15 @@ pub(super) enum Arrival {
 pub(super) struct Channel {
     to_hub: mpsc::Sender<Vec<ToHub>>,
     /// The messages that were pushed since the last flush.
-    pending: Vec<ToHub>,
-    _carrier: AbortOnDropHandle<()>,
+    unsent_messages: Vec<ToHub>,
+    _forwarding_task: AbortOnDropHandle<()>,
 }
 
 /// Sends the hub's messages from a channel to the watch task.
 #[derive(Debug)]
-pub(super) struct ToTask {
+pub(super) struct WatchTaskSender {
     id: ChannelId,
-    arrivals: mpsc::Sender<Arrival>,
+    channel_events: mpsc::Sender<ChannelEvent>,
 }
 
 impl Channel {
@@ -44,61 +44,66 @@ impl Channel {
         kv: &KvClient,
         id: ChannelId,
         learner: LearnerId,
-        arrivals: mpsc::Sender<Arrival>,
+        channel_events: mpsc::Sender<ChannelEvent>,
     ) -> Self {
-        let (to_hub, requests) = mpsc::channel(TURNS_WAITING_MAX);
+        let (to_hub, requests) = mpsc::channel(QUEUED_HUB_BATCHES_MAX);
         let client = kv.clone();
-        let to_task = ToTask { id, arrivals };
+        let to_task = WatchTaskSender { id, channel_events };
         let carrier = kv.shared.tracker.spawn(async move {
-            if let Err(error) = carry(&client, learner, requests, &to_task).await {
+            if let Err(error) = forward_messages(&client, learner, requests, &to_task).await {
                 debug!(%learner, "the channel for watches has ended: {error:#}");
             }
-            drop(to_task.arrivals.send(Arrival::Closed(id)).await);
+            drop(to_task.channel_events.send(ChannelEvent::Closed(id)).await);
         });
-        Self { to_hub, pending: Vec::new(), _carrier: AbortOnDropHandle::new(carrier) }
+        Self {
+            to_hub,
+            unsent_messages: Vec::new(),
+            _forwarding_task: AbortOnDropHandle::new(carrier),
+        }
     }
 
     pub(super) fn push(&mut self, message: ToHub) {
-        self.pending.push(message);
+        self.unsent_messages.push(message);
     }
 
     /// Sends the pending messages. Returns `false` if the channel is full or closed.
     pub(super) fn flush(&mut self) -> bool {
-        self.pending.is_empty() || self.to_hub.try_send(mem::take(&mut self.pending)).is_ok()
+        self.unsent_messages.is_empty()
+            || self.to_hub.try_send(mem::take(&mut self.unsent_messages)).is_ok()
     }
 }
 
-impl ToTask {
+impl WatchTaskSender {
     pub(super) async fn send(&self, messages: Vec<FromHub>) -> anyhow::Result<()> {
-        let sent = self.arrivals.send(Arrival::Messages(self.id, messages)).await;
+        let sent = self.channel_events.send(ChannelEvent::Messages(self.id, messages)).await;
         sent.ok().context("the node stops")
     }
 }
 
 /// Moves messages in both directions until either end closes.
-async fn carry(
+async fn forward_messages(
     kv: &KvClient,
     learner: LearnerId,
     requests: mpsc::Receiver<Vec<ToHub>>,
-    to_task: &ToTask,
+    to_task: &WatchTaskSender,
 ) -> anyhow::Result<()> {
     let shared = &kv.shared;
     if let Some((_, handle)) = shared.neighbours.learner().filter(|(id, _)| *id == learner) {
-        return in_process(handle, requests, to_task).await;
+        return forward_in_process(handle, requests, to_task).await;
     }
     let address = shared.peers.known().0.get(&learner.node()).map(|peer| peer.address.clone());
     let address = address.context("the learner is not known any more")?;
-    if has_hub(shared, learner) {
-        over_connection(shared.http.duplex(&address).await?, requests, to_task).await
+    if supports_watch_hub(shared, learner) {
+        forward_over_connection(shared.http.duplex(&address).await?, requests, to_task).await
     } else {
-        Box::pin(without_hub::carry(kv, &address, requests, to_task)).await
+        Box::pin(without_hub::forward_messages(kv, &address, requests, to_task)).await
     }
 }
 
-async fn in_process(
+async fn forward_in_process(
     learner: &LearnerHandle,
     mut requests: mpsc::Receiver<Vec<ToHub>>,
-    to_task: &ToTask,
+    to_task: &WatchTaskSender,
 ) -> anyhow::Result<()> {
     let opened = learner.ask(Call::OpenChannel).await.flatten();
     let HubChannel { id, mut messages } = opened.context("the learner takes no channel")?;
@@ -120,17 +125,19 @@ async fn in_process(
     }
 }
 
-async fn over_connection(
+async fn forward_over_connection(
     Duplex { mut reader, writer }: Duplex,
     mut requests: mpsc::Receiver<Vec<ToHub>>,
-    to_task: &ToTask,
+    to_task: &WatchTaskSender,
 ) -> anyhow::Result<()> {
     let inbound = async {
         loop {
             // No limit is needed here: the credit that this node has granted limits the frames'
             // length.
             let frames = reader.next(usize::MAX).await?;
-            to_task.send(frames.into_iter().map(decoded).collect::<Result<_, _>>()?).await?;
+            to_task
+                .send(frames.into_iter().map(decode_hub_message).collect::<Result<_, _>>()?)
+                .await?;
         }
     };
     tokio::select! {
@@ -139,7 +146,7 @@ async fn over_connection(
     }
 }
 
-fn decoded(frame: Bytes) -> anyhow::Result<FromHub> {
+fn decode_hub_message(frame: Bytes) -> anyhow::Result<FromHub> {
     let mut message = FromHub::decode(frame).context("decode a message of the hub")?;
     if let FromHub::Piece { piece: Piece::Value(part), .. } = &mut message {
         // Copy the value, so that a slow caller does not pin the connection's entire buffer.

@@ -23,13 +23,13 @@ use paxosd_http::budget::Budgets;
 use tokio::sync::mpsc;
 use tracing::debug;
 
-use self::channel::{Arrival, Channel};
+use self::channel::{Channel, ChannelEvent};
 use self::shares::Share;
 pub(crate) use self::shares::Shares;
-use self::stream::Queue;
+use self::stream::NoticeQueue;
 pub use self::stream::{Batch, Receipt, Revisions, WatchStream};
 use super::KvClient;
-use super::search::learners;
+use super::search::learners_with_addresses;
 use crate::Shared;
 use crate::wakeups::{Wakeup, Wakeups};
 
@@ -44,24 +44,24 @@ const REQUESTS_PER_TURN: usize = 1024;
 const REQUESTS_WAITING_MAX: usize = 1 << 20;
 
 /// The maximum number of message batches from hubs that may wait for the task.
-const ARRIVALS_WAITING_MAX: usize = 64;
+const QUEUED_CHANNEL_EVENTS_MAX: usize = 64;
 
 /// A stream that requires a leader is closed when no learner has served for this many election
 /// timeouts.
-const LEADER_TIMEOUTS: u32 = 3;
+const ELECTION_TIMEOUTS_BEFORE_NO_LEADER: u32 = 3;
 
 /// A handle to the task that serves a client node's watches. It also tracks the highest revision
 /// that the node has returned to any caller.
 #[derive(Debug, Clone, Default)]
-pub struct Feed(Arc<Inner>);
+pub struct Feed(Arc<FeedState>);
 
 #[derive(Debug, Default)]
-struct Inner {
+struct FeedState {
     /// The task's request queue. The task is started when the first stream opens.
     requests: OnceLock<mpsc::Sender<Request>>,
-    last_stream: AtomicU64,
+    last_stream_id: AtomicU64,
     /// The highest revision in any response of this node.
-    highest_returned: AtomicU64,
+    highest_returned_revision: AtomicU64,
 }
 
 /// A request from a stream to the task.
@@ -70,10 +70,11 @@ enum Request {
     Open {
         id: StreamId,
         needs_leader: bool,
-        queue: Arc<Queue>,
+        queue: Arc<NoticeQueue>,
     },
     AskProgress(StreamId),
-    /// The stream's caller has read some events. The stream's [`Queue`] holds the number of bytes.
+    /// The stream's caller has read some events. The stream's [`NoticeQueue`] holds the number of
+    /// bytes.
     Read(StreamId),
     /// The stream is closed. Its memory permits are released when the task handles this request.
     Close(StreamId, Vec<Share>),
@@ -83,17 +84,17 @@ enum Request {
 impl Feed {
     /// Records that this node is returning `revision` to a caller. No later watch or progress
     /// request will report a lower revision.
-    pub(super) fn record_returned(&self, revision: Revision) {
-        self.0.highest_returned.fetch_max(revision.get(), Ordering::Relaxed);
+    pub(super) fn record_returned_revision(&self, revision: Revision) {
+        self.0.highest_returned_revision.fetch_max(revision.get(), Ordering::Relaxed);
     }
 
     /// Returns the highest revision that this node has returned to any caller.
-    pub(super) fn highest_returned(&self) -> Revision {
-        Revision::new(self.0.highest_returned.load(Ordering::Relaxed))
+    pub(super) fn highest_returned_revision(&self) -> Revision {
+        Revision::new(self.0.highest_returned_revision.load(Ordering::Relaxed))
     }
 
     /// Returns the task's request queue, and starts the task on the first call.
-    fn requests(&self, kv: &KvClient) -> &mpsc::Sender<Request> {
+    fn request_queue_starting_task(&self, kv: &KvClient) -> &mpsc::Sender<Request> {
         self.0.requests.get_or_init(|| {
             let (to, requests) = mpsc::channel(REQUESTS_WAITING_MAX);
             kv.shared.tracker.spawn(run(kv.clone(), requests));
@@ -102,26 +103,26 @@ impl Feed {
     }
 }
 
-struct Task {
+struct WatchTask {
     kv: KvClient,
     client: Client,
-    out: Vec<Effect>,
-    queues: BTreeMap<StreamId, Arc<Queue>>,
+    pending_effects: Vec<Effect>,
+    notice_queues: BTreeMap<StreamId, Arc<NoticeQueue>>,
     channels: BTreeMap<ChannelId, Channel>,
-    arrivals: mpsc::Sender<Arrival>,
+    channel_events: mpsc::Sender<ChannelEvent>,
 }
 
 async fn run(kv: KvClient, mut requests: mpsc::Receiver<Request>) {
     let shared = kv.shared.clone();
     let _guard = shared.failed.on_panic("watches");
-    let (to_task, mut arrivals) = mpsc::channel(ARRIVALS_WAITING_MAX);
-    let mut task = Task {
+    let (to_task, mut channel_events) = mpsc::channel(QUEUED_CHANNEL_EVENTS_MAX);
+    let mut task = WatchTask {
         kv,
-        client: Client::new(settings(&shared)),
-        out: Vec::new(),
-        queues: BTreeMap::new(),
+        client: Client::new(client_settings(&shared)),
+        pending_effects: Vec::new(),
+        notice_queues: BTreeMap::new(),
         channels: BTreeMap::new(),
-        arrivals: to_task,
+        channel_events: to_task,
     };
     let mut wakeups = Wakeups::new(&shared);
     let mut new_requests = Vec::new();
@@ -129,7 +130,7 @@ async fn run(kv: KvClient, mut requests: mpsc::Receiver<Request>) {
     loop {
         let inputs = async {
             tokio::select! {
-                _ = arrivals.recv_many(&mut arrived, ARRIVALS_WAITING_MAX) => {}
+                _ = channel_events.recv_many(&mut arrived, QUEUED_CHANNEL_EVENTS_MAX) => {}
                 _ = requests.recv_many(&mut new_requests, REQUESTS_PER_TURN) => {}
             }
         };
@@ -137,78 +138,79 @@ async fn run(kv: KvClient, mut requests: mpsc::Receiver<Request>) {
             return;
         }
         let now = shared.clock.now();
-        task.client.on_answer(task.kv.feed.highest_returned());
+        task.client.on_answer(task.kv.feed.highest_returned_revision());
         new_requests.drain(..).for_each(|request| task.on_request(now, request));
-        arrived.drain(..).for_each(|arrival| task.on_arrival(now, arrival));
-        task.end_turn(now);
+        arrived.drain(..).for_each(|arrival| task.on_channel_event(now, arrival));
+        task.run_timers_and_effects(now);
     }
 }
 
-impl Task {
+impl WatchTask {
     fn on_request(&mut self, now: Instant, request: Request) {
         let input = match request {
             Request::Open { id, needs_leader, queue } => {
-                self.queues.insert(id, queue);
+                self.notice_queues.insert(id, queue);
                 Input::Open { id, needs_leader }
             }
             Request::AskProgress(id) => {
-                self.queues.get(&id).inspect(|queue| queue.on_progress_asked());
-                Input::AskProgress(id, self.kv.feed.highest_returned())
+                self.notice_queues.get(&id).inspect(|queue| queue.clear_progress_request());
+                Input::AskProgress(id, self.kv.feed.highest_returned_revision())
             }
-            Request::Read(id) => {
-                Input::Read(id, self.queues.get(&id).map_or(0, |queue| queue.take_read_bytes()))
-            }
+            Request::Read(id) => Input::Read(
+                id,
+                self.notice_queues.get(&id).map_or(0, |queue| queue.take_read_bytes()),
+            ),
             Request::Close(id, _permits) => {
-                self.queues.remove(&id);
+                self.notice_queues.remove(&id);
                 Input::Close(id)
             }
             Request::Input(input) => input,
         };
-        self.client.step(now, input, &mut self.out);
+        self.client.step(now, input, &mut self.pending_effects);
     }
 
-    fn on_arrival(&mut self, now: Instant, arrival: Arrival) {
+    fn on_channel_event(&mut self, now: Instant, arrival: ChannelEvent) {
         match arrival {
-            Arrival::Messages(id, messages) => {
+            ChannelEvent::Messages(id, messages) => {
                 for message in messages {
-                    self.client.step(now, Input::Received(id, message), &mut self.out);
+                    self.client.step(now, Input::Received(id, message), &mut self.pending_effects);
                 }
             }
-            Arrival::Closed(id) => {
+            ChannelEvent::Closed(id) => {
                 self.channels.remove(&id);
-                self.client.step(now, Input::Disconnected(id), &mut self.out);
+                self.client.step(now, Input::Disconnected(id), &mut self.pending_effects);
             }
         }
     }
 
     /// Runs the client's timers, and carries out its effects. Closes any channel whose queue is
     /// full, because a channel must not lose a message.
-    fn end_turn(&mut self, now: Instant) {
+    fn run_timers_and_effects(&mut self, now: Instant) {
         // The client chooses a hub only in `tick`, so it needs the list of learners only here.
         if self.client.deadline().is_some_and(|deadline| deadline <= now) {
             let learners = Input::Learners(learners_by_preference(&self.kv.shared));
-            self.client.step(now, learners, &mut self.out);
-            self.client.tick(now, &mut self.out);
+            self.client.step(now, learners, &mut self.pending_effects);
+            self.client.tick(now, &mut self.pending_effects);
             self.kv.shared.metrics.watches().set(self.client.count_watches());
         }
         loop {
-            self.client.flush(now, &mut self.out);
+            self.client.flush(now, &mut self.pending_effects);
             self.perform_effects();
             let full = self
                 .channels
                 .iter_mut()
                 .find_map(|(id, channel)| (!channel.flush()).then_some(*id));
             let Some(id) = full else { return };
-            self.on_arrival(now, Arrival::Closed(id));
+            self.on_channel_event(now, ChannelEvent::Closed(id));
         }
     }
 
     fn perform_effects(&mut self) {
-        for effect in mem::take(&mut self.out) {
+        for effect in mem::take(&mut self.pending_effects) {
             match effect {
                 Effect::Connect(id, learner) => {
                     debug!(%learner, "opens a channel for watches");
-                    let channel = Channel::open(&self.kv, id, learner, self.arrivals.clone());
+                    let channel = Channel::open(&self.kv, id, learner, self.channel_events.clone());
                     self.channels.insert(id, channel);
                 }
                 Effect::Disconnect(id) => drop(self.channels.remove(&id)),
@@ -218,24 +220,24 @@ impl Task {
                     }
                 }
                 Effect::Tell(id, notice) => {
-                    if let Some(why) = why_ended(&notice) {
+                    if let Some(why) = end_reason_label(&notice) {
                         debug!(why, "a watch or its stream has ended");
                         self.kv.shared.metrics.watches().on_ended(why);
                     }
-                    self.queues.get(&id).inspect(|queue| queue.push(notice));
+                    self.notice_queues.get(&id).inspect(|queue| queue.push(notice));
                 }
             }
         }
     }
 }
 
-fn settings(shared: &Shared) -> Settings {
+fn client_settings(shared: &Shared) -> Settings {
     let defaults = Settings::new(encoded_len);
     let election = Duration::from_millis(shared.config().election.timeout_ms);
     let budget = Budgets::of_process().watch_events.bytes_max();
     Settings {
         budget_bytes: u64::try_from(budget).unwrap_or(u64::MAX),
-        leader_timeout: defaults.leader_timeout.max(election * LEADER_TIMEOUTS),
+        leader_timeout: defaults.leader_timeout.max(election * ELECTION_TIMEOUTS_BEFORE_NO_LEADER),
         ..defaults
     }
 }
@@ -243,19 +245,21 @@ fn settings(shared: &Shared) -> Settings {
 /// Returns the learners in the order in which to try them: reachable ones first, among those the
 /// ones with a hub first, and otherwise as for reads.
 fn learners_by_preference(shared: &Shared) -> Vec<LearnerId> {
-    let mut learners: Vec<_> = learners(shared).into_iter().map(|(id, _)| id).collect();
-    learners
-        .sort_by_key(|learner| (!shared.peers.is_up(learner.node()), !has_hub(shared, *learner)));
+    let mut learners: Vec<_> =
+        learners_with_addresses(shared).into_iter().map(|(id, _)| id).collect();
+    learners.sort_by_key(|learner| {
+        (!shared.peers.is_up(learner.node()), !supports_watch_hub(shared, *learner))
+    });
     learners
 }
 
-fn has_hub(shared: &Shared, learner: LearnerId) -> bool {
+fn supports_watch_hub(shared: &Shared, learner: LearnerId) -> bool {
     !shared.peers.is_too_old(learner.node(), || FormatVersion::HUBS)
 }
 
 /// Returns the reason, as a metric label, if `notice` ends a watch or stream that its caller did
 /// not cancel.
-const fn why_ended(notice: &Notice) -> Option<&'static str> {
+const fn end_reason_label(notice: &Notice) -> Option<&'static str> {
     match notice {
         Notice::Compacted { .. } => Some("compacted"),
         Notice::Ended(Reason::Interrupted) => Some("interrupted"),

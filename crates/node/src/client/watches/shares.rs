@@ -9,13 +9,13 @@ use paxosd_http::budget::{Budgets, MemoryBudget, Permit};
 
 /// A caller may hold at most this many bytes for each byte that remains free. So it can take at
 /// most eight ninths of what the other callers have left.
-const HELD_PER_FREE: usize = 8;
+const HELD_BYTES_PER_FREE_BYTE_MAX: usize = 8;
 
 /// How many bytes of a budget each caller holds.
 #[derive(Debug)]
 pub(crate) struct Shares {
     budget: &'static MemoryBudget,
-    held: Mutex<BTreeMap<QuotaOwner, usize>>,
+    bytes_by_caller: Mutex<BTreeMap<QuotaOwner, usize>>,
 }
 
 /// Bytes that are charged to a caller until this value is dropped.
@@ -35,15 +35,15 @@ impl Shares {
     }
 
     const fn new(budget: &'static MemoryBudget) -> Self {
-        Self { budget, held: Mutex::new(BTreeMap::new()) }
+        Self { budget, bytes_by_caller: Mutex::new(BTreeMap::new()) }
     }
 
     /// Takes `bytes` for `holder`, unless that leaves too little for the others.
     pub(super) fn try_take(&'static self, holder: &QuotaOwner, bytes: usize) -> Option<Share> {
-        let mut held_by_caller = self.held.lock();
+        let mut held_by_caller = self.bytes_by_caller.lock();
         let permit = self.budget.try_take(bytes)?;
         let held = held_by_caller.get(holder).unwrap_or(&0) + permit.bytes();
-        if held > HELD_PER_FREE * self.budget.free_bytes() {
+        if held > HELD_BYTES_PER_FREE_BYTE_MAX * self.budget.free_bytes() {
             return None;
         }
         held_by_caller.insert(holder.clone(), held);
@@ -51,8 +51,8 @@ impl Shares {
     }
 
     /// Returns the caller that holds the most bytes, and that number of bytes.
-    pub(crate) fn largest(&self) -> Option<(String, usize)> {
-        self.held
+    pub(crate) fn largest_holder(&self) -> Option<(String, usize)> {
+        self.bytes_by_caller
             .lock()
             .iter()
             .max_by_key(|(_, held)| *held)
@@ -62,7 +62,7 @@ impl Shares {
 
 impl Drop for Share {
     fn drop(&mut self) {
-        let mut held_by_caller = self.shares.held.lock();
+        let mut held_by_caller = self.shares.bytes_by_caller.lock();
         let Some(held) = held_by_caller.get_mut(&self.holder) else { return };
         *held -= self.permit.bytes();
         if *held == 0 {
@@ -84,8 +84,8 @@ mod tests {
         };
         let taken = ["a", "b", "c"].map(take_all);
         assert_eq!(taken.each_ref().map(Vec::len), [648, 72, 8]);
-        assert_eq!(SHARES.largest(), Some(("a".to_owned(), 648)));
+        assert_eq!(SHARES.largest_holder(), Some(("a".to_owned(), 648)));
         drop(taken);
-        assert_eq!((SHARES.largest(), BUDGET.used_bytes()), (None, 0));
+        assert_eq!((SHARES.largest_holder(), BUDGET.used_bytes()), (None, 0));
     }
 }

@@ -22,24 +22,24 @@ use crate::audit::Origin;
 use crate::client::CallError;
 
 /// The memory that a stream and a watch are charged in [`Shares`], in addition to the watched keys.
-const STREAM_BYTES: usize = 1024;
-const WATCH_BYTES: usize = 256;
+const STREAM_OVERHEAD_BYTES: usize = 1024;
+const WATCH_OVERHEAD_BYTES: usize = 256;
 
 /// A batch of notices ends once it has this many bytes of events, or this many notices.
-const BATCH_BYTES: u64 = 64 << 10;
-const BATCH_NOTICES: usize = 512;
+const BATCH_TARGET_BYTES: u64 = 64 << 10;
+const BATCH_NOTICES_MAX: usize = 512;
 
 /// The watches of one caller. Dropping the stream cancels them.
 #[derive(Debug)]
 pub struct WatchStream {
     id: StreamId,
     requests: mpsc::Sender<Request>,
-    queue: Arc<Queue>,
+    queue: Arc<NoticeQueue>,
     holder: QuotaOwner,
     /// The memory permit of each watch, by watch number. It is held until the caller takes the
     /// watch's last notice.
-    watches: BTreeMap<u64, Share>,
-    last_number: u64,
+    watch_permits: BTreeMap<u64, Share>,
+    last_watch_number: u64,
     permit: Option<Share>,
 }
 
@@ -58,23 +58,23 @@ pub struct Batch {
 pub struct Receipt {
     requests: mpsc::Sender<Request>,
     stream: StreamId,
-    queue: Arc<Queue>,
+    queue: Arc<NoticeQueue>,
     bytes: u64,
 }
 
 /// The notices that wait for a caller. The stream's credit limits the size of the queued events.
 #[derive(Debug, Default)]
-pub(super) struct Queue {
+pub(super) struct NoticeQueue {
     /// Locked only to add or take notices.
     state: Mutex<QueueState>,
-    filled: Notify,
+    notice_added: Notify,
 }
 
 #[derive(Debug, Default)]
 struct QueueState {
     notices: VecDeque<Notice>,
     /// How many watches the stream has.
-    watches: usize,
+    watch_count: usize,
     /// Whether a progress request is already queued for the task.
     is_progress_requested: bool,
     /// The bytes that the caller has read since the task last collected this number.
@@ -87,9 +87,9 @@ struct QueueState {
 pub struct Revisions {
     kv: KvClient,
     watch: Watch,
-    next: Revision,
+    next_revision: Revision,
     stream: Option<WatchStream>,
-    unread: VecDeque<Notice>,
+    unread_notices: VecDeque<Notice>,
     receipt: Option<Receipt>,
 }
 
@@ -103,15 +103,15 @@ impl KvClient {
     pub fn open_watches(&self, needs_leader: bool) -> Result<WatchStream, CallError> {
         let holder = Origin::current()
             .map_or(QuotaOwner::Nodes, |origin| QuotaOwner::of(&origin.caller, origin.address));
-        let permit = permit(&holder, STREAM_BYTES)?;
-        let id = StreamId(self.feed.0.last_stream.fetch_add(1, Ordering::Relaxed));
+        let permit = take_watch_memory(&holder, STREAM_OVERHEAD_BYTES)?;
+        let id = StreamId(self.feed.0.last_stream_id.fetch_add(1, Ordering::Relaxed));
         let stream = WatchStream {
             id,
-            requests: self.feed.requests(self).clone(),
+            requests: self.feed.request_queue_starting_task(self).clone(),
             queue: Arc::default(),
             holder,
-            watches: BTreeMap::new(),
-            last_number: 0,
+            watch_permits: BTreeMap::new(),
+            last_watch_number: 0,
             permit: Some(permit),
         };
         stream.send(Request::Open { id, needs_leader, queue: stream.queue.clone() });
@@ -125,9 +125,9 @@ impl KvClient {
         Revisions {
             kv: self.clone(),
             watch,
-            next: from,
+            next_revision: from,
             stream: None,
-            unread: VecDeque::new(),
+            unread_notices: VecDeque::new(),
             receipt: None,
         }
     }
@@ -156,11 +156,11 @@ impl WatchStream {
                 (KeyRange::Between(copy(first), copy(end)), first.len() + end.len())
             }
         };
-        let permit = permit(&self.holder, WATCH_BYTES + bytes)?;
-        self.last_number += 1;
-        self.watches.insert(self.last_number, permit);
-        self.queue.state.lock().watches = self.watches.len();
-        let id = WatchId { stream: self.id, number: self.last_number };
+        let permit = take_watch_memory(&self.holder, WATCH_OVERHEAD_BYTES + bytes)?;
+        self.last_watch_number += 1;
+        self.watch_permits.insert(self.last_watch_number, permit);
+        self.queue.state.lock().watch_count = self.watch_permits.len();
+        let id = WatchId { stream: self.id, number: self.last_watch_number };
         let watch = Watch { keys, ..*watch };
         self.send(Request::Input(Input::Create { id, watch, from, quiet }));
         Ok(id.number)
@@ -181,14 +181,14 @@ impl WatchStream {
     /// Waits for the next notices. Cancel-safe.
     pub async fn next(&mut self) -> Batch {
         loop {
-            let (notices, bytes) = self.queue.take();
+            let (notices, bytes) = self.queue.take_batch();
             if notices.is_empty() {
-                self.queue.filled.notified().await;
+                self.queue.notice_added.notified().await;
                 continue;
             }
             for notice in &notices {
                 if let Notice::Canceled(id, _) | Notice::Compacted { id, .. } = notice {
-                    self.watches.remove(&id.number);
+                    self.watch_permits.remove(&id.number);
                 }
             }
             let requests = self.requests.clone();
@@ -199,13 +199,13 @@ impl WatchStream {
     }
 
     fn send(&self, request: Request) {
-        send(&self.requests, request);
+        send_to_watch_task(&self.requests, request);
     }
 }
 
 impl Drop for WatchStream {
     fn drop(&mut self) {
-        let permits = mem::take(&mut self.watches).into_values().chain(self.permit.take());
+        let permits = mem::take(&mut self.watch_permits).into_values().chain(self.permit.take());
         self.send(Request::Close(self.id, permits.collect()));
     }
 }
@@ -227,16 +227,16 @@ impl Drop for Receipt {
         state.read_bytes += self.bytes;
         drop(state);
         if must_notify {
-            send(&self.requests, Request::Read(self.stream));
+            send_to_watch_task(&self.requests, Request::Read(self.stream));
         }
     }
 }
 
-impl Queue {
+impl NoticeQueue {
     pub(super) fn push(&self, notice: Notice) {
         let mut state = self.state.lock();
         // Flow control does not limit `Quiet` notices, so drop them when the caller is not reading.
-        if matches!(notice, Notice::Quiet(..)) && state.notices.len() >= state.watches {
+        if matches!(notice, Notice::Quiet(..)) && state.notices.len() >= state.watch_count {
             return;
         }
         if matches!(notice, Notice::Ended(_)) {
@@ -244,10 +244,10 @@ impl Queue {
         }
         state.notices.push_back(notice);
         drop(state);
-        self.filled.notify_one();
+        self.notice_added.notify_one();
     }
 
-    pub(super) fn on_progress_asked(&self) {
+    pub(super) fn clear_progress_request(&self) {
         self.state.lock().is_progress_requested = false;
     }
 
@@ -256,12 +256,12 @@ impl Queue {
     }
 
     /// Removes the next batch of notices from the queue, and returns it with its size in bytes.
-    fn take(&self) -> (Vec<Notice>, u64) {
+    fn take_batch(&self) -> (Vec<Notice>, u64) {
         let mut state = self.state.lock();
         let mut notices = Vec::new();
         let mut bytes = 0;
-        while bytes < BATCH_BYTES
-            && notices.len() < BATCH_NOTICES
+        while bytes < BATCH_TARGET_BYTES
+            && notices.len() < BATCH_NOTICES_MAX
             && let Some(notice) = state.notices.pop_front()
         {
             bytes += notice.bytes();
@@ -298,7 +298,7 @@ impl Revisions {
                 }
             }
             if let Some(event) = events.first() {
-                self.next = event.entry.modified().next();
+                self.next_revision = event.entry.modified().next();
                 return Ok(events);
             }
         }
@@ -306,17 +306,17 @@ impl Revisions {
 
     async fn next_notice(&mut self) -> Result<Notice, CallError> {
         loop {
-            if let Some(notice) = self.unread.pop_front() {
+            if let Some(notice) = self.unread_notices.pop_front() {
                 return Ok(notice);
             }
             self.receipt = None;
             let Some(stream) = &mut self.stream else {
                 let stream = self.stream.insert(self.kv.open_watches(false)?);
-                stream.create(&self.watch, Some(self.next), None)?;
+                stream.create(&self.watch, Some(self.next_revision), None)?;
                 continue;
             };
             let Batch { notices, receipt } = stream.next().await;
-            self.unread = notices.into();
+            self.unread_notices = notices.into();
             self.receipt = Some(receipt);
         }
     }
@@ -324,11 +324,11 @@ impl Revisions {
 
 /// Queues `request` for the watch task. If the task has exited, the node is stopping, and the
 /// request is dropped.
-fn send(to: &mpsc::Sender<Request>, request: Request) {
+fn send_to_watch_task(to: &mpsc::Sender<Request>, request: Request) {
     let is_full = matches!(to.try_send(request), Err(TrySendError::Full(_)));
     assert!(!is_full, "the budget for watches limits their requests");
 }
 
-fn permit(holder: &QuotaOwner, bytes: usize) -> Result<Share, CallError> {
+fn take_watch_memory(holder: &QuotaOwner, bytes: usize) -> Result<Share, CallError> {
     Shares::of_watches().try_take(holder, bytes).ok_or(CallError::TooManyWatches)
 }

@@ -24,15 +24,15 @@ use tokio::sync::mpsc;
 use tokio::time::{sleep_until, timeout};
 
 use super::KvClient;
-use super::channel::ToTask;
-use crate::client::learners::post;
-use crate::client::messages::{Messages, SILENCE_TIMEOUT, STREAM_DURATION_MAX};
+use super::channel::WatchTaskSender;
+use crate::client::learners::post_request;
+use crate::client::messages::{LEARNER_SILENCE_TIMEOUT, MessageReader, STREAM_DURATION_MAX};
 
 /// The hub's only channel.
-const CHANNEL: ChannelId = ChannelId(0);
+const ONLY_CHANNEL: ChannelId = ChannelId(0);
 
 /// An optional future that runs concurrently with the hub's loop.
-type Job<'a, T> = Option<Pin<Box<dyn Future<Output = T> + Send + 'a>>>;
+type OptionalFuture<'a, T> = Option<Pin<Box<dyn Future<Output = T> + Send + 'a>>>;
 
 /// The emulated hub, with the mirror that it reads.
 struct EmulatedHub {
@@ -40,39 +40,44 @@ struct EmulatedHub {
     mirror: Mirror,
     out: Vec<Effect>,
     /// The held-back messages of the streams that wait for earlier changes to be fetched.
-    held: BTreeMap<StreamId, Vec<ToHub>>,
+    held_back_messages: BTreeMap<StreamId, Vec<ToHub>>,
     /// Whether the last fetch found earlier changes compacted, or too large for the mirror.
     /// Fetching again would then be pointless.
     is_backfill_exhausted: bool,
     /// The revision that the hub's check of being up to date has read from a quorum. The check is
     /// complete once the mirror has reached this revision.
-    confirmed: Option<Revision>,
+    revision_to_confirm: Option<Revision>,
 }
 
 /// A stream of the changes of all keys at one learner.
-struct Changes(Messages);
+struct ChangeStream(MessageReader);
 
 /// Serves the channel until the learner's stream ends.
-pub(super) async fn carry(
+pub(super) async fn forward_messages(
     kv: &KvClient,
     address: &Address,
     mut requests: mpsc::Receiver<Vec<ToHub>>,
-    to_task: &ToTask,
+    to_task: &WatchTaskSender,
 ) -> anyhow::Result<()> {
     let clock = kv.shared.clock;
-    let mut changes = Changes::open(kv, address, None).await?;
+    let mut changes = ChangeStream::open(kv, address, None).await?;
     let mut emulated = EmulatedHub::after(changes.next().await?.0.next.previous());
-    let mut round: Job<_> = None;
-    let mut backfill: Job<_> = None;
+    let mut round: OptionalFuture<_> = None;
+    let mut backfill: OptionalFuture<_> = None;
     loop {
-        let (messages, wants_round) = emulated.end_turn(clock.now());
+        let (messages, wants_round) = emulated.run_hub(clock.now());
         if wants_round {
             round = Some(Box::pin(newest_revision(kv)));
         }
         if backfill.is_none()
-            && let Some(from) = emulated.missing()
+            && let Some(from) = emulated.earliest_missing_revision()
         {
-            backfill = Some(Box::pin(fetch(kv, address, from, emulated.mirror.compacted())));
+            backfill = Some(Box::pin(fetch_earlier_changes(
+                kv,
+                address,
+                from,
+                emulated.mirror.compacted(),
+            )));
         }
         if !messages.is_empty() {
             to_task.send(messages).await?;
@@ -83,10 +88,10 @@ pub(super) async fn carry(
                 let (events, compacted) = next?;
                 emulated.on_changes(&events, compacted);
             }
-            newest = finish(&mut round) => emulated.confirmed = Some(newest),
-            earlier = finish(&mut backfill) => {
+            newest = await_if_running(&mut round) => emulated.revision_to_confirm = Some(newest),
+            earlier = await_if_running(&mut backfill) => {
                 let (wanted, earlier) = earlier?;
-                emulated.on_earlier(wanted, earlier);
+                emulated.on_backfill_fetched(wanted, earlier);
             }
             turn = requests.recv() => {
                 let Some(turn) = turn else { return Ok(()) };
@@ -102,14 +107,14 @@ impl EmulatedHub {
     fn after(revision: Revision) -> Self {
         let mut hub = Hub::new(Settings::new(encoded_len));
         let mut out = Vec::new();
-        hub.step(Input::Connected(CHANNEL), &mut out);
+        hub.step(Input::Connected(ONLY_CHANNEL), &mut out);
         Self {
             hub,
             mirror: mirror_after(revision),
             out,
-            held: BTreeMap::new(),
+            held_back_messages: BTreeMap::new(),
             is_backfill_exhausted: false,
-            confirmed: None,
+            revision_to_confirm: None,
         }
     }
 
@@ -126,39 +131,43 @@ impl EmulatedHub {
         }
         // Once a message of a stream is held back, hold the stream's later messages too, to keep
         // their order. Only flow-control messages (`Credit`) may overtake them.
-        let must_wait =
-            !matches!(message, ToHub::Credit(..)) && self.held.contains_key(&message.stream());
-        if must_wait || self.missing_start(&message).is_some() {
-            self.held.entry(message.stream()).or_default().push(message);
+        let must_wait = !matches!(message, ToHub::Credit(..))
+            && self.held_back_messages.contains_key(&message.stream());
+        if must_wait || self.start_before_mirror(&message).is_some() {
+            self.held_back_messages.entry(message.stream()).or_default().push(message);
         } else {
-            self.hub.step(Input::Received(CHANNEL, message), &mut self.out);
+            self.hub.step(Input::Received(ONLY_CHANNEL, message), &mut self.out);
         }
     }
 
     /// Returns the earliest revision that a held-back watch needs and the mirror does not have.
-    fn missing(&self) -> Option<Revision> {
-        self.held.values().flatten().filter_map(|message| self.missing_start(message)).min()
+    fn earliest_missing_revision(&self) -> Option<Revision> {
+        self.held_back_messages
+            .values()
+            .flatten()
+            .filter_map(|message| self.start_before_mirror(message))
+            .min()
     }
 
     /// If `message` creates a watch that begins before the mirror, returns its start revision.
-    fn missing_start(&self, message: &ToHub) -> Option<Revision> {
+    fn start_before_mirror(&self, message: &ToHub) -> Option<Revision> {
         let ToHub::Create { from, .. } = message else { return None };
         from.filter(|from| *from < self.mirror.compacted() && !self.is_backfill_exhausted)
     }
 
     /// Prepends the fetched changes to the mirror, and retries the held-back messages. The fetch
     /// was meant to begin at `wanted`, but `earlier` may begin later.
-    fn on_earlier(&mut self, wanted: Revision, earlier: Mirror) {
+    fn on_backfill_fetched(&mut self, wanted: Revision, earlier: Mirror) {
         self.mirror.prepend(earlier);
         self.is_backfill_exhausted = self.mirror.compacted() > wanted;
-        for message in std::mem::take(&mut self.held).into_values().flatten() {
+        for message in std::mem::take(&mut self.held_back_messages).into_values().flatten() {
             self.on_request(message);
         }
     }
 
     /// Runs the hub. Returns its messages for the client, and whether it requests a quorum round.
-    fn end_turn(&mut self, now: Instant) -> (Vec<FromHub>, bool) {
-        if self.confirmed.take_if(|newest| *newest <= self.mirror.revision()).is_some() {
+    fn run_hub(&mut self, now: Instant) -> (Vec<FromHub>, bool) {
+        if self.revision_to_confirm.take_if(|newest| *newest <= self.mirror.revision()).is_some() {
             self.hub.step(Input::Confirmed, &mut self.out);
         }
         self.hub.tick(now);
@@ -172,18 +181,19 @@ impl EmulatedHub {
     }
 }
 
-impl Changes {
+impl ChangeStream {
     /// Opens the stream at the learner with the address `at`. Without `from`, the stream begins
     /// after every change that was confirmed before the call.
     async fn open(kv: &KvClient, at: &Address, from: Option<Revision>) -> anyhow::Result<Self> {
         let all = Watch { with_previous: true, ..Watch::of(KeyRange::prefix(Bytes::new())) };
         let from = from.map_or_else(String::new, |from| format!("&from={from}"));
-        let path = format!("/watch?timeout_ms={}{from}", SILENCE_TIMEOUT.as_millis() / 2);
-        let opened = kv.shared.http.proxy(at, &path, post(&all.to_bytes()), STREAM_DURATION_MAX);
+        let path = format!("/watch?timeout_ms={}{from}", LEARNER_SILENCE_TIMEOUT.as_millis() / 2);
+        let opened =
+            kv.shared.http.proxy(at, &path, post_request(&all.to_bytes()), STREAM_DURATION_MAX);
         let response =
-            timeout(SILENCE_TIMEOUT, opened).await.context("the learner is silent")??;
+            timeout(LEARNER_SILENCE_TIMEOUT, opened).await.context("the learner is silent")??;
         ensure!(response.status() == StatusCode::OK, "the learner answers {}", response.status());
-        Ok(Self(Messages::new(response.into_body(), &Budgets::of_process().peer_responses)))
+        Ok(Self(MessageReader::new(response.into_body(), &Budgets::of_process().peer_responses)))
     }
 
     /// Returns the next events, and the oldest revision that the learner still stores. Cancel-safe.
@@ -205,7 +215,7 @@ impl Changes {
 
 /// Fetches the changes from `wanted` up to but excluding `until`, as far as the learner still has
 /// them. Returns them together with `wanted`.
-async fn fetch(
+async fn fetch_earlier_changes(
     kv: &KvClient,
     at: &Address,
     wanted: Revision,
@@ -214,7 +224,7 @@ async fn fetch(
     let mut from = wanted;
     'again: loop {
         let mut earlier = mirror_after(from.previous());
-        let mut changes = Changes::open(kv, at, Some(from)).await?;
+        let mut changes = ChangeStream::open(kv, at, Some(from)).await?;
         while earlier.revision().next() < until {
             let (events, compacted) = changes.next_unless_compacted().await?;
             let Some(events) = events else {
@@ -232,8 +242,8 @@ async fn fetch(
 /// responds.
 async fn newest_revision(kv: &KvClient) -> Revision {
     loop {
-        let pause = tokio::time::sleep(SILENCE_TIMEOUT / 16);
-        match kv.revision(true, SILENCE_TIMEOUT).await {
+        let pause = tokio::time::sleep(LEARNER_SILENCE_TIMEOUT / 16);
+        match kv.revision(true, LEARNER_SILENCE_TIMEOUT).await {
             Ok(revision) => return revision,
             Err(_) => pause.await,
         }
@@ -241,7 +251,7 @@ async fn newest_revision(kv: &KvClient) -> Revision {
 }
 
 /// Completes when `job` does, and never if there is none. Cancel-safe.
-async fn finish<T>(job: &mut Job<'_, T>) -> T {
+async fn await_if_running<T>(job: &mut OptionalFuture<'_, T>) -> T {
     let Some(running) = job else { return pending().await };
     let result = running.await;
     *job = None;

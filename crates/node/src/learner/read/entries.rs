@@ -8,7 +8,7 @@ use crate::learner::{Call, LearnerHandle};
 
 /// One call stops reading after this many bytes of the log, counted from the first entry that has
 /// values.
-const READ_BYTES: usize = 4 << 20;
+const LOG_BYTES_PER_CALL_MAX: usize = 4 << 20;
 
 impl LearnerHandle {
     /// Returns the next entries that contain values from `from` through `last`, stripped of their
@@ -23,19 +23,19 @@ impl LearnerHandle {
         last: Index,
     ) -> Option<Result<(Vec<StoredEntry>, Index), Missing>> {
         loop {
-            let mut found = Found { entries: Vec::new(), last: from.previous() };
+            let mut found = FoundEntries { entries: Vec::new(), last_index: from.previous() };
             match self.ask(|reply| Call::Find(from, last.next(), reply)).await?.place {
                 ValueSource::Deleted(oldest) => {
                     return Some(Err(Missing::Deleted { from, oldest }));
                 }
                 ValueSource::Memory(entries) => entries.iter().for_each(|entry| found.add(entry)),
                 ValueSource::Disk(mark, until) => {
-                    let read = self.on_disk(mark, move |learner| {
+                    let read = self.read_log_blocking(mark, move |learner| {
                         let mut bytes = 0;
                         learner.scan_values(mark, |entry| {
                             found.add(&entry);
                             bytes += if found.entries.is_empty() { 0 } else { entry.batch.len() };
-                            found.last.next() < until && bytes < READ_BYTES
+                            found.last_index.next() < until && bytes < LOG_BYTES_PER_CALL_MAX
                         })?;
                         if found.entries.is_empty() {
                             Err(missing_values_error(mark))
@@ -51,24 +51,24 @@ impl LearnerHandle {
                 }
             }
             // An empty result would make the caller loop forever, so return `None` instead.
-            return (!found.entries.is_empty()).then_some(Ok((found.entries, found.last)));
+            return (!found.entries.is_empty()).then_some(Ok((found.entries, found.last_index)));
         }
     }
 }
 
 /// Entries with values, and the index of the last value.
-struct Found {
+struct FoundEntries {
     entries: Vec<StoredEntry>,
-    last: Index,
+    last_index: Index,
 }
 
-impl Found {
+impl FoundEntries {
     fn add(&mut self, entry: &StoredEntry) {
-        if entry.first_index > self.last
+        if entry.first_index > self.last_index
             && let Some((entry, last)) = entry.list_only()
         {
             self.entries.push(entry);
-            self.last = last;
+            self.last_index = last;
         }
     }
 }

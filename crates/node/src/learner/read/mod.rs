@@ -20,9 +20,9 @@ use paxosd_core::paxos::log_file::{LogReader as _, Mark, Search, StoredEntry, Va
 use paxosd_core::types::Index;
 use paxosd_storage::scan;
 
-use self::newest::Newest;
+use self::newest::NewestValuesSearch;
 pub use self::newest::Wanted;
-pub(super) use self::pages::{Pages, short_reply};
+pub(super) use self::pages::{PendingReadReplies, link_read_reply};
 pub use self::pieces::{Caller, PieceBudget};
 pub(super) use self::tail::Tail;
 #[cfg(test)]
@@ -33,7 +33,7 @@ use crate::inbox::Input;
 
 /// The maximum size of a short response. A longer response needs a permit of the [`PieceBudget`],
 /// and is sent over HTTP, because on a link it would delay the protocol.
-pub(super) const SHORT_BYTES_MAX: usize = 16 << 10;
+pub(super) const SHORT_RESPONSE_BYTES_MAX: usize = 16 << 10;
 
 /// The range of values that a read returns, and where they are stored.
 #[derive(Debug, Clone)]
@@ -87,7 +87,7 @@ impl Plan {
         let mut bytes = 0;
         for value in entries.iter().flat_map(|entry| entry.values_in(self.from, self.until)) {
             bytes += text.bytes_of(value.value.len());
-            if bytes > SHORT_BYTES_MAX {
+            if bytes > SHORT_RESPONSE_BYTES_MAX {
                 return None;
             }
             values.push(value);
@@ -122,16 +122,16 @@ impl LearnerHandle {
     ) -> Option<Option<Result<Bytes, Missing>>> {
         let (from, until) = text.rest();
         let find = |reply| Call::Find(from, until, reply);
-        let share = caller.piece_slot().await;
+        let share = caller.wait_for_previous_piece().await;
         let plan = self.ask(find).await?;
         if let Some(values) = plan.short(text) {
             let mut piece = Vec::new();
             text.write(values, &mut piece, usize::MAX);
-            return Some(Some(Ok(share.hold(piece))));
+            return Some(Some(Ok(share.attach_to_piece(piece))));
         }
         // The plan pins values in memory, so drop it before waiting for memory.
         drop(plan);
-        let share = caller.reserve(share).await;
+        let share = caller.reserve_piece_memory(share).await;
         match self.ask(find).await?.place {
             ValueSource::Memory(entries) => {
                 let mut piece = Vec::new();
@@ -142,18 +142,18 @@ impl LearnerHandle {
                 }
                 text.end_piece(from, &mut piece);
                 // An empty piece would make the caller loop forever, so end the response instead.
-                (!piece.is_empty()).then(|| Some(Ok(share.hold(piece))))
+                (!piece.is_empty()).then(|| Some(Ok(share.attach_to_piece(piece))))
             }
             ValueSource::Deleted(oldest) => Some(Some(Err(Missing::Deleted { from, oldest }))),
             ValueSource::Disk(mark, until) => {
                 let mut rest = text.clone();
-                let read = self.on_disk(mark, move |learner| {
+                let read = self.read_log_blocking(mark, move |learner| {
                     let mut piece = Vec::new();
                     learner.scan_values(mark, |entry| {
                         rest.write_entry(&entry, &mut piece, share.bytes()) && rest.rest().0 < until
                     })?;
                     rest.end_piece(from, &mut piece);
-                    Ok((share.hold(piece), rest))
+                    Ok((share.attach_to_piece(piece), rest))
                 });
                 Some(read.await?.transpose().map(|read| match read {
                     Ok((piece, _)) if piece.is_empty() => {
@@ -171,7 +171,7 @@ impl LearnerHandle {
 
     /// Runs `read` on a thread that may block. Returns `Some(Ok(None))` if it failed because the
     /// log was deleted at `mark`, and `None` if the node is stopping.
-    async fn on_disk<T: Send + 'static>(
+    async fn read_log_blocking<T: Send + 'static>(
         &self,
         mark: Mark,
         read: impl FnOnce(&Self) -> Result<T, JournalError> + Send + 'static,
@@ -235,28 +235,29 @@ impl LearnerHandle {
     ) -> Option<Result<Option<Vec<ValueAt>>, JournalError>> {
         let wanted = Wanted { from: wanted.from.max(*self.oldest.borrow()), ..wanted };
         let search = self.ask(|reply| Call::Search(wanted.from, reply)).await?;
-        let mut newest = Newest::new(wanted);
+        let mut newest = NewestValuesSearch::new(wanted);
         let disk_end = search.disk_end();
         let mut end = disk_end;
         for entry in search.tail.iter().rev() {
-            if newest.is_full {
+            if newest.has_reached_limit {
                 break;
             }
-            newest.add(|section| section.visit(entry));
+            newest.add_older_section(|section| section.add_matching_values(entry));
         }
         // If the tail begins at or before the first wanted index, do not read the disk: no earlier
         // slot has a wanted value, and the slots just before the tail may not be written yet.
-        newest.is_full |= search.tail.first().is_some_and(|entry| entry.first_index <= wanted.from);
+        newest.has_reached_limit |=
+            search.tail.first().is_some_and(|entry| entry.first_index <= wanted.from);
         let Search { marks, tail, .. } = search;
         drop(tail);
         for mark in marks.into_iter().rev().filter(|mark| mark.slot < disk_end) {
-            if newest.is_full {
+            if newest.has_reached_limit {
                 break;
             }
-            let read = self.on_disk(mark, move |learner| {
-                newest.add(|section| {
+            let read = self.read_log_blocking(mark, move |learner| {
+                newest.add_older_section(|section| {
                     learner.reader.scan_before(mark, end, |entry| {
-                        section.visit(&entry);
+                        section.add_matching_values(&entry);
                         true
                     })
                 })?;
@@ -289,7 +290,7 @@ mod tests {
     use tokio::sync::{Semaphore, mpsc, watch};
 
     use super::*;
-    use crate::learner::READING_MAX;
+    use crate::learner::CONCURRENT_LOG_READS_MAX;
 
     /// A log on disk.
     struct TestLog {
@@ -357,8 +358,8 @@ mod tests {
             demands_users: watch::channel(false).1,
             loading: watch::channel(false).1,
             progress: Arc::default(),
-            searching: Arc::new(Semaphore::new(1)),
-            reading: Arc::new(Semaphore::new(READING_MAX)),
+            log_search_permit: Arc::new(Semaphore::new(1)),
+            reading: Arc::new(Semaphore::new(CONCURRENT_LOG_READS_MAX)),
             watches: Arc::new(Semaphore::new(1)),
             page_counts: Arc::default(),
             backups: Arc::new(Semaphore::new(1)),

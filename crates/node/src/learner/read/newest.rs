@@ -8,7 +8,7 @@ use paxosd_core::paxos::log_file::{StoredEntry, ValueAt};
 use paxosd_core::types::{Index, NodeId};
 
 /// The maximum number of log bytes that one search reads.
-const READ_BYTES_MAX: usize = 256 << 20;
+const SCANNED_LOG_BYTES_MAX: usize = 256 << 20;
 
 /// Selects the values whose newest ones are searched for.
 #[derive(Debug, Clone, Copy)]
@@ -25,50 +25,53 @@ pub struct Wanted {
 
 /// The state of a search, which moves backwards through the log one section at a time.
 #[derive(Debug)]
-pub(super) struct Newest {
+pub(super) struct NewestValuesSearch {
     wanted: Wanted,
     /// The values found so far, oldest first.
     pub(super) values: VecDeque<ValueAt>,
     bytes: usize,
-    read_bytes: usize,
+    scanned_log_bytes: usize,
     /// Whether a limit is reached, so that no older value can be added.
-    pub(super) is_full: bool,
+    pub(super) has_reached_limit: bool,
 }
 
 /// The matching values of one section of the log, oldest first. They are all older than the values
 /// found so far.
 #[derive(Debug)]
-pub(super) struct Section<'a> {
-    newest: &'a mut Newest,
+pub(super) struct LogSectionValues<'a> {
+    newest: &'a mut NewestValuesSearch,
     values: VecDeque<ValueAt>,
     bytes: usize,
 }
 
-impl Newest {
+impl NewestValuesSearch {
     pub(super) fn new(wanted: Wanted) -> Self {
-        let is_full = wanted.count_max == 0;
-        Self { wanted, values: VecDeque::new(), bytes: 0, read_bytes: 0, is_full }
+        let has_reached_limit = wanted.count_max == 0;
+        Self { wanted, values: VecDeque::new(), bytes: 0, scanned_log_bytes: 0, has_reached_limit }
     }
 
     /// Lets `read` fill the next older section, and prepends its values to those found so far.
-    pub(super) fn add<T>(&mut self, read: impl FnOnce(&mut Section<'_>) -> T) -> T {
-        let mut section = Section { newest: self, values: VecDeque::new(), bytes: 0 };
+    pub(super) fn add_older_section<T>(
+        &mut self,
+        read: impl FnOnce(&mut LogSectionValues<'_>) -> T,
+    ) -> T {
+        let mut section = LogSectionValues { newest: self, values: VecDeque::new(), bytes: 0 };
         let done = read(&mut section);
-        let Section { mut values, bytes, .. } = section;
+        let LogSectionValues { mut values, bytes, .. } = section;
         values.append(&mut self.values);
         self.values = values;
         self.bytes += bytes;
-        self.is_full |=
-            self.values.len() >= self.wanted.count_max || self.read_bytes >= READ_BYTES_MAX;
+        self.has_reached_limit |= self.values.len() >= self.wanted.count_max
+            || self.scanned_log_bytes >= SCANNED_LOG_BYTES_MAX;
         done
     }
 }
 
-impl Section<'_> {
+impl LogSectionValues<'_> {
     /// Adds the matching values of `entry`, and drops the oldest values that exceed the limits.
-    pub(super) fn visit(&mut self, entry: &StoredEntry) {
+    pub(super) fn add_matching_values(&mut self, entry: &StoredEntry) {
         let Wanted { from, origin, count_max, bytes_max } = self.newest.wanted;
-        self.newest.read_bytes += entry.batch.len();
+        self.newest.scanned_log_bytes += entry.batch.len();
         for value in entry.values() {
             if value.index < from || origin.is_some_and(|origin| origin != value.origin) {
                 continue;
@@ -82,7 +85,7 @@ impl Section<'_> {
             {
                 let Some(oldest) = self.values.pop_front() else { break };
                 self.bytes -= oldest.value.len();
-                self.newest.is_full = true;
+                self.newest.has_reached_limit = true;
             }
         }
     }
@@ -96,16 +99,16 @@ mod tests {
     /// Searches ten values of these lengths in sections of three, and returns the indices found.
     fn newest(lengths: [usize; 10], count_max: usize, bytes_max: usize) -> Vec<u64> {
         let wanted = Wanted { from: Index::new(2), origin: None, count_max, bytes_max };
-        let mut newest = Newest::new(wanted);
+        let mut newest = NewestValuesSearch::new(wanted);
         let entries: Vec<StoredEntry> = (1..=10_u64)
             .zip(lengths)
             .map(|(number, length)| StoredEntry::from(&entry_of(number, vec![b'1'; length].into())))
             .collect();
         for section in entries.rchunks(3) {
-            if !newest.is_full {
-                newest.add(|to| {
+            if !newest.has_reached_limit {
+                newest.add_older_section(|to| {
                     for entry in section {
-                        to.visit(entry);
+                        to.add_matching_values(entry);
                     }
                 });
             }
@@ -127,8 +130,10 @@ mod tests {
     fn values_of_other_gateways_are_left_out() {
         let other = Some(NodeId::new(2).unwrap());
         let wanted = Wanted { from: Index::FIRST, origin: other, count_max: 9, bytes_max: 9 };
-        let mut newest = Newest::new(wanted);
-        newest.add(|to| to.visit(&StoredEntry::from(&entry_of(1, Bytes::from_static(b"0")))));
+        let mut newest = NewestValuesSearch::new(wanted);
+        newest.add_older_section(|to| {
+            to.add_matching_values(&StoredEntry::from(&entry_of(1, Bytes::from_static(b"0"))));
+        });
         assert!(newest.values.is_empty());
     }
 }

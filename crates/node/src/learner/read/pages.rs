@@ -10,11 +10,11 @@ use super::Plan;
 use super::text::Text;
 
 /// The bytes that a page needs in a message, in addition to its body.
-const PAGE_BYTES: usize = 32;
+const PAGE_OVERHEAD_BYTES: usize = 32;
 
 /// Returns the reply to the gateway's read `number`. Its body is `None` if the values are on disk
 /// or too long, so that the gateway retries over HTTP.
-pub(in crate::learner) fn short_reply(
+pub(in crate::learner) fn link_read_reply(
     number: u64,
     plan: &Plan,
     history: Option<EpochDigest>,
@@ -25,9 +25,9 @@ pub(in crate::learner) fn short_reply(
 
 /// The replies that will be sent at the end of the turn, by gateway.
 #[derive(Debug, Default)]
-pub(in crate::learner) struct Pages(BTreeMap<NodeId, Vec<ReadPage>>);
+pub(in crate::learner) struct PendingReadReplies(BTreeMap<NodeId, Vec<ReadPage>>);
 
-impl Pages {
+impl PendingReadReplies {
     /// Adds a page for `gateway`.
     pub(in crate::learner) fn push(&mut self, gateway: NodeId, page: ReadPage) {
         self.0.entry(gateway).or_default().push(page);
@@ -41,7 +41,7 @@ impl Pages {
             let mut message = Vec::new();
             let mut bytes = 0;
             for page in pages {
-                let page_bytes = page.body.as_ref().map_or(0, Bytes::len) + PAGE_BYTES;
+                let page_bytes = page.body.as_ref().map_or(0, Bytes::len) + PAGE_OVERHEAD_BYTES;
                 if bytes + page_bytes > bytes_max && !message.is_empty() {
                     messages.push((gateway, std::mem::take(&mut message)));
                     bytes = 0;
@@ -62,7 +62,7 @@ mod tests {
     #[test]
     fn pages_leave_in_messages_that_fit_into_a_frame() {
         let gateway = NodeId::new(9).unwrap();
-        let mut pages = Pages::default();
+        let mut pages = PendingReadReplies::default();
         for number in 0..10 {
             let body = (number != 3).then(|| Bytes::from(vec![b'x'; 100]));
             pages.push(gateway, ReadPage { number, body });
@@ -77,7 +77,7 @@ mod tests {
 
     #[test]
     fn a_page_longer_than_any_message_goes_alone() {
-        let mut pages = Pages::default();
+        let mut pages = PendingReadReplies::default();
         for number in 0..2 {
             let body = Some(Bytes::from(vec![b'x'; 100]));
             pages.push(NodeId::new(9).unwrap(), ReadPage { number, body });

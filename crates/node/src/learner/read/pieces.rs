@@ -26,13 +26,13 @@ pub struct PieceBudget(Arc<MemoryBudget>);
 #[derive(Debug)]
 pub struct Caller {
     budget: Arc<MemoryBudget>,
-    piece_slot: Arc<Semaphore>,
+    one_piece_at_a_time: Arc<Semaphore>,
 }
 
 /// The permission to produce one piece, and the memory for it.
 #[derive(Debug)]
-pub(super) struct Share {
-    _piece_slot: OwnedSemaphorePermit,
+pub(super) struct PiecePermit {
+    _one_piece_permit: OwnedSemaphorePermit,
     /// The piece's memory permit. A short piece has none, because one short piece per connection is
     /// negligible.
     permit: Option<OwnedPermit>,
@@ -48,34 +48,34 @@ impl PieceBudget {
     /// Creates a reader that draws on this budget.
     #[must_use]
     pub fn caller(&self) -> Caller {
-        Caller { budget: self.0.clone(), piece_slot: Arc::new(Semaphore::new(1)) }
+        Caller { budget: self.0.clone(), one_piece_at_a_time: Arc::new(Semaphore::new(1)) }
     }
 }
 
 impl Caller {
     /// Waits until this reader's previous piece has been dropped.
-    pub(super) async fn piece_slot(&self) -> Share {
-        let piece_slot = self.piece_slot.clone().acquire_owned().await;
-        Share { _piece_slot: piece_slot.expect("it is never closed"), permit: None }
+    pub(super) async fn wait_for_previous_piece(&self) -> PiecePermit {
+        let piece_slot = self.one_piece_at_a_time.clone().acquire_owned().await;
+        PiecePermit { _one_piece_permit: piece_slot.expect("it is never closed"), permit: None }
     }
 
     /// Adds the memory for a long piece to `share`. Waits behind earlier readers if the budget is
     /// exhausted.
-    pub(super) async fn reserve(&self, share: Share) -> Share {
+    pub(super) async fn reserve_piece_memory(&self, share: PiecePermit) -> PiecePermit {
         let bytes = (self.budget.free_bytes() / FREE_MEMORY_DIVISOR)
             .clamp(PIECE_BYTES_MIN, PIECE_BYTES_MAX);
-        Share { permit: Some(self.budget.take_owned(bytes).await), ..share }
+        PiecePermit { permit: Some(self.budget.take_owned(bytes).await), ..share }
     }
 }
 
-impl Share {
+impl PiecePermit {
     /// Returns the number of bytes reserved for the piece.
     pub(super) fn bytes(&self) -> usize {
         self.permit.as_ref().map_or(0, OwnedPermit::bytes)
     }
 
     /// Turns `text` into a buffer that holds this share until the socket has taken it.
-    pub(super) fn hold(mut self, mut text: Vec<u8>) -> Bytes {
+    pub(super) fn attach_to_piece(mut self, mut text: Vec<u8>) -> Bytes {
         text.shrink_to_fit();
         if let Some(permit) = &mut self.permit {
             permit.shrink_to(text.len());
@@ -106,9 +106,12 @@ mod tests {
 
     /// The next piece of `caller`, if there is memory for it now.
     async fn piece(caller: &Caller) -> Option<Bytes> {
-        let share = now(pin!(async { caller.reserve(caller.piece_slot().await).await })).await?;
+        let share = now(pin!(async {
+            caller.reserve_piece_memory(caller.wait_for_previous_piece().await).await
+        }))
+        .await?;
         let text = vec![b'x'; share.bytes()];
-        Some(share.hold(text))
+        Some(share.attach_to_piece(text))
     }
 
     #[tokio::test]
@@ -135,7 +138,8 @@ mod tests {
         }
         assert!(held.iter().map(Bytes::len).sum::<usize>() <= budget.0.bytes_max());
         let late = budget.caller();
-        let mut waiting = pin!(async { late.reserve(late.piece_slot().await).await });
+        let mut waiting =
+            pin!(async { late.reserve_piece_memory(late.wait_for_previous_piece().await).await });
         assert!(now(waiting.as_mut()).await.is_none());
         drop(held.pop());
         assert_eq!(waiting.await.bytes(), PIECE_BYTES_MIN);

@@ -21,7 +21,7 @@ impl LearnerHandle {
         let found = self.search(id).await?;
         // Take the later of the two deleted slots, because the log's thread deletes slots before
         // the learner's task publishes the deletion.
-        let deleted = self.progress.deleted().max(*self.deleted.borrow());
+        let deleted = self.progress.last_deleted_slot().max(*self.deleted.borrow());
         Some(found.map(|found| undecided.decide(found, deleted)))
     }
 
@@ -36,7 +36,7 @@ impl LearnerHandle {
         &self,
         id: CommandId,
     ) -> Option<Result<Option<FoundCommand>, JournalError>> {
-        let permit = self.searching.clone().acquire_owned().await.ok()?;
+        let permit = self.log_search_permit.clone().acquire_owned().await.ok()?;
         let search = self.ask(|reply| Call::Search(Index::ZERO, reply)).await?;
         let learner = self.clone();
         let found = tokio::task::spawn_blocking(move || {

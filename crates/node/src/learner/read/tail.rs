@@ -20,7 +20,7 @@ const TAIL_BYTES_MAX: usize = 8 << 20;
 const PLAN_BYTES_MAX: usize = 1 << 20;
 
 /// The estimated memory of an entry, in addition to its batch.
-const ENTRY_BYTES: usize = 128;
+const ENTRY_OVERHEAD_BYTES: usize = 128;
 
 /// The newest delivered entries, oldest first.
 ///
@@ -31,11 +31,11 @@ const ENTRY_BYTES: usize = 128;
 pub(in crate::learner) struct Tail {
     entries: VecDeque<Arc<StoredEntry>>,
     bytes: usize,
-    delivered: Index,
+    delivered_index: Index,
     /// The lowest index that is not deleted.
-    oldest: Index,
+    oldest_index: Index,
     /// The indices that restores have skipped, which never get a value.
-    gaps: Gaps,
+    skipped_indices: Gaps,
 }
 
 impl Tail {
@@ -44,41 +44,41 @@ impl Tail {
         Self {
             entries: VecDeque::new(),
             bytes: 0,
-            delivered,
-            oldest: Index::FIRST,
-            gaps: Gaps::default(),
+            delivered_index: delivered,
+            oldest_index: Index::FIRST,
+            skipped_indices: Gaps::default(),
         }
     }
 
     /// Sets the skipped indices among the values on disk.
     pub(in crate::learner) fn set_gaps(&mut self, gaps: Gaps) {
-        self.gaps = gaps;
+        self.skipped_indices = gaps;
     }
 
     /// Returns the lowest index that can be read.
     pub(in crate::learner) const fn oldest(&self) -> Index {
-        self.oldest
+        self.oldest_index
     }
 
     /// Records that all values through `index` are deleted.
     pub(in crate::learner) fn delete_through(&mut self, index: Index) {
-        self.oldest = self.oldest.max(index.next());
+        self.oldest_index = self.oldest_index.max(index.next());
     }
 
     /// Returns the highest index that can be read.
     pub(in crate::learner) const fn delivered(&self) -> Index {
-        self.delivered
+        self.delivered_index
     }
 
     /// Returns the entries that contain the values from `index` on. `Index::ZERO` returns all
     /// entries.
     pub(in crate::learner) fn from(&self, index: Index) -> impl Iterator<Item = &Arc<StoredEntry>> {
-        self.entries.iter().skip(self.position(index))
+        self.entries.iter().skip(self.position_of_entry_with(index))
     }
 
     /// Returns the position of the last entry that begins at or before `index`, or 0 if there is
     /// none.
-    fn position(&self, index: Index) -> usize {
+    fn position_of_entry_with(&self, index: Index) -> usize {
         self.entries.partition_point(|entry| entry.first_index <= index).saturating_sub(1)
     }
 
@@ -90,10 +90,10 @@ impl Tail {
     /// Appends the next delivered entry.
     pub(in crate::learner) fn push(&mut self, entry: &Entry) {
         let stored = StoredEntry::from(entry);
-        self.bytes += stored.batch.len() + ENTRY_BYTES;
+        self.bytes += stored.batch.len() + ENTRY_OVERHEAD_BYTES;
         self.entries.push_back(Arc::new(stored));
-        self.delivered = entry.delivered.last_index;
-        self.gaps.extend(entry.delivered.gap());
+        self.delivered_index = entry.delivered.last_index;
+        self.skipped_indices.extend(entry.delivered.gap());
     }
 
     /// Drops the oldest entries while the tail exceeds its size limit, but never an entry after the
@@ -102,7 +102,7 @@ impl Tail {
         while self.bytes > TAIL_BYTES_MAX {
             match self.entries.front() {
                 Some(oldest) if oldest.slot <= durable => {
-                    self.bytes -= oldest.batch.len() + ENTRY_BYTES;
+                    self.bytes -= oldest.batch.len() + ENTRY_OVERHEAD_BYTES;
                     self.entries.pop_front();
                 }
                 Some(_) | None => return,
@@ -114,8 +114,9 @@ impl Tail {
     /// the positions that `marks` give.
     pub(in crate::learner) fn plan(&self, marks: &[Mark], reading: &Reading) -> Plan {
         let Reading { linearizable, from, limit, .. } = *reading;
-        let default_from = Index::new(self.delivered.get().saturating_sub(u64::from(limit))).next();
-        let default_from = default_from.max(self.oldest).max(self.gaps.end());
+        let default_from =
+            Index::new(self.delivered_index.get().saturating_sub(u64::from(limit))).next();
+        let default_from = default_from.max(self.oldest_index).max(self.skipped_indices.end());
         let from = from.map_or(default_from, |from| from.max(Index::FIRST));
         Plan { linearizable, ..self.find(marks, from, from.plus(u64::from(limit))) }
     }
@@ -123,11 +124,12 @@ impl Tail {
     /// Locates the delivered values from `from` up to but excluding `until`. The result ends early
     /// at indices that a restore has skipped.
     pub(in crate::learner) fn find(&self, marks: &[Mark], from: Index, until: Index) -> Plan {
-        let delivered = self.delivered;
+        let delivered = self.delivered_index;
         let until = until.min(delivered.next()).max(from);
-        let first_stored = self.gaps.next_value(from.max(self.oldest));
-        let until = self.gaps.next_gap(first_stored).map_or(until, |gap| until.min(gap));
-        let first_in_memory = self.entries.get(self.position(from)).map(|entry| entry.first_index);
+        let first_stored = self.skipped_indices.next_value(from.max(self.oldest_index));
+        let until = self.skipped_indices.next_gap(first_stored).map_or(until, |gap| until.min(gap));
+        let first_in_memory =
+            self.entries.get(self.position_of_entry_with(from)).map(|entry| entry.first_index);
         let mark = marks.partition_point(|mark| mark.index <= from).checked_sub(1);
         let source = match mark.and_then(|mark| marks.get(mark)) {
             _ if from < until && from < first_stored => ValueSource::Deleted(first_stored),
@@ -140,14 +142,14 @@ impl Tail {
                     first_in_memory.map_or(until, |first_in_memory| first_in_memory.min(until)),
                 )
             }
-            Some(_) | None => ValueSource::Memory(self.between(from, until)),
+            Some(_) | None => ValueSource::Memory(self.entries_between(from, until)),
         };
         Plan { linearizable: false, from, until, delivered, place: source }
     }
 
     /// Returns the entries with the values from `from` up to but excluding `until`, within the size
     /// limit of a plan.
-    fn between(&self, from: Index, until: Index) -> Vec<Arc<StoredEntry>> {
+    fn entries_between(&self, from: Index, until: Index) -> Vec<Arc<StoredEntry>> {
         let mut entries = Vec::new();
         let mut bytes = 0;
         for entry in self.from(from).take_while(|entry| entry.first_index < until) {

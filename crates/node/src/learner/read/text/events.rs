@@ -10,7 +10,7 @@ use paxosd_core::reads::Bookmark;
 use paxosd_core::types::Index;
 use serde_json::Value;
 
-use super::{Form, Text, VALUE_OVERHEAD_BYTES};
+use super::{Text, VALUE_OVERHEAD_BYTES, ValueFormat};
 use crate::clock::rfc3339;
 use crate::learner::Plan;
 
@@ -30,13 +30,13 @@ pub struct Selection {
 
 /// The state of a response that contains only selected events.
 #[derive(Debug, Clone)]
-pub(super) struct Filter {
+pub(super) struct EventFilter {
     wanted: Selection,
     /// For a page, the reader's starting position and the list's highest delivered index. `None`
     /// for a stream.
     page: Option<(Bookmark, Index)>,
     /// How many events have been written completely.
-    found: usize,
+    events_written: usize,
     scanned_bytes: usize,
 }
 
@@ -48,17 +48,24 @@ impl Text {
     pub fn event_page(wanted: Selection, plan: &Plan, start: Bookmark) -> Self {
         let page = Some((start, plan.delivered));
         Self {
-            head: Some("{\"ok\":true,\"events\":["),
-            tail: Some(String::new()),
-            filter: Some(Box::new(Filter { wanted, page, found: 0, scanned_bytes: 0 })),
-            ..Self::of(Form::Object, plan.from, plan.until)
+            unwritten_prefix: Some("{\"ok\":true,\"events\":["),
+            unwritten_suffix: Some(String::new()),
+            filter: Some(Box::new(EventFilter {
+                wanted,
+                page,
+                events_written: 0,
+                scanned_bytes: 0,
+            })),
+            ..Self::of(ValueFormat::Object, plan.from, plan.until)
         }
     }
 
     /// Restricts a stream to the `wanted` events.
     #[must_use]
     pub fn selecting(self, wanted: Option<Selection>) -> Self {
-        let filter = |wanted| Box::new(Filter { wanted, page: None, found: 0, scanned_bytes: 0 });
+        let filter = |wanted| {
+            Box::new(EventFilter { wanted, page: None, events_written: 0, scanned_bytes: 0 })
+        };
         Self { filter: wanted.map(filter), ..self }
     }
 
@@ -66,7 +73,7 @@ impl Text {
     /// currently ends inside an event.
     #[must_use]
     pub fn found(&self) -> Option<usize> {
-        self.filter.as_ref().filter(|_| !self.is_inside_value()).map(|it| it.found)
+        self.filter.as_ref().filter(|_| !self.is_inside_value()).map(|it| it.events_written)
     }
 
     /// Returns the reader's position after the part of the page that has been written, or `None` if
@@ -74,8 +81,8 @@ impl Text {
     #[must_use]
     pub fn bookmark(&self) -> Option<Bookmark> {
         let (start, _) = self.filter.as_ref()?.page?;
-        let last = self.last.map_or(start.last, Bookmark::digest);
-        Some(Bookmark { next: self.next, last, ..start })
+        let last = self.last_command_id.map_or(start.last, Bookmark::digest);
+        Some(Bookmark { next: self.next_index, last, ..start })
     }
 }
 
@@ -88,16 +95,16 @@ impl Text {
     /// for more.
     pub(super) fn write_events(
         &mut self,
-        filter: &mut Filter,
+        filter: &mut EventFilter,
         entry: &StoredEntry,
         piece: &mut Vec<u8>,
         bytes_max: usize,
     ) -> bool {
-        let from = self.next;
+        let from = self.next_index;
         let Selection { names, limit, has_values } = &filter.wanted;
         for (name, value) in entry.events_in(names, self.rest()) {
             // Some indices are missing. End this piece; planning the next one will find out why.
-            if value.index != self.next {
+            if value.index != self.next_index {
                 return false;
             }
             let was_split = self.is_inside_value();
@@ -109,22 +116,25 @@ impl Text {
                     {
                         return false;
                     }
-                    piece.extend_from_slice(self.head.take().unwrap_or_default().as_bytes());
+                    piece.extend_from_slice(
+                        self.unwritten_prefix.take().unwrap_or_default().as_bytes(),
+                    );
                     piece.extend_from_slice(prefix.as_bytes());
                 }
                 if *has_values && !self.write_json(&value.value, piece, bytes_max) {
                     return false;
                 }
                 piece.extend_from_slice(if filter.page.is_some() { b"}" } else { b"}\n\n" });
-                filter.found += 1;
+                filter.events_written += 1;
             }
             self.advance_past(&value);
-            if was_split || filter.found == *limit {
+            if was_split || filter.events_written == *limit {
                 return false;
             }
         }
         filter.scanned_bytes += entry.batch.len();
-        self.next < self.until && (self.next == from || filter.scanned_bytes < SCAN_BYTES_MAX)
+        self.next_index < self.end_index
+            && (self.next_index == from || filter.scanned_bytes < SCAN_BYTES_MAX)
     }
 
     /// Finishes a piece of events that began at the index `from`.
@@ -132,19 +142,19 @@ impl Text {
     /// A page ends with this piece. A stream whose piece has no event reports its position instead.
     /// If no value was scanned, the piece stays empty.
     pub(in crate::learner::read) fn end_piece(&mut self, from: Index, piece: &mut Vec<u8>) {
-        let next = self.next;
+        let next = self.next_index;
         let cursor = self.bookmark();
-        let may_end = !self.is_inside_value() && (next > from || next >= self.until);
+        let may_end = !self.is_inside_value() && (next > from || next >= self.end_index);
         let Some(filter) = self.filter.as_mut().filter(|_| may_end) else { return };
         filter.scanned_bytes = 0;
         let end = match filter.page.zip(cursor) {
             Some(((_, delivered), cursor)) => {
-                self.until = next;
-                self.tail = None;
+                self.end_index = next;
+                self.unwritten_suffix = None;
                 format!(
                     "{}],\"next_index\":{next},\"delivered_index\":{delivered},\
                      \"cursor\":\"{cursor}\"}}\n",
-                    self.head.take().unwrap_or_default()
+                    self.unwritten_prefix.take().unwrap_or_default()
                 )
             }
             None if piece.is_empty() => format!("id: {}\n\n", next.previous()),
@@ -154,10 +164,10 @@ impl Text {
     }
 
     /// Formats the part of an event that precedes its value.
-    fn event_prefix(&self, filter: &Filter, name: &Bytes, value: &ValueAt) -> String {
-        let index = self.next;
+    fn event_prefix(&self, filter: &EventFilter, name: &Bytes, value: &ValueAt) -> String {
+        let index = self.next_index;
         let time = rfc3339(value.at_ms);
-        let start = match (filter.page, filter.found) {
+        let start = match (filter.page, filter.events_written) {
             (None, _) => format!("id: {index}\ndata: "),
             (Some(_), 0) => String::new(),
             (Some(_), _) => ",".to_owned(),

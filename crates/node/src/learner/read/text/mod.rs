@@ -10,7 +10,7 @@ use paxosd_core::paxos::log_file::{StoredEntry, ValueAt};
 use paxosd_core::types::{CommandId, EpochDigest, Index};
 use serde::Serialize;
 
-use self::events::Filter;
+use self::events::EventFilter;
 pub use self::events::Selection;
 use super::Plan;
 use crate::clock::date_time;
@@ -24,28 +24,28 @@ const VALUE_OVERHEAD_BYTES: usize = 512;
 /// call `LearnerHandle::piece` until [`is_whole`](Self::is_whole) returns `true`.
 #[derive(Debug, Clone)]
 pub struct Text {
-    form: Form,
+    form: ValueFormat,
     /// The text before the first value. `None` once it is written.
-    head: Option<&'static str>,
+    unwritten_prefix: Option<&'static str>,
     /// The text after the last value. `None` once it is written.
-    tail: Option<String>,
+    unwritten_suffix: Option<String>,
     /// The index of the next value to write.
-    next: Index,
+    next_index: Index,
     /// How many bytes of the next value have been written already.
-    written: usize,
+    next_value_bytes_written: usize,
     /// The index after the last value.
-    until: Index,
+    end_index: Index,
     /// The digest of the cluster's first epoch, which a page reports as its `history`.
     history: Option<EpochDigest>,
     /// The id of the write that appended the last written value.
-    last: Option<CommandId>,
+    last_command_id: Option<CommandId>,
     /// Present if only values with certain names are wanted.
-    filter: Option<Box<Filter>>,
+    filter: Option<Box<EventFilter>>,
 }
 
 /// How each value is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Form {
+enum ValueFormat {
     /// An element of a JSON array, whose first element has the index `first`.
     Item { first: Index },
     /// A JSON object with the value and its metadata.
@@ -88,10 +88,10 @@ impl Text {
             "],\"first_index\":{from},\"next_index\":{until},\"delivered_index\":{delivered},\
              \"consistency\":\"{consistency}\"}}\n"
         );
-        let form = Form::Item { first: from };
+        let form = ValueFormat::Item { first: from };
         Self {
-            head: Some("{\"ok\":true,\"values\":["),
-            tail: Some(tail),
+            unwritten_prefix: Some("{\"ok\":true,\"values\":["),
+            unwritten_suffix: Some(tail),
             ..Self::of(form, from, until)
         }
     }
@@ -110,9 +110,9 @@ impl Text {
     pub fn object(plan: &Plan) -> Self {
         let tail = Some("\n".to_owned());
         Self {
-            head: Some("{\"ok\":true,"),
-            tail,
-            ..Self::of(Form::Object, plan.from, plan.from.next())
+            unwritten_prefix: Some("{\"ok\":true,"),
+            unwritten_suffix: tail,
+            ..Self::of(ValueFormat::Object, plan.from, plan.from.next())
         }
     }
 
@@ -120,52 +120,52 @@ impl Text {
     /// values to it.
     #[must_use]
     pub fn events(from: Index) -> Self {
-        Self::of(Form::Event, from, from)
+        Self::of(ValueFormat::Event, from, from)
     }
 
-    const fn of(form: Form, next: Index, until: Index) -> Self {
+    const fn of(form: ValueFormat, next: Index, until: Index) -> Self {
         Self {
             form,
-            head: None,
-            tail: None,
-            next,
-            written: 0,
-            until,
+            unwritten_prefix: None,
+            unwritten_suffix: None,
+            next_index: next,
+            next_value_bytes_written: 0,
+            end_index: until,
             history: None,
-            last: None,
+            last_command_id: None,
             filter: None,
         }
     }
 
     /// Extends the text up to but excluding the index `until`.
     pub fn extend(&mut self, until: Index) {
-        self.until = self.until.max(until);
+        self.end_index = self.end_index.max(until);
     }
 
     /// Returns the half-open range of the indices whose values are not completely written yet.
     #[must_use]
     pub const fn rest(&self) -> (Index, Index) {
-        (self.next, self.until)
+        (self.next_index, self.end_index)
     }
 
     /// Returns whether the entire text has been written.
     #[must_use]
     pub fn is_whole(&self) -> bool {
-        self.next >= self.until && self.tail.is_none()
+        self.next_index >= self.end_index && self.unwritten_suffix.is_none()
     }
 
     /// Whether the last piece ended inside a value.
     #[must_use]
     pub const fn is_inside_value(&self) -> bool {
-        self.written > 0
+        self.next_value_bytes_written > 0
     }
 
     /// Estimates the length of the text for a value of `bytes` bytes. The estimate may be slightly
     /// low.
     pub(super) const fn bytes_of(&self, bytes: usize) -> usize {
         match self.form {
-            Form::Item { .. } => bytes + 1,
-            Form::Object | Form::Event => bytes + VALUE_OVERHEAD_BYTES / 2,
+            ValueFormat::Item { .. } => bytes + 1,
+            ValueFormat::Object | ValueFormat::Event => bytes + VALUE_OVERHEAD_BYTES / 2,
         }
     }
 
@@ -185,7 +185,7 @@ impl Text {
         bytes_max: usize,
     ) -> bool {
         let Some(mut filter) = self.filter.take() else {
-            return self.write(entry.values_in(self.next, self.until), piece, bytes_max);
+            return self.write(entry.values_in(self.next_index, self.end_index), piece, bytes_max);
         };
         let has_capacity = self.write_events(&mut filter, entry, piece, bytes_max);
         self.filter = Some(filter);
@@ -200,29 +200,29 @@ impl Text {
         piece: &mut Vec<u8>,
         bytes_max: usize,
     ) -> bool {
-        piece.extend_from_slice(self.head.take().unwrap_or_default().as_bytes());
+        piece.extend_from_slice(self.unwritten_prefix.take().unwrap_or_default().as_bytes());
         for value in values {
-            if (self.next..self.until).contains(&value.index)
+            if (self.next_index..self.end_index).contains(&value.index)
                 && !self.write_value(&value, piece, bytes_max)
             {
                 return false;
             }
         }
-        if self.next < self.until {
+        if self.next_index < self.end_index {
             return true;
         }
-        self.write_tail(piece).expect("a vector takes all bytes");
+        self.write_suffix(piece).expect("a vector takes all bytes");
         false
     }
 
-    fn write_tail(&mut self, piece: &mut Vec<u8>) -> std::io::Result<()> {
-        let tail = self.tail.take().unwrap_or_default();
+    fn write_suffix(&mut self, piece: &mut Vec<u8>) -> std::io::Result<()> {
+        let tail = self.unwritten_suffix.take().unwrap_or_default();
         let Some((fields, history)) = tail.strip_suffix("}\n").zip(self.history) else {
             return piece.write_all(tail.as_bytes());
         };
         piece.reserve_exact(VALUE_OVERHEAD_BYTES / 2);
         write!(piece, "{fields},\"history\":\"{history}\"")?;
-        if let Some(last) = self.last {
+        if let Some(last) = self.last_command_id {
             write!(piece, ",\"last_request_id\":\"{}\"", last.request_id())?;
         }
         piece.write_all(b"}\n")
@@ -230,61 +230,61 @@ impl Text {
 
     /// Appends as much of `value` as fits. Returns whether the value is now completely written.
     fn write_value(&mut self, value: &ValueAt, piece: &mut Vec<u8>, bytes_max: usize) -> bool {
-        if self.written == 0 {
+        if self.next_value_bytes_written == 0 {
             if !piece.is_empty() && piece.len() + VALUE_OVERHEAD_BYTES > bytes_max {
                 return false;
             }
-            self.write_before(value, piece);
+            self.write_value_prefix(value, piece);
         }
         if !self.write_json(&value.value, piece, bytes_max) {
             return false;
         }
-        self.write_after(value, piece);
+        self.write_value_suffix(value, piece);
         self.advance_past(value);
         true
     }
 
     fn advance_past(&mut self, value: &ValueAt) {
-        self.next = value.index.next();
-        self.written = 0;
-        self.last = Some(value.id);
+        self.next_index = value.index.next();
+        self.next_value_bytes_written = 0;
+        self.last_command_id = Some(value.id);
     }
 
     /// Appends as much of the unwritten rest of `json` as fits. Returns whether all of it is now
     /// written.
     fn write_json(&mut self, json: &[u8], piece: &mut Vec<u8>, bytes_max: usize) -> bool {
-        let rest = json.get(self.written..).unwrap_or_default();
+        let rest = json.get(self.next_value_bytes_written..).unwrap_or_default();
         let bytes_left = bytes_max.saturating_sub(piece.len());
-        self.written += if self.form == Form::Event {
-            write_lines(rest, piece, bytes_left)
+        self.next_value_bytes_written += if self.form == ValueFormat::Event {
+            write_sse_data_lines(rest, piece, bytes_left)
         } else {
             let (part, _) = rest.split_at(rest.len().min(bytes_left));
             piece.extend_from_slice(part);
             part.len()
         };
-        self.written == json.len()
+        self.next_value_bytes_written == json.len()
     }
 
-    fn write_before(&self, value: &ValueAt, piece: &mut Vec<u8>) {
+    fn write_value_prefix(&self, value: &ValueAt, piece: &mut Vec<u8>) {
         let index = value.index;
         let before = match self.form {
-            Form::Item { first } if first == index => return,
-            Form::Item { .. } => return piece.push(b','),
-            // `self.head` has already written the opening brace.
-            Form::Object => format!("\"index\":{index},\"value\":"),
-            Form::Event => format!("id: {index}\ndata: {{\"index\":{index},\"value\":"),
+            ValueFormat::Item { first } if first == index => return,
+            ValueFormat::Item { .. } => return piece.push(b','),
+            // `self.unwritten_prefix` has already written the opening brace.
+            ValueFormat::Object => format!("\"index\":{index},\"value\":"),
+            ValueFormat::Event => format!("id: {index}\ndata: {{\"index\":{index},\"value\":"),
         };
         piece.extend_from_slice(before.as_bytes());
     }
 
-    fn write_after(&self, value: &ValueAt, piece: &mut Vec<u8>) {
-        if let Form::Item { .. } = self.form {
+    fn write_value_suffix(&self, value: &ValueAt, piece: &mut Vec<u8>) {
+        if let ValueFormat::Item { .. } = self.form {
             return;
         }
         let origin = serde_json::to_vec(&Origin::of(value)).expect("it has a JSON form");
         piece.push(b',');
         piece.extend_from_slice(origin.strip_prefix(b"{").unwrap_or(&origin));
-        if self.form == Form::Event {
+        if self.form == ValueFormat::Event {
             piece.extend_from_slice(b"\n\n");
         }
     }
@@ -292,7 +292,7 @@ impl Text {
 
 /// Appends a prefix of `text` as the data of a server-sent event, using about `bytes_left` bytes.
 /// Each line gets its own `data:` field. Returns how many bytes of `text` were consumed.
-fn write_lines(text: &[u8], piece: &mut Vec<u8>, bytes_left: usize) -> usize {
+fn write_sse_data_lines(text: &[u8], piece: &mut Vec<u8>, bytes_left: usize) -> usize {
     let end = piece.len() + bytes_left;
     let mut written = 0;
     for line in text.split_inclusive(|byte| matches!(byte, b'\n' | b'\r')) {
