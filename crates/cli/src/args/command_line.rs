@@ -78,8 +78,9 @@ pub(crate) fn definition() -> Command {
     root.help_template(template)
 }
 
-/// Appends the exit codes and the advice on repeating to the long help of `command` and of all its
-/// subcommands. `line` is the path of `command`, such as `keys put`.
+/// Appends the exit codes, and the advice on whether the command is safe to run again, to the long
+/// help of `command` and of all its subcommands. `line` is the path of `command`, such as
+/// `keys put`.
 fn with_exit_codes(line: &str, command: Command) -> Command {
     let example = command.get_after_help().map(|example| format!("{example}\n\n"));
     let advice = repeating::advice(line).map(|advice| format!("\n\nRepeating:\n  {advice}"));

@@ -58,7 +58,7 @@ pub use self::lock::{LockArgs, LockChildArgs};
 pub use self::released::CliSubcommand as Verb;
 pub use self::released::{Cli, CliSubcommand};
 pub(super) use self::units::InUnit;
-// The names of earlier versions.
+// Aliases under which earlier releases exported these types.
 pub use self::{
     KeysCommand as KeysOrder, LeasesCommand as LeasesOrder, LockChildArgs as UnderArgs,
     MembersCommand as MembersOrder,

@@ -73,8 +73,8 @@ pub(crate) fn prepare(config: &Config, own: &MachineConfig) -> Result<(), Failur
         Start::Refuse(why) => Err(Failure::new(Exit::Refused, why.to_string())
             .hint("give it a file with today's machines")
             .also_hint(&format!("for a new, empty cluster, delete {}", file.display()))),
-        // Replace or delete the stored table. An old table is invalid, because a restored cluster
-        // may be about to form.
+        // Store the received table of machines, or else delete the old one. The old table must not
+        // be reused, because a restored cluster may be about to form.
         Start::Ask | Start::Form | Start::Join => {
             member_table::store(&file, received_table.as_ref())
                 .map_err(|error| anyhow::Error::new(error).into())

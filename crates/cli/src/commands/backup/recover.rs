@@ -29,8 +29,9 @@ const RENAME_MEMBERS_HINT: &str = "move the old directories away, and give the m
 /// Reports the surviving data, asks for confirmation, and founds the new cluster.
 pub(crate) fn recover(args: &RecoverArgs, env: &Env) -> Result<(), Failure> {
     let mut founder = Founder::of(&args.founder, env)?;
-    // Values that only acceptors have are numbered after the skipped indices. So `Survivors`
-    // applies the skip, and the founder must not apply it again.
+    // `--skip-to` leaves a gap in the indices, and the values that survive only on acceptors must
+    // come after that gap. So `Survivors` inserts the gap, and the founder must not insert it
+    // again.
     let skip_to = founder.continuation.skip_to.take();
     let (_, now_ms) = founder.settings;
     let found = Survivors::find(&args.places, skip_to, now_ms).map_err(to_failure)?;
@@ -189,7 +190,7 @@ fn to_failure(error: SurvivorsError) -> Failure {
 }
 
 /// Returns whether the operating system refused the read, for example because of permissions. The
-/// data may then be intact. A bad sector is damage, so it returns `false`.
+/// data may then be intact. Returns `false` for a bad sector, which is real damage.
 fn is_access_error(error: &SurvivorsError) -> bool {
     let error: &(dyn Error + 'static) = error;
     iter::successors(Some(error), |&error| error.source())

@@ -88,8 +88,8 @@ fn selected_nodes<'n>(nodes: &'n Nodes, names: &[String]) -> Result<Vec<&'n Node
         .collect())
 }
 
-/// Starts a scrub pass on `node`, and waits for the pass and then for the repairs. Returns the
-/// node's first and last report.
+/// Makes `node` check its files for damage, and waits for that check and then for the repairs.
+/// Returns the node's reports from the start and from the end.
 async fn scrub_node(nodes: &Nodes, node: &Node) -> Result<(FileReport, FileReport), Failure> {
     let first = call(nodes, node, Method::POST).await?;
     let mut files = first.clone();

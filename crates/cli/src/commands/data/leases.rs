@@ -39,7 +39,7 @@ pub(crate) async fn leases(options: LeasesOptions, env: &Env) -> Result<(), Fail
     }
 }
 
-/// Renews a lease once. With `keeps`, continues to renew it until it expires or is revoked.
+/// Renews a lease once. With `keep_renewing`, continues to renew it until it expires or is revoked.
 async fn renew(args: &LeaseArgs, keep_renewing: bool, env: &Env) -> Result<(), Failure> {
     let client = connect(&args.gateways, env).await?.on_notice(|notice| {
         if let Notice::Disconnected(error) = notice {
@@ -88,8 +88,8 @@ async fn list(args: &OverviewArgs, env: &Env) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Revokes the leases without keys that have not been renewed for `least` seconds. The default is
-/// half of each lease's TTL.
+/// Revokes the leases without keys that have not been renewed for `idle_min_s` seconds. The default
+/// is half of each lease's TTL.
 async fn prune(idle_min_s: Option<u64>, args: &GatewayArgs, env: &Env) -> Result<(), Failure> {
     let mut unused = Vec::new();
     let mut recent = 0_u64;

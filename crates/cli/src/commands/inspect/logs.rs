@@ -44,7 +44,7 @@ const WIDE_COLUMNS_MIN: usize = 120;
 /// The heading of the first column.
 const NODE: &str = "NODE";
 
-/// How wide the lines are.
+/// The widths that determine how an event is formatted as a line.
 #[derive(Debug, Clone, Copy)]
 struct Layout {
     /// The width of the column with the node names.
@@ -316,8 +316,8 @@ impl LoggingNode {
         Ok(page.events)
     }
 
-    /// Sends the events after `cursor` to `said`, and reconnects whenever the stream fails. Returns
-    /// when the receiver is dropped.
+    /// Sends the events after `cursor` to `updates`, and reconnects whenever the stream fails.
+    /// Returns when the receiver is dropped.
     async fn follow(
         &self,
         mut cursor: Option<Cursor>,

@@ -274,8 +274,9 @@ fn check_same_file(current: &MembersResponse, nodes: &Nodes) -> Result<(), Failu
         .hint("give the leader your file; if its own is right, name that with --config"))
 }
 
-/// Returns the members after `commands`. If they fail, retries with the names from a survey of
-/// the cluster, because `paxosd why` may have suggested a name that only other nodes remember.
+/// Returns the members that result from applying `commands`. If that fails, retries with the node
+/// names from a survey of the cluster, because `paxosd why` may have suggested a name that only
+/// other nodes remember.
 async fn change(
     commands: &[MembersCommand],
     current: &MembersResponse,

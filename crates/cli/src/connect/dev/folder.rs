@@ -74,7 +74,7 @@ pub(crate) struct Claim(File);
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        // The process id must not stay in the file: another process may get the same one.
+        // Clear the pid from the lock file, because the system may reuse it for another process.
         drop(self.0.set_len(0));
     }
 }

@@ -35,9 +35,9 @@ pub(crate) struct Nodes {
 /// The source of a list of nodes.
 #[derive(Debug)]
 pub(crate) enum FoundIn {
-    /// This configuration lists them.
+    /// The nodes are listed in this configuration file.
     File(Box<Config>),
-    /// The node at a URL has listed them in this report.
+    /// The nodes are listed in this report, which the node at a given URL sent.
     Report(Box<Cluster>),
     /// The node at a URL runs the first release, and has listed the nodes that it knows from
     /// gossip. The string is the name of its cluster.
@@ -120,8 +120,8 @@ impl Nodes {
                     ReportResponses::collect(&client, listed, |it| it.can_write).await.reports;
                 found.filter(|_| reports.iter().any(|(_, it)| it.can_write))
             }
-            // After a restore, the same machines belong to another cluster. So retry them without
-            // the cluster check.
+            // After a restore, the same machines belong to a new cluster. So query them again, and
+            // this time accept any cluster id.
             None if found.is_none() => {
                 let unchecked = |node: &Node| Endpoint { cluster: None, ..node.api.clone() };
                 discover::nodes_at(self.with_role(Role::Client).map(unchecked).collect(), env)

@@ -20,13 +20,15 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// If a node has not responded after this time, the request is also sent to the next node.
 const HEDGE_DELAY: Duration = Duration::from_millis(400);
 
-/// Precedes the reason in the responses of a machine that is waiting to join its cluster.
+/// The text with which the error responses of a machine begin while it is waiting to join its
+/// cluster.
 pub(crate) const WAITING_TO_JOIN: &str = "this machine waits to join its cluster";
 
 /// The responses of the nodes to `GET /cluster`.
 #[derive(Debug, Default)]
 pub(crate) struct ReportResponses {
-    /// The reports, each with the endpoint that sent it. Only the last one can be sufficient.
+    /// The reports, each with the endpoint that sent it. Querying stops at the first report that
+    /// satisfies the caller, so such a report is always last.
     pub reports: Vec<(Endpoint, Cluster)>,
     /// The failure to report if a node has refused the caller, or the caller does not trust a
     /// node's certificate.

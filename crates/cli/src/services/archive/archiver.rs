@@ -34,7 +34,8 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 const LISTING_LAG: Duration = Duration::from_secs(2);
 
 enum Event {
-    /// The upload of the base of this chain has finished, with its size in bytes or an error.
+    /// The upload of a base (a full copy of the state) has finished. The fields are the name of its
+    /// chain, and its size in bytes or an error.
     Base(String, io::Result<u64>),
     /// SIGTERM or SIGINT has arrived.
     Stop,
@@ -50,7 +51,7 @@ struct Host<'a> {
     events: SyncSender<Event>,
     /// The last warning about increments, kept so that it is not logged repeatedly.
     last_increment_warning: Option<String>,
-    /// The last warning about bases, kept for the same purpose.
+    /// The last warning about bases, kept so that it is not logged repeatedly.
     last_base_warning: Option<String>,
 }
 
@@ -103,8 +104,8 @@ fn warn_if_public(directory: &str) {
 /// would be noticed only during a restore.
 fn check_key(archive: &Archive) -> Result<(), Failure> {
     let chains = Chain::all(archive).map_err(|error| archive.failure(&error))?;
-    // Test read permission even if no chain is complete. Without that permission, each start would
-    // leave another unusable base behind.
+    // If no chain is complete, still test the read permission on any object. Without that
+    // permission, each start would upload another base that it cannot verify.
     if chains.iter().all(|it| it.completed_ms.is_none())
         && let Some(Err(error)) =
             chains.iter().find_map(Chain::smallest_object).map(|object| archive.get(&object))
@@ -220,7 +221,7 @@ impl Host<'_> {
     fn on_base(&mut self, chain: &str, stored: io::Result<u64>) -> Result<(), Failure> {
         self.archiver.on_base(stored.as_ref().ok().copied());
         if stored.is_err() {
-            // If this fails too, the chain expires like any other.
+            // If deleting the incomplete chain fails too, it is deleted later when it expires.
             discard(&*self.archive, chain).ok();
         }
         match stored {

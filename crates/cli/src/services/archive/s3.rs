@@ -73,8 +73,8 @@ impl S3 {
         after: &str,
         count: usize,
     ) -> io::Result<Listing> {
-        // Look the chain up as a restore would: its objects are useless unless the chain itself is
-        // listed.
+        // Find the chain in the top-level listing first, as a restore would. A restore cannot use
+        // the objects of a chain that this listing omits.
         let Some(chain) = self.chains().await?.into_iter().find(|path| path.as_ref() == chain)
         else {
             return Ok(Vec::new());

@@ -17,7 +17,7 @@ use crate::output::exit::{Exit, Failure};
 const PLAIN: &[u8] = b"PXA0";
 const SEALED: &[u8] = b"PXA1";
 
-/// A shorter key could be guessed.
+/// The minimum length of a line in the key file. A shorter key could be guessed.
 const KEY_CHARS_MIN: usize = 32;
 
 type KeyId = [u8; 4];

@@ -20,7 +20,8 @@ pub(super) fn inherited(dir: &Path, config: &Config, name: &str) -> Vec<String> 
         Some(added) => added.to_vec(),
         None => names.into_iter().filter(|host| host != name && !is_loopback(host)).collect(),
     };
-    // A former host may be the name of a node by now.
+    // Drop a host name that has since become a node's name: it would let this certificate pose as
+    // that node.
     hosts.retain(|host| config.named(host).is_none());
     hosts
 }
@@ -44,9 +45,11 @@ fn majority_hosts(dir: &Path, config: &Config) -> Vec<String> {
     counts.into_keys().cloned().collect()
 }
 
-/// Returns the `names` that `--host` has added to a certificate. They follow [`LOOPBACK`]. The host
-/// from the configuration precedes it, and is dropped when the node moves. Returns `None` if
-/// another tool issued the certificate.
+/// Returns those of a certificate's `names` that `--host` has added, or `None` if another tool
+/// issued the certificate.
+///
+/// paxosd writes the configured host first, then [`LOOPBACK`], then the added hosts. So the result
+/// omits the configured host, which must not be kept when the node moves.
 fn added(names: &[String]) -> Option<&[String]> {
     let last = names.iter().rposition(|name| is_loopback(name))?;
     let is_ours = names.iter().filter(|name| is_loopback(name)).count() == LOOPBACK.len();

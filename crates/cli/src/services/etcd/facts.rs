@@ -34,8 +34,8 @@ pub(super) fn gather(
         (false, false) => List::Strangers,
     };
     let (own, others) = members.addresses();
-    // If no flag gives this member's address, `--name` identifies the member that the operator
-    // means.
+    // After a restore from a snapshot, if no flag gives this member's address, use the address of
+    // the member that `--name` names.
     let named = others
         .iter()
         .find(|(name, _)| flags.text("name") == Some(name) && directory == Directory::Restored);

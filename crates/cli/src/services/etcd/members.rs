@@ -59,8 +59,8 @@ struct Joined {
 
 /// A member of etcd's list, described as a machine of the configuration.
 pub(super) struct Machine {
-    /// The name of the machine. It differs from `member` if etcd's names are not valid machine
-    /// names.
+    /// The name of the machine in the generated configuration. It differs from etcd's name for the
+    /// member if etcd's names are not valid machine names.
     pub(super) name: String,
     /// The name that etcd's flags and API use.
     pub(super) member: String,

@@ -48,7 +48,8 @@ const FILE_HEADER: &str =
 /// Runs the machine that `flags` describe until it is told to stop. With `--print-config`, only
 /// prints the configuration of that machine.
 pub(crate) fn run(mut flags: Flags, env: &Env) -> Result<(), Failure> {
-    // Variables such as PORT and NODE_ID were not meant for paxosd.
+    // Keep only the `PAXOSD__` variables. Others, such as PORT and NODE_ID, were set for other
+    // software, and must not configure the nodes.
     let mut env = env.clone();
     env.retain(|name, _| name.starts_with("PAXOSD__"));
     urls::pick_ports(&mut flags)?;
@@ -56,8 +57,8 @@ pub(crate) fn run(mut flags: Flags, env: &Env) -> Result<(), Failure> {
     let mut lock = None;
     let mut members = decide(&mut flags, &dir, |flags, members| {
         if flags.is_on("print-config") {
-            // `--print-config` must not contact other members, so assume the result that leaves the
-            // flags in effect.
+            // `--print-config` must not contact other members. So assume a response that lets the
+            // member start with the list in its flags.
             return Ok(if dir.has_data(members.own_number()) {
                 Peers::Silent
             } else {

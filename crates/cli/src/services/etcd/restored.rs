@@ -106,8 +106,8 @@ impl Restored {
             || !dir.is_new()
             || acceptors.any(|folder| folder.path().join("segments").exists())
         {
-            // An empty learner can get its data back only from other members, so a single member
-            // has lost it.
+            // A learner with an empty directory can get its data back only from other members. In a
+            // single-member cluster, the data is therefore lost.
             let is_lost = !is_occupied && founder.config.machines.len() == 1;
             let is_same = fs::read_to_string(&record).is_ok_and(|stamp| stamp == self.stamp);
             return if is_same && !is_lost { Ok(()) } else { Err(conflict(dir.path())) };

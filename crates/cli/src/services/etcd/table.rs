@@ -7,8 +7,8 @@ use self::Handling::{Ignored, Refused, RestrictsAccess, Translated};
 pub(super) enum Handling {
     /// The flag is translated into a setting.
     Translated,
-    /// The flag is translated, and it restricts access. So it is an error if the flag would have no
-    /// effect.
+    /// The flag is translated into a setting that restricts access. Ignoring such a flag would be
+    /// unsafe, so it is an error if `--config-file` overrides it.
     RestrictsAccess,
     /// The flag is ignored with a warning that gives this reason.
     Ignored(&'static str),
@@ -22,7 +22,8 @@ pub(super) struct Flag {
     pub(super) name: &'static str,
     /// Whether the flag is boolean, and so needs no value.
     pub(super) is_switch: bool,
-    /// A value that only requests what paxosd does anyway. It causes no warning or error.
+    /// The value of the flag that matches what paxosd does anyway. That value causes no warning or
+    /// error.
     pub(super) neutral: &'static str,
     pub(super) handling: Handling,
 }

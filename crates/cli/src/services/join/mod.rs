@@ -61,8 +61,8 @@ pub(crate) struct Joining<'a> {
     pub(crate) peers: Vec<PeerAddress>,
 }
 
-/// The outcome of a join request. The variants are in ascending order of `weight`, and the highest
-/// one decides a round.
+/// The outcome of a join request to one peer. If the peers disagree, the outcome that comes last in
+/// this enum wins.
 enum Verdict {
     /// The peer gave no usable response, for this reason.
     Silent(String),
@@ -137,8 +137,8 @@ impl Joining<'_> {
                 Verdict::Welcome(_, ref peer) => {
                     return self.check_key(peer).await.map(|()| verdict);
                 }
-                // This machine was added to a table. So either the peer lags behind, or the cluster
-                // was restored.
+                // A machine with a number was added to a table of machines. If the peer has no
+                // table, it lags behind or the cluster was restored, so retry for a while.
                 Verdict::NoTable if self.has_number && may_lag() => NO_TABLE_REASON.to_owned(),
                 Verdict::NotAdded | Verdict::OtherCluster if may_lag() => {
                     NOT_ADDED_REASON.to_owned()
@@ -245,7 +245,8 @@ impl Joining<'_> {
     fn member_table(&self, epoch: &TableEpoch, number: u64) -> Option<LocalMemberTable> {
         let own = epoch.table().numbered(number)?.machine.clone();
         if !self.has_number {
-            // The numbers that etcd's flags have given to the machines mean nothing.
+            // Pass no configured machines: their numbers were derived locally from etcd's flags,
+            // and need not match the cluster's.
             return LocalMemberTable::new(epoch.epoch().clone(), own, &[]);
         }
         let fits = own.nodes == self.own.line()?.nodes

@@ -99,7 +99,7 @@ impl Founder {
 
     /// Returns a message that explains at which revision the keys continue after the revision
     /// `newest`. `redo` describes what the operator must do before repeating the command with
-    /// another option.
+    /// `--above`.
     pub(crate) fn revisions(&self, newest: Revision, redo: &str) -> String {
         self.revisions_above(self.above, newest, redo)
     }

@@ -235,7 +235,7 @@ pub(crate) fn check_writes(cluster: &Cluster) -> Result<(), Failure> {
     })
 }
 
-/// The failure if no node of `cluster` answers.
+/// Returns the failure to report when no node of `cluster` responds.
 pub(crate) fn all_down(cluster: &Cluster) -> Failure {
     match cluster.findings.iter().find(|finding| finding.kind == Kind::HostUnresolved.word()) {
         Some(finding) => Failure::new(Exit::Unavailable, printable(&finding.text))
@@ -411,8 +411,8 @@ fn store_size(cluster: &Cluster) -> Option<String> {
     ))
 }
 
-/// The state for shell scripts, in the format that `docs/reference/cli.md` promises. New fields go
-/// to the end of a record.
+/// Formats the cluster's state as tab-separated records for shell scripts, as
+/// `docs/reference/cli.md` specifies. Add new fields only at the end of a record.
 pub(crate) fn records(cluster: &Cluster) -> String {
     let number = |number: Option<u64>| number.map(|it| it.to_string()).unwrap_or_default();
     let Votes { need, have, missing } = &cluster.quorum;

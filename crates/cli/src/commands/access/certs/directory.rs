@@ -28,7 +28,7 @@ pub(super) enum Changed {
     All,
 }
 
-/// Where the certificates are.
+/// The location of the certificates that `paxosd certs` reads and writes.
 #[derive(Debug)]
 pub(super) struct Directory {
     /// The directory with the CA and the originals of all certificates.

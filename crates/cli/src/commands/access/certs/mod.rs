@@ -46,7 +46,8 @@ pub(crate) fn certs(args: &CertsArgs, env: &Env) -> Result<(), Failure> {
     }
     let is_new = !has_authority(dir);
     let instructions = if args.callers.is_empty() {
-        // In a directory of `init`, renewing all nodes also renews the certificates of the callers.
+        // In a directory that `paxosd init` created, renewing the certificates of all nodes also
+        // renews those of the callers.
         let callers = directory.config_file().filter(|_| args.nodes.is_empty());
         let callers = callers.map(|_| callers_in(dir)).unwrap_or_default();
         issue_for_nodes(args, &directory, &config, &callers)?
@@ -161,7 +162,8 @@ fn ca_warning(dir: &Path, name: &str) -> Option<String> {
     let text = |file: &str| text_of(dir, file, Content::Certificates).ok();
     let expiry = Expiry::of(&text(&format!("{name}.crt"))?, &text(CA_FILE)?)?;
     let Expiry { at_s, position: position @ Position::Ca(_) } = &expiry else { return None };
-    // A new CA lasts as long as the longest certificate, so it needs no warning.
+    // Warn only if the CA is more than a day old. A new CA already has the longest validity that a
+    // certificate can get.
     let left = (UNIX_EPOCH + Duration::from_secs(*at_s)).duration_since(SystemTime::now());
     (left.unwrap_or_default() < DAY * (CA_DAYS - 1)).then(|| {
         format!(

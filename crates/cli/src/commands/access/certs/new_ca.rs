@@ -155,8 +155,8 @@ impl CaChange<'_> {
         others.retain(|owner| {
             !listed.iter().any(|node| node.name == owner) && !names_in(tls, owner).is_empty()
         });
-        // If the configuration lists machines, the unlisted owners have left the cluster and need
-        // no certificates.
+        // `others` have a node's certificate, but are not in the configuration. If the
+        // configuration lists machines, they have left the cluster and need no new certificates.
         let others = if others.is_empty() || !self.config.machines.is_empty() {
             String::new()
         } else {

@@ -79,8 +79,8 @@ fn may_be_successor(cluster: &Cluster, archived: &str) -> bool {
     cluster.cluster == archived || cluster.archives.is_empty() && !is_drill(&cluster.cluster)
 }
 
-/// Fails or warns if the cluster has slots after the slot `end`, and reports that its archiver is
-/// late.
+/// Fails if the cluster reports that its archiver is late, and has slots after `end`, the last slot
+/// in the archive. Only warns if that report is merely informational.
 fn check_age(cluster: &Cluster, end: u64) -> Result<(), Failure> {
     let has_more =
         cluster.nodes.iter().any(|node| node.role == Role::Learner && node.slot > Some(end));

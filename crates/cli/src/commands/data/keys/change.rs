@@ -33,7 +33,8 @@ pub(super) async fn put_expiring(
     let lease = match client.grant_as(Effect::None, ttl).await {
         Ok(lease) => lease.into_inner(),
         Err(error) => {
-            // The node's hint is about the outcome of the grant, not of the write, so replace it.
+            // The node's hint is about the failed grant, but the user asked for a write, so replace
+            // the hint.
             let is_temporary = error.is_temporary();
             let failure = Failure::from(error).about("the key was not written");
             let failure = if is_temporary { failure.hint("try again later") } else { failure };

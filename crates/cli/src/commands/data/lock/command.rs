@@ -97,8 +97,8 @@ impl Command {
         }
     }
 
-    /// Reaps the guard and any orphans, of which process 1 of a container gets all. Returns whether
-    /// a child remains.
+    /// Reaps the guard and any orphaned processes that have exited. As PID 1 of a container, this
+    /// process inherits every orphan. Returns whether a child remains.
     fn reap(&mut self) -> bool {
         self.descendants.reap(|id, status| {
             if id == self.guard {

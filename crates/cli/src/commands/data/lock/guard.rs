@@ -44,14 +44,16 @@ pub(super) const EMPTY_SCANS_MIN: u8 = 5;
 /// The signals that the keyboard of a terminal sends to all processes of a group.
 const FROM_KEYBOARD: [Signal; 2] = [Signal::INT, Signal::QUIT];
 
-/// How much later than `paxosd lock` the guard may notice such a signal.
+/// How long the guard waits for its own copy of a keyboard signal (such as Ctrl-C) that
+/// `paxosd lock` has forwarded.
 const KEYBOARD_DELAY: Duration = Duration::from_millis(100);
 
 /// The signals with which a terminal suspends a job. The guard catches them, because it must keep
 /// running.
 const JOB_CONTROL_STOPS: [Signal; 3] = [Signal::TSTP, Signal::TTIN, Signal::TTOU];
 
-/// What a shell returns for a command that it cannot run, and for one that it does not find.
+/// The exit codes that shells use for a command that cannot be executed, and for a command that is
+/// not found.
 const CANNOT_RUN: u8 = 126;
 const NOT_FOUND: u8 = 127;
 
@@ -181,8 +183,8 @@ impl Guard {
     /// guard has received itself.
     async fn forward(&self, signal: Signal, keyboard: &mut Signals) {
         // If the guard has received the signal too, it went to the whole process group, as with
-        // Ctrl-C, and the command already has it. Many programs exit without cleaning up on a
-        // second one.
+        // Ctrl-C, and the command already has it. Do not send it again: many programs skip their
+        // cleanup on a second signal.
         if self.has_terminal && FROM_KEYBOARD.contains(&signal) {
             let same = async { while keyboard.next().await != signal {} };
             let is_for_group = timeout(KEYBOARD_DELAY, same).await.is_ok();
@@ -202,8 +204,8 @@ impl Guard {
         }
     }
 
-    /// Reaps exited children. Returns the command's exit code once no process remains that holds
-    /// the lock.
+    /// Reaps exited children. Returns the command's exit code once the command and all descendants
+    /// that the guard waits for have exited.
     fn outcome(&mut self) -> Option<u8> {
         let has_children = self.descendants.reap(|id, status| {
             self.empty_scans = 0;

@@ -36,12 +36,12 @@ pub(super) struct Batches {
     lookahead: Option<(u64, Box<RawValue>)>,
 }
 
-/// What was written so far.
+/// The lines that `send --lines` has written so far.
 #[derive(Debug)]
 struct Progress {
     values: usize,
     from_line: u64,
-    /// Where to continue after an error.
+    /// The number of the first line that is not yet written, from which to resume after an error.
     next_line: u64,
     first_index: Option<u64>,
     last_index: Option<u64>,

@@ -16,13 +16,14 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// The histogram of journal turns. A turn is one write of an acceptor's journal with its sync.
 const TURN_METRIC: &str = "paxosd_fsync_duration_seconds";
 
-/// A disk that really syncs takes more than this many microseconds for an average turn.
+/// If writing and syncing the journal takes fewer microseconds than this on average, the disk does
+/// not really sync.
 const TOO_FAST_US: f64 = 15.0;
 
-/// How many turns are needed for a reliable average.
+/// The minimum number of journal syncs for a reliable average duration.
 const TURNS_MIN: f64 = 50.0;
 
-/// The total duration and the number of one acceptor's journal turns since its start.
+/// The total duration and the number of one acceptor's journal syncs since its start.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 struct Turns {
     seconds: f64,
@@ -36,12 +37,12 @@ pub(super) struct Disks {
     before: Vec<Option<Turns>>,
 }
 
-/// The journal turns of one acceptor during a load.
+/// The journal syncs of one acceptor during a load test.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub(super) struct Synced {
-    /// The number of turns, each a write and a sync.
+    /// The number of times that the acceptor wrote and synced its journal.
     pub(super) turns: f64,
-    /// The average duration of a turn, in microseconds.
+    /// The average duration of one write with its sync, in microseconds.
     pub(super) mean_us: f64,
 }
 
@@ -56,8 +57,8 @@ impl Disks {
         Self { acceptors, before }
     }
 
-    /// Returns the turns of each journal since `before`. An acceptor that did not respond, or that
-    /// has restarted, is left out.
+    /// Returns the syncs of each acceptor's journal since the first sample. An acceptor that did
+    /// not respond, or that has restarted, is left out.
     pub(super) async fn since(self, client: &HttpClient) -> Vec<Synced> {
         let after = fetch_turns(client, &self.acceptors).await;
         let pairs = self.before.into_iter().zip(after);

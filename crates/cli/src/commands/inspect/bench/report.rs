@@ -57,7 +57,8 @@ struct Latency {
 }
 
 impl Report {
-    /// Creates the report for the load `args`, whose measurement lasted for `counted`.
+    /// Creates the report for the load test that `args` describe. `measured` is its duration
+    /// without the warm-up.
     pub(super) fn new(
         args: &BenchArgs,
         mut results: BTreeMap<Kind, Results>,
@@ -106,8 +107,8 @@ impl Report {
 
     /// Returns warnings about conditions that make the figures misleading.
     fn find_warnings(&self, work: Work) -> Vec<String> {
-        // Reads cause journal turns that write nothing. So the average turn shows the speed of the
-        // disk only if the load has no reads.
+        // The acceptors' sync metric also counts batches of reads, which write nothing. So its
+        // average shows the speed of the disk only if the load has no reads.
         let writes_only = work == Work::Write;
         let mut warnings = Vec::new();
         if let Some(fast) = self.acceptors.iter().find(|synced| writes_only && is_too_fast(synced))

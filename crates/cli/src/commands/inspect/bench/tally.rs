@@ -13,14 +13,14 @@ const LATENCY_MAX_US: u64 = 3_600_000_000;
 /// The number of significant decimal digits that the histogram keeps.
 const DIGITS: u8 = 3;
 
-/// Which kind of request.
+/// The kind of a request. Results are recorded separately for each kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
     Write,
     Read,
 }
 
-/// How a request ended.
+/// The result of a request. The error is the reason why it failed.
 pub(super) type Outcome = Result<(), String>;
 
 /// The results of one kind of request.

@@ -209,8 +209,8 @@ impl Supervisor {
                 }
                 survey = &mut startup, if !has_started => {
                     has_started = true;
-                    // Bypass `say`: the text already fits the terminal, and its commands must not
-                    // be wrapped.
+                    // Print without wrapping: the text already fits the terminal, and its commands
+                    // must stay on one line each.
                     drop(output::line(&self.welcome(&survey, started.elapsed())));
                 }
             }
@@ -225,7 +225,7 @@ impl Supervisor {
         if self.children.get(name).is_some_and(|child| child.pid == *pid) {
             self.children.remove(name);
             self.set_paused(name, false);
-            // The file would name a process that does not exist any more.
+            // Delete the pid file, which would otherwise name a process that no longer exists.
             drop(fs::remove_file(self.folder.pid_file(name)));
         }
         if self.expected_exits.remove(pid) {
@@ -458,7 +458,8 @@ impl Supervisor {
             );
         }
         text.push_str("\nIn another terminal:");
-        // The other subcommands find the nodes of the default configuration without this variable.
+        // Suggest `PAXOSD_CONFIG` only for a custom configuration. The other subcommands find the
+        // default nodes without that variable.
         if built_in_dev_config().is_ok_and(|shipped| shipped.nodes != self.config.nodes) {
             let file = self.folder.config_file();
             text = format!("{text}\n  export PAXOSD_CONFIG={}", file.display());

@@ -23,7 +23,8 @@ struct Diff<'c> {
     nodes: Vec<(&'static str, &'c NodeConfig, String)>,
     /// The changed settings, with their old and new values.
     settings: BTreeSet<String>,
-    /// Whether the nodes can use no part of the edit before they restart.
+    /// Whether the edit has a conflict that keeps the running nodes from applying any of it until
+    /// they restart.
     has_conflict: bool,
 }
 

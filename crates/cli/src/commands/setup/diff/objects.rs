@@ -80,7 +80,8 @@ impl Objects {
 }
 
 impl<'o> Pod<'o> {
-    /// Returns whether this pod runs `node`, which is so if the node's host is the pod's Service.
+    /// Returns whether this pod runs `node`, that is, whether the node's host name is that of the
+    /// pod's Service.
     pub(super) fn runs(self, node: &NodeConfig) -> bool {
         node.host.split('.').next() == Some(self.name)
     }

@@ -160,7 +160,8 @@ impl Records {
         let old_config = wanted.pods().find_map(|pod| running.config_of(pod));
         for role in [Role::Acceptor, Role::Learner] {
             let mut kept = running.nodes_with_claims(role.as_str());
-            // The claim of a node that was removed earlier does not count.
+            // Ignore the `PersistentVolumeClaim` of a node that the old configuration no longer
+            // lists.
             kept.retain(|name| {
                 old_config.as_ref().is_none_or(|old_config| old_config.named(name).is_some())
             });
@@ -187,7 +188,8 @@ fn memory_shortage(pod: Pod<'_>, config: &Config) -> Option<(u64, u64)> {
         .then_some((needs, has))
 }
 
-/// Each protection, with a number that grows with its strength.
+/// Returns the name of each security feature with its level in `config`. 0 is off, and a higher
+/// level is stricter.
 fn protections(config: &Config) -> [(&'static str, u8); 4] {
     [
         ("TLS", u8::from(has_tls(config)) + u8::from(demands_tls(config))),

@@ -54,7 +54,8 @@ pub(super) fn add(
             replaces: replaces.take(),
             number_min: line.number,
         };
-        // Only the first call of a first run can prove that the cluster is unchanged.
+        // A failure proves that the cluster is unchanged only if no earlier request, in this run or
+        // an interrupted one, may have added a machine.
         let is_first = !is_repeated && added.is_empty();
         let failure = match wait_for(async { Ok(add_one(admin, old, new).await) })? {
             Ok(machine) => {

@@ -78,8 +78,8 @@ fn create_or_extend(args: &InitArgs) -> Result<(), Failure> {
             files::write(&dir, &Config::join_marker_name(&machine.name), &text)?;
         }
     }
-    // The configuration on the only old machine may list no other machine. With an empty disk it
-    // would found a new cluster, so it needs a join marker too.
+    // If the cluster had a single machine, that machine's configuration may still list only itself.
+    // After losing its disk it would found a new cluster, so it needs a join marker too.
     let lone = kept.first().filter(|_| kept.len() == 1);
     if let Some(MachineConfig { name, .. }) = lone {
         let dir = args.dir.join(name);
@@ -114,9 +114,8 @@ fn edited(args: &InitArgs, file: &str) -> Result<(Config, Option<String>), Failu
     let planned = file::edit(file, &old, last + 1, &args.hosts, replaced)?;
     let (_, wanted) = planned.machines.split_at(planned.machines.len() - args.hosts.len());
     let Some(added) = call::add(&args.dir.join("admin"), &old, wanted, replaced)? else {
-        // State the replacement explicitly. If the replaced machine was added by a call, the files
-        // of the other machines may never have listed it, so its absence would mean nothing to
-        // them.
+        // Record in the file which machine is replaced. Omitting its line is not enough: if it was
+        // added through the API, the other machines' files may never have listed it.
         let Some(machine) = replaced.and_then(|name| old.machine(name)) else {
             return Ok((planned, None));
         };

@@ -18,7 +18,8 @@ use crate::output::exit::{Exit, Failure};
 /// The start of the first line of a generated file. The checksum of the other lines follows it.
 const HEADER: &str = "# Written by `paxosd manifests`. Put your changes into an overlay. Checksum:";
 
-/// Kubernetes allows 63 characters, and the name of a claim adds `-data`.
+/// The maximum length of a node's name. Kubernetes allows 63 characters, and the name of the node's
+/// `PersistentVolumeClaim` appends `-data`.
 const NAME_CHARS_MAX: usize = 58;
 
 /// Kubernetes reads these words as booleans or null.

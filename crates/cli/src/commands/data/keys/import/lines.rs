@@ -89,8 +89,8 @@ fn parse(text: &str) -> Result<KeyWithTtl, String> {
     }
     let line: KeyLine = serde_json::from_str(text)
         .map_err(|error| error.to_string().replace(" at line 1 column ", " at column "))?;
-    // Reject unknown fields. If one was meant as a lifetime, ignoring it would keep the key
-    // forever.
+    // Reject unknown fields. Such a field may be a misspelled `ttl`, and ignoring it would create a
+    // key that never expires.
     if let Some(name) = line.unknown.keys().next() {
         return Err(format!("a key has no field `{}`", name.escape_debug()));
     }

@@ -20,17 +20,17 @@ pub(super) struct Summary {
     /// The number of keys that were created, and the bytes of their names and values.
     pub(super) imported: u64,
     pub(super) bytes: usize,
-    /// Keys that had the same value.
+    /// The number of keys that already existed with the same value and lease.
     pub(super) unchanged: u64,
-    /// Keys that had another value, and have the new one now.
+    /// The number of existing keys that differed from the file, and were overwritten.
     pub(super) replaced: u64,
-    /// Keys that have another value, and keep it.
+    /// The number of existing keys that differ from the file, and were not overwritten.
     pub(super) kept: u64,
-    /// Keys that were not written, because their lease has expired.
+    /// The number of keys that were not written, because their lease has expired.
     pub(super) expired: u64,
     /// Keys that are too large for the cluster.
     pub(super) left_out: Vec<LeftOut>,
-    /// The leases, with and without keys.
+    /// The ids of the imported leases, including those without keys.
     pub(super) leases: BTreeSet<i64>,
     /// The leases that already existed in the cluster. The import does not renew them.
     pub(super) existing_leases: BTreeSet<i64>,
@@ -39,9 +39,9 @@ pub(super) struct Summary {
 /// A key that is too large.
 #[derive(Debug, Serialize)]
 pub(super) struct LeftOut {
-    /// The beginning of its name.
+    /// The key, truncated to `NAME_BYTES_MAX`.
     key: String,
-    /// The length of the request that would write it.
+    /// The size in bytes of the request that would write the key.
     request_bytes: usize,
 }
 
