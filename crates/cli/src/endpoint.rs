@@ -34,13 +34,13 @@ pub enum EndpointError {
 
 impl Endpoint {
     /// Returns `path` with this endpoint's prefix in front.
-    pub(crate) fn path(&self, path: &str) -> String {
+    pub(crate) fn prefixed_path(&self, path: &str) -> String {
         format!("{}{path}", self.prefix)
     }
 
     /// Returns this endpoint, restricted to nodes of `cluster`. `None` accepts a node of any
     /// cluster.
-    pub(crate) fn of(self, cluster: Option<ClusterId>) -> Self {
+    pub(crate) fn restricted_to_cluster(self, cluster: Option<ClusterId>) -> Self {
         Self { cluster, ..self }
     }
 }
@@ -103,7 +103,7 @@ mod tests {
             assert_eq!(text.parse::<Endpoint>().unwrap().to_string(), shown);
         }
         let behind: Endpoint = "http://paxos.local/client1".parse().unwrap();
-        assert_eq!(behind.path("/send"), "/client1/send");
+        assert_eq!(behind.prefixed_path("/send"), "/client1/send");
     }
 
     #[test]

@@ -18,28 +18,28 @@ pub(crate) struct Lines {
     /// The encoding of the input. `None` until the first line has been read.
     encoding: Option<Encoding>,
     /// How many lines were read.
-    line: u64,
+    last_line_number: u64,
 }
 
 impl Lines {
     pub(crate) fn new(input: Box<dyn BufRead>) -> Self {
-        Self { input, encoding: None, line: 0 }
+        Self { input, encoding: None, last_line_number: 0 }
     }
 
     /// Returns the number of the last line that was read. The first line has number 1.
-    pub(crate) const fn number(&self) -> u64 {
-        self.line
+    pub(crate) const fn line_number(&self) -> u64 {
+        self.last_line_number
     }
 
     /// Reads the next line, without its line ending. Returns `None` at the end of the input.
-    pub(crate) fn text(&mut self) -> Result<Option<String>, Failure> {
+    pub(crate) fn next_line_text(&mut self) -> Result<Option<String>, Failure> {
         let mut bytes = Vec::new();
         self.read_line(&mut bytes).map_err(|error| Failure::io("read the lines", &error))?;
         if bytes.is_empty() {
             return Ok(None);
         }
-        self.line += 1;
-        let line = self.line;
+        self.last_line_number += 1;
+        let line = self.last_line_number;
         let encoding = match self.encoding {
             Some(encoding) => encoding,
             None => self.detect_encoding(&mut bytes)?,
@@ -124,7 +124,7 @@ pub(crate) fn as_text(what: impl fmt::Display, bytes: Vec<u8>) -> Result<String,
 }
 
 /// Reads all of standard input as one value.
-pub(crate) fn standard_input() -> Result<Bytes, Failure> {
+pub(crate) fn read_stdin_bytes() -> Result<Bytes, Failure> {
     let mut bytes = Vec::new();
     let read = io::stdin().lock().take(INPUT_BYTES_MAX + 1).read_to_end(&mut bytes);
     read.map_err(|error| Failure::io("read standard input", &error))?;

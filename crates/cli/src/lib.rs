@@ -60,8 +60,8 @@ pub fn run(args: impl IntoIterator<Item = OsString>, env: &Env) -> Exit {
             if error.use_stderr() {
                 let subcommand =
                     args.get(1).and_then(|subcommand| subcommand.to_str()).unwrap_or_default();
-                tips::add(&mut error, subcommand);
-                output::usage(&error, env);
+                tips::add_tip(&mut error, subcommand);
+                output::print_usage_error(&error, env);
                 return Exit::Usage;
             }
             // clap returns the help and the version as an error. A failure to print them cannot be

@@ -10,7 +10,7 @@ use crate::output::exit::{Exit, Failure};
 
 /// Runs `future` to completion on the current thread. Short-lived commands use this function
 /// because they gain nothing from a pool of worker threads.
-pub(crate) fn wait_for<T>(future: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+pub(crate) fn block_on<T>(future: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -20,14 +20,14 @@ pub(crate) fn wait_for<T>(future: impl Future<Output = Result<T, Failure>>) -> R
 
 /// Returns a path that runs the current binary, even if its file has been replaced, for example by
 /// a new build.
-pub(crate) fn program() -> io::Result<PathBuf> {
+pub(crate) fn current_binary_path() -> io::Result<PathBuf> {
     let path = std::env::current_exe()?;
     Ok(if path.exists() { path } else { PathBuf::from("/proc/self/exe") })
 }
 
 /// Makes the kernel send SIGKILL to this process when the process `parent` exits for any reason. An
 /// orphaned node would have nothing left to stop it, and a node tolerates being killed.
-pub(crate) fn die_with(parent: u32) -> Result<(), Failure> {
+pub(crate) fn die_with_parent(parent: u32) -> Result<(), Failure> {
     set_parent_process_death_signal(Some(Signal::KILL)).context("watch the parent process")?;
     // The parent may have exited before the signal was registered.
     if getppid().map(Pid::as_raw_pid).and_then(|pid| u32::try_from(pid).ok()) != Some(parent) {

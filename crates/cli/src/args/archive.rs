@@ -117,13 +117,13 @@ pub struct MomentArgs {
     #[command(flatten)]
     pub(crate) access: AccessArgs,
     /// The moment in the archive, such as 14:05, '10m ago' or '2026-12-29 14:05 UTC'.
-    #[arg(long = "at", value_name = "TIME", value_parser = moment::parse)]
+    #[arg(long = "at", value_name = "TIME", value_parser = moment::parse_unix_ms)]
     pub(crate) at_ms: Option<u64>,
     /// Use the last moment at which the keys had this revision.
     #[arg(long, value_name = "N", conflicts_with = "at_ms")]
     pub(crate) revision: Option<u64>,
     /// Use the last moment before this revision, such as one from the audit trail.
-    #[arg(long, value_name = "REVISION", value_parser = revision)]
+    #[arg(long, value_name = "REVISION", value_parser = parse_revision)]
     #[arg(conflicts_with_all = ["at_ms", "revision"])]
     pub(crate) before: Option<u64>,
     /// The history to use, if a rollback or a clone has left several. The error without this option
@@ -142,7 +142,7 @@ impl MomentArgs {
     }
 }
 
-fn revision(text: &str) -> Result<u64, &'static str> {
+fn parse_revision(text: &str) -> Result<u64, &'static str> {
     let number =
         text.trim().trim_start_matches("revision=").parse().ok().filter(|number| *number > 0);
     number.ok_or("write the number after `revision=` in the audit line; its time is too late")

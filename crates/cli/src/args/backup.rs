@@ -113,7 +113,7 @@ pub struct FounderArgs {
     /// Without this option, the indices of lost values are used again. `auto` derives a high index
     /// from the clock. `paxosd recover` assigns the indices from INDEX on to the values that only
     /// acceptors have.
-    #[arg(long, value_name = "INDEX", value_parser = index)]
+    #[arg(long, value_name = "INDEX", value_parser = parse_skip_to_index)]
     pub skip_to: Option<u64>,
     /// Continue with the next revision of the keys, instead of jumping far above it.
     ///
@@ -133,7 +133,7 @@ pub struct FounderArgs {
     pub above: Option<u64>,
 }
 
-fn index(text: &str) -> Result<u64, &'static str> {
+fn parse_skip_to_index(text: &str) -> Result<u64, &'static str> {
     if text == "auto" {
         let index = Jump::index_at(Clock::start().unix_ms());
         return index.ok_or("the clock is wrong; set it, or write a number");

@@ -17,7 +17,7 @@ use super::{
 };
 
 /// The end of every `--help`.
-const EXIT_CODES: &str = "\
+const EXIT_CODES_HELP: &str = "\
 Exit codes:
   0  done
   1  an error, or a node is unhealthy
@@ -73,7 +73,7 @@ pub(crate) fn parse<T: FromArgMatches>(
 /// Returns the definition that clap derives, completed with the exit codes and with the groups in
 /// which `paxosd --help` lists the subcommands.
 pub(crate) fn definition() -> Command {
-    let root = with_exit_codes("", CommandLine::command());
+    let root = with_exit_codes_and_advice("", CommandLine::command());
     let template = groups::help_template(&root);
     root.help_template(template)
 }
@@ -81,12 +81,13 @@ pub(crate) fn definition() -> Command {
 /// Appends the exit codes, and the advice on whether the command is safe to run again, to the long
 /// help of `command` and of all its subcommands. `line` is the path of `command`, such as
 /// `keys put`.
-fn with_exit_codes(line: &str, command: Command) -> Command {
+fn with_exit_codes_and_advice(line: &str, command: Command) -> Command {
     let example = command.get_after_help().map(|example| format!("{example}\n\n"));
-    let advice = repeating::advice(line).map(|advice| format!("\n\nRepeating:\n  {advice}"));
-    let help = format!("{}{EXIT_CODES}{}", example.unwrap_or_default(), advice.unwrap_or_default());
+    let advice = repeating::rerun_advice(line).map(|advice| format!("\n\nRepeating:\n  {advice}"));
+    let help =
+        format!("{}{EXIT_CODES_HELP}{}", example.unwrap_or_default(), advice.unwrap_or_default());
     command.after_long_help(help).mut_subcommands(|sub| {
-        with_exit_codes(format!("{line} {}", sub.get_name()).trim_start(), sub)
+        with_exit_codes_and_advice(format!("{line} {}", sub.get_name()).trim_start(), sub)
     })
 }
 

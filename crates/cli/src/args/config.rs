@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::USUAL_FILE;
+use super::DEFAULT_CONFIG_FILE;
 
 /// The options of `paxosd diff`.
 #[derive(Debug, Args)]
@@ -30,7 +30,7 @@ pub struct ManifestsArgs {
     #[arg(default_value = "k8s")]
     pub dir: PathBuf,
     /// The configuration file.
-    #[arg(long, value_name = "FILE", default_value = USUAL_FILE)]
+    #[arg(long, value_name = "FILE", default_value = DEFAULT_CONFIG_FILE)]
     pub config: PathBuf,
     /// Omit the Deployment, Service and volume claim of these nodes, because an overlay provides
     /// them.

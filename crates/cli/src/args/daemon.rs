@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use super::DATA_DEFAULT;
+use super::DEFAULT_DEV_DATA_DIR;
 
 /// The options of `paxosd run`.
 #[derive(Debug, Args)]
@@ -44,7 +44,7 @@ pub struct DevArgs {
     pub config: Option<PathBuf>,
     /// The directory for the data, logs and configuration of the cluster. It is kept when the
     /// cluster stops.
-    #[arg(long, value_name = "DIR", default_value = DATA_DEFAULT, global = true)]
+    #[arg(long, value_name = "DIR", default_value = DEFAULT_DEV_DATA_DIR, global = true)]
     pub data: PathBuf,
     /// Use TLS between the nodes; it is optional for callers. The certificates are in `tls` in the
     /// data directory.

@@ -6,7 +6,7 @@ use clap::Command;
 
 use crate::output;
 
-const GROUPS: &[(&str, &[&str])] = &[
+const SUBCOMMAND_GROUPS: &[(&str, &[&str])] = &[
     ("Run nodes", &["dev", "run", "etcd"]),
     ("Use the data", &["keys", "txn", "send", "read", "events", "lock", "locks", "leases"]),
     ("Look at a cluster", &["status", "why", "health", "logs", "get", "bench"]),
@@ -16,23 +16,32 @@ const GROUPS: &[(&str, &[&str])] = &[
 ];
 
 /// The column at which the description of a subcommand begins.
-const INDENT: usize = 15;
+const DESCRIPTION_INDENT: usize = 15;
 /// The maximum width of a line in the list of subcommands.
-const COLUMNS_MAX: usize = 80;
+const HELP_LIST_WIDTH_MAX: usize = 80;
 
 /// Returns the help template for `root`, with a heading for each group. clap itself supports only
 /// one heading for all subcommands.
 pub(super) fn help_template(root: &Command) -> String {
-    let columns = output::width().map_or(COLUMNS_MAX, |it| it.min(COLUMNS_MAX));
+    let columns =
+        output::terminal_width().map_or(HELP_LIST_WIDTH_MAX, |it| it.min(HELP_LIST_WIDTH_MAX));
     let header = root.get_styles().get_header();
     let mut text = "{about}\n{usage-heading} {usage}\n".to_owned();
-    for (title, names) in GROUPS {
+    for (title, names) in SUBCOMMAND_GROUPS {
         writeln!(text, "\n{header}{title}:{header:#}").ok();
         for name in *names {
             let about = root.find_subcommand(name).and_then(Command::get_about);
-            let line =
-                format!("{:INDENT$}{}", format!("  {name}"), about.cloned().unwrap_or_default());
-            writeln!(text, "{}", output::hanging(&line, INDENT, columns)).ok();
+            let line = format!(
+                "{:DESCRIPTION_INDENT$}{}",
+                format!("  {name}"),
+                about.cloned().unwrap_or_default()
+            );
+            writeln!(
+                text,
+                "{}",
+                output::wrap_with_hanging_indent(&line, DESCRIPTION_INDENT, columns)
+            )
+            .ok();
         }
     }
     format!("{text}\n{header}Options:{header:#}\n{{options}}{{after-help}}")
@@ -48,7 +57,8 @@ mod tests {
         let root = Cli::definition();
         let shown = root.get_subcommands().filter(|it| !it.is_hide_set());
         let mut shown: Vec<_> = shown.map(Command::get_name).collect();
-        let mut grouped: Vec<_> = GROUPS.iter().flat_map(|(_, names)| *names).copied().collect();
+        let mut grouped: Vec<_> =
+            SUBCOMMAND_GROUPS.iter().flat_map(|(_, names)| *names).copied().collect();
         shown.sort_unstable();
         grouped.sort_unstable();
         assert_eq!(grouped, shown);

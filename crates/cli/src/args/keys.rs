@@ -52,7 +52,9 @@ pub enum KeysCommand {
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
         if_revision: Option<u64>,
         /// Delete the key when this lease expires.
-        #[arg(long, value_name = "ID", value_parser = lease_id, allow_negative_numbers = true)]
+        #[arg(
+            long, value_name = "ID", value_parser = parse_lease_id, allow_negative_numbers = true
+        )]
         lease: Option<i64>,
         /// Delete the key after this time. It gets a new lease of its own.
         #[arg(long, value_name = "SECONDS", conflicts_with = "lease")]
@@ -265,7 +267,7 @@ pub enum LeasesCommand {
 #[derive(Debug, Args)]
 pub struct LeaseArgs {
     /// The id of the lease. Write 0x before an id that etcdctl has printed.
-    #[arg(value_parser = lease_id, allow_negative_numbers = true)]
+    #[arg(value_parser = parse_lease_id, allow_negative_numbers = true)]
     pub id: i64,
     /// The nodes to ask.
     #[command(flatten)]
@@ -295,7 +297,7 @@ pub struct OverviewArgs {
 }
 
 /// Reads the id of a lease: a decimal number, or a hexadecimal one after `0x`.
-fn lease_id(text: &str) -> Result<i64, String> {
+fn parse_lease_id(text: &str) -> Result<i64, String> {
     let id =
         text.strip_prefix("0x").map_or_else(|| text.parse(), |hex| i64::from_str_radix(hex, 16));
     id.ok().filter(|id| *id != 0).ok_or_else(|| {

@@ -69,10 +69,10 @@ pub use crate::output::Format;
 pub(super) const IS_QUICK_BUILD: bool = cfg!(debug_assertions);
 
 /// Where `paxosd dev` keeps the data of its cluster.
-pub(super) const DATA_DEFAULT: &str = "./data";
+pub(super) const DEFAULT_DEV_DATA_DIR: &str = "./data";
 
 /// The default path of the configuration file, relative to the working directory.
-pub(super) const USUAL_FILE: &str = "config/cluster.yaml";
+pub(super) const DEFAULT_CONFIG_FILE: &str = "config/cluster.yaml";
 
 #[cfg(test)]
 mod tests {

@@ -3,7 +3,7 @@
 
 /// Returns the advice for the command `line`, such as `keys put`. Returns `None` for a hidden
 /// command, and for a command that only groups subcommands.
-pub(super) fn advice(line: &str) -> Option<&'static str> {
+pub(super) fn rerun_advice(line: &str) -> Option<&'static str> {
     let (command, subcommand) = line.split_once(' ').unwrap_or((line, ""));
     Some(match (command, subcommand) {
         ("send" | "txn", _) => {

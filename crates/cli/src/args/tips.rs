@@ -6,7 +6,7 @@ use clap::error::{ContextKind, ContextValue, Error, ErrorKind};
 type TipTable = &'static [(&'static [&'static str], &'static str)];
 
 /// Tips for an unknown top-level subcommand.
-const SUBCOMMANDS: TipTable = &[
+const TOP_LEVEL_TIPS: TipTable = &[
     (
         &["write", "put", "add", "append", "set", "propose"],
         "`paxosd send VALUE` appends to the list, and `paxosd keys put KEY VALUE` writes a key",
@@ -37,7 +37,7 @@ const SUBCOMMANDS: TipTable = &[
 ];
 
 /// Tips for an unknown subcommand of `paxosd keys`.
-const KEYS: TipTable = &[
+const KEYS_COMMAND_TIPS: TipTable = &[
     (
         &["set", "write", "add", "create", "update", "send", "append"],
         "`paxosd keys put KEY VALUE` writes a key",
@@ -52,7 +52,7 @@ const KEYS: TipTable = &[
 ];
 
 /// Tips for an unknown subcommand of `paxosd leases`.
-const LEASES: TipTable = &[
+const LEASES_COMMAND_TIPS: TipTable = &[
     (&["create", "add", "new", "put", "set"], "`paxosd leases grant 30` creates a lease of 30 s"),
     (&["ls"], "`paxosd leases list` prints the leases"),
     (&["get", "info", "timetolive", "ttl"], "`paxosd leases show 4711` prints a lease"),
@@ -62,8 +62,8 @@ const LEASES: TipTable = &[
 
 /// Adds a tip to `error` if there is a suitable one. `subcommand` is the first argument of the
 /// command line.
-pub(crate) fn add(error: &mut Error, subcommand: &str) {
-    let Some(tip) = tip(error, subcommand) else { return };
+pub(crate) fn add_tip(error: &mut Error, subcommand: &str) {
+    let Some(tip) = tip_for_error(error, subcommand) else { return };
     // Remove clap's own suggestion. A word that only looks similar, such as `status` for `start`,
     // would mislead.
     for kind in [ContextKind::SuggestedSubcommand, ContextKind::SuggestedArg] {
@@ -72,7 +72,7 @@ pub(crate) fn add(error: &mut Error, subcommand: &str) {
     error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
 }
 
-fn tip(error: &Error, subcommand: &str) -> Option<String> {
+fn tip_for_error(error: &Error, subcommand: &str) -> Option<String> {
     let word = |kind| match error.get(kind) {
         Some(ContextValue::String(word)) => Some(word.as_str()),
         _ => None,
@@ -81,9 +81,9 @@ fn tip(error: &Error, subcommand: &str) -> Option<String> {
     if kind == ErrorKind::InvalidSubcommand {
         let word = word(ContextKind::InvalidSubcommand)?;
         let words = match subcommand {
-            "keys" => KEYS,
-            "leases" => LEASES,
-            _ if subcommand == word || subcommand == "dev" => SUBCOMMANDS,
+            "keys" => KEYS_COMMAND_TIPS,
+            "leases" => LEASES_COMMAND_TIPS,
+            _ if subcommand == word || subcommand == "dev" => TOP_LEVEL_TIPS,
             _ => return None,
         };
         let word = word.to_lowercase();
@@ -117,7 +117,7 @@ mod tests {
 
     fn error_text(args: &[&str]) -> String {
         let mut error = Cli::parse_line(["paxosd"].iter().chain(args)).unwrap_err();
-        add(&mut error, args[0]);
+        add_tip(&mut error, args[0]);
         error.to_string()
     }
 
@@ -151,9 +151,11 @@ mod tests {
     fn no_tip_is_for_a_word_that_is_a_command() {
         let command = Cli::definition();
         let under = |subcommand| command.find_subcommand(subcommand).unwrap();
-        for (command, table) in
-            [(&command, SUBCOMMANDS), (under("keys"), KEYS), (under("leases"), LEASES)]
-        {
+        for (command, table) in [
+            (&command, TOP_LEVEL_TIPS),
+            (under("keys"), KEYS_COMMAND_TIPS),
+            (under("leases"), LEASES_COMMAND_TIPS),
+        ] {
             for word in table.iter().flat_map(|(words, _)| *words) {
                 assert!(command.find_subcommand(word).is_none(), "{word} is a command");
             }

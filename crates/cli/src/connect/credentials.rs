@@ -24,7 +24,7 @@ pub(crate) const PAXOSD_CA_FILE: &str = "PAXOSD_CA_FILE";
 /// Without a token or a client certificate, this process presents the key of the nodes, if this
 /// user may read it. That lets commands work on a node's machine and in its container. The key is
 /// used only with a `config`, so it is never sent to an arbitrary URL.
-pub(crate) fn bearer(config: Option<&Config>, env: &Env) -> Result<Bearer, Failure> {
+pub(crate) fn load_bearer(config: Option<&Config>, env: &Env) -> Result<Bearer, Failure> {
     let (source, token) = if let Some(token) = variable(env, PAXOSD_TOKEN) {
         (PAXOSD_TOKEN, token.to_owned())
     } else if let Some(file) = variable(env, PAXOSD_TOKEN_FILE) {
@@ -33,7 +33,7 @@ pub(crate) fn bearer(config: Option<&Config>, env: &Env) -> Result<Bearer, Failu
         (PAXOSD_TOKEN_FILE, text.trim().to_owned())
     } else {
         let config = config.filter(|_| variable(env, PAXOSD_CERT_FILE).is_none());
-        return Ok(config.and_then(node_key).unwrap_or_default().checking_users(true));
+        return Ok(config.and_then(read_node_key).unwrap_or_default().checking_users(true));
     };
     let is_one_word = !token.is_empty() && !token.contains(char::is_whitespace);
     let bearer = Bearer::token(&token).filter(|_| is_one_word);
@@ -48,7 +48,7 @@ pub(crate) fn bearer(config: Option<&Config>, env: &Env) -> Result<Bearer, Failu
 /// The trusted CAs are those in `PAXOSD_CA_FILE`, or else those that `config` names. Without a CA,
 /// connections are not encrypted. The client certificate is that in `PAXOSD_CERT_FILE`, or else
 /// that of this machine.
-pub(crate) fn trusted(config: Option<&Config>, env: &Env) -> Result<Tls, Failure> {
+pub(crate) fn load_client_tls(config: Option<&Config>, env: &Env) -> Result<Tls, Failure> {
     let found = match variable(env, PAXOSD_CA_FILE) {
         Some(file) => authorities(TlsMode::Required, file)
             .map(Some)
@@ -104,7 +104,7 @@ fn with_machine_certificate(
 }
 
 /// Returns the key with which the nodes of `config` authenticate, if this user may read it.
-fn node_key(config: &Config) -> Option<Bearer> {
+fn read_node_key(config: &Config) -> Option<Bearer> {
     let text = NamedFile::node_keys(config)?.text();
     let bearer = Bearer::default();
     bearer.set(Some(&NodeKeys::parse(&text.ok()?).ok()?));
@@ -132,7 +132,7 @@ mod tests {
         let header_with = |pairs: &[(&str, &str)]| {
             let pairs = pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
             let mut headers = HeaderMap::new();
-            bearer(Some(&config), &pairs.collect())?.write(&mut headers);
+            load_bearer(Some(&config), &pairs.collect())?.write(&mut headers);
             let header = headers.get(AUTHORIZATION).map(|it| it.to_str().unwrap().to_owned());
             Ok::<_, Failure>(header.unwrap_or_default())
         };
@@ -147,7 +147,7 @@ mod tests {
         assert_eq!(header_with(&[]).unwrap(), format!("Bearer {key}"));
         assert_eq!(header_with(&[(PAXOSD_TOKEN, "a")]).unwrap(), "Bearer a");
         let mut headers = HeaderMap::new();
-        bearer(None, &Env::new()).unwrap().write(&mut headers);
+        load_bearer(None, &Env::new()).unwrap().write(&mut headers);
         assert!(!headers.contains_key(AUTHORIZATION), "a stranger's URL does not get the key");
     }
 }

@@ -23,9 +23,11 @@ use paxosd_config::{Config, Env};
 use paxosd_core::types::Role;
 
 use crate::args::{GatewayArgs, OverviewArgs};
-use crate::connect::client::{client_of, http_client, resolve_hosts};
-use crate::connect::config::{check_ca, cluster, endpoint_of, expected_cluster, given_urls};
-use crate::connect::nodes::{FoundIn, Nodes};
+use crate::connect::client::{client_for_endpoints, http_client, resolve_hosts};
+use crate::connect::config::{
+    check_https_has_ca, endpoint_of, expected_cluster_id, given_urls, load_cluster_config,
+};
+use crate::connect::nodes::{NodeListSource, Nodes};
 use crate::endpoint::Endpoint;
 use crate::output::exit::{Exit, Failure};
 
@@ -36,7 +38,10 @@ pub(crate) async fn connect(args: &GatewayArgs, env: &Env) -> Result<Client, Fai
 
 /// Returns a handle for listing leases, locks or key usage, with the prefix and the limit of
 /// `args`.
-pub(crate) async fn overview(args: &OverviewArgs, env: &Env) -> Result<Overview, Failure> {
+pub(crate) async fn connect_for_overview(
+    args: &OverviewArgs,
+    env: &Env,
+) -> Result<Overview, Failure> {
     let client = connect(&args.gateways, env).await?.with_stale_reads(args.stale);
     Ok(client.overview(&args.prefix, args.limit))
 }
@@ -55,7 +60,8 @@ pub(crate) struct Gateways {
 impl Gateways {
     pub(crate) fn client(&self, args: &GatewayArgs, env: &Env) -> Result<Client, Failure> {
         let http = http_client(self.config.as_ref(), env)?;
-        let client = client_of(&http, &self.endpoints, Duration::from_millis(args.timeout_ms))?;
+        let client =
+            client_for_endpoints(&http, &self.endpoints, Duration::from_millis(args.timeout_ms))?;
         Ok(client.without_gateways(self.role != Role::Client))
     }
 }
@@ -68,12 +74,12 @@ pub(crate) async fn find_gateways(
     env: &Env,
 ) -> Result<Gateways, Failure> {
     let Some(name) = &args.node else {
-        let (endpoints, config) = clients(args, env)?;
+        let (endpoints, config) = client_node_endpoints(args, env)?;
         resolve_hosts(&endpoints).await;
         return Ok(Gateways { endpoints, role: Role::Client, config });
     };
     let nodes = Nodes::find(&args.urls, args.config.as_deref(), env).await?;
-    let node = nodes.one(name, Role::Client)?;
+    let node = nodes.by_name_or_machine_role(name, Role::Client)?;
     let role = node.role;
     if !roles.contains(&role) {
         let roles: Vec<&str> = roles.iter().map(|role| role.as_str()).collect();
@@ -84,21 +90,26 @@ pub(crate) async fn find_gateways(
     let endpoints = vec![node.api.clone()];
     resolve_hosts(&endpoints).await;
     let config = match nodes.source {
-        FoundIn::File(config) => Some(*config),
-        FoundIn::Report(_) | FoundIn::Gossip(_) => None,
+        NodeListSource::File(config) => Some(*config),
+        NodeListSource::Report(_) | NodeListSource::Gossip(_) => None,
     };
     Ok(Gateways { endpoints, role, config })
 }
 
 /// Returns the endpoints of the client nodes, and the configuration if they come from one.
-fn clients(args: &GatewayArgs, env: &Env) -> Result<(Vec<Endpoint>, Option<Config>), Failure> {
+fn client_node_endpoints(
+    args: &GatewayArgs,
+    env: &Env,
+) -> Result<(Vec<Endpoint>, Option<Config>), Failure> {
     if let Some(urls) = given_urls(&args.urls, args.config.as_deref(), env)? {
-        check_ca(&urls, env)?;
+        check_https_has_ca(&urls, env)?;
         return Ok((urls, None));
     }
-    let config = cluster(args.config.as_deref(), env)?;
-    let cluster = expected_cluster(&config, args.config.as_deref(), env);
-    let api_of = |node| endpoint_of(node, config.api_entrance(node), env).of(cluster.clone());
+    let config = load_cluster_config(args.config.as_deref(), env)?;
+    let cluster = expected_cluster_id(&config, args.config.as_deref(), env);
+    let api_of = |node| {
+        endpoint_of(node, config.api_entrance(node), env).restricted_to_cluster(cluster.clone())
+    };
     let clients: Vec<Endpoint> = config.with_role(Role::Client).map(api_of).collect();
     if clients.is_empty() {
         return Err(Failure::new(Exit::Usage, "the configuration lists no client node")

@@ -10,15 +10,17 @@ pub(crate) fn write_failure(what: &str, hint: &str) -> impl FnOnce(Error) -> Fai
     move |error| {
         let failure = Failure::from(error);
         if failure.exit == Exit::Unknown {
-            failure.about(&format!("it is not known whether {what}")).first_hint(hint.into())
-        } else if failure.is(ErrorKind::ConditionFailed) {
-            failure.about("the condition does not hold, so nothing was changed")
+            failure
+                .with_headline(&format!("it is not known whether {what}"))
+                .prepend_hint(hint.into())
+        } else if failure.has_error_kind(ErrorKind::ConditionFailed) {
+            failure.with_headline("the condition does not hold, so nothing was changed")
         } else {
             failure
         }
     }
 }
 
-pub(crate) fn confirmation(written: Written) -> String {
+pub(crate) fn write_success_message(written: Written) -> String {
     format!("ok: revision {}", written.revision)
 }

@@ -50,12 +50,13 @@ impl From<Exit> for ExitCode {
 }
 
 /// The hint for when no node could be reached.
-pub(crate) const IS_IT_RUNNING: &str =
+pub(crate) const IS_CLUSTER_RUNNING_HINT: &str =
     "is the cluster running? `paxosd dev` starts one here; --url or PAXOSD_ENDPOINTS names another";
 
 /// The hint for when a node's certificate was rejected.
-pub(crate) const WRONG_CERTIFICATE: &str = "PAXOSD_CA_FILE, or tls.ca_file in the configuration, \
-    must name the certificate of the nodes' CA; `paxosd certs DIR` renews those of the nodes";
+pub(crate) const WRONG_CERTIFICATE_HINT: &str = "PAXOSD_CA_FILE, or tls.ca_file in the \
+    configuration, must name the certificate of the nodes' CA; `paxosd certs DIR` renews those of \
+    the nodes";
 
 /// Why a subcommand failed: its exit code, and the message and hints for the user.
 #[derive(Debug)]
@@ -89,32 +90,32 @@ impl Failure {
     }
 
     /// Whether this failure was caused by a client error of this `kind`.
-    pub(crate) fn is(&self, kind: ErrorKind) -> bool {
+    pub(crate) fn has_error_kind(&self, kind: ErrorKind) -> bool {
         self.cause.as_ref().is_some_and(|error| error.kind() == kind)
     }
 
     /// Returns the body of the node's error response, if there was one.
-    pub(crate) fn body(&self) -> Option<&[u8]> {
+    pub(crate) fn response_body(&self) -> Option<&[u8]> {
         self.cause.as_ref()?.json()
     }
 
     /// Prepends `outcome` to the message as its first line. The previous message follows as the
     /// reason.
-    pub(crate) fn about(mut self, outcome: &str) -> Self {
+    pub(crate) fn with_headline(mut self, outcome: &str) -> Self {
         self.message = format!("{outcome}\n  {}", self.message);
         self
     }
 
     /// Adds a hint before the existing hints.
-    pub(crate) fn first_hint(mut self, hint: String) -> Self {
+    pub(crate) fn prepend_hint(mut self, hint: String) -> Self {
         match self.hint.take() {
-            Some(second) => self.hint(hint).also_hint(&second),
+            Some(second) => self.hint(hint).append_hint(&second),
             None => self.hint(hint),
         }
     }
 
     /// Adds a hint after the existing hints.
-    pub(crate) fn also_hint(self, hint: &str) -> Self {
+    pub(crate) fn append_hint(self, hint: &str) -> Self {
         let hint = match &self.hint {
             Some(first) => format!("{first}\n  hint: {hint}"),
             None => hint.to_owned(),

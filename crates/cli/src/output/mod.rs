@@ -27,9 +27,9 @@ use terminal_size::{Height, Width, terminal_size_of};
 use textwrap::{Options, WordSeparator, WordSplitter, WrapAlgorithm};
 
 use self::exit::{Exit, Failure};
-use self::table::GAP;
-pub(crate) use self::table::{Cell, NOTHING, Table};
-pub(crate) use self::text::{counted, shell_quoted, shown};
+use self::table::COLUMN_GAP;
+pub(crate) use self::table::{Cell, EMPTY_CELL, Table};
+pub(crate) use self::text::{count_with_noun, escape_for_display, shell_quoted};
 
 /// How a response is printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -42,17 +42,17 @@ pub enum Format {
 
 /// Writes `text` and a newline to standard output. A closed pipe is not an error: `head`, for
 /// example, reads only what it needs.
-pub(crate) fn line(text: &str) -> Result<(), Failure> {
-    bytes(format!("{text}\n").as_bytes())
+pub(crate) fn print_line(text: &str) -> Result<(), Failure> {
+    print_bytes(format!("{text}\n").as_bytes())
 }
 
 /// Writes `bytes` to standard output as they are.
-pub(crate) fn bytes(bytes: &[u8]) -> Result<(), Failure> {
-    bytes_if_read(bytes).map(drop)
+pub(crate) fn print_bytes(bytes: &[u8]) -> Result<(), Failure> {
+    print_bytes_unless_pipe_closed(bytes).map(drop)
 }
 
 /// Writes `bytes` to standard output. Returns `false` if the reader has closed the pipe.
-pub(crate) fn bytes_if_read(bytes: &[u8]) -> Result<bool, Failure> {
+pub(crate) fn print_bytes_unless_pipe_closed(bytes: &[u8]) -> Result<bool, Failure> {
     let mut out = io::stdout().lock();
     match out.write_all(bytes).and_then(|()| out.flush()) {
         Ok(()) => Ok(true),
@@ -65,21 +65,21 @@ pub(crate) fn bytes_if_read(bytes: &[u8]) -> Result<bool, Failure> {
 
 /// Writes untrusted keys or values to standard output. On a terminal, control characters are
 /// escaped. A file or a pipe gets the exact bytes.
-pub(crate) fn data(data: &[u8]) -> Result<(), Failure> {
-    data_if_read(data).map(drop)
+pub(crate) fn print_untrusted(data: &[u8]) -> Result<(), Failure> {
+    print_untrusted_unless_pipe_closed(data).map(drop)
 }
 
-/// Like [`data`], but returns `false` if the reader has closed the pipe.
-pub(crate) fn data_if_read(data: &[u8]) -> Result<bool, Failure> {
+/// Like [`print_untrusted`], but returns `false` if the reader has closed the pipe.
+pub(crate) fn print_untrusted_unless_pipe_closed(data: &[u8]) -> Result<bool, Failure> {
     if io::stdout().is_terminal() {
-        return bytes_if_read(for_terminal(data).as_bytes());
+        return print_bytes_unless_pipe_closed(escape_for_terminal(data).as_bytes());
     }
-    bytes_if_read(data)
+    print_bytes_unless_pipe_closed(data)
 }
 
 /// Converts `data` to [`printable`] text, but keeps newlines and tabs. Bytes that are not UTF-8
 /// become \x escapes.
-fn for_terminal(data: &[u8]) -> String {
+fn escape_for_terminal(data: &[u8]) -> String {
     let mut shown = String::with_capacity(data.len());
     for chunk in data.utf8_chunks() {
         for piece in chunk.valid().split_inclusive(['\n', '\t']) {
@@ -120,33 +120,35 @@ pub(crate) fn json_line(text: &str) -> String {
 
 /// Prints the body of `response`, with a final newline. If the call has failed, prints the body of
 /// the error response, if any, and returns the failure.
-pub(crate) fn raw(response: Result<&[u8], Failure>) -> Result<(), Failure> {
-    if let Some(body) = response.as_ref().map_or_else(Failure::body, |body| Some(body)) {
-        data(body)?;
+pub(crate) fn print_response_body(response: Result<&[u8], Failure>) -> Result<(), Failure> {
+    if let Some(body) = response.as_ref().map_or_else(Failure::response_body, |body| Some(body)) {
+        print_untrusted(body)?;
         if !body.ends_with(b"\n") {
-            bytes(b"\n")?;
+            print_bytes(b"\n")?;
         }
     }
     response.map(drop)
 }
 
-/// Prints the JSON body of a decoded `response` or of its error, as [`raw`] does.
-pub(crate) fn json<T>(response: Result<Response<T>, impl Into<Failure>>) -> Result<(), Failure> {
+/// Prints the JSON body of a decoded `response` or of its error, as [`print_response_body`] does.
+pub(crate) fn print_json_response<T>(
+    response: Result<Response<T>, impl Into<Failure>>,
+) -> Result<(), Failure> {
     match response {
-        Ok(response) => raw(Ok(response.json())),
-        Err(failure) => raw(Err(failure.into())),
+        Ok(response) => print_response_body(Ok(response.json())),
+        Err(failure) => print_response_body(Err(failure.into())),
     }
 }
 
 /// Prints `response` in `format`. The function `text` renders it for `Format::Text`.
-pub(crate) fn answer<T>(
+pub(crate) fn print_response<T>(
     format: Format,
     response: Result<Response<T>, impl Into<Failure>>,
     text: impl FnOnce(T) -> String,
 ) -> Result<(), Failure> {
     match format {
-        Format::Json => json(response),
-        Format::Text => line(&text(response.map_err(Into::into)?.into_inner())),
+        Format::Json => print_json_response(response),
+        Format::Text => print_line(&text(response.map_err(Into::into)?.into_inner())),
     }
 }
 
@@ -154,31 +156,31 @@ pub(crate) fn answer<T>(
 /// progress messages. A write error is ignored, because there is nowhere to report it.
 pub(crate) fn print_to_stderr(text: &str) {
     let lines: Vec<Cow<'_, str>> = text.split('\n').map(printable).collect();
-    let text = wrapped(&format!("paxosd: {}", lines.join("\n")), columns(io::stderr()));
+    let text = wrapped(&format!("paxosd: {}", lines.join("\n")), terminal_columns(io::stderr()));
     drop(writeln!(io::stderr().lock(), "{text}"));
 }
 
 /// Writes a command line error from clap to standard error.
-pub(crate) fn usage(error: &clap::Error, env: &Env) {
+pub(crate) fn print_usage_error(error: &clap::Error, env: &Env) {
     let text = error.render();
     let mut stderr = io::stderr();
-    let is_coloured = stderr.is_terminal() && wants_colour(env);
+    let is_coloured = stderr.is_terminal() && env_allows_colour(env);
     let text = if is_coloured { text.ansi().to_string() } else { text.to_string() };
-    drop(write!(stderr, "{}", wrapped(&text, columns(io::stderr()))));
+    drop(write!(stderr, "{}", wrapped(&text, terminal_columns(io::stderr()))));
 }
 
 /// Returns the width in columns of the terminal on standard output, or `None` for a file or a pipe.
-pub(crate) fn width() -> Option<usize> {
-    columns(io::stdout())
+pub(crate) fn terminal_width() -> Option<usize> {
+    terminal_columns(io::stdout())
 }
 
 /// Returns the height in lines of the terminal on standard output, or `None` for a file or a pipe.
-pub(crate) fn height() -> Option<usize> {
+pub(crate) fn terminal_height() -> Option<usize> {
     let (_, Height(lines)) = terminal_size_of(io::stdout())?;
     (lines > 0).then_some(usize::from(lines))
 }
 
-fn columns(stream: impl AsFd) -> Option<usize> {
+fn terminal_columns(stream: impl AsFd) -> Option<usize> {
     let (Width(columns), _) = terminal_size_of(stream)?;
     // A terminal of unknown size reports 0.
     (columns > 0).then_some(usize::from(columns))
@@ -190,14 +192,14 @@ pub(crate) fn wrapped(text: &str, width: Option<usize>) -> String {
     let Some(width) = width else { return text.to_owned() };
     let wrap = |line: &str| {
         let start = line.len() - line.trim_start().len();
-        hanging(line, start + GAP.len(), width)
+        wrap_with_hanging_indent(line, start + COLUMN_GAP.len(), width)
     };
     text.split('\n').map(wrap).collect::<Vec<_>>().join("\n")
 }
 
 /// Wraps `line` between words to fit `width`, and indents all lines but the first by `indent`
 /// spaces.
-pub(crate) fn hanging(line: &str, indent: usize, width: usize) -> String {
+pub(crate) fn wrap_with_hanging_indent(line: &str, indent: usize, width: usize) -> String {
     let indent = " ".repeat(indent);
     // A word that is longer than a line is a URL or a path. It must not be split, so that users can
     // copy it.
@@ -212,10 +214,10 @@ pub(crate) fn hanging(line: &str, indent: usize, width: usize) -> String {
 
 /// Whether to use colours: on a terminal, unless the user has set `NO_COLOR`.
 pub(crate) fn should_use_colour(env: &Env) -> bool {
-    io::stdout().is_terminal() && wants_colour(env)
+    io::stdout().is_terminal() && env_allows_colour(env)
 }
 
-fn wants_colour(env: &Env) -> bool {
+fn env_allows_colour(env: &Env) -> bool {
     env.get("NO_COLOR").is_none_or(String::is_empty)
 }
 
@@ -255,7 +257,7 @@ mod tests {
 
     #[test]
     fn a_terminal_gets_lines_and_tabs_but_no_other_control_characters() {
-        let shown = for_terminal(b"a\x1b[2J\r\n\n\t\xc3\xa4\xc2\x9b\x9b\n");
+        let shown = escape_for_terminal(b"a\x1b[2J\r\n\n\t\xc3\xa4\xc2\x9b\x9b\n");
         assert_eq!(shown, "a\\u001b[2J\\u000d\n\n\t\u{e4}\\u009b\\x9b\n");
     }
 

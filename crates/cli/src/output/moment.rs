@@ -6,12 +6,12 @@ use chrono::{
 };
 
 /// The error message for a time that cannot be parsed.
-const FORMAT_HELP: &str = "write a time such as 14:05, 'yesterday 14:05:30', '10m ago', \
+const TIME_FORMAT_HELP: &str = "write a time such as 14:05, 'yesterday 14:05:30', '10m ago', \
                      '2026-12-29 14:05' or 2026-12-29T14:05:00Z; a zone is UTC or like -03:00";
 
 /// The zone abbreviations that `date` prints, with their usual offsets. CST and IST are left out
 /// because they are ambiguous.
-const ZONES: [(&str, &str); 16] = [
+const ZONE_OFFSETS: [(&str, &str); 16] = [
     ("utc gmt wet", "+00"),
     ("bst cet west", "+01"),
     ("cest eet sast", "+02"),
@@ -31,24 +31,24 @@ const ZONES: [(&str, &str); 16] = [
 ];
 
 /// Parses `text` into Unix time in milliseconds. A time without a zone is local time.
-pub(crate) fn parse(text: &str) -> Result<u64, &'static str> {
-    let moment = parse_at(&text.trim().to_lowercase(), &Local::now())?;
-    u64::try_from(moment.timestamp_millis()).map_err(|_| FORMAT_HELP)
+pub(crate) fn parse_unix_ms(text: &str) -> Result<u64, &'static str> {
+    let moment = parse_relative_to_now(&text.trim().to_lowercase(), &Local::now())?;
+    u64::try_from(moment.timestamp_millis()).map_err(|_| TIME_FORMAT_HELP)
 }
 
-/// Formats the Unix time `at_ms` in the local zone, with milliseconds and the offset. [`parse`]
-/// reads the result back exactly.
-pub(crate) fn exact(at_ms: u64) -> String {
+/// Formats the Unix time `at_ms` in the local zone, with milliseconds and the offset.
+/// [`parse_unix_ms`] reads the result back exactly.
+pub(crate) fn format_with_millis_and_offset(at_ms: u64) -> String {
     format_local(at_ms, "%F %T%.3f %:z")
 }
 
 /// Formats the Unix time `at_ms` in the local zone, in whole seconds and without the offset.
-pub(crate) fn short(at_ms: u64) -> String {
+pub(crate) fn format_to_seconds(at_ms: u64) -> String {
     format_local(at_ms, "%F %T")
 }
 
 /// Formats the offset that the local zone has at the Unix time `at_ms`, such as `+01:00`.
-pub(crate) fn zone(at_ms: u64) -> String {
+pub(crate) fn format_zone_offset(at_ms: u64) -> String {
     format_local(at_ms, "%:z")
 }
 
@@ -57,12 +57,15 @@ fn format_local(at_ms: u64, format: &str) -> String {
     moment.unwrap_or_default().with_timezone(&Local).format(format).to_string()
 }
 
-fn parse_at(text: &str, now: &DateTime<impl TimeZone>) -> Result<DateTime<Utc>, &'static str> {
+fn parse_relative_to_now(
+    text: &str,
+    now: &DateTime<impl TimeZone>,
+) -> Result<DateTime<Utc>, &'static str> {
     if let Some(ago) = text.strip_suffix("ago") {
         let ago = humantime::parse_duration(ago.trim())
             .ok()
             .and_then(|duration| TimeDelta::from_std(duration).ok());
-        return ago.and_then(|ago| now.to_utc().checked_sub_signed(ago)).ok_or(FORMAT_HELP);
+        return ago.and_then(|ago| now.to_utc().checked_sub_signed(ago)).ok_or(TIME_FORMAT_HELP);
     }
     // Unix time must have ten digits. A shorter number is more likely a mistyped time or date.
     let seconds = text.trim_start_matches('@');
@@ -71,7 +74,7 @@ fn parse_at(text: &str, now: &DateTime<impl TimeZone>) -> Result<DateTime<Utc>, 
     {
         return Ok(moment.to_utc());
     }
-    let text = &*normalize(text, now.date_naive()).ok_or(FORMAT_HELP)?;
+    let text = &*normalize_date_words(text, now.date_naive()).ok_or(TIME_FORMAT_HELP)?;
     if let Some(text) = ["z", "utc", "gmt"].iter().find_map(|name| text.strip_suffix(name)) {
         return parse_in_zone(text, &now.to_utc());
     }
@@ -84,13 +87,15 @@ fn parse_at(text: &str, now: &DateTime<impl TimeZone>) -> Result<DateTime<Utc>, 
     let zone = format!("{offset}{minutes}").parse::<FixedOffset>().ok();
     parse_in_zone(
         text,
-        &now.with_timezone(&zone.filter(|_| offset.len() <= "+00:00".len()).ok_or(FORMAT_HELP)?),
+        &now.with_timezone(
+            &zone.filter(|_| offset.len() <= "+00:00".len()).ok_or(TIME_FORMAT_HELP)?,
+        ),
     )
 }
 
 /// Normalises `text`: drops weekdays, replaces the names of months and zones by numbers, and moves
 /// the date to the front. A date without a year means its most recent occurrence.
-fn normalize(text: &str, today: NaiveDate) -> Option<String> {
+fn normalize_date_words(text: &str, today: NaiveDate) -> Option<String> {
     let mut month = None;
     let mut numbers = Vec::new();
     let mut rest = Vec::new();
@@ -100,7 +105,8 @@ fn normalize(text: &str, today: NaiveDate) -> Option<String> {
         } else if word.bytes().all(|it| it.is_ascii_digit()) {
             numbers.push(word.parse::<u16>().ok()?);
         } else if word.parse::<Weekday>().is_err() {
-            let zone = ZONES.iter().find(|(names, _)| names.split(' ').any(|name| name == word));
+            let zone =
+                ZONE_OFFSETS.iter().find(|(names, _)| names.split(' ').any(|name| name == word));
             rest.push(zone.filter(|_| text.contains(':')).map_or(word, |(_, offset)| offset));
         }
     }
@@ -136,7 +142,7 @@ fn parse_in_zone(text: &str, now: &DateTime<impl TimeZone>) -> Result<DateTime<U
     let parsed = formats.iter().find_map(|format| NaiveTime::parse_from_str(time, format).ok());
     let time = parsed
         .or((time.is_empty() && day.is_some()).then_some(NaiveTime::MIN))
-        .ok_or(FORMAT_HELP)?;
+        .ok_or(TIME_FORMAT_HELP)?;
     let day = day.unwrap_or(if time > now.time() { yesterday } else { today });
     let moment = now.timezone().from_local_datetime(&day.and_time(time)).single();
     Ok(moment.ok_or("the clocks were changed at that time; add a zone, such as +01:00")?.to_utc())
@@ -171,7 +177,10 @@ mod tests {
             ("2026-12-01 14:05 +0530", "01 08:35:00"),
             ("2026-12-01 14:05:00-08", "01 22:05:00"),
         ] {
-            assert_eq!(parse_at(text, &now).unwrap().to_string(), format!("2026-12-{utc} UTC"));
+            assert_eq!(
+                parse_relative_to_now(text, &now).unwrap().to_string(),
+                format!("2026-12-{utc} UTC")
+            );
         }
         for wrong in [
             "",
@@ -185,8 +194,11 @@ mod tests {
             "14:05 +01:00 x",
             "é:-é",
         ] {
-            assert!(parse_at(wrong, &now).is_err(), "{wrong}");
+            assert!(parse_relative_to_now(wrong, &now).is_err(), "{wrong}");
         }
-        assert_eq!(parse(&exact(1_790_000_000_123)), Ok(1_790_000_000_123));
+        assert_eq!(
+            parse_unix_ms(&format_with_millis_and_offset(1_790_000_000_123)),
+            Ok(1_790_000_000_123)
+        );
     }
 }

@@ -5,14 +5,14 @@ use std::borrow::Cow;
 use super::Tone;
 
 /// Spaces between two columns.
-pub(super) const GAP: &str = "  ";
+pub(super) const COLUMN_GAP: &str = "  ";
 
 /// Cells are padded to at most this many characters, so that one huge name does not make all rows
 /// huge.
 const PADDED_WIDTH_MAX: usize = 512;
 
 /// What a table shows where there is no value.
-pub(crate) const NOTHING: &str = "-";
+pub(crate) const EMPTY_CELL: &str = "-";
 
 /// Marks the end of a text that was cut.
 const ELLIPSIS: char = '…';
@@ -35,7 +35,7 @@ impl Cell {
 
     /// The number, or a dash where there is none.
     pub(crate) fn number(number: Option<u64>) -> Self {
-        Self::from(number.map_or_else(|| NOTHING.to_owned(), |number| number.to_string()))
+        Self::from(number.map_or_else(|| EMPTY_CELL.to_owned(), |number| number.to_string()))
     }
 }
 
@@ -49,7 +49,7 @@ impl<T: Into<String>> From<T> for Cell {
 #[derive(Debug)]
 pub(crate) struct Table<const COLUMNS: usize> {
     rows: Vec<[Cell; COLUMNS]>,
-    ranks: [u8; COLUMNS],
+    column_drop_ranks: [u8; COLUMNS],
 }
 
 impl<const COLUMNS: usize> Table<COLUMNS> {
@@ -57,10 +57,10 @@ impl<const COLUMNS: usize> Table<COLUMNS> {
     /// the columns with the highest ranks are left out. Columns of rank 0 are always shown.
     pub(crate) fn new(columns: [(&str, u8); COLUMNS]) -> Self {
         let headings = columns.map(|(heading, _)| Cell::new(heading, Tone::Strong));
-        Self { rows: vec![headings], ranks: columns.map(|(_, rank)| rank) }
+        Self { rows: vec![headings], column_drop_ranks: columns.map(|(_, rank)| rank) }
     }
 
-    pub(crate) fn row(&mut self, cells: [Cell; COLUMNS]) {
+    pub(crate) fn add_row(&mut self, cells: [Cell; COLUMNS]) {
         self.rows.push(cells);
     }
 
@@ -76,7 +76,9 @@ impl<const COLUMNS: usize> Table<COLUMNS> {
                 *width = (*width).max(cell.width());
             }
         }
-        for (width, _) in widths.iter_mut().zip(&self.ranks).filter(|(_, rank)| **rank == 0) {
+        for (width, _) in
+            widths.iter_mut().zip(&self.column_drop_ranks).filter(|(_, rank)| **rank == 0)
+        {
             *width = (*width).min(longest);
         }
         let widths = match width {
@@ -91,7 +93,7 @@ impl<const COLUMNS: usize> Table<COLUMNS> {
     /// Whether no row has a value in the column with this index.
     fn is_column_empty(&self, column: usize) -> bool {
         let mut cells = self.rows.iter().skip(1).filter_map(|row| row.get(column));
-        cells.all(|cell| cell.text == NOTHING)
+        cells.all(|cell| cell.text == EMPTY_CELL)
     }
 
     /// Chooses the columns that fit into `width_max`, lowest rank first. Returns the width of each
@@ -102,7 +104,7 @@ impl<const COLUMNS: usize> Table<COLUMNS> {
         width_max: usize,
     ) -> [Option<usize>; COLUMNS] {
         let mut columns: Vec<(u8, usize, usize)> = self
-            .ranks
+            .column_drop_ranks
             .iter()
             .zip(widths)
             .enumerate()
@@ -115,7 +117,7 @@ impl<const COLUMNS: usize> Table<COLUMNS> {
             if rank > 0 && self.is_column_empty(index) {
                 continue;
             }
-            let needed = if used == 0 { width } else { width + GAP.len() };
+            let needed = if used == 0 { width } else { width + COLUMN_GAP.len() };
             if rank > 0 && needed > width_max.saturating_sub(used) {
                 continue;
             }
@@ -133,18 +135,19 @@ fn render_row(row: &[Cell], widths: &[Option<usize>], colour: bool) -> String {
     let mut spaces = 0;
     for (cell, width) in row.iter().zip(widths) {
         let Some(width) = width else { continue };
-        let text = cut(&cell.text, *width);
+        let text = truncate_with_ellipsis(&cell.text, *width);
         // Write the padding before the next cell, so that it is not coloured and no line ends with
         // spaces.
         line.extend(std::iter::repeat_n(' ', spaces));
         line.push_str(&cell.tone.paint(&text, colour));
-        spaces = PADDED_WIDTH_MAX.min(*width).saturating_sub(text.chars().count()) + GAP.len();
+        spaces =
+            PADDED_WIDTH_MAX.min(*width).saturating_sub(text.chars().count()) + COLUMN_GAP.len();
     }
     line
 }
 
 /// Truncates `text` to `width` characters, with an ellipsis if it was longer.
-fn cut(text: &str, width: usize) -> Cow<'_, str> {
+fn truncate_with_ellipsis(text: &str, width: usize) -> Cow<'_, str> {
     if text.chars().count() <= width {
         return Cow::Borrowed(text);
     }
@@ -158,8 +161,8 @@ mod tests {
     #[test]
     fn columns_are_as_wide_as_their_widest_cell() {
         let mut table = Table::new([("NAME", 0), ("ID", 0), ("STATE", 0)]);
-        table.row(["proposer1".into(), Cell::number(Some(1)), Cell::new("leader", Tone::Good)]);
-        table.row(["é".into(), Cell::number(None), "down".into()]);
+        table.add_row(["proposer1".into(), Cell::number(Some(1)), Cell::new("leader", Tone::Good)]);
+        table.add_row(["é".into(), Cell::number(None), "down".into()]);
         assert_eq!(
             table.render(false, None),
             "NAME       ID  STATE\n\
@@ -171,7 +174,7 @@ mod tests {
     #[test]
     fn a_huge_cell_stays_whole_and_makes_no_other_row_huge() {
         let mut table = Table::new([("NAME", 0), ("ID", 0)]);
-        table.row(["n".repeat(100_000).into(), Cell::number(Some(1))]);
+        table.add_row(["n".repeat(100_000).into(), Cell::number(Some(1))]);
         let lengths: Vec<usize> = table.render(false, None).lines().map(str::len).collect();
         assert_eq!(lengths, [PADDED_WIDTH_MAX + 4, 100_003]);
     }
@@ -179,7 +182,7 @@ mod tests {
     #[test]
     fn colour_changes_no_width() {
         let mut table = Table::new([("A", 0), ("B", 0)]);
-        table.row([Cell::new("x", Tone::Bad), "y".into()]);
+        table.add_row([Cell::new("x", Tone::Bad), "y".into()]);
         let shown = "\x1b[1mA\x1b[0m  \x1b[1mB\x1b[0m\n\x1b[31mx\x1b[0m  y";
         assert_eq!(table.render(true, None), shown);
     }
@@ -187,7 +190,7 @@ mod tests {
     #[test]
     fn a_narrow_terminal_gets_the_columns_that_matter_most() {
         let mut table = Table::new([("NAME", 0), ("ADDRESS", 2), ("STATE", 0), ("SLOT", 1)]);
-        table.row(["acceptor1".into(), "10.0.0.1:4001".into(), "voting".into(), "12".into()]);
+        table.add_row(["acceptor1".into(), "10.0.0.1:4001".into(), "voting".into(), "12".into()]);
         let shown = |width| table.render(false, Some(width));
         assert_eq!(shown(38), table.render(false, None));
         assert_eq!(shown(37), "NAME       STATE   SLOT\nacceptor1  voting  12");
@@ -198,7 +201,7 @@ mod tests {
     #[test]
     fn a_terminal_gets_no_empty_column_and_a_script_gets_all() {
         let mut table = Table::new([("NAME", 0), ("LEADER", 2), ("SLOT", 1)]);
-        table.row(["acceptor1".into(), Cell::number(None), Cell::number(Some(12))]);
+        table.add_row(["acceptor1".into(), Cell::number(None), Cell::number(Some(12))]);
         assert_eq!(table.render(false, Some(80)), "NAME       SLOT\nacceptor1  12");
         assert_eq!(table.render(false, None), "NAME       LEADER  SLOT\nacceptor1  -       12");
     }
@@ -207,7 +210,7 @@ mod tests {
     fn a_column_that_does_not_fit_makes_way_for_a_smaller_one() {
         let mut table = Table::new([("NAME", 0), ("ADDRESS", 1), ("ROLE", 2)]);
         let host = "acceptor1.acceptors.paxos.svc.cluster.local:4001";
-        table.row(["acceptor1".into(), host.into(), "acceptor".into()]);
+        table.add_row(["acceptor1".into(), host.into(), "acceptor".into()]);
         assert_eq!(table.render(false, Some(40)), "NAME       ROLE\nacceptor1  acceptor");
     }
 }

@@ -6,13 +6,13 @@ use std::str::Utf8Chunk;
 use super::printable;
 
 /// Formats `count` with the noun `what` in the singular or plural, as in "1 key" and "2 keys".
-pub(crate) fn counted(count: u64, what: &str) -> String {
+pub(crate) fn count_with_noun(count: u64, what: &str) -> String {
     format!("{count} {what}{}", if count == 1 { "" } else { "s" })
 }
 
 /// Formats a key or a value for use within one line. Control characters are escaped, and bytes that
 /// are not UTF-8 become \x escapes.
-pub(crate) fn shown(bytes: &[u8]) -> String {
+pub(crate) fn escape_for_display(bytes: &[u8]) -> String {
     let chunk = |chunk: Utf8Chunk<'_>| {
         format!("{}{}", printable(chunk.valid()), chunk.invalid().escape_ascii())
     };
@@ -34,6 +34,9 @@ mod tests {
 
     #[test]
     fn keys_that_are_no_text_look_different() {
-        assert_eq!([shown(b"a\xfe\n"), shown(b"a\xff")], ["a\\xfe\\u000a", "a\\xff"]);
+        assert_eq!(
+            [escape_for_display(b"a\xfe\n"), escape_for_display(b"a\xff")],
+            ["a\\xfe\\u000a", "a\\xff"]
+        );
     }
 }

@@ -8,13 +8,13 @@ use paxosd_core::kv::Store;
 use paxosd_storage::Replacement;
 
 use crate::output::exit::{Exit, Failure};
-use crate::output::{self, counted};
+use crate::output::{self, count_with_noun};
 
 /// The file name that means standard input or standard output.
-pub(crate) const STDIO_NAME: &str = "-";
+pub(crate) const STDIO_FILE_NAME: &str = "-";
 
 /// Creates the temporary file for a backup that will replace `file`.
-pub(crate) fn begin(file: &Path) -> io::Result<Replacement> {
+pub(crate) fn create_temporary_backup(file: &Path) -> io::Result<Replacement> {
     let new = Replacement::private(file)?;
     // A symbolic link is replaced, not followed. Following a link such as `latest` would overwrite
     // an older backup.
@@ -29,16 +29,16 @@ pub(crate) fn begin(file: &Path) -> io::Result<Replacement> {
 }
 
 /// Describes `store` for a message, as in "3 keys and 1 lease at revision 7".
-pub(crate) fn keys_in(store: &Store) -> String {
+pub(crate) fn describe_keys_and_leases(store: &Store) -> String {
     let [keys, leases] =
         [store.len(), store.leases().count()].map(|count| u64::try_from(count).unwrap_or(u64::MAX));
-    let (keys, leases) = (counted(keys, "key"), counted(leases, "lease"));
+    let (keys, leases) = (count_with_noun(keys, "key"), count_with_noun(leases, "lease"));
     format!("{keys} and {leases} at revision {}", store.revision())
 }
 
 /// Whether `file` is a regular file that begins like a backup. A pipe is not inspected, because
 /// reading would consume its data.
-pub(crate) fn has_backup(file: &Path) -> bool {
+pub(crate) fn is_backup_file(file: &Path) -> bool {
     let mut head = [0; 8];
     file.is_file()
         && File::open(file).and_then(|mut it| it.read_exact(&mut head)).is_ok()
@@ -46,8 +46,8 @@ pub(crate) fn has_backup(file: &Path) -> bool {
 }
 
 /// Opens `file` for reading, or standard input if `file` is `-`.
-pub(crate) fn input(file: &Path) -> Result<Box<dyn Read>, Failure> {
-    if file == Path::new(STDIO_NAME) {
+pub(crate) fn open_file_or_stdin(file: &Path) -> Result<Box<dyn Read>, Failure> {
+    if file == Path::new(STDIO_FILE_NAME) {
         return Ok(Box::new(BufReader::new(io::stdin())));
     }
     let opened = File::open(file);
@@ -61,7 +61,7 @@ pub(crate) fn backup_write_failure(file: &Path, error: &io::Error) -> Failure {
 }
 
 /// The failure for a backup that cannot be used because of `error`.
-pub(crate) fn unusable(file: &Path, error: &dyn std::error::Error) -> Failure {
+pub(crate) fn unusable_backup_failure(file: &Path, error: &dyn std::error::Error) -> Failure {
     let message = format!("the backup {} cannot be used: {error}", file.display());
     Failure::new(Exit::Error, message).hint("use another backup")
 }

@@ -10,9 +10,9 @@ use paxosd_core::types::Role;
 use paxosd_node::{HugePages, telemetry};
 
 use crate::args::RunArgs;
-use crate::connect::config::{config_file, own_machine};
+use crate::connect::config::{config_file, named_machine_and_env};
 use crate::output::exit::{Exit, Failure};
-use crate::process::die_with;
+use crate::process::die_with_parent;
 use crate::services::start;
 
 /// The log target of this module. It differs from the module path, because users name it in their
@@ -25,7 +25,7 @@ const ERROR_OUTPUT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Runs the nodes that `args` select, until a signal stops them. `warnings` are logged first.
 pub(crate) fn run(args: &RunArgs, env: &Env, warnings: &[String]) -> Result<(), Failure> {
     if let Some(parent) = args.parent {
-        die_with(parent)?;
+        die_with_parent(parent)?;
     }
     let huge_pages = HugePages::disable();
     let file = config_file(args.config.as_deref(), env);
@@ -40,7 +40,7 @@ pub(crate) fn run(args: &RunArgs, env: &Env, warnings: &[String]) -> Result<(), 
     {
         config
             .sharing_machine(&node.name)
-            .map_or(Ok(()), |machine| start::prepare(&config, machine))?;
+            .map_or(Ok(()), |machine| start::prepare_machine_start(&config, machine))?;
     }
     let (log, last_lines) = telemetry::init(&config.log).context("start the log")?;
     for warning in warnings {
@@ -67,7 +67,7 @@ fn selected_nodes(
         config.machine(name).map_or_else(|| vec![name.clone()], |it| it.node_names().into())
     };
     let (machine, machine_env) =
-        own_machine(config, args.name.first().map(String::as_str), env).unzip();
+        named_machine_and_env(config, args.name.first().map(String::as_str), env).unzip();
     let machine_from_env = machine.filter(|_| args.name.is_empty()).map(|machine| &machine.name);
     let names: Vec<String> = args.name.iter().chain(machine_from_env).flat_map(nodes_of).collect();
     let env = machine_env.as_ref().unwrap_or(env);

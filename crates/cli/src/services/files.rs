@@ -9,17 +9,17 @@ use paxosd_storage::replace_private;
 use crate::output::exit::Failure;
 
 /// The directory in which an installed machine keeps its configuration and secrets.
-pub(crate) const ETC: &str = "/etc/paxosd";
+pub(crate) const INSTALLED_CONFIG_DIR: &str = "/etc/paxosd";
 
 /// Writes a file that only its owner may read. The file is replaced atomically, so a node that
 /// reads it concurrently sees either the old or the new text.
-pub(crate) fn write(dir: &Path, name: &str, text: &str) -> Result<(), Failure> {
+pub(crate) fn write_private_file(dir: &Path, name: &str, text: &str) -> Result<(), Failure> {
     let file = dir.join(name);
     replace_private(&file, text.as_bytes())
         .map_err(|error| Failure::io(format_args!("write {}", file.display()), &error))
 }
 
-pub(crate) fn create_dir(dir: &Path) -> Result<(), Failure> {
+pub(crate) fn create_private_dir(dir: &Path) -> Result<(), Failure> {
     let made = DirBuilder::new().recursive(true).mode(0o700).create(dir);
     made.map_err(|error| Failure::io(format_args!("make {}", dir.display()), &error))
 }

@@ -15,7 +15,7 @@ use crate::output::exit::{Exit, Failure};
 
 /// The timeout for the readiness probe of a proposer, and the extra time allowed for a response to
 /// arrive.
-const MARGIN: Duration = Duration::from_secs(2);
+const NETWORK_DELAY_ALLOWANCE: Duration = Duration::from_secs(2);
 
 /// Why a request to change the machines has failed.
 pub(crate) enum CallFailure {
@@ -29,23 +29,25 @@ pub(crate) enum CallFailure {
 }
 
 /// Sends `call` to the first of `proposers` that reaches a leader, and returns the resulting epoch.
-pub(crate) async fn call(
+pub(crate) async fn send_member_call(
     client: &HttpClient,
     proposers: &[Endpoint],
     call: MemberCall,
     timeout: Duration,
 ) -> Result<TableEpoch, CallFailure> {
     let proposer = first_connected_proposer(client, proposers).await?;
-    let path = proposer.path(&format!("{PATH}?timeout_ms={}", timeout.as_millis().max(1)));
+    let path = proposer.prefixed_path(&format!("{PATH}?timeout_ms={}", timeout.as_millis().max(1)));
     let body = json!(CallRequest { call, has_begun: None }).to_string();
-    let reply =
-        match client.post_json(&proposer.address, &path, body.into(), timeout + MARGIN).await {
-            Ok(reply) => reply,
-            Err(error @ ClientError::NotSent { .. }) => {
-                return Err(CallFailure::NotApplied(error.to_string()));
-            }
-            Err(error) => return Err(CallFailure::Unknown(error.to_string())),
-        };
+    let reply = match client
+        .post_json(&proposer.address, &path, body.into(), timeout + NETWORK_DELAY_ALLOWANCE)
+        .await
+    {
+        Ok(reply) => reply,
+        Err(error @ ClientError::NotSent { .. }) => {
+            return Err(CallFailure::NotApplied(error.to_string()));
+        }
+        Err(error) => return Err(CallFailure::Unknown(error.to_string())),
+    };
     let Ok(response) = serde_json::from_slice::<CallResponse>(&reply.body) else {
         let why = reason(&reply.body).unwrap_or(reply.status.to_string());
         return Err(match reply.status {
@@ -74,15 +76,21 @@ pub(crate) async fn call(
 /// Returns the first of `proposers` that reaches a leader.
 ///
 /// The client library's failover is not used here. The call goes to a single proposer and is never
-/// resent, so that `call` can tell whether the change may have been applied. Only this probe moves
-/// on to the next proposer.
+/// resent, so that the sender can tell whether the change may have been applied. Only this probe
+/// moves on to the next proposer.
 async fn first_connected_proposer<'e>(
     client: &HttpClient,
     proposers: &'e [Endpoint],
 ) -> Result<&'e Endpoint, CallFailure> {
     let mut why = "no machine answers";
     for proposer in proposers {
-        match client.get(&proposer.address, &proposer.path("/readyz?connected=true"), MARGIN).await
+        match client
+            .get(
+                &proposer.address,
+                &proposer.prefixed_path("/readyz?connected=true"),
+                NETWORK_DELAY_ALLOWANCE,
+            )
+            .await
         {
             Ok(reply) if reply.status.is_success() => return Ok(proposer),
             Ok(_) => why = "no machine reaches a leader",

@@ -11,14 +11,14 @@ use paxosd_core::types::Role;
 use paxosd_storage::member_table;
 
 use crate::output::exit::{Exit, Failure};
-use crate::services::join::Joining;
+use crate::services::join::JoiningMachine;
 
 /// The prefix of the lines in a join marker that contain the URL of a peer.
-pub(crate) const PEER_LINE: &str = "peer: ";
+pub(crate) const PEER_LINE_PREFIX: &str = "peer: ";
 
 /// Runs `Start::decide`, and calls `query_peers` whenever the decision needs a response from the
 /// peers. Never returns `Start::Ask`.
-pub(crate) fn decide(
+pub(crate) fn decide_start_querying_peers(
     directory: Directory,
     order: Order,
     mut query_peers: impl FnMut() -> Result<Peers, Failure>,
@@ -40,7 +40,7 @@ pub(crate) fn decide(
 /// Two checks of `paxosd etcd` are unnecessary here. The directories carry the machine's number, so
 /// they cannot belong to another machine. And the configuration file lets the machine reach new
 /// machines without querying its peers.
-pub(crate) fn prepare(config: &Config, own: &MachineConfig) -> Result<(), Failure> {
+pub(crate) fn prepare_machine_start(config: &Config, own: &MachineConfig) -> Result<(), Failure> {
     let file = config.member_table_file(&own.name);
     let directory = if member_table::has_data(&config.data_dir, own.number()) {
         Directory::Member
@@ -51,7 +51,7 @@ pub(crate) fn prepare(config: &Config, own: &MachineConfig) -> Result<(), Failur
     };
     let marker = config.join_marker(&own.node_name(Role::Learner));
     let text = marker.as_ref().and_then(|path| fs::read_to_string(path).ok()).unwrap_or_default();
-    let urls = text.lines().filter_map(|line| line.strip_prefix(PEER_LINE)?.parse().ok());
+    let urls = text.lines().filter_map(|line| line.strip_prefix(PEER_LINE_PREFIX)?.parse().ok());
     let peers: Vec<_> = urls.map(Url::peer_address).collect();
     let intent = match marker {
         None => Intent::New,
@@ -62,9 +62,15 @@ pub(crate) fn prepare(config: &Config, own: &MachineConfig) -> Result<(), Failur
     let order = Order { intent, list, has_address_of_another: false };
     let mut received_table = None;
     let query_peers = || {
-        Joining { config, own, has_number: true, peers: peers.clone() }.join(&mut received_table)
+        JoiningMachine {
+            config,
+            own_machine: own,
+            has_fixed_machine_number: true,
+            peers: peers.clone(),
+        }
+        .join(&mut received_table)
     };
-    match decide(directory, order, query_peers)? {
+    match decide_start_querying_peers(directory, order, query_peers)? {
         Start::Resume => Ok(()),
         Start::Refuse(StartRefusal::NotListed) => {
             Err(Failure::new(Exit::Refused, format!("the cluster does not list {}", own.name))
@@ -72,7 +78,7 @@ pub(crate) fn prepare(config: &Config, own: &MachineConfig) -> Result<(), Failur
         }
         Start::Refuse(why) => Err(Failure::new(Exit::Refused, why.to_string())
             .hint("give it a file with today's machines")
-            .also_hint(&format!("for a new, empty cluster, delete {}", file.display()))),
+            .append_hint(&format!("for a new, empty cluster, delete {}", file.display()))),
         // Store the received table of machines, or else delete the old one. The old table must not
         // be reused, because a restored cluster may be about to form.
         Start::Ask | Start::Form | Start::Join => {

@@ -10,7 +10,7 @@ use uuid::Uuid;
 use crate::output::exit::{Exit, Failure};
 
 /// The comment at the top of a new token file.
-const FILE_HEADER: &str = "\
+const TOKEN_FILE_HEADER: &str = "\
 # Who may call the nodes of the cluster. The setting api.tokens_file names this file, and running
 # nodes follow it. `paxosd token` adds an entry; remove one, and its token is worth nothing.
 #
@@ -19,13 +19,13 @@ const FILE_HEADER: &str = "\
 ";
 
 /// Generates a random token or key.
-pub(crate) fn secret() -> String {
+pub(crate) fn generate_secret() -> String {
     // Each UUID contains 122 random bits from the operating system.
     format!("{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple())
 }
 
 /// Adds `line` to the tokens in `file`, which may not exist yet.
-pub(crate) fn add(file: &Path, line: &str) -> Result<(), Failure> {
+pub(crate) fn append_to_token_file(file: &Path, line: &str) -> Result<(), Failure> {
     let failure = |act: &str, error| Failure::io(format_args!("{act} {}", file.display()), &error);
     let old = match fs::read_to_string(file) {
         Ok(text) => text.replace('\u{feff}', ""),
@@ -40,7 +40,7 @@ pub(crate) fn add(file: &Path, line: &str) -> Result<(), Failure> {
         Failure::new(Exit::Refused, format!("{}: {error}", file.display()))
     };
     Tokens::parse(&old).map_err(|error| refuse(&error))?;
-    let head = if old.is_empty() { FILE_HEADER } else { "" };
+    let head = if old.is_empty() { TOKEN_FILE_HEADER } else { "" };
     let gap = if old.is_empty() || old.ends_with('\n') { "" } else { "\n" };
     let new = format!("{head}{gap}{line}");
     Tokens::parse(&format!("{old}{new}")).map_err(|error| refuse(&error))?;
@@ -67,15 +67,16 @@ mod tests {
     fn an_entry_is_added_and_the_rest_of_the_file_stays() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("tokens.yaml");
-        add(&file, &Tokens::line("one", "1", &[Permission::Read])).unwrap();
+        append_to_token_file(&file, &Tokens::line("one", "1", &[Permission::Read])).unwrap();
         let text = fs::read_to_string(&file).unwrap();
-        assert!(text.starts_with(FILE_HEADER), "{text}");
+        assert!(text.starts_with(TOKEN_FILE_HEADER), "{text}");
         // Simulate a manual edit that leaves no final newline.
         fs::write(&file, format!("{text}# mine")).unwrap();
-        add(&file, &Tokens::line("two", "2", &[Permission::Write])).unwrap();
+        append_to_token_file(&file, &Tokens::line("two", "2", &[Permission::Write])).unwrap();
         let text = fs::read_to_string(&file).unwrap();
         assert!(text.contains("# mine\n- {name: \"two\""), "{text}");
-        let again = add(&file, &Tokens::line("one", "3", &[Permission::Read])).unwrap_err();
+        let again = append_to_token_file(&file, &Tokens::line("one", "3", &[Permission::Read]))
+            .unwrap_err();
         assert!(again.exit == Exit::Refused && again.message.contains("called `one`"), "{again}");
         assert_eq!(fs::read_to_string(&file).unwrap(), text);
     }

@@ -6,15 +6,15 @@ use paxosd_config::Env;
 use paxosd_http::access::Entry;
 
 use crate::args::TokenArgs;
-use crate::connect::config::{cluster, config_file};
+use crate::connect::config::{config_file, load_cluster_config};
 use crate::output;
 use crate::output::exit::Failure;
-use crate::services::token::{add, secret};
+use crate::services::token::{append_to_token_file, generate_secret};
 
 /// Prints a new token, and adds its hash to the token file if `args` name a caller. A caller that
 /// authenticates with a certificate needs no token, so only its entry is added.
 pub(crate) fn token(args: &TokenArgs, env: &Env) -> Result<(), Failure> {
-    let secret = secret();
+    let secret = generate_secret();
     if let (Some(name), Some(file)) = (&args.name, &args.file) {
         let non_empty = |list: &Vec<String>| (!list.is_empty()).then(|| list.clone());
         let entry = Entry {
@@ -26,12 +26,12 @@ pub(crate) fn token(args: &TokenArgs, env: &Env) -> Result<(), Failure> {
             read_prefixes: non_empty(&args.read_prefixes),
         };
         let is_new = !file.exists();
-        add(file, &entry.line())?;
+        append_to_token_file(file, &entry.line())?;
         if is_new {
             output::print_to_stderr(&new_file_notice(file, env));
         }
     }
-    if args.common_name.is_some() { Ok(()) } else { output::line(&secret) }
+    if args.common_name.is_some() { Ok(()) } else { output::print_line(&secret) }
 }
 
 /// Returns the notice that the token file `file` was just created. If the cluster seems to have
@@ -40,7 +40,8 @@ fn new_file_notice(file: &Path, env: &Env) -> String {
     let new = format!("{} is a new token file, with only this caller", file.display());
     // In a directory of `paxosd init`, the original token file is beside the configuration.
     let beside_config = config_file(None, env).with_file_name("tokens.yaml");
-    let configured = cluster(None, env).map(|config| PathBuf::from(config.api.tokens_file));
+    let configured =
+        load_cluster_config(None, env).map(|config| PathBuf::from(config.api.tokens_file));
     let is_other =
         |path: &PathBuf| path.is_file() && path.canonicalize().ok() != file.canonicalize().ok();
     let candidates = [Ok(beside_config), configured, Ok("paxosd-cluster/admin/tokens.yaml".into())];

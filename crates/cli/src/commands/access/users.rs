@@ -13,8 +13,8 @@ use crate::args::{Format, GatewayArgs, NewUser, UsersArgs, UsersCommand};
 use crate::connect::connect;
 use crate::output::changes::write_failure;
 use crate::output::exit::Failure;
-use crate::output::{self, NOTHING, Table, shown};
-use crate::services::token::secret;
+use crate::output::{self, EMPTY_CELL, Table, escape_for_display};
+use crate::services::token::generate_secret;
 
 /// The response to the calls below `/users`.
 #[derive(Deserialize)]
@@ -44,33 +44,33 @@ struct User {
 /// Runs a subcommand of `paxosd users`.
 pub(crate) async fn users(args: UsersArgs, env: &Env) -> Result<(), Failure> {
     match args.order {
-        UsersCommand::Add(user) => add(&user, env).await,
-        UsersCommand::List(gateways) => list(&gateways, env).await,
+        UsersCommand::Add(user) => add_user(&user, env).await,
+        UsersCommand::List(gateways) => list_users(&gateways, env).await,
         UsersCommand::Rotate { name, finish, gateways } => {
-            rotate(&name, finish, &gateways, env).await
+            rotate_token(&name, finish, &gateways, env).await
         }
         UsersCommand::Revoke { name, gateways } => {
             let path = format!("/users/{}", utf8_percent_encode(&name, NON_ALPHANUMERIC));
             let doubt = write_failure("the user is revoked", "it is safe to try again");
             let text = |response: UsersResponse| {
-                response.warn();
+                response.warn_if_auth_disabled();
                 if response.in_file.contains(&name) {
                     output::print_to_stderr(
                         "warning: the token file still has a caller of that name",
                     );
                 }
-                format!("ok: {} is revoked", shown(name.as_bytes()))
+                format!("ok: {} is revoked", escape_for_display(name.as_bytes()))
             };
             let call = Call::new(Effect::Write, Method::DELETE, path);
             let revoked = connect(&gateways, env).await?.call(call).await;
-            output::answer(gateways.output, revoked.map_err(doubt), text)
+            output::print_response(gateways.output, revoked.map_err(doubt), text)
         }
     }
 }
 
 /// Adds `user` and prints its new token. The cluster receives only the hash of the token.
-async fn add(user: &NewUser, env: &Env) -> Result<(), Failure> {
-    let token = user.common_name.is_none().then(secret);
+async fn add_user(user: &NewUser, env: &Env) -> Result<(), Failure> {
+    let token = user.common_name.is_none().then(generate_secret);
     let fields = [
         ("name", json!(user.name)),
         ("sha256", json!(token.as_deref().map(Entry::hash_of))),
@@ -85,11 +85,13 @@ async fn add(user: &NewUser, env: &Env) -> Result<(), Failure> {
     let added = connect(&user.gateways, env).await?.call::<UsersResponse>(call).await;
     let hint = "revoke the user if `paxosd users list` shows it, and add it again";
     let response = match added.map_err(write_failure("the user was added", hint)) {
-        Err(failure) if user.gateways.output == Format::Json => return output::raw(Err(failure)),
+        Err(failure) if user.gateways.output == Format::Json => {
+            return output::print_response_body(Err(failure));
+        }
         reply => reply?,
     };
-    response.warn();
-    output::line(&match user.gateways.output {
+    response.warn_if_auth_disabled();
+    output::print_line(&match user.gateways.output {
         Format::Json => {
             json!({ "ok": true, "token": token, "in_force": response.in_force }).to_string()
         }
@@ -100,13 +102,13 @@ async fn add(user: &NewUser, env: &Env) -> Result<(), Failure> {
 
 /// Gives the user `name` a new token beside the old token. With `finish`, invalidates the old token
 /// instead.
-async fn rotate(
+async fn rotate_token(
     name: &str,
     finish: bool,
     gateways: &GatewayArgs,
     env: &Env,
 ) -> Result<(), Failure> {
-    let token = (!finish).then(secret);
+    let token = (!finish).then(generate_secret);
     let body = json!({ "sha256": token.as_deref().map(Entry::hash_of), "finish": finish });
     let path = format!("/users/{}/token", utf8_percent_encode(name, NON_ALPHANUMERIC));
     let done = connect(gateways, env)
@@ -114,8 +116,10 @@ async fn rotate(
         .call::<UsersResponse>(Call::post(Effect::Write, &path, &body)?)
         .await;
     match done.map_err(write_failure("the token has changed", "run the same command again")) {
-        Err(failure) if gateways.output == Format::Json => return output::raw(Err(failure)),
-        reply => reply?.warn(),
+        Err(failure) if gateways.output == Format::Json => {
+            return output::print_response_body(Err(failure));
+        }
+        reply => reply?.warn_if_auth_disabled(),
     }
     if !finish {
         output::print_to_stderr(
@@ -123,38 +127,38 @@ async fn rotate(
              another run invalidates this new token",
         );
     }
-    output::line(&match gateways.output {
+    output::print_line(&match gateways.output {
         Format::Json => json!({ "ok": true, "token": token }).to_string(),
         Format::Text => token.unwrap_or_else(|| "ok: only the newest token works".to_owned()),
     })
 }
 
-async fn list(gateways: &GatewayArgs, env: &Env) -> Result<(), Failure> {
+async fn list_users(gateways: &GatewayArgs, env: &Env) -> Result<(), Failure> {
     let reply = connect(gateways, env).await?.call::<UsersResponse>(Call::get("/users")).await;
     if gateways.output == Format::Json {
-        return output::json(reply);
+        return output::print_json_response(reply);
     }
     let response = reply?;
     let mut table = Table::new([("NAME", 0), ("SHOWS", 1), ("MAY", 0), ("KEYS", 0)]);
     for user in &response.users {
-        let may = if user.may.is_empty() { NOTHING.to_owned() } else { user.may.join(",") };
-        let cells = [&user.name, &user.credential, &may, &user.keys()];
-        table.row(cells.map(|text| shown(text.as_bytes()).into()));
+        let may = if user.may.is_empty() { EMPTY_CELL.to_owned() } else { user.may.join(",") };
+        let cells = [&user.name, &user.credential, &may, &user.describe_accessible_keys()];
+        table.add_row(cells.map(|text| escape_for_display(text.as_bytes()).into()));
     }
-    output::line(&table.render(output::should_use_colour(env), output::width()))?;
+    output::print_line(&table.render(output::should_use_colour(env), output::terminal_width()))?;
     if !response.in_file.is_empty() {
         output::print_to_stderr(&format!(
             "the token file also has {}",
             response.in_file.join(", ")
         ));
     }
-    response.warn();
+    response.warn_if_auth_disabled();
     Ok(())
 }
 
 impl UsersResponse {
     /// Warns if the cluster does not require authentication, so that users have no effect yet.
-    fn warn(&self) {
+    fn warn_if_auth_disabled(&self) {
         if !self.in_force {
             output::print_to_stderr(
                 "warning: users are not in effect yet\n  hint: name a file in api.tokens_file, \
@@ -166,9 +170,9 @@ impl UsersResponse {
 
 impl User {
     /// Returns the cell of the `KEYS` column: the keys that this user may access.
-    fn keys(&self) -> String {
+    fn describe_accessible_keys(&self) -> String {
         if !self.may.iter().any(|right| right == "read" || right == "write") {
-            NOTHING.to_owned()
+            EMPTY_CELL.to_owned()
         } else if !self.is_limited {
             "all".to_owned()
         } else if self.roles == [format!("paxosd:{}", self.name)] {

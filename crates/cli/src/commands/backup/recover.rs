@@ -12,15 +12,15 @@ use paxosd_storage::{BackupError, Contents, DiskError, Survivors, SurvivorsError
 use crate::args::RecoverArgs;
 use crate::output;
 use crate::output::exit::{Exit, Failure};
-use crate::services::backup_file::keys_in;
-use crate::services::restore::Founder;
+use crate::services::backup_file::describe_keys_and_leases;
+use crate::services::restore::FoundingLearner;
 
 /// The hint for a new cluster that has the same name as the old cluster.
-const RENAME_HINT: &str = "change `cluster.name` in the configuration of all machines, so that \
-                           no old node can join the new cluster";
+const RENAME_CLUSTER_HINT: &str = "change `cluster.name` in the configuration of all \
+    machines, so that no old node can join the new cluster";
 
-/// Replaces `RENAME_HINT` for a cluster that uses etcd's flags. The name of such a cluster is
-/// derived from the names of its first members.
+/// Replaces `RENAME_CLUSTER_HINT` for a cluster that uses etcd's flags. The name of such a cluster
+/// is derived from the names of its first members.
 const RENAME_MEMBERS_HINT: &str = "move the old directories away, and give the members new names:
     paxosd init --restore NEW-NAME=PEER-URL,...
   That prints their flags. In place of its restore, run:
@@ -28,23 +28,24 @@ const RENAME_MEMBERS_HINT: &str = "move the old directories away, and give the m
 
 /// Reports the surviving data, asks for confirmation, and founds the new cluster.
 pub(crate) fn recover(args: &RecoverArgs, env: &Env) -> Result<(), Failure> {
-    let mut founder = Founder::of(&args.founder, env)?;
+    let mut founder = FoundingLearner::of(&args.founder, env)?;
     // `--skip-to` leaves a gap in the indices, and the values that survive only on acceptors must
     // come after that gap. So `Survivors` inserts the gap, and the founder must not insert it
     // again.
     let skip_to = founder.continuation.skip_to.take();
-    let (_, now_ms) = founder.settings;
+    let (_, now_ms) = founder.segment_bytes_and_now_ms;
     let found = Survivors::find(&args.places, skip_to, now_ms).map_err(to_failure)?;
     let Contents { epoch, index, .. } = found.contents();
     let cluster = &founder.identity.cluster;
     if epoch.cluster == *cluster {
         let message = format!("the old cluster has the name `{cluster}` too");
-        let hint = if founder.is_from_etcd_flags() { RENAME_MEMBERS_HINT } else { RENAME_HINT };
+        let hint =
+            if founder.is_from_etcd_flags() { RENAME_MEMBERS_HINT } else { RENAME_CLUSTER_HINT };
         return Err(Failure::new(Exit::Refused, message).hint(hint));
     }
-    founder.check(*index)?;
-    output::line(&report(&found, &founder, skip_to))?;
-    if !args.yes && !confirm()? {
+    founder.check_can_restore(*index)?;
+    output::print_line(&describe_surviving_data(&found, &founder, skip_to))?;
+    if !args.yes && !ask_for_confirmation()? {
         return Err(Failure::new(Exit::Error, "nothing was changed"));
     }
     let broken = |error: BackupError| {
@@ -55,11 +56,15 @@ pub(crate) fn recover(args: &RecoverArgs, env: &Env) -> Result<(), Failure> {
         };
         Failure::new(Exit::Error, format!("the old data cannot be used: {error}")).hint(hint)
     };
-    founder.begin_with(found.into_backup().map_err(broken)?, broken)
+    founder.restore_and_report(found.into_backup().map_err(broken)?, broken)
 }
 
 /// Returns the report for the operator: which data has survived, and which may be lost.
-fn report(found: &Survivors, founder: &Founder, skip_to: Option<Index>) -> String {
+fn describe_surviving_data(
+    found: &Survivors,
+    founder: &FoundingLearner,
+    skip_to: Option<Index>,
+) -> String {
     let Survivors { learners, acceptors: (surviving, total), delivered, left_out, .. } = found;
     let oldest = found.oldest();
     let newest = found.contents().index;
@@ -109,8 +114,8 @@ fn report(found: &Survivors, founder: &Founder, skip_to: Option<Index>) -> Strin
             found.without_quorum
         ));
     }
-    let revisions = founder.revisions(found.keys.revision(), "answer no");
-    lines.push(format!("It gets {}. {revisions}", keys_in(&found.keys)));
+    let revisions = founder.describe_next_revision(found.keys.revision(), "answer no");
+    lines.push(format!("It gets {}. {revisions}", describe_keys_and_leases(&found.keys)));
     lines.push("Newer values are lost, even if they were confirmed.".to_owned());
     lines.push("So are newer changes of keys and leases.".to_owned());
     if *left_out > 0 {
@@ -121,14 +126,14 @@ fn report(found: &Survivors, founder: &Founder, skip_to: Option<Index>) -> Strin
     lines.push(format!(
         "The next value gets index {}. If your programs may have seen index {first_uncertain} or a \
          higher one, answer no, and {how}.",
-        founder.next(newest)
+        founder.next_value_index(newest)
     ));
     lines.join("\n")
 }
 
 /// Returns a name for the old acceptor `id`: its name in the new configuration, else the default
 /// name for that id, else the id itself.
-fn acceptor_name(id: AcceptorId, founder: &Founder) -> String {
+fn acceptor_name(id: AcceptorId, founder: &FoundingLearner) -> String {
     let mut nodes = founder.config.nodes.iter();
     match nodes.find(|node| node.role == Role::Acceptor && AcceptorId(node.id) == id) {
         Some(node) => format!("{} (id {id})", node.name),
@@ -140,8 +145,8 @@ fn acceptor_name(id: AcceptorId, founder: &Founder) -> String {
 }
 
 /// Prompts for confirmation on standard input. Returns `true` if the user agrees.
-fn confirm() -> Result<bool, Failure> {
-    output::bytes(b"\nBegin the new cluster? [y/N] ")?;
+fn ask_for_confirmation() -> Result<bool, Failure> {
+    output::print_bytes(b"\nBegin the new cluster? [y/N] ")?;
     let mut answer = String::new();
     let read = io::stdin().read_line(&mut answer);
     if read.map_err(|error| Failure::io("read the answer", &error))? == 0 {

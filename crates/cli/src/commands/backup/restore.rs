@@ -9,20 +9,20 @@ use paxosd_storage::{Backup, BackupError};
 use crate::args::{MomentArgs, RestoreArgs};
 use crate::output;
 use crate::output::exit::{Exit, Failure};
-use crate::services::archive::{extract, is_archive, later_changes};
-use crate::services::backup_file::{input, unusable};
-use crate::services::restore::{Founder, etcd, machines};
+use crate::services::archive::{extract_state_at, is_archive, member_and_user_changes_after};
+use crate::services::backup_file::{open_file_or_stdin, unusable_backup_failure};
+use crate::services::restore::{FoundingLearner, etcd, machines};
 
 /// Restores `args.file`, after detecting whether it is an archive, a snapshot of etcd or a backup.
 pub(crate) fn restore(args: &RestoreArgs, env: &Env) -> Result<(), Failure> {
-    let founder = Founder::of(&args.founder, env)?;
+    let founder = FoundingLearner::of(&args.founder, env)?;
     if is_archive(&args.file) {
         return restore_archive(args, &founder, env);
     }
     if args.moment != MomentArgs::default() {
         // The path of the archive may be mistyped or not mounted.
         if !args.file.exists() {
-            founder.begin()?;
+            founder.mark_restore_in_progress()?;
         }
         return Err(Failure::new(
             Exit::Usage,
@@ -31,38 +31,42 @@ pub(crate) fn restore(args: &RestoreArgs, env: &Env) -> Result<(), Failure> {
         .hint("options such as --at and --key-file need s3://BUCKET/PATH or a directory"));
     }
     if etcd::is_snapshot(&args.file) {
-        etcd::restore(&args.file, &founder)?;
+        etcd::restore_snapshot(&args.file, &founder)?;
         if founder.is_from_etcd_flags() {
-            output::print_to_stderr(machines::FLAGS);
+            output::print_to_stderr(machines::ETCD_FLAGS_NOTE);
         }
         return Ok(());
     }
-    let broken = |error: BackupError| match unusable(&args.file, &error) {
+    let broken = |error: BackupError| match unusable_backup_failure(&args.file, &error) {
         failure if matches!(error, BackupError::Foreign) => {
-            failure.also_hint("a snapshot of etcd must be an unpacked file, and not a pipe")
+            failure.append_hint("a snapshot of etcd must be an unpacked file, and not a pipe")
         }
         failure => failure,
     };
-    let backup = Backup::open(input(&args.file)?).map_err(broken)?;
+    let backup = Backup::open(open_file_or_stdin(&args.file)?).map_err(broken)?;
     let epoch = backup.contents().epoch.clone();
-    founder.begin_with(backup, broken)?;
-    founder.advise(&epoch)
+    founder.restore_and_report(backup, broken)?;
+    founder.print_advice_before_start(&epoch)
 }
 
 /// Restores the archive up to the requested moment, and warns if that undoes later changes of
 /// users.
-fn restore_archive(args: &RestoreArgs, founder: &Founder, env: &Env) -> Result<(), Failure> {
-    founder.begin()?;
+fn restore_archive(
+    args: &RestoreArgs,
+    founder: &FoundingLearner,
+    env: &Env,
+) -> Result<(), Failure> {
+    founder.mark_restore_in_progress()?;
     let url = args.file.to_string_lossy();
-    let extract = extract(&url, &args.moment, &founder.path, env)?;
-    let broken = |error: BackupError| unusable(&args.file, &error);
+    let extract = extract_state_at(&url, &args.moment, &founder.node_dir, env)?;
+    let broken = |error: BackupError| unusable_backup_failure(&args.file, &error);
     let epoch = extract.epoch.clone();
     let slot = extract.log.slot();
-    founder.begin_with(extract.into_backup().map_err(broken)?, broken)?;
+    founder.restore_and_report(extract.into_backup().map_err(broken)?, broken)?;
     if !is_drill(&founder.identity.cluster) {
-        ArchiveMetrics::expect_archiver(&founder.path, founder.settings.1);
+        ArchiveMetrics::expect_archiver(&founder.node_dir, founder.segment_bytes_and_now_ms.1);
     }
-    let later = later_changes(&url, &args.moment, (&epoch, slot), env);
+    let later = member_and_user_changes_after(&url, &args.moment, (&epoch, slot), env);
     if !later.users.is_empty() {
         let names = Vec::from_iter(later.users).join(", ");
         output::print_to_stderr(&format!(
@@ -72,5 +76,5 @@ fn restore_archive(args: &RestoreArgs, founder: &Founder, env: &Env) -> Result<(
             output::printable(&names)
         ));
     }
-    founder.advise(later.epoch.as_ref().unwrap_or(&epoch))
+    founder.print_advice_before_start(later.epoch.as_ref().unwrap_or(&epoch))
 }

@@ -11,20 +11,20 @@ use paxosd_survey::files::{FileReport, ScrubReport};
 use tokio::time::{Instant, sleep};
 
 use crate::args::ScrubArgs;
-use crate::connect::client::client_of;
+use crate::connect::client::client_for_endpoints;
 use crate::connect::nodes::{Node, Nodes};
 use crate::output::exit::{Exit, Failure};
-use crate::output::{self, counted, printable};
+use crate::output::{self, count_with_noun, printable};
 
 /// How long a node may take to respond.
-const TIMEOUT: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How often the progress is polled, and how often it is printed.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-const PRINT_INTERVAL: Duration = Duration::from_secs(2);
+const PROGRESS_PRINT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How long to wait for a repair that makes no progress.
-const REPAIR_TIMEOUT: Duration = Duration::from_secs(10);
+const REPAIR_STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Scrubs the nodes and prints one line for each. Only one node reads its files at a time, so a
 /// majority stays fast.
@@ -39,19 +39,19 @@ pub(crate) async fn scrub(args: ScrubArgs, env: &Env) -> Result<(), Failure> {
                 unchecked.extend(files.scrub.error.is_some().then_some(&*node.name));
                 describe_result(&first, &files)
             }
-            Err(failure) if failure.is(ErrorKind::Denied) => return Err(failure),
+            Err(failure) if failure.has_error_kind(ErrorKind::Denied) => return Err(failure),
             Err(failure) => {
                 unchecked.push(&node.name);
-                let is_old = failure.is(ErrorKind::NotFound);
+                let is_old = failure.has_error_kind(ErrorKind::NotFound);
                 format!(
                     "not checked: {}",
                     if is_old { "it runs an older version" } else { &failure.message }
                 )
             }
         };
-        output::line(&output::wrapped(
+        output::print_line(&output::wrapped(
             &printable(&format!("{}: {text}", node.name)),
-            output::width(),
+            output::terminal_width(),
         ))?;
     }
     let (exit, what, names) = match (&damaged[..], &unchecked[..]) {
@@ -74,7 +74,7 @@ fn selected_nodes<'n>(nodes: &'n Nodes, names: &[String]) -> Result<Vec<&'n Node
             selected.extend(&machine.nodes);
             continue;
         }
-        let node = Some(nodes.named(name)?).filter(has_files).ok_or_else(|| {
+        let node = Some(nodes.by_name_or_id(name)?).filter(has_files).ok_or_else(|| {
             Failure::new(Exit::Usage, format!("{name} has no files"))
                 .hint("name an acceptor or a learner")
         })?;
@@ -91,20 +91,23 @@ fn selected_nodes<'n>(nodes: &'n Nodes, names: &[String]) -> Result<Vec<&'n Node
 /// Makes `node` check its files for damage, and waits for that check and then for the repairs.
 /// Returns the node's reports from the start and from the end.
 async fn scrub_node(nodes: &Nodes, node: &Node) -> Result<(FileReport, FileReport), Failure> {
-    let first = call(nodes, node, Method::POST).await?;
+    let first = call_scrub_route(nodes, node, Method::POST).await?;
     let mut files = first.clone();
     let wanted = files.scrub.wanted;
     let mut printed_at = Instant::now();
     let mut changed_at = Instant::now();
-    while files.scrub.ended < wanted || !files.is_sound() && changed_at.elapsed() < REPAIR_TIMEOUT {
+    while files.scrub.ended < wanted
+        || !files.is_sound() && changed_at.elapsed() < REPAIR_STALL_TIMEOUT
+    {
         sleep(POLL_INTERVAL).await;
-        let before = std::mem::replace(&mut files, call(nodes, node, Method::GET).await?);
+        let before =
+            std::mem::replace(&mut files, call_scrub_route(nodes, node, Method::GET).await?);
         if files.scrub.wanted < wanted {
             return Err(Failure::new(Exit::Unavailable, "it has restarted meanwhile"));
         }
         if files != before {
             changed_at = Instant::now();
-            if printed_at.elapsed() >= PRINT_INTERVAL {
+            if printed_at.elapsed() >= PROGRESS_PRINT_INTERVAL {
                 let ScrubReport { checked, files, .. } = files.scrub;
                 output::print_to_stderr(&format!(
                     "{}: {checked} of {files} files checked",
@@ -118,15 +121,22 @@ async fn scrub_node(nodes: &Nodes, node: &Node) -> Result<(FileReport, FileRepor
 }
 
 /// Calls `/scrub` on `node`. `POST` requests a pass, and `GET` only reads the progress.
-async fn call(nodes: &Nodes, node: &Node, method: Method) -> Result<FileReport, Failure> {
+async fn call_scrub_route(
+    nodes: &Nodes,
+    node: &Node,
+    method: Method,
+) -> Result<FileReport, Failure> {
     let call = Call::new(Effect::None, method, "/scrub").untimed();
-    Ok(client_of(&nodes.client, [&node.api], TIMEOUT)?.call::<FileReport>(call).await?.into_inner())
+    Ok(client_for_endpoints(&nodes.client, [&node.api], RESPONSE_TIMEOUT)?
+        .call::<FileReport>(call)
+        .await?
+        .into_inner())
 }
 
 /// Describes the result for a node that reported `first` before its pass, and `files` at the end.
 fn describe_result(first: &FileReport, files: &FileReport) -> String {
     let ScrubReport { files: count, found, error, .. } = &files.scrub;
-    let count = counted(u64::try_from(*count).unwrap_or(u64::MAX), "file");
+    let count = count_with_noun(u64::try_from(*count).unwrap_or(u64::MAX), "file");
     let repair = if files.is_sound() { "repaired" } else { "not repaired yet" };
     match (error, &found[..]) {
         (Some(error), _) => format!("not checked: {error}"),

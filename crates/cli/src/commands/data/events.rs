@@ -7,8 +7,8 @@ use crate::args::{EventsArgs, Format};
 use crate::connect::client::hints::read_failure;
 use crate::connect::connect;
 use crate::output::exit::Failure;
-use crate::output::pages::{on_one_line, report_connection_change};
-use crate::output::{self, shown};
+use crate::output::pages::{json_on_one_line, report_connection_change};
+use crate::output::{self, escape_for_display};
 
 /// Prints the events page by page. Without `--from`, begins at the oldest value that still exists.
 pub(crate) async fn events(args: EventsArgs, env: &Env) -> Result<(), Failure> {
@@ -34,17 +34,19 @@ pub(crate) async fn events(args: EventsArgs, env: &Env) -> Result<(), Failure> {
     while let Some(page) = next.map_err(read_failure)? {
         has_any |= !page.events.is_empty();
         let has_reader = match args.gateways.output {
-            Format::Text => {
-                output::bytes_if_read(page.events.iter().map(line).collect::<String>().as_bytes())?
+            Format::Text => output::print_bytes_unless_pipe_closed(
+                page.events.iter().map(format_event_line).collect::<String>().as_bytes(),
+            )?,
+            Format::Json => {
+                output::print_untrusted_unless_pipe_closed(&json_on_one_line(page.json()))?
             }
-            Format::Json => output::data_if_read(&on_one_line(page.json()))?,
         };
         if !has_reader {
             break;
         }
         next = events.next_page().await;
     }
-    if !has_any && output::width().is_some() {
+    if !has_any && output::terminal_width().is_some() {
         output::print_to_stderr(
             "there is no such event; `paxosd help events` shows how to append one",
         );
@@ -52,6 +54,6 @@ pub(crate) async fn events(args: EventsArgs, env: &Env) -> Result<(), Failure> {
     Ok(())
 }
 
-fn line(Event { index, key, time, value, .. }: &Event) -> String {
-    format!("{index}\t{time}\t{}\t{}\n", shown(key), output::json_line(value.get()))
+fn format_event_line(Event { index, key, time, value, .. }: &Event) -> String {
+    format!("{index}\t{time}\t{}\t{}\n", escape_for_display(key), output::json_line(value.get()))
 }

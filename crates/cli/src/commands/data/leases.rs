@@ -9,11 +9,11 @@ use serde_json::json;
 use crate::args::{
     AnyLeasesCommand, Format, GatewayArgs, LeaseArgs, LeasesCommand, LeasesOptions, OverviewArgs,
 };
-use crate::connect::client::hints::{TIMEOUT, read_failure};
-use crate::connect::{connect, overview};
-use crate::output::changes::{confirmation, write_failure};
+use crate::connect::client::hints::{TIMEOUT_OPTION, read_failure};
+use crate::connect::{connect, connect_for_overview};
+use crate::output::changes::{write_failure, write_success_message};
 use crate::output::exit::Failure;
-use crate::output::{self, Cell, NOTHING, Table, shown};
+use crate::output::{self, Cell, EMPTY_CELL, Table, escape_for_display};
 
 /// Runs a subcommand of `paxosd leases`.
 pub(crate) async fn leases(options: LeasesOptions, env: &Env) -> Result<(), Failure> {
@@ -25,22 +25,30 @@ pub(crate) async fn leases(options: LeasesOptions, env: &Env) -> Result<(), Fail
                 "a lease was created",
                 "try again; an unused lease expires by itself",
             );
-            output::answer(gateways.output, granted.map_err(doubt), |lease| lease.id().to_string())
+            output::print_response(gateways.output, granted.map_err(doubt), |lease| {
+                lease.id().to_string()
+            })
         }
         LeasesCommand::Revoke(args) => {
             let revoked = connect(&args.gateways, env).await?.revoke(args.id).await;
             let doubt = write_failure("the lease has ended", "it is safe to try again");
-            output::answer(args.gateways.output, revoked.map_err(doubt), confirmation)
+            output::print_response(
+                args.gateways.output,
+                revoked.map_err(doubt),
+                write_success_message,
+            )
         }
-        LeasesCommand::Renew { lease, keep } => renew(&lease, keep, env).await,
-        LeasesCommand::Show(args) => show(&args, env).await,
-        LeasesCommand::List(args) => list(&args, env).await,
-        LeasesCommand::Prune { idle, gateways } => prune(idle, &gateways, env).await,
+        LeasesCommand::Renew { lease, keep } => renew_lease(&lease, keep, env).await,
+        LeasesCommand::Show(args) => show_lease(&args, env).await,
+        LeasesCommand::List(args) => list_leases(&args, env).await,
+        LeasesCommand::Prune { idle, gateways } => {
+            revoke_idle_empty_leases(idle, &gateways, env).await
+        }
     }
 }
 
 /// Renews a lease once. With `keep_renewing`, continues to renew it until it expires or is revoked.
-async fn renew(args: &LeaseArgs, keep_renewing: bool, env: &Env) -> Result<(), Failure> {
+async fn renew_lease(args: &LeaseArgs, keep_renewing: bool, env: &Env) -> Result<(), Failure> {
     let client = connect(&args.gateways, env).await?.on_notice(|notice| {
         if let Notice::Disconnected(error) = notice {
             output::print_to_stderr(&error.to_string());
@@ -49,39 +57,47 @@ async fn renew(args: &LeaseArgs, keep_renewing: bool, env: &Env) -> Result<(), F
     let format = args.gateways.output;
     let text = |ttl| format!("ok: it lasts {ttl} s");
     let renewed = client.renew(args.id).await;
-    output::answer(format, renewed.clone(), |lease| text(lease.ttl().as_secs()))?;
+    output::print_response(format, renewed.clone(), |lease| text(lease.ttl().as_secs()))?;
     let (true, Ok(lease)) = (keep_renewing, renewed) else { return Ok(()) };
     loop {
-        output::answer(format, lease.next_renewal().await, |granted| text(granted.ttl))?;
+        output::print_response(format, lease.next_renewal().await, |granted| text(granted.ttl))?;
     }
 }
 
-async fn show(args: &LeaseArgs, env: &Env) -> Result<(), Failure> {
+async fn show_lease(args: &LeaseArgs, env: &Env) -> Result<(), Failure> {
     let status = connect(&args.gateways, env).await?.lease_status(args.id).await;
-    output::answer(args.gateways.output, status, |LeaseStatus { id, ttl, left, keys, .. }| {
-        let mut lines = vec![format!("lease {id}: {left} of {ttl} s left")];
-        lines.extend(keys.iter().map(|entry| shown(&entry.key)));
-        lines.join("\n")
-    })
+    output::print_response(
+        args.gateways.output,
+        status,
+        |LeaseStatus { id, ttl, left, keys, .. }| {
+            let mut lines = vec![format!("lease {id}: {left} of {ttl} s left")];
+            lines.extend(keys.iter().map(|entry| escape_for_display(&entry.key)));
+            lines.join("\n")
+        },
+    )
 }
 
-async fn list(args: &OverviewArgs, env: &Env) -> Result<(), Failure> {
-    let overview = overview(args, env).await?;
+async fn list_leases(args: &OverviewArgs, env: &Env) -> Result<(), Failure> {
+    let overview = connect_for_overview(args, env).await?;
     if args.gateways.output == Format::Json {
-        return output::json(overview.first_page::<LeaseStatus>().await.map_err(read_failure));
+        return output::print_json_response(
+            overview.first_page::<LeaseStatus>().await.map_err(read_failure),
+        );
     }
     let mut table = Table::new([("ID", 0), ("LEFT", 0), ("TTL", 2), ("KEYS", 1), ("FIRST KEY", 0)]);
     let add_row = |LeaseStatus { id, ttl, left, key_count, keys, .. }| {
-        table.row([
+        table.add_row([
             id.to_string().into(),
             format!("{left}s").into(),
             format!("{ttl}s").into(),
             Cell::number(Some(key_count)),
-            keys.first().map_or_else(|| NOTHING.to_owned(), |entry| shown(&entry.key)).into(),
+            keys.first()
+                .map_or_else(|| EMPTY_CELL.to_owned(), |entry| escape_for_display(&entry.key))
+                .into(),
         ]);
     };
     let has_more = overview.for_each(add_row).await.map_err(read_failure)?;
-    output::line(&table.render(output::should_use_colour(env), output::width()))?;
+    output::print_line(&table.render(output::should_use_colour(env), output::terminal_width()))?;
     if has_more {
         output::print_to_stderr("there are more leases; name a prefix, or see --limit");
     }
@@ -90,7 +106,11 @@ async fn list(args: &OverviewArgs, env: &Env) -> Result<(), Failure> {
 
 /// Revokes the leases without keys that have not been renewed for `idle_min_s` seconds. The default
 /// is half of each lease's TTL.
-async fn prune(idle_min_s: Option<u64>, args: &GatewayArgs, env: &Env) -> Result<(), Failure> {
+async fn revoke_idle_empty_leases(
+    idle_min_s: Option<u64>,
+    args: &GatewayArgs,
+    env: &Env,
+) -> Result<(), Failure> {
     let mut unused = Vec::new();
     let mut recent = 0_u64;
     let classify = |LeaseStatus { id, ttl, idle, key_count, .. }| {
@@ -104,9 +124,9 @@ async fn prune(idle_min_s: Option<u64>, args: &GatewayArgs, env: &Env) -> Result
     };
     let client = connect(args, env).await?;
     let classified = client.overview("", u64::MAX).for_each(classify).await;
-    classified.map_err(|error| Failure::from(error).with_option_hints(&[TIMEOUT]))?;
+    classified.map_err(|error| Failure::from(error).with_option_hints(&[TIMEOUT_OPTION]))?;
     let revoked = client.prune(&unused).await?;
-    output::line(&match args.output {
+    output::print_line(&match args.output {
         Format::Json => json!({ "revoked": revoked, "recent": recent }).to_string(),
         Format::Text if recent == 0 => format!("ok: {revoked} ended"),
         Format::Text => format!(

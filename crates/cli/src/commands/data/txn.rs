@@ -8,15 +8,15 @@ use paxosd_config::Env;
 use serde_json::Value;
 
 use crate::args::TxnArgs;
-use crate::connect::client::hints::{KEY, TIMEOUT};
+use crate::connect::client::hints::{KEY_OPTION, TIMEOUT_OPTION};
 use crate::connect::connect;
-use crate::input::{self, standard_input};
+use crate::input::{self, read_stdin_bytes};
 use crate::output::exit::{Exit, Failure};
-use crate::output::{self, shown};
+use crate::output::{self, escape_for_display};
 
 /// Applies the transaction and prints its results. Fails if its `else` branch ran.
 pub(crate) async fn txn(args: TxnArgs, env: &Env) -> Result<(), Failure> {
-    let body = read(args.transaction)?;
+    let body = read_transaction(args.transaction)?;
     let client = connect(&args.gateways, env).await?;
     let txn = Txn::from(body.clone());
     let done = match &args.key {
@@ -25,7 +25,7 @@ pub(crate) async fn txn(args: TxnArgs, env: &Env) -> Result<(), Failure> {
     };
     let has_failed = done.as_ref().is_ok_and(|it| !it.succeeded);
     let done = done.map_err(to_failure);
-    output::answer(args.gateways.output, done, |result| describe(&body, &result))?;
+    output::print_response(args.gateways.output, done, |result| format_txn_result(&body, &result))?;
     if has_failed {
         return Err(Failure::new(Exit::Refused, "a condition does not hold, so only `else` ran"));
     }
@@ -33,9 +33,9 @@ pub(crate) async fn txn(args: TxnArgs, env: &Env) -> Result<(), Failure> {
 }
 
 /// Parses the transaction in the argument `given`, or in standard input if that is `-`.
-fn read(given: String) -> Result<TxnBody, Failure> {
+fn read_transaction(given: String) -> Result<TxnBody, Failure> {
     let text = if given == "-" {
-        input::as_text("standard input", standard_input()?.into())?
+        input::as_text("standard input", read_stdin_bytes()?.into())?
     } else {
         given
     };
@@ -49,13 +49,13 @@ fn read(given: String) -> Result<TxnBody, Failure> {
         return Err(wrong("it must be a JSON object".to_owned()));
     }
     let body = serde_json::from_str(text).map_err(|error| wrong(error.to_string()))?;
-    warn_of_nulls(text);
+    warn_of_null_conditions(text);
     Ok(body)
 }
 
 /// Warns about each `null` in a condition. A script that has failed to look up a revision writes
 /// `null`, which silently disables that condition.
-fn warn_of_nulls(text: &str) {
+fn warn_of_null_conditions(text: &str) {
     let txn: Value = serde_json::from_str(text).unwrap_or_default();
     let conditions = txn.get("if").and_then(Value::as_array).into_iter().flatten();
     for (name, _) in
@@ -73,15 +73,15 @@ fn to_failure(error: Error) -> Failure {
         || "read the keys before you try again".to_owned(),
         |key| format!("to repeat it safely, run it again with --key {key:?}"),
     );
-    let failure = Failure::from(error).with_option_hints(&[KEY, TIMEOUT]);
+    let failure = Failure::from(error).with_option_hints(&[KEY_OPTION, TIMEOUT_OPTION]);
     if failure.exit != Exit::Unknown {
         return failure;
     }
-    failure.about("it is not known whether the transaction was applied").first_hint(hint)
+    failure.with_headline("it is not known whether the transaction was applied").prepend_hint(hint)
 }
 
 /// Returns a summary line, followed by the result of each operation as tab-separated fields.
-fn describe(body: &TxnBody, result: &TxnResult) -> String {
+fn format_txn_result(body: &TxnBody, result: &TxnResult) -> String {
     let (word, branch) =
         if result.succeeded { ("ok", &body.then) } else { ("else", &body.or_else) };
     let mut text = format!("{word}: revision {}", result.revision);
@@ -92,13 +92,13 @@ fn describe(body: &TxnBody, result: &TxnResult) -> String {
         text.push_str(" (applied before)");
     }
     for (action, result) in branch.iter().zip(&result.results) {
-        text.extend(lines(action, result).iter().flat_map(|line| ["\n", line]));
+        text.extend(format_operation_result(action, result).iter().flat_map(|line| ["\n", line]));
     }
     text
 }
 
 /// Returns the output lines for one operation. A put has none.
-fn lines(action: &Action, result: &OpResult) -> Vec<String> {
+fn format_operation_result(action: &Action, result: &OpResult) -> Vec<String> {
     const OMITTED: &str = "(the history no longer has this result)";
     match action {
         Action::Put(_) => Vec::new(),
@@ -111,8 +111,14 @@ fn lines(action: &Action, result: &OpResult) -> Vec<String> {
         Action::Get(_) if result.keys.is_empty() => vec!["get\t(no key)".to_owned()],
         Action::Get(_) => {
             let keys = result.keys.iter();
-            keys.map(|entry| format!("get\t{}\t{}", shown(&entry.key), shown(&entry.value)))
-                .collect()
+            keys.map(|entry| {
+                format!(
+                    "get\t{}\t{}",
+                    escape_for_display(&entry.key),
+                    escape_for_display(&entry.value)
+                )
+            })
+            .collect()
         }
     }
 }

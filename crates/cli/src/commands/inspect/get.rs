@@ -12,7 +12,7 @@ use paxosd_http::sse;
 use serde_json::value::RawValue;
 
 use crate::args::GetArgs;
-use crate::connect::client::{SILENCE_MAX, client_of};
+use crate::connect::client::{EVENT_STREAM_IDLE_TIMEOUT, client_for_endpoints};
 use crate::connect::nodes::Nodes;
 use crate::output;
 use crate::output::exit::{Exit, Failure};
@@ -24,37 +24,39 @@ pub(crate) async fn get(args: GetArgs, env: &Env) -> Result<(), Failure> {
             .hint("a path begins with a slash, such as /health or /view-logs?limit=5"));
     }
     let nodes = Nodes::find(&args.at.urls, args.config.as_deref(), env).await?;
-    let endpoint = &nodes.one(&args.name, Role::Client)?.api;
+    let endpoint = &nodes.by_name_or_machine_role(&args.name, Role::Client)?.api;
     let timeout = Duration::from_millis(args.timeout_ms);
-    let client = client_of(&nodes.client, [endpoint], timeout)?;
+    let client = client_for_endpoints(&nodes.client, [endpoint], timeout)?;
     match (client.ask(&Call::get(&args.path).untimed()).await, &args.pick) {
-        (Ok(stream), _) if stream.is_stream() => follow(stream, &args).await,
-        (Ok(response), None) => output::raw(Ok(&response.body)),
-        (Err(error), None) => output::raw(Err(error.into())),
-        (response, Some(pointer)) => {
-            output::bytes(part(&response?.body, pointer, &args.fields)?.as_bytes())
-        }
+        (Ok(stream), _) if stream.is_stream() => print_event_stream(stream, &args).await,
+        (Ok(response), None) => output::print_response_body(Ok(&response.body)),
+        (Err(error), None) => output::print_response_body(Err(error.into())),
+        (response, Some(pointer)) => output::print_bytes(
+            format_json_at_pointer(&response?.body, pointer, &args.fields)?.as_bytes(),
+        ),
     }
 }
 
 /// Prints the data of `stream`, or the selected part of each event, until the node closes the
 /// stream or standard output is closed.
-async fn follow(mut stream: RawResponse, args: &GetArgs) -> Result<(), Failure> {
+async fn print_event_stream(mut stream: RawResponse, args: &GetArgs) -> Result<(), Failure> {
     let broken = |why| {
         Failure::new(Exit::Unavailable, format!("the stream from {} broke off: {why}", args.name))
     };
     let mut reader = sse::Reader::default();
     loop {
-        let Some(mut bytes) = stream.chunk(SILENCE_MAX).await.map_err(broken)? else {
+        let Some(mut bytes) = stream.chunk(EVENT_STREAM_IDLE_TIMEOUT).await.map_err(broken)? else {
             return Ok(());
         };
         if let Some(pointer) = &args.pick {
             let events = reader.read_unlimited(&bytes);
-            let parts: Result<String, Failure> =
-                events.iter().map(|event| part(event.as_bytes(), pointer, &args.fields)).collect();
+            let parts: Result<String, Failure> = events
+                .iter()
+                .map(|event| format_json_at_pointer(event.as_bytes(), pointer, &args.fields))
+                .collect();
             bytes = parts?.into();
         }
-        if !output::data_if_read(&bytes)? {
+        if !output::print_untrusted_unless_pipe_closed(&bytes)? {
             return Ok(());
         }
     }
@@ -62,7 +64,11 @@ async fn follow(mut stream: RawResponse, args: &GetArgs) -> Result<(), Failure> 
 
 /// Formats the part of `body` at the JSON `pointer` as lines. With `fields`, each object is one
 /// line.
-fn part(body: &[u8], pointer: &str, fields: &[String]) -> Result<String, Failure> {
+fn format_json_at_pointer(
+    body: &[u8],
+    pointer: &str,
+    fields: &[String],
+) -> Result<String, Failure> {
     let document: &RawValue = serde_json::from_slice(body)
         .map_err(|error| Failure::new(Exit::Error, format!("the answer is not JSON: {error}")))?;
     let part = resolve_pointer(document, pointer).ok_or_else(|| {
@@ -72,7 +78,10 @@ fn part(body: &[u8], pointer: &str, fields: &[String]) -> Result<String, Failure
     let elements = serde_json::from_str::<Vec<&RawValue>>(text);
     let mut lines: Vec<String> = if !fields.is_empty() {
         let objects = elements.unwrap_or_else(|_| vec![part]);
-        objects.iter().map(|object| record(object, fields)).collect::<Result<_, _>>()?
+        objects
+            .iter()
+            .map(|object| format_fields_as_line(object, fields))
+            .collect::<Result<_, _>>()?
     } else if let Ok(elements) = elements {
         elements.iter().map(|element| output::json_line(element.get())).collect()
     } else if let Ok(members) = serde_json::from_str::<BTreeMap<String, &RawValue>>(text) {
@@ -91,7 +100,7 @@ fn part(body: &[u8], pointer: &str, fields: &[String]) -> Result<String, Failure
 }
 
 /// Returns the members `fields` of `object`, separated by tabs. A missing member is `null`.
-fn record(object: &RawValue, fields: &[String]) -> Result<String, Failure> {
+fn format_fields_as_line(object: &RawValue, fields: &[String]) -> Result<String, Failure> {
     let members: BTreeMap<String, &RawValue> = serde_json::from_str(object.get())
         .map_err(|_| Failure::new(Exit::Error, "--fields needs an object, or an array of them"))?;
     let member = |name| output::json_line(members.get(name).map_or("null", |value| value.get()));
@@ -133,28 +142,34 @@ mod tests {
             ("//a~1b", "null\n"),
             ("//c~0", "\"\\u009b\"\n"),
         ] {
-            assert_eq!(part(BODY, pointer, &[]).unwrap(), lines, "{pointer}");
+            assert_eq!(format_json_at_pointer(BODY, pointer, &[]).unwrap(), lines, "{pointer}");
         }
-        assert_eq!(part(BODY, "", &[]).unwrap().lines().count(), 3);
-        assert_eq!(part(b"{\"empty\":[]}", "/empty", &[]).unwrap(), "");
+        assert_eq!(format_json_at_pointer(BODY, "", &[]).unwrap().lines().count(), 3);
+        assert_eq!(format_json_at_pointer(b"{\"empty\":[]}", "/empty", &[]).unwrap(), "");
     }
 
     #[test]
     fn the_fields_of_each_object_are_printed_in_the_order_asked_for() {
         let body = b"{\"all\":[{\"a\":1.10,\"b\":[\"x\\ty\",\t2],\"c\":3},{\"b\":\"\"}]}";
         let fields = ["b", "a"].map(str::to_owned);
-        assert_eq!(part(body, "/all", &fields).unwrap(), "[\"x\\ty\", 2]\t1.10\n\"\"\tnull\n");
-        assert_eq!(part(body, "/all/1", &fields).unwrap(), "\"\"\tnull\n");
-        assert_eq!(part(body, "/all/0/a", &fields).unwrap_err().exit, Exit::Error);
+        assert_eq!(
+            format_json_at_pointer(body, "/all", &fields).unwrap(),
+            "[\"x\\ty\", 2]\t1.10\n\"\"\tnull\n"
+        );
+        assert_eq!(format_json_at_pointer(body, "/all/1", &fields).unwrap(), "\"\"\tnull\n");
+        assert_eq!(
+            format_json_at_pointer(body, "/all/0/a", &fields).unwrap_err().exit,
+            Exit::Error
+        );
     }
 
     #[test]
     fn a_part_that_is_not_there_is_an_error() {
         for pointer in ["n", "/m", "/list/2", "/list/x", "/n/a"] {
-            let failure = part(BODY, pointer, &[]).unwrap_err();
+            let failure = format_json_at_pointer(BODY, pointer, &[]).unwrap_err();
             assert_eq!(failure.exit, Exit::Error);
             assert!(failure.message.contains(&format!("`{pointer}`")), "{failure}");
         }
-        assert_eq!(part(b"# HELP", "", &[]).unwrap_err().exit, Exit::Error);
+        assert_eq!(format_json_at_pointer(b"# HELP", "", &[]).unwrap_err().exit, Exit::Error);
     }
 }

@@ -8,28 +8,28 @@ use paxosd_config::{Env, NodeConfig, NodeEndpoint, variable};
 use paxosd_http::{Address, Tls};
 use paxosd_survey::health_problem;
 
-use crate::args::{HealthArgs, USUAL_FILE};
-use crate::connect::client::{anonymous_client, why};
+use crate::args::{DEFAULT_CONFIG_FILE, HealthArgs};
+use crate::connect::client::{anonymous_client, describe_transport_error};
 use crate::connect::config::{
-    built_in_dev_config, check_ca, config_file, given_urls, has_file, load_running, own_host,
-    own_machine,
+    built_in_dev_config, check_https_has_ca, config_file, given_urls, has_cluster_file,
+    host_of_colocated_node, load_config_in_effect, named_machine_and_env,
 };
-use crate::connect::credentials::trusted;
+use crate::connect::credentials::load_client_tls;
 use crate::connect::dev;
-use crate::connect::nodes::{FoundIn, Node, Nodes};
+use crate::connect::nodes::{Node, NodeListSource, Nodes};
 use crate::endpoint::Endpoint;
 use crate::output;
 use crate::output::exit::{Exit, Failure};
 
 /// How long the node may take to respond. Docker and Kubernetes wait longer for a health check.
-const TIMEOUT: Duration = Duration::from_secs(2);
+const HEALTH_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Prints `healthy`, or fails. Every failure is an [`Exit::Error`], because Docker defines no other
 /// exit code for a failed check.
 pub(crate) async fn health(args: HealthArgs, env: &Env) -> Result<(), Failure> {
     let as_error = |failure| Failure { exit: Exit::Error, ..failure };
-    let endpoints = endpoints(&args, env).await.map_err(as_error)?;
-    check_ca(&endpoints, env).map_err(as_error)?;
+    let endpoints = endpoints_to_check(&args, env).await.map_err(as_error)?;
+    check_https_has_ca(&endpoints, env).map_err(as_error)?;
     for endpoint in &endpoints {
         let unhealthy = match &endpoint.name {
             _ if endpoints.len() == 1 => "unhealthy".to_owned(),
@@ -40,11 +40,11 @@ pub(crate) async fn health(args: HealthArgs, env: &Env) -> Result<(), Failure> {
             return Err(Failure::new(Exit::Error, format!("{unhealthy}: {health_problem}")));
         }
     }
-    output::line("healthy")
+    output::print_line("healthy")
 }
 
 /// Returns the endpoints of the nodes to check.
-async fn endpoints(args: &HealthArgs, env: &Env) -> Result<Vec<Endpoint>, Failure> {
+async fn endpoints_to_check(args: &HealthArgs, env: &Env) -> Result<Vec<Endpoint>, Failure> {
     if let Some(url) = &args.url {
         return Ok(vec![url.clone()]);
     }
@@ -54,16 +54,20 @@ async fn endpoints(args: &HealthArgs, env: &Env) -> Result<Vec<Endpoint>, Failur
     let is_own =
         !is_named && ["PAXOSD_NAME", "NODE_ID"].iter().any(|name| variable(env, name).is_some());
     let urls = if is_own { None } else { given_urls(&[], args.config.as_deref(), env)? };
-    let Some(urls) = urls else { return monitors_from_config(args, env) };
+    let Some(urls) = urls else { return monitor_endpoints_from_config(args, env) };
     if !is_named {
         return Ok(urls);
     }
     let nodes = Nodes::find(&urls, None, env).await?;
-    if matches!(nodes.source, FoundIn::File(_)) {
-        return monitors_from_config(args, env);
+    if matches!(nodes.source, NodeListSource::File(_)) {
+        return monitor_endpoints_from_config(args, env);
     }
     if let Some(name) = &args.name {
-        return Ok(nodes.called(name)?.iter().map(|node| node.monitor.clone()).collect());
+        return Ok(nodes
+            .by_node_or_machine_name(name)?
+            .iter()
+            .map(|node| node.monitor.clone())
+            .collect());
     }
     let host = args.host.as_deref().unwrap_or_default();
     let is_on_host = |node: &&Node| node.api.address.host == host;
@@ -79,31 +83,34 @@ async fn endpoints(args: &HealthArgs, env: &Env) -> Result<Vec<Endpoint>, Failur
 /// Requests `/health` from `endpoint`. Returns the node's problem, or `None` if it is healthy.
 async fn health_problem_of(endpoint: &Endpoint, env: &Env) -> Result<Option<String>, Failure> {
     // Probes need no TLS, and a certificate is rarely valid for the address that they use.
-    let tls = if endpoint.is_https { trusted(None, env)? } else { Tls::default() };
+    let tls = if endpoint.is_https { load_client_tls(None, env)? } else { Tls::default() };
     let client = anonymous_client(tls);
     let client = endpoint.cluster.clone().map_or(client.clone(), |cluster| client.within(cluster));
     let reply = client
-        .get(&endpoint.address, &endpoint.path("/health"), TIMEOUT)
+        .get(&endpoint.address, &endpoint.prefixed_path("/health"), HEALTH_CHECK_TIMEOUT)
         .await
-        .map_err(|error| Failure::new(Exit::Error, why(endpoint.name.as_deref(), &error)))?;
+        .map_err(|error| {
+            Failure::new(Exit::Error, describe_transport_error(endpoint.name.as_deref(), &error))
+        })?;
     Ok(health_problem(&reply))
 }
 
 /// Returns the monitor endpoints of the nodes that `args` or the environment name, according to a
 /// configuration file. If no file is named, uses that of the running `paxosd dev`, or else the
 /// default file.
-fn monitors_from_config(args: &HealthArgs, env: &Env) -> Result<Vec<Endpoint>, Failure> {
+fn monitor_endpoints_from_config(args: &HealthArgs, env: &Env) -> Result<Vec<Endpoint>, Failure> {
     let flag = args.config.as_deref();
-    let running = if has_file(flag, env) { None } else { dev::running_config() };
-    let has_no_config =
-        running.is_none() && !has_file(flag, env) && !Path::new(USUAL_FILE).exists();
+    let running = if has_cluster_file(flag, env) { None } else { dev::running_dev_config_file() };
+    let has_no_config = running.is_none()
+        && !has_cluster_file(flag, env)
+        && !Path::new(DEFAULT_CONFIG_FILE).exists();
     let config = match &args.name {
         // Without any file, a name can only refer to a node of the default `paxosd dev` cluster.
         Some(_) if has_no_config => Ok(built_in_dev_config()?),
-        _ => load_running(&running.unwrap_or_else(|| config_file(flag, env)), env),
+        _ => load_config_in_effect(&running.unwrap_or_else(|| config_file(flag, env)), env),
     };
     let found = config.and_then(|config| {
-        let machine = own_machine(&config, args.name.as_deref(), env);
+        let machine = named_machine_and_env(&config, args.name.as_deref(), env);
         let nodes = match (&args.host, machine) {
             (Some(host), _) => config.on_host(host, env)?,
             (None, Some((machine, env))) => config.together(&machine.node_names(), &env)?,
@@ -111,7 +118,8 @@ fn monitors_from_config(args: &HealthArgs, env: &Env) -> Result<Vec<Endpoint>, F
         };
         let endpoint = |node: NodeConfig| {
             let NodeEndpoint { port, prefix } = config.state_entrance(&node);
-            let address = Address::new(own_host(&node, config.listen_address.as_deref()), port);
+            let address =
+                Address::new(host_of_colocated_node(&node, config.listen_address.as_deref()), port);
             Endpoint { prefix: prefix.to_owned(), name: Some(node.name), ..address.into() }
         };
         Ok(nodes.into_iter().map(endpoint).collect())
@@ -125,6 +133,6 @@ fn monitors_from_config(args: &HealthArgs, env: &Env) -> Result<Vec<Endpoint>, F
         }
         Failure::new(Exit::Error, "which node? No option and no variable names one")
             .hint("`paxosd status` shows all nodes")
-            .also_hint("`paxosd health --name acceptor1` checks one of them")
+            .append_hint("`paxosd health --name acceptor1` checks one of them")
     })
 }

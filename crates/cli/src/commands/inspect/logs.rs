@@ -13,44 +13,44 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::args::LogsArgs;
-use crate::connect::client::{SILENCE_MAX, why};
-use crate::connect::nodes::reports::refusal;
+use crate::connect::client::{EVENT_STREAM_IDLE_TIMEOUT, describe_transport_error};
+use crate::connect::nodes::reports::auth_failure;
 use crate::connect::nodes::{Node, Nodes};
 use crate::endpoint::Endpoint;
 use crate::output;
-use crate::output::exit::{Exit, Failure, IS_IT_RUNNING};
+use crate::output::exit::{Exit, Failure, IS_CLUSTER_RUNNING_HINT};
 
 /// How long a node may take to begin its response.
-const TIMEOUT: Duration = Duration::from_secs(2);
+const RESPONSE_START_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long to wait before reconnecting to a node that does not respond.
 const RECONNECT_DELAY: Duration = Duration::from_millis(500);
 
 /// The maximum lifetime of one stream. After it, a new stream continues from the last event.
-const STREAM_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+const STREAM_LIFETIME_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// How many events may wait to be printed.
-const WAITING_MAX: usize = 256;
+const UNPRINTED_UPDATES_MAX: usize = 256;
 
 /// How many events are requested from each node without `--limit`.
-const LIMIT_DEFAULT: u32 = 10;
+const DEFAULT_EVENTS_PER_NODE: u32 = 10;
 
 /// The rows of the screen that are reserved for the heading and for the shell's next prompt.
-const RESERVED_ROWS: usize = 2;
+const HEADING_AND_PROMPT_ROWS: usize = 2;
 
 /// A terminal with this many columns is wide enough for the date and the kind of an event.
-const WIDE_COLUMNS_MIN: usize = 120;
+const WIDE_TERMINAL_COLUMNS_MIN: usize = 120;
 
 /// The heading of the first column.
-const NODE: &str = "NODE";
+const NODE_COLUMN_HEADING: &str = "NODE";
 
 /// The widths that determine how an event is formatted as a line.
 #[derive(Debug, Clone, Copy)]
 struct Layout {
     /// The width of the column with the node names.
-    names: usize,
+    name_width: usize,
     /// The columns of the terminal; `None` for a file or a pipe.
-    columns: Option<usize>,
+    terminal_columns: Option<usize>,
 }
 
 /// An event as `/view-logs` shows it.
@@ -76,7 +76,7 @@ type PageResult = Result<Vec<Event>, Failure>;
 
 /// A node whose events are shown.
 #[derive(Clone)]
-struct LoggingNode {
+struct EventSource {
     http: HttpClient,
     name: String,
     monitor: Endpoint,
@@ -84,15 +84,15 @@ struct LoggingNode {
 
 /// The position of the last event printed for a node, from which a new stream continues.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Cursor {
+struct EventCursor {
     seq: u64,
     /// The time of the event, which reveals a restart of the node. `None` if the position comes
     /// from `--since`.
-    at: Option<String>,
+    event_time: Option<String>,
 }
 
 /// A message from the task that follows one node to the task that prints.
-enum Update {
+enum StreamUpdate {
     Event(Event),
     /// The stream has failed, for this reason.
     Disconnected(String),
@@ -103,19 +103,19 @@ enum Update {
 /// Prints the newest events, and with `--follow` also new ones.
 pub(crate) async fn logs(args: LogsArgs, env: &Env) -> Result<(), Failure> {
     let nodes = Nodes::find(&args.at.urls, args.config.as_deref(), env).await?;
-    let source = |node: &Node| LoggingNode {
+    let source = |node: &Node| EventSource {
         http: nodes.client.clone(),
         name: node.name.clone(),
         monitor: node.monitor.clone(),
     };
-    let sources: Vec<LoggingNode> =
+    let sources: Vec<EventSource> =
         selected_nodes(&nodes, &args.names)?.into_iter().map(source).collect();
-    let columns = output::width();
-    let narrowest = if columns.is_some() { NODE.len() } else { 0 };
+    let columns = output::terminal_width();
+    let narrowest = if columns.is_some() { NODE_COLUMN_HEADING.len() } else { 0 };
     let names = sources.iter().map(|source| source.name.len()).fold(narrowest, usize::max);
-    let layout = Layout { names, columns };
+    let layout = Layout { name_width: names, terminal_columns: columns };
 
-    let pages = pages(&sources, &args).await;
+    let pages = fetch_event_pages(&sources, &args).await;
     let is_refused =
         |page: &PageResult| page.as_ref().is_err_and(|failure| failure.exit == Exit::Refused);
     // `--follow` waits for nodes that are down, but not if a node has refused the credentials:
@@ -123,7 +123,7 @@ pub(crate) async fn logs(args: LogsArgs, env: &Env) -> Result<(), Failure> {
     if pages.iter().all(Result::is_err) && (!args.follow || pages.iter().any(is_refused)) {
         return Err(no_response_error(pages));
     }
-    let mut events: Vec<(&LoggingNode, &Event)> = Vec::new();
+    let mut events: Vec<(&EventSource, &Event)> = Vec::new();
     for (source, page) in sources.iter().zip(&pages) {
         match page {
             Ok(page) if args.limit != Some(0) => {
@@ -135,19 +135,21 @@ pub(crate) async fn logs(args: LogsArgs, env: &Env) -> Result<(), Failure> {
     }
     // Merge by time. The clocks of the nodes may differ, so the order is only approximate.
     events.sort_by(|(_, one), (_, other)| one.at.cmp(&other.at));
-    let mut lines: Vec<String> =
-        events.into_iter().map(|(source, event)| line(&source.name, layout, event)).collect();
+    let mut lines: Vec<String> = events
+        .into_iter()
+        .map(|(source, event)| format_event_line(&source.name, layout, event))
+        .collect();
     if args.limit.is_none() && args.since.is_none() {
-        keep_newest(&mut lines, output::height());
+        keep_newest_lines_that_fit(&mut lines, output::terminal_height());
     }
     let heading = heading(layout).filter(|_| args.follow || !lines.is_empty());
     for line in heading.into_iter().chain(lines) {
-        if !output::bytes_if_read(line.as_bytes())? {
+        if !output::print_bytes_unless_pipe_closed(line.as_bytes())? {
             return Ok(());
         }
     }
     if args.follow {
-        return follow(sources, &pages, args.since, layout).await;
+        return print_new_events(sources, &pages, args.since, layout).await;
     }
     Ok(())
 }
@@ -165,12 +167,13 @@ fn no_response_error(pages: Vec<PageResult>) -> Failure {
         1 => why,
         count => format!("none of the {count} nodes answers\n  {why}"),
     };
-    Failure::new(Exit::Unavailable, message).hint(IS_IT_RUNNING)
+    Failure::new(Exit::Unavailable, message).hint(IS_CLUSTER_RUNNING_HINT)
 }
 
 /// Keeps only the newest `lines`, as many as fit on a screen with this `height`.
-fn keep_newest(lines: &mut Vec<String>, height: Option<usize>) {
-    let Some(mut rows_left) = height.map(|height| height.saturating_sub(RESERVED_ROWS).max(1))
+fn keep_newest_lines_that_fit(lines: &mut Vec<String>, height: Option<usize>) {
+    let Some(mut rows_left) =
+        height.map(|height| height.saturating_sub(HEADING_AND_PROMPT_ROWS).max(1))
     else {
         return;
     };
@@ -189,21 +192,25 @@ fn selected_nodes<'n>(nodes: &'n Nodes, names: &[String]) -> Result<Vec<&'n Node
     if names.is_empty() {
         return Ok(nodes.all.iter().collect());
     }
-    Ok(names.iter().map(|name| nodes.called(name)).collect::<Result<Vec<_>, _>>()?.concat())
+    Ok(names
+        .iter()
+        .map(|name| nodes.by_node_or_machine_name(name))
+        .collect::<Result<Vec<_>, _>>()?
+        .concat())
 }
 
 impl Layout {
     /// Whether the terminal is too narrow for the date and the kind of an event.
     fn is_narrow(self) -> bool {
-        self.columns.is_some_and(|columns| columns < WIDE_COLUMNS_MIN)
+        self.terminal_columns.is_some_and(|columns| columns < WIDE_TERMINAL_COLUMNS_MIN)
     }
 }
 
 /// Returns the row with the column names, or `None` if the output is not a terminal.
 fn heading(layout: Layout) -> Option<String> {
-    layout.columns?;
-    let names = layout.names;
-    let head = format!("{NODE:names$}  EVENT  ");
+    layout.terminal_columns?;
+    let names = layout.name_width;
+    let head = format!("{NODE_COLUMN_HEADING:names$}  EVENT  ");
     Some(if layout.is_narrow() {
         format!("{head}TIME (UTC)    WHAT HAPPENED\n")
     } else {
@@ -213,8 +220,8 @@ fn heading(layout: Layout) -> Option<String> {
 
 /// Formats `event` as a line. A narrow terminal gets no date and no kind. If the line would wrap,
 /// the 15-digit ballot is dropped from the text.
-fn line(name: &str, layout: Layout, event: &Event) -> String {
-    let Layout { names, columns } = layout;
+fn format_event_line(name: &str, layout: Layout, event: &Event) -> String {
+    let Layout { name_width: names, terminal_columns: columns } = layout;
     let [at, kind, text] =
         [&event.at, &event.kind, &event.text].map(|field| output::printable(field));
     let mut head = format!("{name:names$}  {:>5}  ", event.seq);
@@ -232,16 +239,16 @@ fn line(name: &str, layout: Layout, event: &Event) -> String {
             text = text.replace(&format!("{words} {ballot}"), "");
         }
     }
-    format!("{}\n", output::hanging(&format!("{head}{text}"), indent, columns))
+    format!("{}\n", output::wrap_with_hanging_indent(&format!("{head}{text}"), indent, columns))
 }
 
 /// Requests a page of events from all `sources` concurrently. The results have the order of
 /// `sources`.
-async fn pages(sources: &[LoggingNode], args: &LogsArgs) -> Vec<PageResult> {
+async fn fetch_event_pages(sources: &[EventSource], args: &LogsArgs) -> Vec<PageResult> {
     let limit = match (args.limit, args.since) {
         // Even `--limit 0` needs one event, as the position from which `--follow` continues.
         (Some(limit), _) => limit.max(1),
-        (None, None) => LIMIT_DEFAULT,
+        (None, None) => DEFAULT_EVENTS_PER_NODE,
         (None, Some(_)) => u32::MAX,
     };
     let since = args.since.map(|since| format!("&since={since}")).unwrap_or_default();
@@ -249,7 +256,7 @@ async fn pages(sources: &[LoggingNode], args: &LogsArgs) -> Vec<PageResult> {
     let mut requests = JoinSet::new();
     for (position, source) in sources.iter().cloned().enumerate() {
         let query = query.clone();
-        requests.spawn(async move { (position, source.page(&query).await) });
+        requests.spawn(async move { (position, source.fetch_event_page(&query).await) });
     }
     let mut pages = requests.join_all().await;
     pages.sort_by_key(|(position, _)| *position);
@@ -257,59 +264,64 @@ async fn pages(sources: &[LoggingNode], args: &LogsArgs) -> Vec<PageResult> {
 }
 
 /// Prints new events of `sources` until standard output is closed.
-async fn follow(
-    sources: Vec<LoggingNode>,
+async fn print_new_events(
+    sources: Vec<EventSource>,
     pages: &[PageResult],
     since: Option<u64>,
     layout: Layout,
 ) -> Result<(), Failure> {
-    let (updates, mut receiver) = mpsc::channel(WAITING_MAX);
+    let (updates, mut receiver) = mpsc::channel(UNPRINTED_UPDATES_MAX);
     let mut following = JoinSet::new();
     for (source, page) in sources.into_iter().zip(pages) {
-        let newest = page.as_ref().ok().and_then(|page| page.last()).map(Cursor::of);
-        let named = since.map(|seq| Cursor { seq, at: None });
+        let newest = page.as_ref().ok().and_then(|page| page.last()).map(EventCursor::of);
+        let named = since.map(|seq| EventCursor { seq, event_time: None });
         // A node that did not respond has no newest event, so it starts at `--since` or at its
         // first event.
         let cursor = newest.or(named);
         let is_disconnected = page.is_err();
         let updates = updates.clone();
-        following.spawn(async move { source.follow(cursor, is_disconnected, &updates).await });
+        following.spawn(async move {
+            source.stream_events_with_reconnect(cursor, is_disconnected, &updates).await;
+        });
     }
     drop(updates);
     while let Some((name, update)) = receiver.recv().await {
         match update {
-            Update::Event(event) => {
-                if !output::bytes_if_read(line(&name, layout, &event).as_bytes())? {
+            StreamUpdate::Event(event) => {
+                if !output::print_bytes_unless_pipe_closed(
+                    format_event_line(&name, layout, &event).as_bytes(),
+                )? {
                     break;
                 }
             }
-            Update::Disconnected(why) => {
+            StreamUpdate::Disconnected(why) => {
                 output::print_to_stderr(&format!("{why}; waiting for {name}"));
             }
-            Update::Reconnected => output::print_to_stderr(&format!("{name} is back")),
+            StreamUpdate::Reconnected => output::print_to_stderr(&format!("{name} is back")),
         }
     }
     following.shutdown().await;
     Ok(())
 }
 
-impl Cursor {
+impl EventCursor {
     fn of(event: &Event) -> Self {
-        Self { seq: event.seq, at: Some(event.at.clone()) }
+        Self { seq: event.seq, event_time: Some(event.at.clone()) }
     }
 }
 
-impl LoggingNode {
+impl EventSource {
     /// Requests one page of `/view-logs` with the parameters `query`.
-    async fn page(&self, query: &str) -> PageResult {
+    async fn fetch_event_page(&self, query: &str) -> PageResult {
         let failed = |why: String| Failure::new(Exit::Unavailable, why);
-        let path = self.monitor.path(&format!("/view-logs?{query}"));
-        let reply = self.http.get(&self.monitor.address, &path, TIMEOUT).await;
-        let reply = reply.map_err(|error| failed(why(Some(&self.name), &error)))?;
+        let path = self.monitor.prefixed_path(&format!("/view-logs?{query}"));
+        let reply = self.http.get(&self.monitor.address, &path, RESPONSE_START_TIMEOUT).await;
+        let reply =
+            reply.map_err(|error| failed(describe_transport_error(Some(&self.name), &error)))?;
         if !reply.status.is_success() {
             let other = || failed(format!("{} answers {}", self.name, reply.status.as_u16()));
             let problem = Problem::read(reply.status, reply.body.clone());
-            return Err(refusal(&self.name, &problem).unwrap_or_else(other));
+            return Err(auth_failure(&self.name, &problem).unwrap_or_else(other));
         }
         let page: LogsPage = serde_json::from_slice(&reply.body)
             .map_err(|error| failed(format!("{} sent an invalid response: {error}", self.name)))?;
@@ -318,27 +330,30 @@ impl LoggingNode {
 
     /// Sends the events after `cursor` to `updates`, and reconnects whenever the stream fails.
     /// Returns when the receiver is dropped.
-    async fn follow(
+    async fn stream_events_with_reconnect(
         &self,
-        mut cursor: Option<Cursor>,
+        mut cursor: Option<EventCursor>,
         mut is_disconnected: bool,
-        updates: &mpsc::Sender<(String, Update)>,
+        updates: &mpsc::Sender<(String, StreamUpdate)>,
     ) {
         loop {
-            let why = match self.open(&mut cursor).await {
+            let why = match self.open_stream_checking_restart(&mut cursor).await {
                 Ok(stream) => {
-                    if is_disconnected && !self.send_update(updates, Update::Reconnected).await {
+                    if is_disconnected
+                        && !self.send_update(updates, StreamUpdate::Reconnected).await
+                    {
                         return;
                     }
                     is_disconnected = false;
-                    match self.read(stream, &mut cursor, updates).await {
+                    match self.forward_events(stream, &mut cursor, updates).await {
                         Some(why) => why,
                         None => return,
                     }
                 }
                 Err(why) => why,
             };
-            if !is_disconnected && !self.send_update(updates, Update::Disconnected(why)).await {
+            if !is_disconnected && !self.send_update(updates, StreamUpdate::Disconnected(why)).await
+            {
                 return;
             }
             is_disconnected = true;
@@ -347,36 +362,45 @@ impl LoggingNode {
     }
 
     /// Sends `update` to the printing task. Returns `false` if that task has stopped.
-    async fn send_update(&self, updates: &mpsc::Sender<(String, Update)>, update: Update) -> bool {
+    async fn send_update(
+        &self,
+        updates: &mpsc::Sender<(String, StreamUpdate)>,
+        update: StreamUpdate,
+    ) -> bool {
         updates.send((self.name.clone(), update)).await.is_ok()
     }
 
     /// Opens a stream of the events after `cursor`. A restarted node numbers its events from 1
     /// again, so in that case `cursor` is cleared and all events are streamed.
-    async fn open(&self, cursor: &mut Option<Cursor>) -> Result<Body, String> {
-        let stream = self.stream(cursor.as_ref()).await?;
+    async fn open_stream_checking_restart(
+        &self,
+        cursor: &mut Option<EventCursor>,
+    ) -> Result<Body, String> {
+        let stream = self.request_event_stream(cursor.as_ref()).await?;
         // Check for a restart only after opening the stream. In the reverse order, a restart
         // between the two requests would go unnoticed.
-        if let Some(Cursor { seq, at: Some(at) }) = cursor {
-            let page = self.page(&format!("since={}&limit=1", seq.saturating_sub(1))).await;
+        if let Some(EventCursor { seq, event_time: Some(at) }) = cursor {
+            let page =
+                self.fetch_event_page(&format!("since={}&limit=1", seq.saturating_sub(1))).await;
             let page = page.map_err(|failure| failure.message)?;
             if has_restarted(*seq, at, page.first()) {
                 *cursor = None;
-                return self.stream(None).await;
+                return self.request_event_stream(None).await;
             }
         }
         Ok(stream)
     }
 
-    async fn stream(&self, cursor: Option<&Cursor>) -> Result<Body, String> {
+    async fn request_event_stream(&self, cursor: Option<&EventCursor>) -> Result<Body, String> {
         let path =
             format!("/view-logs?follow=true&since={}", cursor.map_or(0, |cursor| cursor.seq));
         let request = Request::new(Full::default());
-        let path = self.monitor.path(&path);
-        let response = self.http.proxy(&self.monitor.address, &path, request, STREAM_MAX);
-        let response = timeout(TIMEOUT, response).await;
+        let path = self.monitor.prefixed_path(&path);
+        let response = self.http.proxy(&self.monitor.address, &path, request, STREAM_LIFETIME_MAX);
+        let response = timeout(RESPONSE_START_TIMEOUT, response).await;
         let response = response.map_err(|_| format!("{} does not answer", self.name))?;
-        let response = response.map_err(|error| why(Some(&self.name), &error))?;
+        let response =
+            response.map_err(|error| describe_transport_error(Some(&self.name), &error))?;
         if response.status() != StatusCode::OK {
             return Err(format!("{} answers {}", self.name, response.status().as_u16()));
         }
@@ -385,16 +409,16 @@ impl LoggingNode {
 
     /// Sends the events of `stream` to `updates`. Returns why the stream ended, or `None` if the
     /// receiver was dropped.
-    async fn read(
+    async fn forward_events(
         &self,
         mut stream: Body,
-        cursor: &mut Option<Cursor>,
-        updates: &mpsc::Sender<(String, Update)>,
+        cursor: &mut Option<EventCursor>,
+        updates: &mpsc::Sender<(String, StreamUpdate)>,
     ) -> Option<String> {
         let name = &self.name;
         let mut reader = sse::Reader::default();
         loop {
-            let bytes = match timeout(SILENCE_MAX, stream.frame()).await {
+            let bytes = match timeout(EVENT_STREAM_IDLE_TIMEOUT, stream.frame()).await {
                 Ok(Some(Ok(frame))) => frame.into_data().unwrap_or_default(),
                 Ok(Some(Err(error))) => return Some(format!("{name} broke off: {error}")),
                 Ok(None) => return Some(format!("{name} stopped")),
@@ -413,8 +437,8 @@ impl LoggingNode {
                         ));
                     }
                 };
-                *cursor = Some(Cursor::of(&event));
-                if !self.send_update(updates, Update::Event(event)).await {
+                *cursor = Some(EventCursor::of(&event));
+                if !self.send_update(updates, StreamUpdate::Event(event)).await {
                     return None;
                 }
             }
@@ -447,8 +471,9 @@ mod tests {
     #[test]
     fn a_line_holds_the_node_the_number_the_time_the_kind_and_the_text() {
         let mut event = event(41, "2026-01-02T03:04:05.678Z");
-        let in_columns =
-            |columns, event: &Event| line("client1", Layout { names: 9, columns }, event);
+        let in_columns = |columns, event: &Event| {
+            format_event_line("client1", Layout { name_width: 9, terminal_columns: columns }, event)
+        };
         let shown = |event: &Event| in_columns(None, event);
         assert_eq!(shown(&event), "client1       41  2026-01-02T03:04:05.678Z  chosen    slot 7\n");
         assert_eq!(in_columns(Some(120), &event), shown(&event));
@@ -463,7 +488,7 @@ mod tests {
 
     #[test]
     fn a_ballot_makes_no_line_of_80_columns_wrap() {
-        let layout = |columns| Layout { names: 9, columns };
+        let layout = |columns| Layout { name_width: 9, terminal_columns: columns };
         let mut event = event(100, "2026-01-02T03:04:05.678Z");
         event.ballot = Some(179_761_189_154_901);
         for (text, shown) in [
@@ -486,28 +511,31 @@ mod tests {
         ] {
             text.clone_into(&mut event.text);
             let head = "client1      100  03:04:05.678  ";
-            assert_eq!(line("client1", layout(Some(80)), &event), format!("{head}{shown}\n"));
-            assert!(line("client1", layout(None), &event).contains(text));
+            assert_eq!(
+                format_event_line("client1", layout(Some(80)), &event),
+                format!("{head}{shown}\n")
+            );
+            assert!(format_event_line("client1", layout(None), &event).contains(text));
         }
     }
 
     #[test]
     fn a_heading_stands_above_its_columns_and_only_on_a_terminal() {
         for columns in [80, 120] {
-            let layout = Layout { names: 9, columns: Some(columns) };
+            let layout = Layout { name_width: 9, terminal_columns: Some(columns) };
             let heading = heading(layout).unwrap();
-            let line = line("client1", layout, &event(41, "2026-01-02T03:04:05.678Z"));
+            let line = format_event_line("client1", layout, &event(41, "2026-01-02T03:04:05.678Z"));
             assert_eq!(heading.find("WHAT"), line.find("slot 7"), "{heading}{line}");
             assert!(heading.starts_with("NODE       EVENT  TIME (UTC)"), "{heading}");
         }
-        assert_eq!(heading(Layout { names: 9, columns: None }), None);
+        assert_eq!(heading(Layout { name_width: 9, terminal_columns: None }), None);
     }
 
     #[test]
     fn a_screen_gets_the_newest_events_that_fit_below_the_heading() {
         let kept = |height| {
             let mut lines = ["1\n", "2\n", "3\n3\n", "4\n"].map(str::to_owned).to_vec();
-            keep_newest(&mut lines, height);
+            keep_newest_lines_that_fit(&mut lines, height);
             lines.concat()
         };
         assert_eq!(kept(None), "1\n2\n3\n3\n4\n");

@@ -12,29 +12,32 @@ use crate::connect::nodes::Nodes;
 use crate::output;
 use crate::output::exit::{Exit, Failure};
 use crate::services::survey::{
-    check_writes, foreign_nodes, headline, machines, records, remarks, state_of, table,
+    check_cluster_accepts_writes, describe_foreign_nodes, fetch_cluster_state, finding_lines,
+    format_node_table, format_script_records, machines, status_headline,
 };
 
 /// How long the leader may take to report its round-trip times.
-const TIMEOUT: Duration = Duration::from_secs(2);
+const LEADER_RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Prints the state of all nodes. The exit code says whether the cluster takes writes.
 pub(crate) async fn status(args: StatusArgs, env: &Env) -> Result<(), Failure> {
     let nodes = Nodes::find(&args.at.urls, args.config.as_deref(), env).await?;
-    let mut cluster = state_of(&nodes, env).await?;
+    let mut cluster = fetch_cluster_state(&nodes, env).await?;
     match args.output {
         StatusFormat::Table => {
             let colour = output::should_use_colour(env);
-            let width = output::width();
-            let headline = output::wrapped(&headline(&cluster, colour), width);
+            let width = output::terminal_width();
+            let headline = output::wrapped(&status_headline(&cluster, colour), width);
             let is_by_node = args.nodes || cluster.machines.is_empty();
-            let table = if is_by_node { table } else { machines::table };
-            output::line(&format!("{headline}\n\n{}", table(&cluster, colour, width)))?;
-            let distance = round_trips(&nodes, &cluster).await;
-            for remark in
-                distance.into_iter().chain(foreign_nodes(&cluster)).chain(remarks(&cluster))
+            let table = if is_by_node { format_node_table } else { machines::format_machine_table };
+            output::print_line(&format!("{headline}\n\n{}", table(&cluster, colour, width)))?;
+            let distance = describe_leader_round_trips(&nodes, &cluster).await;
+            for remark in distance
+                .into_iter()
+                .chain(describe_foreign_nodes(&cluster))
+                .chain(finding_lines(&cluster))
             {
-                output::line(&output::wrapped(&remark, width))?;
+                output::print_line(&output::wrapped(&remark, width))?;
             }
         }
         StatusFormat::Json => {
@@ -45,25 +48,25 @@ pub(crate) async fn status(args: StatusArgs, env: &Env) -> Result<(), Failure> {
             let json = serde_json::to_string(&cluster).map_err(|error| {
                 Failure::new(Exit::Error, format!("cannot encode the document: {error}"))
             })?;
-            output::line(&json)?;
+            output::print_line(&json)?;
         }
-        StatusFormat::Lines => output::bytes(records(&cluster).as_bytes())?,
+        StatusFormat::Lines => output::print_bytes(format_script_records(&cluster).as_bytes())?,
     }
-    check_writes(&cluster)
+    check_cluster_accepts_writes(&cluster)
 }
 
 /// Returns a line with the leader's round-trip times, unless all are below a millisecond or they
 /// are unavailable.
-async fn round_trips(nodes: &Nodes, cluster: &Cluster) -> Option<String> {
+async fn describe_leader_round_trips(nodes: &Nodes, cluster: &Cluster) -> Option<String> {
     #[derive(Deserialize)]
-    struct State {
+    struct LeaderState {
         round_trips_us: BTreeMap<String, u32>,
     }
 
-    let monitor = &nodes.named(&cluster.leader.as_ref()?.name).ok()?.monitor;
-    let path = monitor.path("/view-logs?limit=0&brief=true&typed=true");
-    let reply = nodes.client.get(&monitor.address, &path, TIMEOUT).await.ok()?;
-    let times = serde_json::from_slice::<State>(&reply.body).ok()?.round_trips_us;
+    let monitor = &nodes.by_name_or_id(&cluster.leader.as_ref()?.name).ok()?.monitor;
+    let path = monitor.prefixed_path("/view-logs?limit=0&brief=true&typed=true");
+    let reply = nodes.client.get(&monitor.address, &path, LEADER_RESPONSE_TIMEOUT).await.ok()?;
+    let times = serde_json::from_slice::<LeaderState>(&reply.body).ok()?.round_trips_us;
     let shown = times.iter().map(|(name, us)| {
         let machine = cluster.machines.iter().find(|machine| machine.nodes.contains(name));
         format!("{} {:.1} ms", machine.map_or(name, |it| &it.name), f64::from(*us) / 1000.0)

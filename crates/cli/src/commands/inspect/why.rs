@@ -7,14 +7,16 @@ use paxosd_survey::{Cluster, Kind};
 use serde::Serialize;
 
 use crate::args::{WhyArgs, WhyFormat};
-use crate::connect::nodes::{FoundIn, Nodes};
+use crate::connect::nodes::{NodeListSource, Nodes};
 use crate::output::exit::{Exit, Failure};
 use crate::output::{self, Tone, printable};
-use crate::services::survey::{all_down, headline, state_of, word};
+use crate::services::survey::{
+    all_nodes_down_failure, fetch_cluster_state, severity_label_and_tone, status_headline,
+};
 
 /// What `--output json` prints.
 #[derive(Serialize)]
-struct Document<'c> {
+struct JsonOutput<'c> {
     can_write: bool,
     findings: &'c [Finding],
 }
@@ -22,35 +24,35 @@ struct Document<'c> {
 /// Prints the findings. The exit code reflects their severity.
 pub(crate) async fn why(args: WhyArgs, env: &Env) -> Result<(), Failure> {
     let nodes = Nodes::find(&args.at.urls, args.config.as_deref(), env).await?;
-    let mut cluster = state_of(&nodes, env).await?;
-    if let Some(finding) = removal_finding(&nodes)
+    let mut cluster = fetch_cluster_state(&nodes, env).await?;
+    if let Some(finding) = finding_if_own_member_removed(&nodes)
         .filter(|new| cluster.findings.iter().all(|finding| finding.advice != new.advice))
     {
         cluster.findings.push(finding);
         cluster.findings.sort_by_key(|it| it.severity);
     }
     if args.output == WhyFormat::Json {
-        let document = Document { can_write: cluster.can_write, findings: &cluster.findings };
+        let document = JsonOutput { can_write: cluster.can_write, findings: &cluster.findings };
         let json = serde_json::to_string(&document).map_err(|error| {
             Failure::new(Exit::Error, format!("cannot encode the document: {error}"))
         })?;
-        output::line(&json)?;
+        output::print_line(&json)?;
     } else if cluster.nodes.iter().all(|node| node.state == "down") {
-        return Err(all_down(&cluster));
+        return Err(all_nodes_down_failure(&cluster));
     } else {
         let colour = output::should_use_colour(env);
-        let width = output::width();
-        output::line(&output::wrapped(&format_findings(&cluster, colour), width))?;
+        let width = output::terminal_width();
+        output::print_line(&output::wrapped(&format_findings(&cluster, colour), width))?;
     }
-    let exit = exit_of(&cluster);
+    let exit = exit_code_for_findings(&cluster);
     // The findings are already printed, so the failure needs no message.
     if exit == Exit::Done { Ok(()) } else { Err(Failure::new(exit, "")) }
 }
 
 /// Returns a finding if the configuration belongs to a member that was removed. The survey cannot
 /// detect that, because the remaining members respond normally and have forgotten it.
-fn removal_finding(nodes: &Nodes) -> Option<Finding> {
-    let FoundIn::File(config) = &nodes.source else { return None };
+fn finding_if_own_member_removed(nodes: &Nodes) -> Option<Finding> {
+    let NodeListSource::File(config) = &nodes.source else { return None };
     let local_table = member_table::load(&config.data_dir.join(Config::MEMBER_TABLE_OF_FLAGS))?;
     let name = &local_table.own().name;
     local_table.table().has_removed(local_table.own().number).then(|| Finding {
@@ -64,7 +66,7 @@ fn removal_finding(nodes: &Nodes) -> Option<Finding> {
 }
 
 /// Returns the exit code for the findings. Informational findings alone are not a failure.
-fn exit_of(cluster: &Cluster) -> Exit {
+fn exit_code_for_findings(cluster: &Cluster) -> Exit {
     let is_problem = |finding: &Finding| finding.severity != Severity::Info;
     if !cluster.can_write {
         Exit::Unavailable
@@ -79,10 +81,10 @@ fn exit_of(cluster: &Cluster) -> Exit {
 fn format_findings(cluster: &Cluster, colour: bool) -> String {
     if cluster.findings.is_empty() {
         let well = Tone::Good.paint("All is well.", colour);
-        return format!("{well}\n{}", headline(cluster, colour));
+        return format!("{well}\n{}", status_headline(cluster, colour));
     }
     let sentence = |finding: &Finding| {
-        let (word, tone) = word(finding.severity);
+        let (word, tone) = severity_label_and_tone(finding.severity);
         let text = printable(&finding.text);
         let advice = printable(&finding.advice);
         format!("{}: {text}\n  {advice}", tone.paint(word, colour))
@@ -109,7 +111,7 @@ mod tests {
     fn only_warnings_and_errors_fail_the_command() {
         let exit = |can_write, findings: &[Severity]| {
             let findings = findings.iter().map(|severity| finding(*severity)).collect();
-            exit_of(&Cluster { can_write, findings, ..Cluster::default() })
+            exit_code_for_findings(&Cluster { can_write, findings, ..Cluster::default() })
         };
         assert_eq!(exit(true, &[]), Exit::Done);
         assert_eq!(exit(true, &[Severity::Info]), Exit::Done);

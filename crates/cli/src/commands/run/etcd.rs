@@ -13,7 +13,7 @@ pub(crate) fn etcd(args: &EtcdArgs, env: &Env) -> Result<(), Failure> {
     if flags.is_on("version") {
         let api = Client::default().etcd_version;
         let own = env!("CARGO_PKG_VERSION");
-        return output::line(&format!("etcd Version: {api}\npaxosd Version: {own}"));
+        return output::print_line(&format!("etcd Version: {api}\npaxosd Version: {own}"));
     }
     etcd::run(flags, env)
 }

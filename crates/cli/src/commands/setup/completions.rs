@@ -9,5 +9,5 @@ use crate::output::exit::Failure;
 pub(crate) fn completions(args: &CompletionsArgs) -> Result<(), Failure> {
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut Cli::definition(), "paxosd", &mut script);
-    output::bytes(&script)
+    output::print_bytes(&script)
 }

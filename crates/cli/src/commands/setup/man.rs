@@ -37,7 +37,7 @@ fn write_pages(command: &Command, dir: &Path) -> io::Result<()> {
         page.render_subcommands_section(&mut text)?;
     }
     if let Some(rest) = command.get_after_long_help() {
-        sections(&rest.to_string()).to_writer(&mut text)?;
+        help_to_man_sections(&rest.to_string()).to_writer(&mut text)?;
     }
     fs::write(dir.join(page.get_filename()), text)
 }
@@ -45,7 +45,7 @@ fn write_pages(command: &Command, dir: &Path) -> io::Result<()> {
 /// Converts the examples and exit codes at the end of a subcommand's help into sections of a manual
 /// page. A line such as `Exit codes:` begins a section. Each section turns off filling (`.nf`),
 /// which would otherwise join its lines into one paragraph.
-fn sections(help: &str) -> Roff {
+fn help_to_man_sections(help: &str) -> Roff {
     let mut page = Roff::new();
     for line in help.lines() {
         match line.strip_suffix(':').filter(|title| !title.starts_with(' ')) {

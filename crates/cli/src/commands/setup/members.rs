@@ -14,15 +14,15 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::args::{Format, MembersCommand, MembersOptions};
-use crate::connect::client::client_of;
+use crate::connect::client::client_for_endpoints;
 use crate::connect::nodes::{Node, Nodes};
 use crate::endpoint::Endpoint;
 use crate::output;
 use crate::output::exit::{Exit, Failure};
 use crate::services::member_calls;
-use crate::services::survey::{UNRESPONSIVE_STATES, state_of};
+use crate::services::survey::{UNRESPONSIVE_STATES, fetch_cluster_state};
 
-const PATH: &str = "/members";
+const MEMBERS_PATH: &str = "/members";
 
 /// How long the proposers may take to respond to `GET /members`.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -58,7 +58,7 @@ struct MembersResponse {
 
 /// The body of the request that changes the members.
 #[derive(Debug, PartialEq, Eq, Serialize)]
-struct Change {
+struct MembersChange {
     acceptors: Vec<String>,
     learners: Vec<String>,
     /// The acceptors that remain members, but start again with an empty directory.
@@ -68,7 +68,7 @@ struct Change {
 
 /// The name, id and role of each node that this command knows from its configuration or from a
 /// survey.
-type Known<'n> = [(&'n str, u64, Role)];
+type KnownNodes<'n> = [(&'n str, u64, Role)];
 
 /// What one run of `paxosd members` does.
 enum Action<'a> {
@@ -116,17 +116,23 @@ pub(crate) async fn members(options: MembersOptions, env: &Env) -> Result<(), Fa
     let machines = nodes.machines();
     let timeout = Duration::from_millis(args.timeout_ms);
     let first_response = get_members(&nodes, &proposers).await?;
-    let current = read(&first_response)?;
+    let current = parse_members_response(&first_response)?;
     let post_to_leader = async |path: &str, body: Value| {
         let post = Call::post(Effect::Write, path, &body)?.for_leader();
-        Ok::<_, Failure>(client_of(&nodes.client, &proposers, timeout)?.ask(&post).await?)
+        Ok::<_, Failure>(
+            client_for_endpoints(&nodes.client, &proposers, timeout)?.ask(&post).await?,
+        )
     };
     let response = match Action::resolve(args.order.as_ref(), &current) {
-        Action::Show => get_from_leader(&nodes, &current).await?.unwrap_or(first_response),
+        Action::Show => {
+            get_members_from_leader_if_needed(&nodes, &current).await?.unwrap_or(first_response)
+        }
         Action::ApplyFile => {
-            let response = get_from_leader(&nodes, &current).await?.unwrap_or(first_response);
+            let response = get_members_from_leader_if_needed(&nodes, &current)
+                .await?
+                .unwrap_or(first_response);
             if args.config.is_some() && args.at.urls.is_empty() {
-                check_same_file(&read(&response)?, &nodes)?;
+                check_leader_file_matches_own(&parse_members_response(&response)?, &nodes)?;
             }
             post_to_leader("/members/apply", json!({})).await?
         }
@@ -138,33 +144,37 @@ pub(crate) async fn members(options: MembersOptions, env: &Env) -> Result<(), Fa
         }
         Action::RemoveMachines { names, ids } => {
             if !force {
-                check_last_copies(names, &current, &nodes, env).await?;
+                check_no_last_copy_is_removed(names, &current, &nodes, env).await?;
             }
-            let staying = remove(&nodes, ids, timeout).await?;
+            let staying = remove_machines(&nodes, ids, timeout).await?;
             get_members(&nodes, &staying).await?
         }
         Action::ChangeNodes { command, leaving } => {
             if !force {
-                check_last_copies(leaving, &current, &nodes, env).await?;
+                check_no_last_copy_is_removed(leaving, &current, &nodes, env).await?;
             }
-            let next = change(&expand_machines(command, &machines)?, &current, &nodes, env).await?;
-            warn_if_replacement_votes(command, &current, &next);
-            post_to_leader(PATH, json!(next)).await?
+            let next =
+                build_members_change(&expand_machines(command, &machines)?, &current, &nodes, env)
+                    .await?;
+            warn_if_replacement_is_already_member(command, &current, &next);
+            post_to_leader(MEMBERS_PATH, json!(next)).await?
         }
     };
-    print_response(&response, args.output, |members| members.machines(&machines) + &members.text())
+    print_response(&response, args.output, |members| {
+        members.describe_machines(&machines) + &members.describe_members()
+    })
 }
 
 /// Requests the current members from the first of `proposers` that responds.
 async fn get_members(nodes: &Nodes, proposers: &[Endpoint]) -> Result<RawResponse, Failure> {
-    Ok(client_of(&nodes.client, proposers, RESPONSE_TIMEOUT)?
-        .ask(&Call::get(PATH).untimed())
+    Ok(client_for_endpoints(&nodes.client, proposers, RESPONSE_TIMEOUT)?
+        .ask(&Call::get(MEMBERS_PATH).untimed())
         .await?)
 }
 
 /// Requests the members again from the leader, if `current` lacks what only the leader knows.
 /// Returns `None` if `current` is complete, or if the leader is unknown or does not respond.
-async fn get_from_leader(
+async fn get_members_from_leader_if_needed(
     nodes: &Nodes,
     current: &MembersResponse,
 ) -> Result<Option<RawResponse>, Failure> {
@@ -173,8 +183,8 @@ async fn get_from_leader(
     }
     let is_leader = |node: &&Node| Some(&node.name) == current.leader.as_ref();
     let Some(leader) = nodes.with_role(Role::Proposer).find(is_leader) else { return Ok(None) };
-    let client = client_of(&nodes.client, [&leader.api], RESPONSE_TIMEOUT)?;
-    Ok(client.ask(&Call::get(PATH).untimed()).await.ok())
+    let client = client_for_endpoints(&nodes.client, [&leader.api], RESPONSE_TIMEOUT)?;
+    Ok(client.ask(&Call::get(MEMBERS_PATH).untimed()).await.ok())
 }
 
 /// Prints `response` unchanged for JSON output, and otherwise as `describe` formats it.
@@ -184,13 +194,17 @@ fn print_response(
     describe: impl FnOnce(&MembersResponse) -> String,
 ) -> Result<(), Failure> {
     match format {
-        Format::Json => output::raw(Ok(&response.body)),
-        Format::Text => output::line(&describe(&read(response)?)),
+        Format::Json => output::print_response_body(Ok(&response.body)),
+        Format::Text => output::print_line(&describe(&parse_members_response(response)?)),
     }
 }
 
 /// Warns if `command` replaces an acceptor with another that is already a member.
-fn warn_if_replacement_votes(command: &MembersCommand, current: &MembersResponse, next: &Change) {
+fn warn_if_replacement_is_already_member(
+    command: &MembersCommand,
+    current: &MembersResponse,
+    next: &MembersChange,
+) {
     if let MembersCommand::Replace { new: Some(new), .. } = command
         && next.acceptors.len() < current.acceptors.len()
     {
@@ -202,7 +216,7 @@ fn warn_if_replacement_votes(command: &MembersCommand, current: &MembersResponse
 
 /// Fails if values are lost and `names` includes a learner that is down, because that learner may
 /// have their last copy. Other learners can repair from a leaving learner only while it runs.
-async fn check_last_copies(
+async fn check_no_last_copy_is_removed(
     names: &[String],
     current: &MembersResponse,
     nodes: &Nodes,
@@ -211,7 +225,7 @@ async fn check_last_copies(
     if names.is_empty() {
         return Ok(());
     }
-    let cluster = state_of(nodes, env).await?;
+    let cluster = fetch_cluster_state(nodes, env).await?;
     let Some(lost) =
         cluster.findings.iter().find(|finding| finding.kind == Kind::ValuesLost.word())
     else {
@@ -223,7 +237,8 @@ async fn check_last_copies(
             .iter()
             .flatten()
             .find(|machine| machine.member_name.as_ref() == Some(name));
-        let on_machine = members_of(member.map_or(name, |it| &it.name), &cluster.machines);
+        let on_machine =
+            acceptor_and_learner_of(member.map_or(name, |it| &it.name), &cluster.machines);
         let learner = on_machine.map_or_else(|| name.clone(), |[_, learner]| learner);
         let node = cluster
             .nodes
@@ -242,7 +257,7 @@ async fn check_last_copies(
 
 /// Removes the machines `ids` from the table of machines, one at a time. Returns the endpoints of
 /// all proposers, with those that remain members first.
-async fn remove(
+async fn remove_machines(
     nodes: &Nodes,
     ids: Vec<MemberId>,
     timeout: Duration,
@@ -250,7 +265,7 @@ async fn remove(
     let mut proposers: Vec<_> = nodes.with_role(Role::Proposer).collect();
     let endpoints = |nodes: &[&Node]| nodes.iter().map(|node| node.api.clone()).collect::<Vec<_>>();
     for id in ids {
-        let epoch = member_calls::call(
+        let epoch = member_calls::send_member_call(
             &nodes.client,
             &endpoints(&proposers),
             MemberCall::Remove(id),
@@ -264,7 +279,7 @@ async fn remove(
 
 /// Fails if the leader's file removes a node that the user's file (`nodes`) still lists.
 /// `members apply` confirms the leader's file, but the user expects their own to apply.
-fn check_same_file(current: &MembersResponse, nodes: &Nodes) -> Result<(), Failure> {
+fn check_leader_file_matches_own(current: &MembersResponse, nodes: &Nodes) -> Result<(), Failure> {
     let is_listed = |name: &String| nodes.all.iter().any(|node| node.name == *name);
     let Some(edit) = current.file.as_ref().filter(|edit| edit.removes.iter().any(is_listed)) else {
         return Ok(());
@@ -277,21 +292,21 @@ fn check_same_file(current: &MembersResponse, nodes: &Nodes) -> Result<(), Failu
 /// Returns the members that result from applying `commands`. If that fails, retries with the node
 /// names from a survey of the cluster, because `paxosd why` may have suggested a name that only
 /// other nodes remember.
-async fn change(
+async fn build_members_change(
     commands: &[MembersCommand],
     current: &MembersResponse,
     nodes: &Nodes,
     env: &Env,
-) -> Result<Change, Failure> {
+) -> Result<MembersChange, Failure> {
     let mut known: Vec<_> =
         nodes.all.iter().map(|node| (&*node.name, node.id.get().into(), node.role)).collect();
-    let failure = match Change::of(commands, current, &known) {
+    let failure = match MembersChange::of(commands, current, &known) {
         Ok(change) => return Ok(change),
         Err(failure) => failure,
     };
-    let Ok(cluster) = state_of(nodes, env).await else { return Err(failure) };
+    let Ok(cluster) = fetch_cluster_state(nodes, env).await else { return Err(failure) };
     known.extend(cluster.nodes.iter().map(|node| (&*node.name, node.id.into(), node.role)));
-    Change::of(commands, current, &known)
+    MembersChange::of(commands, current, &known)
 }
 
 /// Expands each machine name in `command` to the names of its acceptor and its learner.
@@ -299,7 +314,7 @@ fn expand_machines(
     command: &MembersCommand,
     machines: &[Machine],
 ) -> Result<Vec<MembersCommand>, Failure> {
-    let members = |name: &String| members_of(name, machines);
+    let members = |name: &String| acceptor_and_learner_of(name, machines);
     let expand = |names: &[String]| {
         names
             .iter()
@@ -330,7 +345,7 @@ fn expand_machines(
 /// Returns the names of the acceptor and the learner of the machine `name`, or `None` if it is no
 /// machine. A `machineN` that is no longer listed is assumed to have the default names, unless a
 /// listed machine uses them.
-fn members_of(name: &str, machines: &[Machine]) -> Option<[String; 2]> {
+fn acceptor_and_learner_of(name: &str, machines: &[Machine]) -> Option<[String; 2]> {
     if let Some(machine) = machines.iter().find(|machine| machine.name == name) {
         let [_, acceptor, learner, _] = &machine.nodes;
         return Some([acceptor.clone(), learner.clone()]);
@@ -342,7 +357,7 @@ fn members_of(name: &str, machines: &[Machine]) -> Option<[String; 2]> {
     (!machines.is_empty() && !is_taken).then_some(default_names)
 }
 
-fn read(reply: &RawResponse) -> Result<MembersResponse, Failure> {
+fn parse_members_response(reply: &RawResponse) -> Result<MembersResponse, Failure> {
     serde_json::from_slice(&reply.body).map_err(|error| {
         Failure::new(Exit::Error, format!("the answer is not understood: {error}"))
     })
@@ -372,12 +387,12 @@ impl MembersResponse {
 
     /// Returns the lines about machines: which are members (with both their acceptor and their
     /// learner), and which are still joining or leaving.
-    fn machines(&self, machines: &[Machine]) -> String {
+    fn describe_machines(&self, machines: &[Machine]) -> String {
         if let Some(all) = &self.machines {
             let voting = all.iter().filter(|machine| {
                 matches!(machine.stage, MachineStage::Voting | MachineStage::Moving)
             });
-            let first = line(
+            let first = titled_name_line(
                 "machines that are members",
                 &voting.map(TableMachine::label).collect::<Vec<_>>(),
             );
@@ -397,11 +412,11 @@ impl MembersResponse {
         } else {
             "machines in your file that are members"
         };
-        line(title, &names)
+        titled_name_line(title, &names)
     }
 
     /// Returns the lines about acceptors and learners, the pending edit, and the epoch.
-    fn text(&self) -> String {
+    fn describe_members(&self) -> String {
         let adds = self.file.as_ref().map_or(&[][..], |edit| &edit.adds);
         // Earlier versions report an acceptor as unused even while the file is adding it. It must
         // not be offered for deletion.
@@ -410,19 +425,22 @@ impl MembersResponse {
         };
         let unused = not_added(self.unused_acceptors.as_deref().unwrap_or_default());
         let mut lines = vec![
-            line("acceptors that vote", &self.acceptors),
-            line("learners that count", &self.learners),
-            line("acceptors that do not vote, and that you can delete", &unused),
-            line("acceptors that do not vote yet", &not_added(&self.waiting_acceptors)),
-            line("learners that do not count", &not_added(&self.other_learners)),
+            titled_name_line("acceptors that vote", &self.acceptors),
+            titled_name_line("learners that count", &self.learners),
+            titled_name_line("acceptors that do not vote, and that you can delete", &unused),
+            titled_name_line("acceptors that do not vote yet", &not_added(&self.waiting_acceptors)),
+            titled_name_line("learners that do not count", &not_added(&self.other_learners)),
         ];
         if let Some(PendingEdit { adds, removes, moves, waits_for, unconfirmed_by }) = &self.file {
             lines.extend([
-                line("added in the configuration, not yet members", adds),
-                line("removed in the configuration, still members", removes),
-                line("moved in the configuration, not yet in the log", moves),
-                line("the change waits for", waits_for),
-                line("it needs `paxosd members apply`, or the same file at", unconfirmed_by),
+                titled_name_line("added in the configuration, not yet members", adds),
+                titled_name_line("removed in the configuration, still members", removes),
+                titled_name_line("moved in the configuration, not yet in the log", moves),
+                titled_name_line("the change waits for", waits_for),
+                titled_name_line(
+                    "it needs `paxosd members apply`, or the same file at",
+                    unconfirmed_by,
+                ),
             ]);
         }
         format!("{}epoch {}", lines.concat(), self.epoch)
@@ -430,14 +448,14 @@ impl MembersResponse {
 }
 
 /// A line with `names`, or nothing if there are none.
-fn line(title: &str, names: &[String]) -> String {
+fn titled_name_line(title: &str, names: &[String]) -> String {
     if names.is_empty() { String::new() } else { format!("{title}: {}\n", names.join(", ")) }
 }
 
 /// Returns whether `one` and `other` refer to the same node. A proposer shows a node whose name it
 /// does not know as `acceptor 11` or `node 11`. The user may refer to it as 11, or by its name in
 /// the user's own file.
-fn is_same_node(one: &str, other: &str, known: &Known<'_>) -> bool {
+fn is_same_node(one: &str, other: &str, known: &KnownNodes<'_>) -> bool {
     let id = |word: &str| {
         let listed = known.iter().find(|(name, ..)| *name == word);
         listed.map(|(_, id, _)| *id).or_else(|| id_in(word)).or_else(|| word.parse().ok())
@@ -445,12 +463,12 @@ fn is_same_node(one: &str, other: &str, known: &Known<'_>) -> bool {
     one == other || id(one).is_some_and(|one_id| id(other) == Some(one_id))
 }
 
-impl Change {
+impl MembersChange {
     /// Returns the members after all `commands`, which the cluster applies as one change.
     fn of(
         commands: &[MembersCommand],
         current: &MembersResponse,
-        known: &Known<'_>,
+        known: &KnownNodes<'_>,
     ) -> Result<Self, Failure> {
         // The role is a placeholder: for unlisted nodes, the lists in `current` show which are
         // learners.
@@ -476,7 +494,7 @@ impl Change {
         &mut self,
         command: &MembersCommand,
         current: &MembersResponse,
-        known: &Known<'_>,
+        known: &KnownNodes<'_>,
     ) -> Result<(), Failure> {
         match command {
             MembersCommand::Apply | MembersCommand::Lead { .. } => {}
@@ -490,7 +508,7 @@ impl Change {
                 );
             }
             MembersCommand::Replace { old, new: Some(new) } => {
-                let names = self.with_role(role_of_member(old, current, known)?);
+                let names = self.members_with_role(role_of_member(old, current, known)?);
                 names.retain(|member| {
                     !is_same_node(member, old, known) && !is_same_node(member, new, known)
                 });
@@ -498,14 +516,14 @@ impl Change {
             }
             MembersCommand::Add { names } => {
                 for name in names {
-                    let names = self.with_role(role_of_new(name, current, known));
+                    let names = self.members_with_role(role_of_new_member(name, current, known));
                     names.retain(|member| !is_same_node(member, name, known));
                     names.push(name.clone());
                 }
             }
             MembersCommand::Remove { names } => {
                 for name in names {
-                    let names = self.with_role(role_of_member(name, current, known)?);
+                    let names = self.members_with_role(role_of_member(name, current, known)?);
                     names.retain(|member| !is_same_node(member, name, known));
                 }
             }
@@ -513,7 +531,7 @@ impl Change {
         Ok(())
     }
 
-    fn with_role(&mut self, role: Role) -> &mut Vec<String> {
+    fn members_with_role(&mut self, role: Role) -> &mut Vec<String> {
         if role == Role::Learner { &mut self.learners } else { &mut self.acceptors }
     }
 }
@@ -521,7 +539,7 @@ impl Change {
 fn role_of_member(
     name: &str,
     current: &MembersResponse,
-    known: &Known<'_>,
+    known: &KnownNodes<'_>,
 ) -> Result<Role, Failure> {
     let is_among = |names: &[String]| names.iter().any(|member| is_same_node(member, name, known));
     if is_among(&current.acceptors) {
@@ -536,7 +554,7 @@ fn role_of_member(
 
 /// Returns the role of a node that is being added. A node that is not known to be a learner is
 /// assumed to be an acceptor; the proposer verifies that.
-fn role_of_new(name: &str, current: &MembersResponse, known: &Known<'_>) -> Role {
+fn role_of_new_member(name: &str, current: &MembersResponse, known: &KnownNodes<'_>) -> Role {
     let listed = known.iter().filter(|(.., role)| *role == Role::Learner).map(|(name, ..)| *name);
     let reported = current.learners.iter().chain(&current.other_learners).map(String::as_str);
     let is_learner = listed.chain(reported).any(|member| is_same_node(member, name, known));
@@ -568,7 +586,7 @@ mod tests {
         let machines =
             [machine("m1", ["p1", "a1", "l1", "c1"]), machine("m4", ["p4", "a4", "l4", "c4"])];
         match expand_machines(command, &machines)
-            .and_then(|commands| Change::of(&commands, &current, &known))
+            .and_then(|commands| MembersChange::of(&commands, &current, &known))
         {
             Ok(next) => {
                 [next.acceptors, next.learners, next.renewed].map(|it| it.join(",")).join(" ")
@@ -609,8 +627,17 @@ mod tests {
     fn a_machine_that_has_left_the_file_never_means_the_nodes_of_a_listed_one() {
         let nodes = ["proposer2", "acceptor2", "learner2", "client2"].map(str::to_owned);
         let machines = [Machine { name: "west".to_owned(), nodes }];
-        assert_eq!(members_of("machine3", &machines).unwrap(), ["acceptor3", "learner3"]);
-        assert_eq!((members_of("machine2", &machines), members_of("machine3", &[])), (None, None));
+        assert_eq!(
+            acceptor_and_learner_of("machine3", &machines).unwrap(),
+            ["acceptor3", "learner3"]
+        );
+        assert_eq!(
+            (
+                acceptor_and_learner_of("machine2", &machines),
+                acceptor_and_learner_of("machine3", &[])
+            ),
+            (None, None)
+        );
     }
 
     #[test]
@@ -621,6 +648,10 @@ mod tests {
             file: Some(file),
             ..MembersResponse::default()
         };
-        assert!(current.text().contains("that you can delete: a3\n"), "{}", current.text());
+        assert!(
+            current.describe_members().contains("that you can delete: a3\n"),
+            "{}",
+            current.describe_members()
+        );
     }
 }

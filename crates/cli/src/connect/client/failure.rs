@@ -3,11 +3,12 @@
 use paxosd_client::{Error, ErrorKind, Outcome};
 
 use super::hints;
-use crate::output::exit::{Exit, Failure, IS_IT_RUNNING, WRONG_CERTIFICATE};
+use crate::output::exit::{Exit, Failure, IS_CLUSTER_RUNNING_HINT, WRONG_CERTIFICATE_HINT};
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
-        let node_hint = || hints::for_any_command(error.hint()?, error.problem()?.node.as_deref());
+        let node_hint =
+            || hints::rewrite_routes_as_commands(error.hint()?, error.problem()?.node.as_deref());
         let own_hint = hint_for(error.kind()).filter(|_| error.outcome() != Outcome::Unknown);
         let hint = own_hint.map(str::to_owned).or_else(node_hint);
         Self { exit: exit_of(&error), message: error.to_string(), hint, cause: Some(error) }
@@ -31,9 +32,9 @@ fn exit_of(error: &Error) -> Exit {
 #[expect(clippy::wildcard_enum_match_arm, reason = "for the others, the node has the hint")]
 const fn hint_for(kind: ErrorKind) -> Option<&'static str> {
     Some(match kind {
-        ErrorKind::Unreachable => IS_IT_RUNNING,
+        ErrorKind::Unreachable => IS_CLUSTER_RUNNING_HINT,
         ErrorKind::NoResponse => "`paxosd status` shows which nodes are down",
-        ErrorKind::Certificate => WRONG_CERTIFICATE,
+        ErrorKind::Certificate => WRONG_CERTIFICATE_HINT,
         ErrorKind::NotLeader => "`paxosd why` says what to do",
         ErrorKind::OtherCluster => {
             "correct the addresses in the configuration, or name another file"

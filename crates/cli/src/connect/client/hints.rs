@@ -6,28 +6,32 @@ use paxosd_client::Error;
 use crate::output::exit::Failure;
 
 /// The command line options that correspond to an HTTP parameter.
-pub(crate) const STALE: &str = "--stale";
-pub(crate) const TIMEOUT: &str = "--timeout-ms";
-pub(crate) const KEY: &str = "--key";
+pub(crate) const STALE_OPTION: &str = "--stale";
+pub(crate) const TIMEOUT_OPTION: &str = "--timeout-ms";
+pub(crate) const KEY_OPTION: &str = "--key";
 
 /// Maps the name of an HTTP parameter in a hint to its option. If one name contains another, the
 /// longer one comes first.
 const OPTION_BY_HTTP_NAME: [(&str, &str); 4] = [
-    ("?consistency=stale", STALE),
-    ("consistency=stale", STALE),
-    ("timeout_ms", TIMEOUT),
-    ("Idempotency-Key", KEY),
+    ("?consistency=stale", STALE_OPTION),
+    ("consistency=stale", STALE_OPTION),
+    ("timeout_ms", TIMEOUT_OPTION),
+    ("Idempotency-Key", KEY_OPTION),
 ];
 
 /// A part of a hint that applies only to HTTP callers, and is removed.
-const HTTP_ONLY: &str = ", or leave out `after`";
+const HTTP_ONLY_HINT_TEXT: &str = ", or leave out `after`";
 
 impl Failure {
     /// Uses the node's hint if that hint names HTTP parameters, and all of them correspond to
     /// `options` of this command. This replaces the current hint, so call it before adding other
     /// hints.
     pub(crate) fn with_option_hints(self, options: &[&str]) -> Self {
-        match self.cause.as_ref().and_then(|error| with_options(error.hint()?, options)) {
+        match self
+            .cause
+            .as_ref()
+            .and_then(|error| rewrite_parameters_as_options(error.hint()?, options))
+        {
             Some(hint) => self.hint(hint),
             None => self,
         }
@@ -38,16 +42,16 @@ impl Failure {
 /// `--timeout-ms`.
 pub(crate) fn read_failure(error: Error) -> Failure {
     let gap = error.skipped();
-    let failure = Failure::from(error).with_option_hints(&[STALE, TIMEOUT]);
+    let failure = Failure::from(error).with_option_hints(&[STALE_OPTION, TIMEOUT_OPTION]);
     let Some(gap) = gap else { return failure };
     failure
-        .also_hint(&format!("the restore has lost what you had read from index {} on", gap.start))
+        .append_hint(&format!("the restore has lost what you had read from index {} on", gap.start))
 }
 
 /// Rewrites the HTTP routes in the `hint` of `node` as commands. Returns `None` if the hint names
 /// an HTTP parameter; [`Failure::with_option_hints`] handles those hints.
-pub(super) fn for_any_command(hint: &str, node: Option<&str>) -> Option<String> {
-    if options_in(hint).next().is_some() {
+pub(super) fn rewrite_routes_as_commands(hint: &str, node: Option<&str>) -> Option<String> {
+    if http_parameters_in(hint).next().is_some() {
         return None;
     }
     let hint = hint.replace("POST /leases", "`paxosd leases grant 30`");
@@ -59,16 +63,16 @@ pub(super) fn for_any_command(hint: &str, node: Option<&str>) -> Option<String> 
 
 /// Rewrites the HTTP parameters in `hint` as options. Returns `None` if the hint names no
 /// parameter, or one that is not among `options`.
-fn with_options(hint: &str, options: &[&str]) -> Option<String> {
-    let mut named = options_in(hint).peekable();
+fn rewrite_parameters_as_options(hint: &str, options: &[&str]) -> Option<String> {
+    let mut named = http_parameters_in(hint).peekable();
     let fits = named.peek().is_some() && named.all(|(_, option)| options.contains(&option));
     let rewrite = |hint: String, (name, option)| hint.replace(name, option);
-    fits.then(|| options_in(hint).fold(hint.replace(HTTP_ONLY, ""), rewrite))
+    fits.then(|| http_parameters_in(hint).fold(hint.replace(HTTP_ONLY_HINT_TEXT, ""), rewrite))
 }
 
 /// Returns the HTTP parameters that `hint` names, each with its option. A match inside the name of
 /// a setting, such as `client.timeout_ms`, is skipped.
-fn options_in(hint: &str) -> impl Iterator<Item = (&'static str, &'static str)> {
+fn http_parameters_in(hint: &str) -> impl Iterator<Item = (&'static str, &'static str)> {
     let is_named = move |name| {
         let mut before = hint.split(name).take(hint.matches(name).count());
         before.any(|text| !text.ends_with(['.', '_']))
@@ -83,13 +87,25 @@ mod tests {
     #[test]
     fn a_hint_names_an_option_only_if_the_command_has_it() {
         for (hint, option, shown) in [
-            ("?consistency=stale reads without a quorum", STALE, "--stale reads without a quorum"),
-            ("wait with timeout_ms, or leave out `after`", TIMEOUT, "wait with --timeout-ms"),
-            ("ask again with the same Idempotency-Key", KEY, "ask again with the same --key"),
+            (
+                "?consistency=stale reads without a quorum",
+                STALE_OPTION,
+                "--stale reads without a quorum",
+            ),
+            (
+                "wait with timeout_ms, or leave out `after`",
+                TIMEOUT_OPTION,
+                "wait with --timeout-ms",
+            ),
+            (
+                "ask again with the same Idempotency-Key",
+                KEY_OPTION,
+                "ask again with the same --key",
+            ),
         ] {
-            assert_eq!(with_options(hint, &[option]).unwrap(), shown);
-            assert_eq!(with_options(hint, &["--other"]), None);
-            assert_eq!(for_any_command(hint, None), None);
+            assert_eq!(rewrite_parameters_as_options(hint, &[option]).unwrap(), shown);
+            assert_eq!(rewrite_parameters_as_options(hint, &["--other"]), None);
+            assert_eq!(rewrite_routes_as_commands(hint, None), None);
         }
     }
 
@@ -99,8 +115,8 @@ mod tests {
             ("GET /requests/7-1 will tell", "paxosd get client1 /requests/7-1 will tell"),
             ("raise client.timeout_ms", "raise client.timeout_ms"),
         ] {
-            assert_eq!(for_any_command(hint, Some("client1")).unwrap(), shown);
-            assert_eq!(with_options(hint, &[TIMEOUT]), None);
+            assert_eq!(rewrite_routes_as_commands(hint, Some("client1")).unwrap(), shown);
+            assert_eq!(rewrite_parameters_as_options(hint, &[TIMEOUT_OPTION]), None);
         }
     }
 }

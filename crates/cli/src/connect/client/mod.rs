@@ -16,10 +16,10 @@ use paxosd_config::{Config, Env};
 use paxosd_http::resolver::RESOLVER;
 use paxosd_http::{ClientLimits, HttpClient, Tls, sse};
 
-use self::transport::Node;
-pub(crate) use self::transport::why;
-use crate::connect::config::expected_cluster;
-use crate::connect::credentials::{bearer, trusted};
+use self::transport::NodeTransport;
+pub(crate) use self::transport::describe_transport_error;
+use crate::connect::config::expected_cluster_id;
+use crate::connect::credentials::{load_bearer, load_client_tls};
 use crate::endpoint::Endpoint;
 use crate::output::exit::Failure;
 
@@ -31,15 +31,16 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a stream of events may be silent. A node sends a heartbeat every [`sse::HEARTBEAT`].
 /// After three missed heartbeats, the connection is considered dead.
-pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(3 * sse::HEARTBEAT.as_secs());
+pub(crate) const EVENT_STREAM_IDLE_TIMEOUT: Duration =
+    Duration::from_secs(3 * sse::HEARTBEAT.as_secs());
 
 /// Returns a client that uses only the nodes at `endpoints`.
-pub(crate) fn client_of<'e>(
+pub(crate) fn client_for_endpoints<'e>(
     http: &HttpClient,
     endpoints: impl IntoIterator<Item = &'e Endpoint>,
     timeout: Duration,
 ) -> Result<Client, Failure> {
-    let nodes = endpoints.into_iter().map(|endpoint| Node::new(http, endpoint));
+    let nodes = endpoints.into_iter().map(|endpoint| NodeTransport::new(http, endpoint));
     Ok(Client::with_transports(nodes)?.with_timeout(timeout))
 }
 
@@ -58,18 +59,18 @@ pub(crate) fn anonymous_client(tls: Tls) -> HttpClient {
 /// Returns an HTTP client with the user's token and certificates. `config` is the configuration
 /// that lists the nodes, or `None` if the user gave URLs.
 pub(crate) fn http_client(config: Option<&Config>, env: &Env) -> Result<HttpClient, Failure> {
-    Ok(anonymous_client(trusted(config, env)?).showing(bearer(config, env)?))
+    Ok(anonymous_client(load_client_tls(config, env)?).showing(load_bearer(config, env)?))
 }
 
 /// Like `http_client`, but if the cluster comes from a file (`flag`, `PAXOSD_CONFIG` or the
 /// installed one), the client accepts only nodes of that cluster.
-pub(crate) fn http_client_of(
+pub(crate) fn http_client_for_cluster(
     config: &Config,
     flag: Option<&Path>,
     env: &Env,
 ) -> Result<HttpClient, Failure> {
     let client = http_client(Some(config), env)?;
-    let cluster = expected_cluster(config, flag, env);
+    let cluster = expected_cluster_id(config, flag, env);
     Ok(cluster.map_or(client.clone(), |cluster| client.within(cluster)))
 }
 

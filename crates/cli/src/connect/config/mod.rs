@@ -14,10 +14,10 @@ use std::path::{Path, PathBuf};
 use paxosd_config::{Config, Env, MachineConfig, NodeConfig, NodeEndpoint, variable};
 use paxosd_http::{Address, ClusterId};
 
-pub(crate) use self::running::load_running;
-use crate::args::USUAL_FILE;
+pub(crate) use self::running::load_config_in_effect;
+use crate::args::DEFAULT_CONFIG_FILE;
 use crate::connect::credentials::PAXOSD_CA_FILE;
-use crate::connect::dev::running_config;
+use crate::connect::dev::running_dev_config_file;
 use crate::endpoint::Endpoint;
 use crate::output::exit::{Exit, Failure};
 
@@ -32,23 +32,28 @@ const PAXOSD_LISTEN_ADDRESS: &str = "PAXOSD__LISTEN_ADDRESS";
 /// Returns the configuration file for running a node: `flag` (the value of `--config`), else
 /// `PAXOSD_CONFIG`, else config/cluster.yaml or the installed file, whichever exists.
 pub(crate) fn config_file(flag: Option<&Path>, env: &Env) -> PathBuf {
-    let found = || [USUAL_FILE, installed::FILE].into_iter().find(|path| Path::new(path).exists());
-    named_file(flag, env).unwrap_or_else(|| found().unwrap_or(USUAL_FILE).into())
+    let found = || {
+        [DEFAULT_CONFIG_FILE, installed::INSTALLED_CONFIG_FILE]
+            .into_iter()
+            .find(|path| Path::new(path).exists())
+    };
+    file_from_flag_or_env(flag, env)
+        .unwrap_or_else(|| found().unwrap_or(DEFAULT_CONFIG_FILE).into())
 }
 
 /// Whether a configuration file describes the cluster to contact. If not, commands use the cluster
 /// of `paxosd dev`.
-pub(crate) fn has_file(flag: Option<&Path>, env: &Env) -> bool {
+pub(crate) fn has_cluster_file(flag: Option<&Path>, env: &Env) -> bool {
     cluster_file(flag, env).is_some()
 }
 
 /// Returns the file of the cluster to contact: `flag` (the value of `--config`), else
 /// `PAXOSD_CONFIG`, else the installed file.
 fn cluster_file(flag: Option<&Path>, env: &Env) -> Option<PathBuf> {
-    named_file(flag, env).or_else(installed::file_if_in_effect)
+    file_from_flag_or_env(flag, env).or_else(installed::file_if_in_effect)
 }
 
-fn named_file(flag: Option<&Path>, env: &Env) -> Option<PathBuf> {
+fn file_from_flag_or_env(flag: Option<&Path>, env: &Env) -> Option<PathBuf> {
     flag.map(Path::to_path_buf).or_else(|| variable(env, PAXOSD_CONFIG).map(PathBuf::from))
 }
 
@@ -59,26 +64,32 @@ pub(crate) fn load_dev_base_config(
     flag: Option<&Path>,
     env: &Env,
 ) -> Result<(Config, Option<PathBuf>), Failure> {
-    let file = named_file(flag, env).unwrap_or_else(|| USUAL_FILE.into());
-    if named_file(flag, env).is_some() || file.exists() {
+    let file = file_from_flag_or_env(flag, env).unwrap_or_else(|| DEFAULT_CONFIG_FILE.into());
+    if file_from_flag_or_env(flag, env).is_some() || file.exists() {
         return Ok((Config::load(&file, env)?, Some(file)));
     }
-    let built_in =
-        Config::parse(format!("{USUAL_FILE} (built in)"), BUILT_IN_CONFIG.to_owned(), env)?;
+    let built_in = Config::parse(
+        format!("{DEFAULT_CONFIG_FILE} (built in)"),
+        BUILT_IN_CONFIG.to_owned(),
+        env,
+    )?;
     Ok((built_in, None))
 }
 
 /// Returns the configuration that `paxosd dev` derives from the built-in one.
 pub(crate) fn built_in_dev_config() -> Result<Config, Failure> {
     // Only the addresses matter here, and the environment does not change them.
-    Ok(Config::parse(USUAL_FILE.to_owned(), BUILT_IN_CONFIG.to_owned(), &Env::new())?.for_dev()?)
+    Ok(Config::parse(DEFAULT_CONFIG_FILE.to_owned(), BUILT_IN_CONFIG.to_owned(), &Env::new())?
+        .for_dev()?)
 }
 
 /// Returns a configuration with the nodes of the `paxosd dev` that runs in this directory, or else
 /// with the default nodes.
-fn local_cluster() -> Result<Config, Failure> {
+fn dev_cluster_config() -> Result<Config, Failure> {
     let mut config = built_in_dev_config()?;
-    if let Some(Ok(running)) = running_config().map(|file| Config::load(&file, &Env::new())) {
+    if let Some(Ok(running)) =
+        running_dev_config_file().map(|file| Config::load(&file, &Env::new()))
+    {
         config.nodes = running.nodes;
     }
     Ok(config)
@@ -87,15 +98,19 @@ fn local_cluster() -> Result<Config, Failure> {
 /// Returns the configuration of the cluster to contact: that of `flag`, else of `PAXOSD_CONFIG`,
 /// else the installed one, else that of `paxosd dev`. If a machine on this host has a local member
 /// table, that table replaces the machines of the file.
-pub(crate) fn cluster(flag: Option<&Path>, env: &Env) -> Result<Config, Failure> {
-    cluster_as_written(flag, env).map(|config| running::with_local_member_table(&config))
+pub(crate) fn load_cluster_config(flag: Option<&Path>, env: &Env) -> Result<Config, Failure> {
+    load_cluster_config_as_written(flag, env)
+        .map(|config| running::with_local_member_table(&config))
 }
 
-/// Like `cluster`, but keeps the machines that the file lists, even if a local member table
-/// differs.
-pub(crate) fn cluster_as_written(flag: Option<&Path>, env: &Env) -> Result<Config, Failure> {
-    let Some(file) = cluster_file(flag, env) else { return local_cluster() };
-    load_running(&file, env).map_err(|errors| match named_file(flag, env) {
+/// Like `load_cluster_config`, but keeps the machines that the file lists, even if a local member
+/// table differs.
+pub(crate) fn load_cluster_config_as_written(
+    flag: Option<&Path>,
+    env: &Env,
+) -> Result<Config, Failure> {
+    let Some(file) = cluster_file(flag, env) else { return dev_cluster_config() };
+    load_config_in_effect(&file, env).map_err(|errors| match file_from_flag_or_env(flag, env) {
         Some(_) => errors.into(),
         None => Failure::from(errors).hint(
             "this is the installed file; only root and the user paxosd may read one of init. \
@@ -106,7 +121,7 @@ pub(crate) fn cluster_as_written(flag: Option<&Path>, env: &Env) -> Result<Confi
 
 /// Returns the cluster that the nodes of `config` must belong to. Returns `None` if `config` does
 /// not come from a file, because `paxosd dev` may run a cluster with any name.
-pub(crate) fn expected_cluster(
+pub(crate) fn expected_cluster_id(
     config: &Config,
     flag: Option<&Path>,
     env: &Env,
@@ -130,7 +145,7 @@ pub(crate) fn given_urls(
 /// Returns the machine that `flag` (the value of `--name`) or else `PAXOSD_NAME` names, or `None`
 /// if that is not a machine. Also returns the environment for the machine's nodes. It omits the
 /// machine's `PAXOSD_NAME`, because the nodes have other names.
-pub(crate) fn own_machine<'c>(
+pub(crate) fn named_machine_and_env<'c>(
     config: &'c Config,
     flag: Option<&str>,
     env: &Env,
@@ -142,7 +157,7 @@ pub(crate) fn own_machine<'c>(
 }
 
 /// Returns the error message for a node that `config` does not list.
-pub(crate) fn no_such_node(config: &Config, name: &str) -> String {
+pub(crate) fn no_such_node_message(config: &Config, name: &str) -> String {
     let names: Vec<&str> = config.nodes.iter().map(|node| node.name.as_str()).collect();
     format!("there is no node `{name}`; the nodes are {}", names.join(", "))
 }
@@ -158,7 +173,7 @@ pub(crate) fn endpoint_of(node: &NodeConfig, location: NodeEndpoint, env: &Env) 
 /// Returns the host at which this process reaches `node`.
 pub(crate) fn host_of(node: &NodeConfig, env: &Env) -> String {
     if variable(env, PAXOSD_NAME) == Some(&node.name) {
-        own_host(node, variable(env, PAXOSD_LISTEN_ADDRESS))
+        host_of_colocated_node(node, variable(env, PAXOSD_LISTEN_ADDRESS))
     } else {
         node.host.clone()
     }
@@ -169,7 +184,7 @@ pub(crate) fn host_of(node: &NodeConfig, env: &Env) -> String {
 /// The node's configured host name is avoided: it may point to a proxy that forwards nothing while
 /// the node is not ready, or may not lead back here at all. `listens_at` is the node's listen
 /// address, if one is set.
-pub(crate) fn own_host(node: &NodeConfig, listens_at: Option<&str>) -> String {
+pub(crate) fn host_of_colocated_node(node: &NodeConfig, listens_at: Option<&str>) -> String {
     let is_wildcard = |host: &str| host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
     match (listens_at.filter(|host| !is_wildcard(host)), node.host.parse::<IpAddr>()) {
         (Some(host), _) => host.to_owned(),
@@ -179,7 +194,7 @@ pub(crate) fn own_host(node: &NodeConfig, listens_at: Option<&str>) -> String {
 }
 
 /// Fails if one of `endpoints` uses https and `PAXOSD_CA_FILE` is not set.
-pub(crate) fn check_ca(endpoints: &[Endpoint], env: &Env) -> Result<(), Failure> {
+pub(crate) fn check_https_has_ca(endpoints: &[Endpoint], env: &Env) -> Result<(), Failure> {
     if endpoints.iter().any(|it| it.is_https) && variable(env, PAXOSD_CA_FILE).is_none() {
         return Err(Failure::new(Exit::Usage, format!("https needs {PAXOSD_CA_FILE}"))
             .hint("it names the file with the certificate of the CA, such as ca.crt"));
@@ -271,7 +286,7 @@ mod tests {
 
     #[test]
     fn a_node_reaches_itself_at_the_loopback_unless_it_has_an_address() {
-        let mut node = cluster(None, &Env::new()).unwrap().nodes.remove(0);
+        let mut node = load_cluster_config(None, &Env::new()).unwrap().nodes.remove(0);
         for (host, reached) in [
             ("proposer1", "127.0.0.1"),
             ("0.0.0.0", "127.0.0.1"),
@@ -279,9 +294,9 @@ mod tests {
             ("::1", "::1"),
         ] {
             host.clone_into(&mut node.host);
-            assert_eq!(own_host(&node, None), reached);
-            assert_eq!(own_host(&node, Some("::")), reached);
-            assert_eq!(own_host(&node, Some("10.0.0.9")), "10.0.0.9");
+            assert_eq!(host_of_colocated_node(&node, None), reached);
+            assert_eq!(host_of_colocated_node(&node, Some("::")), reached);
+            assert_eq!(host_of_colocated_node(&node, Some("10.0.0.9")), "10.0.0.9");
         }
     }
 

@@ -14,7 +14,7 @@ use crate::output;
 /// Loads `file`. If the running nodes have rejected it, warns and returns their last valid
 /// configuration. In a node's environment, the ports that the node has actually opened replace
 /// those of the file.
-pub(crate) fn load_running(file: &Path, env: &Env) -> Result<Config, ConfigErrors> {
+pub(crate) fn load_config_in_effect(file: &Path, env: &Env) -> Result<Config, ConfigErrors> {
     let loaded = Config::load(file, env);
     // Even a valid file may be rejected by the local node: it may omit that node, or name another
     // cluster.
@@ -25,7 +25,7 @@ pub(crate) fn load_running(file: &Path, env: &Env) -> Result<Config, ConfigError
     }
     let reports = last_good::ask(file);
     let open_ports: Vec<_> = reports.iter().filter_map(|it| it.ports.clone()).collect();
-    let mut config = accepted(loaded, reports, file, env)?;
+    let mut config = loaded_or_last_good_config(loaded, reports, file, env)?;
     for node in config.nodes.iter_mut().filter(|_| config.machines.is_empty()) {
         if let Some((_, api, monitor)) = open_ports.iter().find(|(name, ..)| *name == node.name) {
             (node.api_port, node.monitor_port) = (*api, *monitor);
@@ -36,7 +36,7 @@ pub(crate) fn load_running(file: &Path, env: &Env) -> Result<Config, ConfigError
 
 /// Returns the configuration `loaded` from `file`, unless the `reports` of the running nodes show
 /// that they have rejected the file. In that case returns the configuration that they run with.
-fn accepted(
+fn loaded_or_last_good_config(
     loaded: Result<Config, ConfigErrors>,
     mut reports: Vec<LastGood>,
     file: &Path,

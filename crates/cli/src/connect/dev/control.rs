@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
 
-use super::folder::Folder;
+use super::folder::DevFolder;
 use crate::output::exit::{Exit, Failure};
 
 /// How many commands may wait for the supervisor.
@@ -31,7 +31,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The pause after a failed `accept`, for example when the process has run out of file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const PAUSE_AFTER_FAILED_ACCEPT: Duration = Duration::from_millis(100);
 
 /// A command for the supervisor of `paxosd dev`.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,15 +77,15 @@ pub(crate) type PendingRequest = (Request, oneshot::Sender<Reply>);
 
 /// Returns a path to the socket that is valid while `run_dir` is open. The path goes through /proc,
 /// because a socket path is limited to 107 bytes and the directory's path may be longer.
-fn socket(run_dir: &File) -> PathBuf {
+fn socket_path(run_dir: &File) -> PathBuf {
     PathBuf::from(format!("/proc/self/fd/{}/dev.sock", run_dir.as_raw_fd()))
 }
 
 /// Opens the control socket of the cluster in `folder`. The caller must hold the folder's lock.
-pub(crate) fn listen(folder: &Folder) -> Result<UnixListener, Failure> {
+pub(crate) fn listen(folder: &DevFolder) -> Result<UnixListener, Failure> {
     let open = || {
         let run_dir = File::open(folder.run_dir())?;
-        let path = socket(&run_dir);
+        let path = socket_path(&run_dir);
         match fs::remove_file(&path) {
             // A `paxosd dev` that was killed leaves its socket behind.
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
@@ -99,7 +99,7 @@ pub(crate) fn listen(folder: &Folder) -> Result<UnixListener, Failure> {
 }
 
 /// Removes the socket.
-pub(crate) fn close(folder: &Folder) {
+pub(crate) fn remove_socket(folder: &DevFolder) {
     // If this fails, the next start removes the socket.
     drop(fs::remove_file(folder.run_dir().join("dev.sock")));
 }
@@ -118,7 +118,7 @@ pub(crate) async fn serve(
                 // reply.
                 tasks.spawn(async move { drop(handle_connection(stream, commands).await) });
             }
-            Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
+            Err(_) => tokio::time::sleep(PAUSE_AFTER_FAILED_ACCEPT).await,
         }
     }
 }
@@ -151,10 +151,13 @@ async fn handle_connection(
 
 /// Sends `request` to the `paxosd dev` that runs in `folder`, and returns its reply. Returns `None`
 /// if none is running there.
-pub(crate) fn tell(folder: &Folder, request: &Request) -> Result<Option<Reply>, Failure> {
+pub(crate) fn send_request(
+    folder: &DevFolder,
+    request: &Request,
+) -> Result<Option<Reply>, Failure> {
     let exchange = || -> io::Result<Reply> {
         let run_dir = File::open(folder.run_dir())?;
-        let mut stream = blocking::UnixStream::connect(socket(&run_dir))?;
+        let mut stream = blocking::UnixStream::connect(socket_path(&run_dir))?;
         stream.set_read_timeout(Some(REPLY_TIMEOUT))?;
         let mut line = serde_json::to_vec(request)?;
         line.push(b'\n');
@@ -171,7 +174,8 @@ pub(crate) fn tell(folder: &Folder, request: &Request) -> Result<Option<Reply>, 
             Ok(None)
         }
         Err(error) => {
-            let message = format!("`paxosd dev` in {} does not answer: {error}", folder.shown());
+            let message =
+                format!("`paxosd dev` in {} does not answer: {error}", folder.display_path());
             Err(Failure::new(Exit::Error, message))
         }
     }
@@ -184,23 +188,23 @@ mod tests {
     #[tokio::test]
     async fn a_command_gets_a_reply_however_long_the_path_is() {
         let dir = tempfile::tempdir().unwrap();
-        let folder = Folder::at(&dir.path().join("deep".repeat(40))).unwrap();
-        assert_eq!(tell(&folder, &Request::Status).unwrap(), None);
-        let claim = folder.claim().unwrap();
-        assert_eq!(tell(&folder, &Request::Status).unwrap(), None);
+        let folder = DevFolder::at(&dir.path().join("deep".repeat(40))).unwrap();
+        assert_eq!(send_request(&folder, &Request::Status).unwrap(), None);
+        let claim = folder.create_and_lock().unwrap();
+        assert_eq!(send_request(&folder, &Request::Status).unwrap(), None);
         let (orders, mut asked) = mpsc::channel(PENDING_REQUESTS_MAX);
         let serving = tokio::spawn(serve(listen(&folder).unwrap(), orders, TaskTracker::new()));
         let kill = || Request::Kill { node: "a".to_owned() };
         let telling = {
             let folder = folder.clone();
-            tokio::task::spawn_blocking(move || tell(&folder, &kill()).unwrap())
+            tokio::task::spawn_blocking(move || send_request(&folder, &kill()).unwrap())
         };
         let (heard, reply) = asked.recv().await.unwrap();
         assert_eq!(heard, kill());
         reply.send(Reply::refused("no\nsuch node")).unwrap();
         assert_eq!(telling.await.unwrap(), Some(Reply::refused("no\nsuch node")));
         serving.abort();
-        close(&folder);
+        remove_socket(&folder);
         drop(claim);
     }
 }

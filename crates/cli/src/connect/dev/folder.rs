@@ -8,25 +8,25 @@ use std::time::{Duration, Instant};
 use paxosd_config::Config;
 use serde_yaml::Value;
 
-use crate::args::DATA_DEFAULT;
+use crate::args::DEFAULT_DEV_DATA_DIR;
 use crate::output::exit::{Exit, Failure};
 
 /// The subdirectories that `paxosd dev` uses itself. No node may have one of these names.
-const RESERVED_DIRS: [&str; 3] = [LOGS, RUN, TLS];
+const RESERVED_DIRS: [&str; 3] = [LOGS_DIR, RUN_DIR, TLS_DIR];
 
-const LOGS: &str = "logs";
-const RUN: &str = "run";
+const LOGS_DIR: &str = "logs";
+const RUN_DIR: &str = "run";
 /// The certificates of `paxosd dev --tls`.
-pub(crate) const TLS: &str = "tls";
+pub(crate) const TLS_DIR: &str = "tls";
 
 /// How long `paxosd dev` may take to exit after its last reply.
-const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
+const SUPERVISOR_EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How many lines of a node's log are shown when the node exits unexpectedly.
 const LOG_TAIL_LINES: usize = 5;
 
 /// How much of the end of a log is searched for its last lines, in bytes.
-const TAIL_BYTES: u64 = 8 << 10;
+const LOG_TAIL_BYTES: u64 = 8 << 10;
 
 /// Returns the comment at the top of the generated configuration. `file` is the configuration's
 /// source, or `None` for the built-in one.
@@ -42,7 +42,7 @@ fn config_header(file: Option<&Path>) -> String {
 }
 
 /// Checks that no node of `config` has the name of a directory that `paxosd dev` uses itself.
-pub(crate) fn check_names(config: &Config) -> Result<(), Failure> {
+pub(crate) fn check_no_reserved_node_names(config: &Config) -> Result<(), Failure> {
     let Some(name) = RESERVED_DIRS.into_iter().find(|name| config.named(name).is_some()) else {
         return Ok(());
     };
@@ -62,29 +62,29 @@ pub(crate) fn check_names(config: &Config) -> Result<(), Failure> {
 /// DIR/run/dev.sock         the socket for commands from other terminals
 /// ```
 #[derive(Debug, Clone)]
-pub(crate) struct Folder {
+pub(crate) struct DevFolder {
     dir: PathBuf,
     /// The path as the user wrote it, for messages.
-    given: PathBuf,
+    path_as_given: PathBuf,
 }
 
-/// The lock on a `Folder`. It is released when this value is dropped.
+/// The lock on a `DevFolder`. It is released when this value is dropped.
 #[derive(Debug)]
-pub(crate) struct Claim(File);
+pub(crate) struct FolderLock(File);
 
-impl Drop for Claim {
+impl Drop for FolderLock {
     fn drop(&mut self) {
         // Clear the pid from the lock file, because the system may reuse it for another process.
         drop(self.0.set_len(0));
     }
 }
 
-impl Folder {
+impl DevFolder {
     /// The folder at the path `given`. It does not have to exist yet.
     pub(crate) fn at(given: &Path) -> Result<Self, Failure> {
         let dir = std::path::absolute(given)
             .map_err(|error| Failure::io(format_args!("find {}", given.display()), &error))?;
-        Ok(Self { dir, given: given.to_owned() })
+        Ok(Self { dir, path_as_given: given.to_owned() })
     }
 
     pub(crate) fn dir(&self) -> &Path {
@@ -92,22 +92,22 @@ impl Folder {
     }
 
     /// The directory as the user wrote it.
-    pub(crate) fn shown(&self) -> String {
-        self.given.display().to_string()
+    pub(crate) fn display_path(&self) -> String {
+        self.path_as_given.display().to_string()
     }
 
     /// Returns the log directory for a message, based on the path as the user wrote it.
-    pub(crate) fn shown_logs(&self) -> String {
-        self.given.join(LOGS).display().to_string()
+    pub(crate) fn display_logs_path(&self) -> String {
+        self.path_as_given.join(LOGS_DIR).display().to_string()
     }
 
     /// Returns the `--data` option that selects this folder, with a leading space. It is empty for
     /// the default folder.
-    pub(crate) fn flag(&self) -> String {
-        if self.given == Path::new(DATA_DEFAULT) {
+    pub(crate) fn data_option_suffix(&self) -> String {
+        if self.path_as_given == Path::new(DEFAULT_DEV_DATA_DIR) {
             return String::new();
         }
-        format!(" --data {}", self.given.display())
+        format!(" --data {}", self.path_as_given.display())
     }
 
     pub(crate) fn config_file(&self) -> PathBuf {
@@ -115,7 +115,7 @@ impl Folder {
     }
 
     pub(crate) fn log_file(&self, node: &str) -> PathBuf {
-        self.dir.join(LOGS).join(format!("{node}.log"))
+        self.dir.join(LOGS_DIR).join(format!("{node}.log"))
     }
 
     pub(crate) fn pid_file(&self, node: &str) -> PathBuf {
@@ -123,7 +123,7 @@ impl Folder {
     }
 
     pub(crate) fn run_dir(&self) -> PathBuf {
-        self.dir.join(RUN)
+        self.dir.join(RUN_DIR)
     }
 
     fn lock_file(&self) -> PathBuf {
@@ -134,7 +134,7 @@ impl Folder {
     ///
     /// # Errors
     /// When another process has the lock, or the disk fails.
-    pub(crate) fn claim(&self) -> Result<Claim, Failure> {
+    pub(crate) fn create_and_lock(&self) -> Result<FolderLock, Failure> {
         for dir in RESERVED_DIRS.map(|name| self.dir.join(name)) {
             fs::create_dir_all(&dir)
                 .map_err(|error| Failure::io(format_args!("make {}", dir.display()), &error))?;
@@ -159,10 +159,10 @@ impl Folder {
                     Ok(length) if length > 0 => format!(" (pid {})", pid.trim()),
                     Ok(_) | Err(_) => String::new(),
                 };
-                let message = format!("another `paxosd dev`{pid} runs in {}", self.shown());
+                let message = format!("another `paxosd dev`{pid} runs in {}", self.display_path());
                 let hint = format!(
                     "stop it with `paxosd dev stop{}`, or choose another directory with --data",
-                    self.flag()
+                    self.data_option_suffix()
                 );
                 return Err(Failure::new(Exit::Refused, message).hint(hint));
             }
@@ -170,22 +170,24 @@ impl Folder {
         file.set_len(0)
             .and_then(|()| writeln!(file, "{}", std::process::id()))
             .map_err(|error| Failure::io(format_args!("write {}", path.display()), &error))?;
-        Ok(Claim(file))
+        Ok(FolderLock(file))
     }
 
     /// Waits until the lock is free. This takes only a moment after a cluster has stopped.
-    pub(crate) fn wait_until_free(&self) -> Result<(), Failure> {
+    pub(crate) fn wait_until_unlocked(&self) -> Result<(), Failure> {
         let path = self.lock_file();
         let started = Instant::now();
-        while started.elapsed() < EXIT_TIMEOUT {
+        while started.elapsed() < SUPERVISOR_EXIT_TIMEOUT {
             let Ok(file) = File::open(&path) else { return Ok(()) };
             if file.try_lock_shared().is_ok() {
                 return Ok(());
             }
             std::thread::sleep(Duration::from_millis(10));
         }
-        let message =
-            format!("`paxosd dev` in {} stopped its nodes, but has not ended yet", self.shown());
+        let message = format!(
+            "`paxosd dev` in {} stopped its nodes, but has not ended yet",
+            self.display_path()
+        );
         Err(Failure::new(Exit::Error, message))
     }
 
@@ -214,9 +216,9 @@ impl Folder {
             let length = file.metadata().ok()?.len();
             // The log may have been truncated since `start` was recorded.
             let start = if start <= length { start } else { 0 };
-            file.seek(SeekFrom::Start(length.saturating_sub(TAIL_BYTES).max(start))).ok()?;
+            file.seek(SeekFrom::Start(length.saturating_sub(LOG_TAIL_BYTES).max(start))).ok()?;
             let mut bytes = Vec::new();
-            file.take(TAIL_BYTES).read_to_end(&mut bytes).ok()?;
+            file.take(LOG_TAIL_BYTES).read_to_end(&mut bytes).ok()?;
             Some(String::from_utf8_lossy(&bytes).into_owned())
         };
         let tail = tail().unwrap_or_default();
@@ -233,15 +235,15 @@ mod tests {
     #[test]
     fn a_folder_has_one_holder_and_names_it() {
         let dir = tempfile::tempdir().unwrap();
-        let folder = Folder::at(dir.path()).unwrap();
-        let claim = folder.claim().unwrap();
-        let failure = folder.claim().unwrap_err();
+        let folder = DevFolder::at(dir.path()).unwrap();
+        let claim = folder.create_and_lock().unwrap();
+        let failure = folder.create_and_lock().unwrap_err();
         assert_eq!(failure.exit, Exit::Refused);
         assert!(failure.message.contains(&format!("(pid {})", std::process::id())), "{failure}");
         assert!(failure.hint.unwrap().contains("paxosd dev stop --data "));
         drop(claim);
-        folder.wait_until_free().unwrap();
-        drop(folder.claim().unwrap());
+        folder.wait_until_unlocked().unwrap();
+        drop(folder.create_and_lock().unwrap());
     }
 
     #[test]
@@ -254,9 +256,9 @@ mod tests {
     #[test]
     fn the_log_tail_has_the_last_lines_of_this_run() {
         let dir = tempfile::tempdir().unwrap();
-        let folder = Folder::at(dir.path()).unwrap();
+        let folder = DevFolder::at(dir.path()).unwrap();
         assert!(folder.log_tail("a", 0).is_empty());
-        drop(folder.claim().unwrap());
+        drop(folder.create_and_lock().unwrap());
         let long = format!("{}\n1\n2\n3\n4\n5\n", "x".repeat(10_000));
         fs::write(folder.log_file("a"), long).unwrap();
         assert_eq!(folder.log_tail("a", 0), ["1", "2", "3", "4", "5"]);

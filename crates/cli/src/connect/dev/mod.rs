@@ -8,12 +8,12 @@ pub(crate) mod folder;
 use std::path::{Path, PathBuf};
 
 use self::control::Request;
-use self::folder::Folder;
-use crate::args::DATA_DEFAULT;
+use self::folder::DevFolder;
+use crate::args::DEFAULT_DEV_DATA_DIR;
 
 /// The configuration file of the cluster that runs in the default directory, if one does.
-pub(crate) fn running_config() -> Option<PathBuf> {
-    let folder = Folder::at(Path::new(DATA_DEFAULT)).ok()?;
-    control::tell(&folder, &Request::Status).ok()??;
+pub(crate) fn running_dev_config_file() -> Option<PathBuf> {
+    let folder = DevFolder::at(Path::new(DEFAULT_DEV_DATA_DIR)).ok()?;
+    control::send_request(&folder, &Request::Status).ok()??;
     Some(folder.config_file())
 }

@@ -21,29 +21,29 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::reports::ReportResponses;
-use super::{FoundIn, Node, Nodes};
+use super::{Node, NodeListSource, Nodes};
 use crate::connect::client::http_client;
-use crate::connect::config::check_ca;
+use crate::connect::config::check_https_has_ca;
 use crate::endpoint::Endpoint;
 use crate::output::exit::{Exit, Failure};
 
 /// How long a name may take to resolve, and a node to respond to a simple request.
-const TIMEOUT: Duration = Duration::from_secs(1);
+const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Discovers the nodes of the cluster at `urls`.
-pub(super) async fn nodes_at(urls: Vec<Endpoint>, env: &Env) -> Result<Nodes, Failure> {
-    check_ca(&urls, env)?;
+pub(super) async fn discover_nodes(urls: Vec<Endpoint>, env: &Env) -> Result<Nodes, Failure> {
+    check_https_has_ca(&urls, env)?;
     let client = http_client(None, env)?;
     let responses = ReportResponses::collect(&client, urls, |report| report.can_write).await;
     let best = responses.reports.into_iter().max_by_key(|(_, it)| (it.can_write, it.healthy()));
-    let found = match (best, responses.too_old) {
-        (Some((url, report)), _) => from_report(&client, &url, report).await,
-        (None, Some(url)) => from_gossip(&client, &url).await,
+    let found = match (best, responses.endpoint_without_report_route) {
+        (Some((url, report)), _) => nodes_from_report(&client, &url, report).await,
+        (None, Some(url)) => nodes_from_gossip(&client, &url).await,
         (None, None) => None,
     };
     found.ok_or_else(|| {
         responses.refusal.unwrap_or_else(|| {
-            let reasons = responses.reasons.join("\n  ");
+            let reasons = responses.failure_reasons.join("\n  ");
             Failure::new(Exit::Unavailable, format!("no node answers\n  {reasons}"))
                 .hint("is the cluster running? Check the URLs of --url or PAXOSD_ENDPOINTS")
         })
@@ -52,7 +52,7 @@ pub(super) async fn nodes_at(urls: Vec<Endpoint>, env: &Env) -> Result<Nodes, Fa
 
 /// Builds the list of nodes from the `report` that `url` has returned. Returns `None` if the
 /// cluster name in the report is invalid.
-pub(super) async fn from_report(
+pub(super) async fn nodes_from_report(
     client: &HttpClient,
     url: &Endpoint,
     report: Cluster,
@@ -70,64 +70,76 @@ pub(super) async fn from_report(
     let mut routes = JoinSet::new();
     for (node, id, api) in &listed {
         let same_port = listed.iter().filter(|(.., it)| it.address.port == api.address.port);
-        let route = Route {
-            listed: api.clone(),
-            url: url.clone(),
+        let route = RouteToNode {
+            listed_endpoint: api.clone(),
+            report_url: url.clone(),
             // The client node that sent the report also forwards requests to the other nodes of its
             // machine.
-            is_reporter: reporter.is_some_and(|reporter_api| {
+            sent_the_report: reporter.is_some_and(|reporter_api| {
                 reporter_api == api
                     || reporter_api.address == api.address && reporter_api.prefix.is_empty()
             }),
-            is_client: node.role == Role::Client || !api.prefix.is_empty(),
+            uses_client_node_port: node.role == Role::Client || !api.prefix.is_empty(),
             has_own_port: same_port.count() == 1,
         };
         let name = node.name.clone();
         let id = *id;
         let role = node.role;
         let cluster = cluster.clone();
-        routes.spawn(async move { node_at(route.endpoint().await, name, id, role, cluster) });
+        routes.spawn(
+            async move { node_at(route.reachable_endpoint().await, name, id, role, cluster) },
+        );
     }
     let mut all = routes.join_all().await;
     all.sort_by_key(|node| node.id);
-    Some(Nodes { client: client.within(cluster), all, source: FoundIn::Report(Box::new(report)) })
+    Some(Nodes {
+        client: client.within(cluster),
+        all,
+        source: NodeListSource::Report(Box::new(report)),
+    })
 }
 
 /// The facts that determine at which endpoint this process can reach a node.
-struct Route {
+struct RouteToNode {
     /// The node's address in the report.
-    listed: Endpoint,
+    listed_endpoint: Endpoint,
     /// The URL from which the report came.
-    url: Endpoint,
+    report_url: Endpoint,
     /// Whether the report came from this node, or from the client node of its machine.
-    is_reporter: bool,
+    sent_the_report: bool,
     /// Whether the node is reached through the port of a client node.
-    is_client: bool,
+    uses_client_node_port: bool,
     /// Whether no other node has the same port.
     has_own_port: bool,
 }
 
-impl Route {
-    /// Returns the listed address, or an address derived from `url` if the listed one works only
-    /// inside the cluster or `url` is known to reach this node.
-    async fn endpoint(self) -> Endpoint {
-        let address = &self.listed.address;
-        let url = self.url;
-        let lookup = || timeout(TIMEOUT, RESOLVER.resolve(&address.host, address.port));
+impl RouteToNode {
+    /// Returns the listed address, or an address derived from `report_url` if the listed one works
+    /// only inside the cluster or `report_url` is known to reach this node.
+    async fn reachable_endpoint(self) -> Endpoint {
+        let address = &self.listed_endpoint.address;
+        let url = self.report_url;
+        let lookup = || timeout(DISCOVERY_TIMEOUT, RESOLVER.resolve(&address.host, address.port));
         let is_internal = is_loopback(address) && !is_loopback(&url.address)
             || !lookup().await.is_ok_and(|found| found.is_ok());
         // The URL of a client node may be a load balancer, which picks another client node next
         // time. So prefer a client node's listed address if it is reachable.
-        if self.is_reporter && (is_internal || !self.is_client) {
-            let has_prefix = url.prefix.ends_with(&self.listed.prefix);
-            let prefix =
-                if has_prefix { url.prefix.clone() } else { url.path(&self.listed.prefix) };
+        if self.sent_the_report && (is_internal || !self.uses_client_node_port) {
+            let has_prefix = url.prefix.ends_with(&self.listed_endpoint.prefix);
+            let prefix = if has_prefix {
+                url.prefix.clone()
+            } else {
+                url.prefixed_path(&self.listed_endpoint.prefix)
+            };
             Endpoint { prefix, ..url }
         } else if is_internal && self.has_own_port {
             // Assume a container that publishes its port on the host of the URL.
-            Endpoint { address: Address::new(url.address.host, address.port), ..self.listed }
+            Endpoint {
+                address: Address::new(url.address.host, address.port),
+                ..self.listed_endpoint
+            }
         } else {
-            self.listed
+            self.listed_endpoint
         }
     }
 }
@@ -138,9 +150,9 @@ fn is_loopback(address: &Address) -> bool {
 
 /// Discovers the nodes through a node of the first release, which has no `GET /cluster`. Gossip
 /// carries no names, so each node's name is read from its `/health`.
-async fn from_gossip(client: &HttpClient, url: &Endpoint) -> Option<Nodes> {
+async fn nodes_from_gossip(client: &HttpClient, url: &Endpoint) -> Option<Nodes> {
     #[derive(Deserialize)]
-    struct Known {
+    struct GossipNodes {
         nodes: BTreeMap<u64, Peer>,
     }
     #[derive(Deserialize)]
@@ -150,7 +162,7 @@ async fn from_gossip(client: &HttpClient, url: &Endpoint) -> Option<Nodes> {
         port: u16,
     }
     #[derive(Deserialize)]
-    struct Greeting {
+    struct GossipResponse {
         cluster: String,
     }
     #[derive(Deserialize)]
@@ -158,12 +170,15 @@ async fn from_gossip(client: &HttpClient, url: &Endpoint) -> Option<Nodes> {
         name: String,
     }
 
-    let known: Known = read(client.get(&url.address, &url.path("/gossip/nodes"), TIMEOUT).await)?;
+    let known: GossipNodes = parse_json_reply(
+        client.get(&url.address, &url.prefixed_path("/gossip/nodes"), DISCOVERY_TIMEOUT).await,
+    )?;
     // Send an empty gossip message, which changes nothing. Only the response to such a message
     // names the cluster.
-    let path = url.path("/gossip");
+    let path = url.prefixed_path("/gossip");
     let empty = Bytes::from_static(br#"{"sender_id":1}"#);
-    let greeting: Greeting = read(client.post_json(&url.address, &path, empty, TIMEOUT).await)?;
+    let greeting: GossipResponse =
+        parse_json_reply(client.post_json(&url.address, &path, empty, DISCOVERY_TIMEOUT).await)?;
     let cluster = cluster_id(&greeting.cluster)?;
     let client = client.strictly_within(cluster.clone());
     let mut asking = JoinSet::new();
@@ -174,17 +189,18 @@ async fn from_gossip(client: &HttpClient, url: &Endpoint) -> Option<Nodes> {
         let cluster = cluster.clone();
         asking.spawn(async move {
             let address = Address::new(peer.address, peer.port);
-            let health: Option<Health> = read(client.get(&address, "/health", TIMEOUT).await);
+            let health: Option<Health> =
+                parse_json_reply(client.get(&address, "/health", DISCOVERY_TIMEOUT).await);
             let name = health.map_or_else(|| format!("{role} {id}"), |health| health.name);
             node_at(address.into(), name, id, role, cluster)
         });
     }
     let mut all = asking.join_all().await;
     all.sort_by_key(|node| node.id);
-    Some(Nodes { client, all, source: FoundIn::Gossip(greeting.cluster) })
+    Some(Nodes { client, all, source: NodeListSource::Gossip(greeting.cluster) })
 }
 
-fn read<T: DeserializeOwned>(reply: Result<Reply, ClientError>) -> Option<T> {
+fn parse_json_reply<T: DeserializeOwned>(reply: Result<Reply, ClientError>) -> Option<T> {
     serde_json::from_slice(&reply.ok()?.body).ok()
 }
 
@@ -217,8 +233,14 @@ mod tests {
             ("127.0.0.1:6001/learner", "10.0.0.9:80/a", true, true, false, "10.0.0.9:80/a/learner"),
         ] {
             let (listed, url) = (listed.parse().unwrap(), url.parse().unwrap());
-            let route = Route { listed, url, is_reporter, is_client, has_own_port };
-            assert_eq!(route.endpoint().await.to_string(), format!("http://{reached}"));
+            let route = RouteToNode {
+                listed_endpoint: listed,
+                report_url: url,
+                sent_the_report: is_reporter,
+                uses_client_node_port: is_client,
+                has_own_port,
+            };
+            assert_eq!(route.reachable_endpoint().await.to_string(), format!("http://{reached}"));
         }
     }
 }

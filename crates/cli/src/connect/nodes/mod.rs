@@ -16,8 +16,10 @@ use paxosd_survey::Cluster;
 use paxosd_survey::cluster::Machine;
 
 use self::reports::ReportResponses;
-use crate::connect::client::{http_client, http_client_of};
-use crate::connect::config::{cluster, endpoint_of, expected_cluster, given_urls, has_file};
+use crate::connect::client::{http_client, http_client_for_cluster};
+use crate::connect::config::{
+    endpoint_of, expected_cluster_id, given_urls, has_cluster_file, load_cluster_config,
+};
 use crate::endpoint::Endpoint;
 use crate::output::exit::{Exit, Failure};
 
@@ -29,12 +31,12 @@ pub(crate) struct Nodes {
     /// All nodes whose address is known.
     pub all: Vec<Node>,
     /// Where the list of nodes came from.
-    pub source: FoundIn,
+    pub source: NodeListSource,
 }
 
 /// The source of a list of nodes.
 #[derive(Debug)]
-pub(crate) enum FoundIn {
+pub(crate) enum NodeListSource {
     /// The nodes are listed in this configuration file.
     File(Box<Config>),
     /// The nodes are listed in this report, which the node at a given URL sent.
@@ -68,22 +70,23 @@ impl Nodes {
         env: &Env,
     ) -> Result<Self, Failure> {
         let Some(urls) = given_urls(urls, flag, env)? else {
-            return Self::of(cluster(flag, env)?, flag, env);
+            return Self::from_config(load_cluster_config(flag, env)?, flag, env);
         };
         // Prefer a file that lists exactly these addresses, because it describes the same cluster.
         // It also provides the CA and the key of the nodes, and works while the nodes at the URLs
         // are down.
-        let file = has_file(None, env).then(|| cluster(None, env).ok()).flatten();
+        let file =
+            has_cluster_file(None, env).then(|| load_cluster_config(None, env).ok()).flatten();
         match file.filter(|config| urls.iter().all(|url| is_api_port_in(config, url))) {
-            Some(config) => Self::of(config, None, env),
-            None => discover::nodes_at(urls, env).await,
+            Some(config) => Self::from_config(config, None, env),
+            None => discover::discover_nodes(urls, env).await,
         }
     }
 
     /// Repeats `find` for a long-running command, during which machines may be added and removed.
     /// If the URLs or the file are out of date, the nodes in `self` are queried for the current
     /// members. Returns `None` if the caller should keep using `self`.
-    pub(crate) async fn find_again(
+    pub(crate) async fn rediscover(
         &self,
         urls: &[Endpoint],
         flag: Option<&Path>,
@@ -92,28 +95,34 @@ impl Nodes {
         // A drill (a trial restore) may run at the address of a former machine. Do not switch to
         // it.
         let found = Self::find(urls, flag, env).await.ok();
-        let found = found.filter(|nodes| !nodes.is_drill() || self.is_drill());
-        let has_same_epoch =
-            |new: &Cluster| !matches!(&self.source, FoundIn::Report(old) if old.epoch != new.epoch);
+        let found = found.filter(|nodes| !nodes.is_restore_drill() || self.is_restore_drill());
+        let has_same_epoch = |new: &Cluster| match &self.source {
+            NodeListSource::Report(old) => old.epoch == new.epoch,
+            NodeListSource::File(_) | NodeListSource::Gossip(_) => true,
+        };
         let (client, is_file) = match found.as_ref().map(|nodes| (&nodes.source, &nodes.client)) {
-            Some((FoundIn::Report(report), _)) if report.can_write && has_same_epoch(report) => {
+            Some((NodeListSource::Report(report), _))
+                if report.can_write && has_same_epoch(report) =>
+            {
                 return found;
             }
-            Some((FoundIn::File(it), _)) if it.machines.is_empty() || it.callers.separate => {
+            Some((NodeListSource::File(it), _))
+                if it.machines.is_empty() || it.callers.separate =>
+            {
                 return found;
             }
-            Some((FoundIn::File(_), client)) => (client.clone(), true),
+            Some((NodeListSource::File(_), client)) => (client.clone(), true),
             Some(_) | None => (http_client(None, env).ok()?, false),
         };
         let known = self.with_role(Role::Client).map(|it| it.api.clone()).collect();
         let reports = ReportResponses::collect(&client, known, |it| it.can_write).await.reports;
         match reports.into_iter().max_by_key(|(_, it)| (it.can_write, it.healthy())) {
             Some((url, report)) if report.machines_in_log || !is_file => {
-                discover::from_report(&client, &url, report).await
+                discover::nodes_from_report(&client, &url, report).await
             }
             // No known node responds. An outdated file must not replace the current machines during
             // an outage, so use the file only if its cluster can write.
-            None if is_file && matches!(self.source, FoundIn::Report(_)) => {
+            None if is_file && matches!(self.source, NodeListSource::Report(_)) => {
                 let listed = found.iter().flat_map(|it| it.with_role(Role::Client));
                 let listed = listed.map(|it| it.api.clone()).collect();
                 let reports =
@@ -124,7 +133,7 @@ impl Nodes {
             // this time accept any cluster id.
             None if found.is_none() => {
                 let unchecked = |node: &Node| Endpoint { cluster: None, ..node.api.clone() };
-                discover::nodes_at(self.with_role(Role::Client).map(unchecked).collect(), env)
+                discover::discover_nodes(self.with_role(Role::Client).map(unchecked).collect(), env)
                     .await
                     .ok()
             }
@@ -132,27 +141,27 @@ impl Nodes {
         }
     }
 
-    fn is_drill(&self) -> bool {
+    fn is_restore_drill(&self) -> bool {
         is_drill(match &self.source {
-            FoundIn::File(config) => &config.cluster.name,
-            FoundIn::Report(report) => &report.cluster,
-            FoundIn::Gossip(name) => name,
+            NodeListSource::File(config) => &config.cluster.name,
+            NodeListSource::Report(report) => &report.cluster,
+            NodeListSource::Gossip(name) => name,
         })
     }
 
-    fn of(config: Config, flag: Option<&Path>, env: &Env) -> Result<Self, Failure> {
-        let cluster = expected_cluster(&config, flag, env);
+    fn from_config(config: Config, flag: Option<&Path>, env: &Env) -> Result<Self, Failure> {
+        let cluster = expected_cluster_id(&config, flag, env);
         let node = |node: &NodeConfig| {
             let is_https = config.scheme() == "https";
             let endpoint_at = |location| Endpoint { is_https, ..endpoint_of(node, location, env) };
             let [api, monitor] = [config.api_entrance(node), config.state_entrance(node)]
-                .map(|location| endpoint_at(location).of(cluster.clone()));
+                .map(|location| endpoint_at(location).restricted_to_cluster(cluster.clone()));
             Node { name: node.name.clone(), id: node.id, role: node.role, api, monitor }
         };
         Ok(Self {
-            client: http_client_of(&config, flag, env)?,
+            client: http_client_for_cluster(&config, flag, env)?,
             all: config.nodes.iter().map(node).collect(),
-            source: FoundIn::File(Box::new(config)),
+            source: NodeListSource::File(Box::new(config)),
         })
     }
 
@@ -164,27 +173,27 @@ impl Nodes {
     /// The machines, if the configuration has them.
     pub(crate) fn machines(&self) -> Vec<Machine> {
         match &self.source {
-            FoundIn::File(config) => config.machines.iter().map(Machine::from).collect(),
-            FoundIn::Report(report) => report.machines.clone(),
-            FoundIn::Gossip(_) => Vec::new(),
+            NodeListSource::File(config) => config.machines.iter().map(Machine::from).collect(),
+            NodeListSource::Report(report) => report.machines.clone(),
+            NodeListSource::Gossip(_) => Vec::new(),
         }
     }
 
     /// Returns the node with this name or id, or all nodes of the machine with this name.
-    pub(crate) fn called(&self, name: &str) -> Result<Vec<&Node>, Failure> {
+    pub(crate) fn by_node_or_machine_name(&self, name: &str) -> Result<Vec<&Node>, Failure> {
         let machine = self.machines().into_iter().find(|machine| machine.name == name);
-        let Some(machine) = machine else { return Ok(vec![self.named(name)?]) };
+        let Some(machine) = machine else { return Ok(vec![self.by_name_or_id(name)?]) };
         Ok(self.all.iter().filter(|node| machine.nodes.contains(&node.name)).collect())
     }
 
     /// Returns the node with this name or id. If `name` is a machine, returns its node with `role`.
-    pub(crate) fn one(&self, name: &str, role: Role) -> Result<&Node, Failure> {
-        let found = self.called(name)?.into_iter().find(|node| node.role == role);
-        found.map_or_else(|| self.named(name), Ok)
+    pub(crate) fn by_name_or_machine_role(&self, name: &str, role: Role) -> Result<&Node, Failure> {
+        let found = self.by_node_or_machine_name(name)?.into_iter().find(|node| node.role == role);
+        found.map_or_else(|| self.by_name_or_id(name), Ok)
     }
 
     /// The node with this name or id.
-    pub(crate) fn named(&self, name: &str) -> Result<&Node, Failure> {
+    pub(crate) fn by_name_or_id(&self, name: &str) -> Result<&Node, Failure> {
         let by_id = || self.all.iter().find(|node| node.id.to_string() == name);
         self.all.iter().find(|node| node.name == name).or_else(by_id).ok_or_else(|| {
             let names: Vec<&str> = self.all.iter().map(|node| node.name.as_str()).collect();

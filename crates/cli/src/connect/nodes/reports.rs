@@ -8,21 +8,21 @@ use paxosd_client::{Error, ErrorKind};
 use paxosd_http::HttpClient;
 use paxosd_survey::Cluster;
 
-use crate::connect::client::{client_of, resolve_hosts};
+use crate::connect::client::{client_for_endpoints, resolve_hosts};
 use crate::endpoint::Endpoint;
 use crate::output::exit::{Exit, Failure};
 use crate::output::printable;
 
 /// How long a node may take to report on the whole cluster. It needs more than a second if another
 /// node hangs. The client library allows one more second.
-const TIMEOUT: Duration = Duration::from_secs(3);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// If a node has not responded after this time, the request is also sent to the next node.
 const HEDGE_DELAY: Duration = Duration::from_millis(400);
 
-/// The text with which the error responses of a machine begin while it is waiting to join its
-/// cluster.
-pub(crate) const WAITING_TO_JOIN: &str = "this machine waits to join its cluster";
+/// The text that precedes the reason in the error responses of a machine while it is waiting to
+/// join its cluster.
+pub(crate) const WAITING_TO_JOIN_PREFIX: &str = "this machine waits to join its cluster";
 
 /// The responses of the nodes to `GET /cluster`.
 #[derive(Debug, Default)]
@@ -34,9 +34,9 @@ pub(crate) struct ReportResponses {
     /// node's certificate.
     pub refusal: Option<Failure>,
     /// A node of the first release, which has no `GET /cluster`.
-    pub too_old: Option<Endpoint>,
+    pub endpoint_without_report_route: Option<Endpoint>,
     /// Why the other nodes gave no report.
-    pub reasons: Vec<String>,
+    pub failure_reasons: Vec<String>,
 }
 
 impl ReportResponses {
@@ -48,7 +48,9 @@ impl ReportResponses {
     ) -> Self {
         resolve_hosts(&endpoints).await;
         let mut responses = Self::default();
-        let Ok(client) = client_of(client, &endpoints, TIMEOUT) else { return responses };
+        let Ok(client) = client_for_endpoints(client, &endpoints, REPORT_TIMEOUT) else {
+            return responses;
+        };
         let mut turns = client.turns().hedge(Some(HEDGE_DELAY));
         let call = Call::get("/cluster?fresh=true").untimed();
         while !responses.reports.last().is_some_and(|(_, report)| is_sufficient(report))
@@ -60,7 +62,9 @@ impl ReportResponses {
                     responses.reports.push((endpoint, report));
                 }
                 Ok(_) => {
-                    responses.reasons.push(format!("{endpoint} answers 200, and lists no nodes"));
+                    responses
+                        .failure_reasons
+                        .push(format!("{endpoint} answers 200, and lists no nodes"));
                 }
                 Err(error) => responses.add_error(endpoint, error),
             }
@@ -70,13 +74,13 @@ impl ReportResponses {
 
     fn add_error(&mut self, endpoint: Endpoint, error: Error) {
         let Some(problem) = error.problem() else {
-            self.reasons.push(error.to_string());
+            self.failure_reasons.push(error.to_string());
             if error.kind() == ErrorKind::Certificate {
                 self.refusal = Some(error.into());
             }
             return;
         };
-        if let Some(refusal) = refusal(&endpoint.to_string(), problem) {
+        if let Some(refusal) = auth_failure(&endpoint.to_string(), problem) {
             self.refusal = Some(refusal);
         } else if problem.http_status == StatusCode::SERVICE_UNAVAILABLE
             && let Some(why) = problem.reason()
@@ -85,15 +89,18 @@ impl ReportResponses {
                         the file is from-flags.yaml in the data directory";
             // A machine that is waiting to join has no configuration file yet, so show its own
             // hint.
-            let hint =
-                problem.hint.as_deref().filter(|_| why.contains(WAITING_TO_JOIN)).unwrap_or(hint);
+            let hint = problem
+                .hint
+                .as_deref()
+                .filter(|_| why.contains(WAITING_TO_JOIN_PREFIX))
+                .unwrap_or(hint);
             let failure = Failure::new(Exit::Unavailable, format!("{endpoint}: {why}"));
             self.refusal.get_or_insert(failure.hint(printable(hint)));
         } else {
             let status = problem.http_status.as_u16();
-            self.reasons.push(format!("{endpoint} answers {status}, and lists no nodes"));
+            self.failure_reasons.push(format!("{endpoint} answers {status}, and lists no nodes"));
             if problem.http_status == StatusCode::NOT_FOUND {
-                self.too_old = Some(endpoint);
+                self.endpoint_without_report_route = Some(endpoint);
             }
         }
     }
@@ -101,7 +108,7 @@ impl ReportResponses {
 
 /// Returns the failure for a `problem` with status 401 or 403 from `node`, and `None` for any other
 /// status.
-pub(crate) fn refusal(node: &str, problem: &Problem) -> Option<Failure> {
+pub(crate) fn auth_failure(node: &str, problem: &Problem) -> Option<Failure> {
     const TOKEN_HINT: &str = "set PAXOSD_TOKEN or PAXOSD_TOKEN_FILE to a token that may read; \
                          `paxosd token NAME --may read --file FILE` makes one, and so does \
                          a login of etcd";

@@ -21,7 +21,7 @@ use rand_chacha::rand_core::Rng as _;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::bucket::Archive;
-use super::learners::Cluster;
+use super::learners::LearnersClient;
 use super::s3::InColdStorage;
 use crate::args::archive::RunArgs;
 use crate::output::exit::{Exit, Failure};
@@ -31,9 +31,9 @@ use crate::output::progress::with_progress;
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// How long a stopping archiver waits for an uploaded object to appear in the store's listing.
-const LISTING_LAG: Duration = Duration::from_secs(2);
+const WAIT_FOR_OBJECT_IN_LISTING: Duration = Duration::from_secs(2);
 
-enum Event {
+enum ArchiverEvent {
     /// The upload of a base (a full copy of the state) has finished. The fields are the name of its
     /// chain, and its size in bytes or an error.
     Base(String, io::Result<u64>),
@@ -42,13 +42,13 @@ enum Event {
 }
 
 /// Connects the core's `Archiver` to the cluster, the archive and the clock.
-struct Host<'a> {
+struct ArchiverDriver<'a> {
     archiver: Archiver,
     archive: Arc<Archive>,
-    cluster: Cluster<'a>,
+    cluster: LearnersClient<'a>,
     clock: Clock,
-    keep_ms: u64,
-    events: SyncSender<Event>,
+    retention_ms: u64,
+    events: SyncSender<ArchiverEvent>,
     /// The last warning about increments, kept so that it is not logged repeatedly.
     last_increment_warning: Option<String>,
     /// The last warning about bases, kept so that it is not logged repeatedly.
@@ -61,29 +61,32 @@ pub(crate) fn run(args: &RunArgs, env: &Env) -> Result<(), Failure> {
             .hint("`paxosd token` prints a new key; keep a copy away from the cluster"));
     }
     let archive = Arc::new(Archive::open(&args.archive, &args.access, true, env)?);
-    check_key(&archive)?;
+    check_archive_is_readable(&archive)?;
     if args.no_encryption {
-        warn_if_public(&args.archive);
+        warn_if_world_readable(&args.archive);
     }
-    let cluster = Cluster::find(args, env, archive.runtime.handle().clone(), archive.url.clone())?;
+    let cluster =
+        LearnersClient::find(args, env, archive.runtime.handle().clone(), archive.url.clone())?;
     let (events, inbox) = sync_channel(2);
-    stop_at_signal(&archive, events.clone())
+    spawn_stop_signal_listener(&archive, events.clone())
         .map_err(|error| Failure::io("wait for signals", &error))?;
-    let mut host = Host {
+    let mut host = ArchiverDriver {
         archiver: Archiver::new(Duration::from_millis(args.interval_ms), OBJECT_BYTES),
         archive,
         cluster,
         clock: Clock::start(),
-        keep_ms: args.keep_days * DAY_MS,
+        retention_ms: args.keep_days * DAY_MS,
         events,
         last_increment_warning: None,
         last_base_warning: None,
     };
     loop {
         host.begin_chain_if_due()?;
-        match inbox.recv_timeout(host.round().since(host.clock.now())) {
-            Ok(Event::Base(chain, stored)) => host.on_base(&chain, stored)?,
-            Ok(Event::Stop) => return host.stop(),
+        match inbox.recv_timeout(host.upload_increments().since(host.clock.now())) {
+            Ok(ArchiverEvent::Base(chain, stored)) => {
+                host.on_base_upload_finished(&chain, stored)?;
+            }
+            Ok(ArchiverEvent::Stop) => return host.final_upload_and_check(),
             Err(_) => {}
         }
     }
@@ -91,7 +94,7 @@ pub(crate) fn run(args: &RunArgs, env: &Env) -> Result<(), Failure> {
 
 /// Warns if all users can read `directory`. The archiver restricts the permissions only of a
 /// directory that it creates, because other processes may need access to an existing one.
-fn warn_if_public(directory: &str) {
+fn warn_if_world_readable(directory: &str) {
     if fs::metadata(directory).is_ok_and(|metadata| metadata.mode() & 0o005 == 0o005) {
         print_to_stderr(
             "warning: the archive is not encrypted, and its directory is open to all users\n  \
@@ -102,8 +105,8 @@ fn warn_if_public(directory: &str) {
 
 /// Checks at the start that the key and the credentials can read the archive. Otherwise a wrong key
 /// would be noticed only during a restore.
-fn check_key(archive: &Archive) -> Result<(), Failure> {
-    let chains = Chain::all(archive).map_err(|error| archive.failure(&error))?;
+fn check_archive_is_readable(archive: &Archive) -> Result<(), Failure> {
+    let chains = Chain::all(archive).map_err(|error| archive.io_failure(&error))?;
     // If no chain is complete, still test the read permission on any object. Without that
     // permission, each start would upload another base that it cannot verify.
     if chains.iter().all(|it| it.completed_ms.is_none())
@@ -111,20 +114,20 @@ fn check_key(archive: &Archive) -> Result<(), Failure> {
             chains.iter().find_map(Chain::smallest_object).map(|object| archive.get(&object))
         && lacks_permission(&error)
     {
-        return Err(archive.failure(&error));
+        return Err(archive.io_failure(&error));
     }
     match chains.iter().max_by_key(|it| it.completed_ms).map(|it| it.first_head(archive)) {
         Some(Err(error)) if error.kind() == ErrorKind::InvalidInput => Err(archive
-            .failure(&error)
+            .io_failure(&error)
             .hint("to change the key, write the new one above the old one; or use another folder")),
-        Some(Err(error)) if lacks_permission(&error) => Err(archive.failure(&error)),
+        Some(Err(error)) if lacks_permission(&error) => Err(archive.io_failure(&error)),
         Some(_) | None => Ok(()),
     }
 }
 
 /// Fails if the cluster of `head` is a restored copy of the cluster that this archive belongs to. A
 /// copy must not write into the archive of its original.
-fn check_owner(archive: &Archive, head: &Head) -> io::Result<()> {
+fn check_cluster_is_not_a_copy(archive: &Archive, head: &Head) -> io::Result<()> {
     if Chain::all(archive)?.iter().all(|chain| chain.cluster == head.tip.cluster) {
         return Ok(());
     }
@@ -144,8 +147,11 @@ fn lacks_permission(error: &io::Error) -> bool {
     error.kind() == ErrorKind::PermissionDenied && !is_cold
 }
 
-/// Sends `Event::Stop` at the first SIGTERM or SIGINT. A further SIGINT exits immediately.
-fn stop_at_signal(archive: &Archive, events: SyncSender<Event>) -> io::Result<()> {
+/// Sends `ArchiverEvent::Stop` at the first SIGTERM or SIGINT. A further SIGINT exits immediately.
+fn spawn_stop_signal_listener(
+    archive: &Archive,
+    events: SyncSender<ArchiverEvent>,
+) -> io::Result<()> {
     let _entered = archive.runtime.enter();
     let mut term = signal(SignalKind::terminate())?;
     let mut int = signal(SignalKind::interrupt())?;
@@ -155,7 +161,7 @@ fn stop_at_signal(archive: &Archive, events: SyncSender<Event>) -> io::Result<()
             _ = int.recv() => {}
         }
         print_to_stderr("stopping after a last increment");
-        events.try_send(Event::Stop).ok();
+        events.try_send(ArchiverEvent::Stop).ok();
         int.recv().await;
         print_to_stderr("the last increment may not be stored");
         #[expect(clippy::exit, reason = "the main thread may wait for S3 for minutes")]
@@ -164,7 +170,7 @@ fn stop_at_signal(archive: &Archive, events: SyncSender<Event>) -> io::Result<()
     Ok(())
 }
 
-impl Host<'_> {
+impl ArchiverDriver<'_> {
     /// Starts the upload of a base on a new thread, if the archiver needs a new chain.
     fn begin_chain_if_due(&mut self) -> Result<(), Failure> {
         let now = self.clock.now();
@@ -174,7 +180,7 @@ impl Host<'_> {
         let random = paxosd_node::start::rng().next_u64();
         let base = match self
             .cluster
-            .base()
+            .request_base()
             .and_then(|response| self.archiver.begin(now, response, random))
         {
             Ok(base) => base,
@@ -189,8 +195,8 @@ impl Host<'_> {
                 return Ok(());
             }
         };
-        if let Err(error) = check_owner(&self.archive, &base.head) {
-            return self.on_base(&base.chain, Err(error));
+        if let Err(error) = check_cluster_is_not_a_copy(&self.archive, &base.head) {
+            return self.on_base_upload_finished(&base.chain, Err(error));
         }
         if self.last_base_warning.is_none() {
             print_to_stderr(&format!("a new chain begins at revision {}", base.head.revision));
@@ -198,7 +204,7 @@ impl Host<'_> {
         // Use the earlier of this machine's time and the cluster's time. Otherwise a single clock
         // that is far ahead would expire all chains.
         let now_ms = self.clock.unix_ms().min(base.head.at_ms);
-        let keep_ms = self.keep_ms;
+        let keep_ms = self.retention_ms;
         let archive = self.archive.clone();
         let events = self.events.clone();
         thread::spawn(move || {
@@ -206,19 +212,25 @@ impl Host<'_> {
             // Delete broken chains before the upload. If the archiver is killed during every base,
             // a cleanup after the upload would never run.
             expire_broken(&*archive, &chain, now_ms).ok();
-            let stored = with_progress("storing and checking a base", Some(&archive.moved), || {
-                base.store(&*archive)
-            });
+            let stored = with_progress(
+                "storing and checking a base",
+                Some(&archive.bytes_transferred),
+                || base.store(&*archive),
+            );
             // Delete old chains even if the upload has failed: they may occupy the space that it
             // needed.
-            if events.send(Event::Base(chain.clone(), stored)).is_ok() {
-                delete_old(&archive, &chain, now_ms.saturating_sub(keep_ms));
+            if events.send(ArchiverEvent::Base(chain.clone(), stored)).is_ok() {
+                delete_expired_chains(&archive, &chain, now_ms.saturating_sub(keep_ms));
             }
         });
         Ok(())
     }
 
-    fn on_base(&mut self, chain: &str, stored: io::Result<u64>) -> Result<(), Failure> {
+    fn on_base_upload_finished(
+        &mut self,
+        chain: &str,
+        stored: io::Result<u64>,
+    ) -> Result<(), Failure> {
         self.archiver.on_base(stored.as_ref().ok().copied());
         if stored.is_err() {
             // If deleting the incomplete chain fails too, it is deleted later when it expires.
@@ -229,9 +241,9 @@ impl Host<'_> {
                 self.last_base_warning = None;
                 print_to_stderr(&format!("the chain {chain} is complete"));
             }
-            Err(error) if self.is_fatal(&error) => return Err(self.archive.failure(&error)),
+            Err(error) if self.is_fatal(&error) => return Err(self.archive.io_failure(&error)),
             Err(error) => {
-                self.cluster.try_another();
+                self.cluster.prefer_next_learner();
                 warn_if_changed(
                     &mut self.last_base_warning,
                     format!("a base was not stored: {error}"),
@@ -242,8 +254,8 @@ impl Host<'_> {
     }
 
     /// Runs one round of uploading increments, and returns when the next round is due.
-    fn round(&mut self) -> Instant {
-        self.cluster.begin_round();
+    fn upload_increments(&mut self) -> Instant {
+        self.cluster.record_round_start();
         let round = self.archiver.round(self.clock.now(), &mut self.cluster, &*self.archive);
         for chain in &round.ended {
             self.last_increment_warning = None;
@@ -253,7 +265,7 @@ impl Host<'_> {
             print_to_stderr(&format!("warning: the chain {chain} ends: {why}"));
         }
         if let Some(error) = round.error {
-            self.cluster.try_another();
+            self.cluster.prefer_next_learner();
             warn_if_changed(
                 &mut self.last_increment_warning,
                 format!("the archive falls behind: {error}"),
@@ -265,13 +277,13 @@ impl Host<'_> {
     }
 
     /// Runs a final round. Succeeds only if the archive then contains all writes up to now.
-    fn stop(mut self) -> Result<(), Failure> {
+    fn final_upload_and_check(mut self) -> Result<(), Failure> {
         let now = self.clock.now();
-        self.round();
+        self.upload_increments();
         let mut checked = self.archiver.check_at_stop(now, &*self.archive);
         if matches!(&checked, Err(Shortfall::Unchecked(it)) if it.kind() == ErrorKind::Unsupported)
         {
-            thread::sleep(LISTING_LAG);
+            thread::sleep(WAIT_FOR_OBJECT_IN_LISTING);
             checked = self.archiver.check_at_stop(now, &*self.archive);
         }
         checked.map_err(|shortfall| {
@@ -303,7 +315,7 @@ fn lost_object_message(object: &str) -> String {
 
 /// Deletes this cluster's chains that have had no upload since the Unix time `before_ms`. `own` is
 /// the chain that this archiver writes.
-fn delete_old(archive: &Archive, own: &str, before_ms: u64) {
+fn delete_expired_chains(archive: &Archive, own: &str, before_ms: u64) {
     match expire(archive, own, before_ms) {
         Ok(chains) if chains.is_empty() => {}
         Ok(chains) => {

@@ -15,7 +15,7 @@ use super::bucket::Listing;
 use crate::output::print_to_stderr;
 
 /// The tables of the current mounts and of the configured mounts.
-const MOUNTS: &str = "/proc/self/mounts";
+const CURRENT_MOUNTS_FILE: &str = "/proc/self/mounts";
 const FSTAB: &str = "/etc/fstab";
 
 /// The suffix of an object's file while it is being written.
@@ -24,21 +24,26 @@ const UNFINISHED_SUFFIX: &str = "#1";
 pub(super) struct Folder {
     pub(super) path: PathBuf,
     /// The mount point that must be mounted. Otherwise `path` would silently refer to another disk.
-    mount: Option<PathBuf>,
-    has_warned: Once,
+    required_mount_point: Option<PathBuf>,
+    directory_sync_warning: Once,
 }
 
 impl Folder {
-    /// Opens the directory at `path`. If `writes` is set, a missing directory is created.
-    pub(super) fn open(path: &Path, writes: bool) -> io::Result<Self> {
+    /// Opens the directory at `path`. If `is_for_writing` is set, a missing directory is created.
+    pub(super) fn open(path: &Path, is_for_writing: bool) -> io::Result<Self> {
         let path = std::path::absolute(path)?;
         let existing = path.ancestors().find_map(|it| it.canonicalize().ok()).unwrap_or_default();
         // Access the directory first, to trigger an automount.
         drop(fs::read_dir(&existing));
-        let mount = mount_point_in(MOUNTS, &existing).max(mount_point_in(FSTAB, &existing));
-        let folder = Self { path: existing, mount, has_warned: Once::new() };
+        let mount =
+            mount_point_in(CURRENT_MOUNTS_FILE, &existing).max(mount_point_in(FSTAB, &existing));
+        let folder = Self {
+            path: existing,
+            required_mount_point: mount,
+            directory_sync_warning: Once::new(),
+        };
         folder.check_mount()?;
-        if writes {
+        if is_for_writing {
             DirBuilder::new().recursive(true).mode(0o700).create(&path)?;
         }
         fs::read_dir(&path)?;
@@ -53,12 +58,12 @@ impl Folder {
         if !chain.is_dir() {
             DirBuilder::new().recursive(true).mode(0o700).create(&self.path)?;
             fs::create_dir_all(chain)?;
-            self.sync(&self.path)?;
+            self.sync_directory(&self.path)?;
         }
         let mut new = Replacement::begin(&path, &temporary)?;
         pieces.iter().try_for_each(|piece| new.file.write_all(piece))?;
         new.sync()?.rename()?;
-        self.sync(chain)
+        self.sync_directory(chain)
     }
 
     pub(super) fn get(&self, name: &str) -> io::Result<Bytes> {
@@ -77,7 +82,8 @@ impl Folder {
             self.check_mount()?;
             // If the directory cannot be listed either, the fault is in the storage and not in this
             // object.
-            names(&self.path).map_err(|error| io::Error::new(ErrorKind::NotConnected, error))?;
+            sorted_file_names(&self.path)
+                .map_err(|error| io::Error::new(ErrorKind::NotConnected, error))?;
             let is_missing = error.kind() == ErrorKind::NotFound;
             Err(if is_missing {
                 io::Error::new(ErrorKind::NotFound, "it is missing")
@@ -90,15 +96,16 @@ impl Folder {
     pub(super) fn list(&self) -> io::Result<Listing> {
         self.check_mount()?;
         let mut all = Vec::new();
-        for chain in names(&self.path)?.iter().filter(|name| Chain::is_name(name)) {
+        for chain in sorted_file_names(&self.path)?.iter().filter(|name| Chain::is_name(name)) {
             all.extend(self.list_part(chain, "", usize::MAX)?);
         }
         Ok(all)
     }
 
     pub(super) fn list_part(&self, chain: &str, after: &str, count: usize) -> io::Result<Listing> {
-        let names =
-            names(&self.path.join(chain))?.into_iter().map(|file| format!("{chain}/{file}"));
+        let names = sorted_file_names(&self.path.join(chain))?
+            .into_iter()
+            .map(|file| format!("{chain}/{file}"));
         let mut all = Vec::new();
         for name in names.filter(|name| **name > *after).take(count) {
             if let Some(file) =
@@ -120,7 +127,7 @@ impl Folder {
             return Ok(());
         };
         let chain = self.path.join(chain);
-        for name in names(&chain)?.iter().filter(|it| it.ends_with(UNFINISHED_SUFFIX)) {
+        for name in sorted_file_names(&chain)?.iter().filter(|it| it.ends_with(UNFINISHED_SUFFIX)) {
             none_if_missing(fs::remove_file(chain.join(name)))?;
         }
         drop(fs::remove_dir(chain));
@@ -129,7 +136,11 @@ impl Folder {
 
     /// Fails if the file system that the archive needs is not mounted.
     fn check_mount(&self) -> io::Result<()> {
-        match self.mount.as_ref().zip(mount_point_in(MOUNTS, &self.path)) {
+        match self
+            .required_mount_point
+            .as_ref()
+            .zip(mount_point_in(CURRENT_MOUNTS_FILE, &self.path))
+        {
             Some((needed, found)) if !found.starts_with(needed) => Err(io::Error::new(
                 ErrorKind::NotConnected,
                 format!("nothing is mounted at {}; mount it", needed.display()),
@@ -140,12 +151,12 @@ impl Folder {
 
     /// Syncs the directory `dir`. If the file system does not support that, warns once and
     /// succeeds.
-    fn sync(&self, dir: &Path) -> io::Result<()> {
+    fn sync_directory(&self, dir: &Path) -> io::Result<()> {
         match File::open(dir)?.sync_all() {
             Err(error)
                 if matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) =>
             {
-                self.has_warned.call_once(|| {
+                self.directory_sync_warning.call_once(|| {
                     let risk = "a crash of its server can lose the newest objects";
                     print_to_stderr(&format!(
                         "warning: the archive cannot sync a directory, so {risk}"
@@ -179,7 +190,7 @@ fn mount_point_in(table: &str, path: &Path) -> Option<PathBuf> {
 }
 
 /// Returns the sorted file names in `dir`. The result is empty if `dir` does not exist.
-fn names(dir: &Path) -> io::Result<Vec<String>> {
+fn sorted_file_names(dir: &Path) -> io::Result<Vec<String>> {
     let entries = none_if_missing(fs::read_dir(dir))?.into_iter().flatten();
     let names = entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
     let mut names = names.collect::<io::Result<Vec<_>>>()?;
@@ -205,8 +216,8 @@ mod tests {
     #[test]
     fn a_directory_that_cannot_be_synced_is_no_error() {
         let folder = Folder::open(Path::new("/proc"), false).unwrap();
-        folder.sync(&folder.path).unwrap();
-        assert!(folder.has_warned.is_completed());
+        folder.sync_directory(&folder.path).unwrap();
+        assert!(folder.directory_sync_warning.is_completed());
     }
 
     #[test]

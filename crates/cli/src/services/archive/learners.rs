@@ -14,42 +14,42 @@ use paxosd_core::types::Role;
 use tokio::runtime::Handle;
 
 use crate::args::archive::RunArgs;
-use crate::connect::client::client_of;
+use crate::connect::client::client_for_endpoints;
 use crate::connect::nodes::Nodes;
 use crate::output::exit::Failure;
 use crate::output::{print_to_stderr, printable};
 
 /// How long a learner may take to begin its response, and the longest pause within an increment.
-const TIMEOUT: Duration = Duration::from_secs(15);
+const LEARNER_RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The timeout for each learner in the first attempt. It is short, so that a frozen learner does
 /// not delay the archive.
-const FIRST_TIMEOUT: Duration = Duration::from_secs(2);
+const FIRST_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The longest pause within a base. It is long because a learner pauses between the parts of a base
 /// while clients write.
-const BASE_SILENCE_MAX: Duration = Duration::from_secs(120);
+const BASE_DOWNLOAD_IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// How often the members, the token and the certificates are read again.
-const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+const NODE_LIST_REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The archiver's client for the learners of a cluster.
-pub(super) struct Cluster<'a> {
+pub(super) struct LearnersClient<'a> {
     args: &'a RunArgs,
     env: &'a Env,
     runtime: Handle,
     nodes: Nodes,
     /// When `nodes` was last refreshed.
-    found_at: Instant,
+    nodes_refreshed_at: Instant,
     /// When the current round began.
-    round_at: Instant,
+    round_started_at: Instant,
     /// The index of the learner to try first, modulo the number of learners.
-    first: usize,
+    preferred_learner_index: usize,
     /// The URL or path of the archive, which is reported to the learners.
-    destination: String,
+    archive_url: String,
 }
 
-impl<'a> Cluster<'a> {
+impl<'a> LearnersClient<'a> {
     pub(super) fn find(
         args: &'a RunArgs,
         env: &'a Env,
@@ -63,36 +63,40 @@ impl<'a> Cluster<'a> {
             env,
             runtime,
             nodes,
-            found_at: Instant::now(),
-            round_at: Instant::now(),
-            first: 0,
-            destination,
+            nodes_refreshed_at: Instant::now(),
+            round_started_at: Instant::now(),
+            preferred_learner_index: 0,
+            archive_url: destination,
         })
     }
 
     /// Requests a base. The error is `PermissionDenied` if the learners refuse the token.
-    pub(super) fn base(&mut self) -> io::Result<Response> {
-        self.ask(|| "/backup/base".to_owned(), TIMEOUT, BASE_SILENCE_MAX)?
-            .ok_or_else(|| io::Error::other("no learner sends a base"))
+    pub(super) fn request_base(&mut self) -> io::Result<Response> {
+        self.request_from_any_learner(
+            || "/backup/base".to_owned(),
+            LEARNER_RESPONSE_TIMEOUT,
+            BASE_DOWNLOAD_IDLE_TIMEOUT,
+        )?
+        .ok_or_else(|| io::Error::other("no learner sends a base"))
     }
 
     /// Tries the next learner first from now on. The current learner may be one that breaks off
     /// every response.
-    pub(super) const fn try_another(&mut self) {
-        self.first += 1;
+    pub(super) const fn prefer_next_learner(&mut self) {
+        self.preferred_learner_index += 1;
     }
 
     /// Records the start of a round. The archiver computes the age of its chain as of this moment,
     /// so requests add the time since then to the age that they report.
-    pub(super) fn begin_round(&mut self) {
-        self.round_at = Instant::now();
+    pub(super) fn record_round_start(&mut self) {
+        self.round_started_at = Instant::now();
     }
 
     /// Refreshes the list of nodes, and logs a change of the learners.
     fn refresh_nodes(&mut self) {
         let urls = &self.args.cluster.urls;
         let config = self.args.config.as_deref();
-        let found = self.runtime.block_on(self.nodes.find_again(urls, config, self.env));
+        let found = self.runtime.block_on(self.nodes.rediscover(urls, config, self.env));
         let Some(found) = found else { return };
         let [old, new] = [&self.nodes, &found].map(|nodes| {
             let mut names: Vec<_> = nodes.with_role(Role::Learner).map(|it| &*it.name).collect();
@@ -108,20 +112,21 @@ impl<'a> Cluster<'a> {
     /// Requests `path` from each learner in turn, until one begins a response within `timeout`.
     /// `silence` is the longest pause allowed in its body. Returns `None` if no learner will ever
     /// have the requested data.
-    fn ask(
+    fn request_from_any_learner(
         &mut self,
         path: impl Fn() -> String,
         timeout: Duration,
         silence: Duration,
     ) -> io::Result<Option<Response>> {
-        if self.found_at.elapsed() > REFRESH_INTERVAL {
+        if self.nodes_refreshed_at.elapsed() > NODE_LIST_REFRESH_INTERVAL {
             self.refresh_nodes();
-            self.found_at = Instant::now();
+            self.nodes_refreshed_at = Instant::now();
         }
         let mut learners: Vec<_> = self.nodes.with_role(Role::Learner).collect();
-        let first = self.first.checked_rem(learners.len()).unwrap_or(0);
+        let first = self.preferred_learner_index.checked_rem(learners.len()).unwrap_or(0);
         learners.rotate_left(first);
-        let client = client_of(&self.nodes.client, learners.iter().map(|it| &it.api), timeout);
+        let client =
+            client_for_endpoints(&self.nodes.client, learners.iter().map(|it| &it.api), timeout);
         let client = client.map_err(|_| io::Error::other("the cluster has no learner"))?;
         let mut turns = client.turns().hedge(None);
         let mut errors = Vec::new();
@@ -130,14 +135,14 @@ impl<'a> Cluster<'a> {
         {
             match result {
                 Ok(body) if body.is_stream() => {
-                    self.first = first + node;
+                    self.preferred_learner_index = first + node;
                     let learner = learners.remove(node).name.clone();
                     let runtime = self.runtime.clone();
                     return Ok(Some(Response {
-                        learner,
+                        learner_name: learner,
                         body,
                         unread: Bytes::new(),
-                        silence,
+                        idle_timeout: silence,
                         runtime,
                     }));
                 }
@@ -172,41 +177,48 @@ fn most_useful_error(errors: &[Error]) -> Option<io::Error> {
     }))
 }
 
-impl Learners for Cluster<'_> {
+impl Learners for LearnersClient<'_> {
     type Response = Response;
 
     fn increment(&mut self, tip: Tip, age_ms: Option<u64>) -> io::Result<Option<Response>> {
-        let round_at = self.round_at;
-        let to = URL_SAFE_NO_PAD.encode(&self.destination);
+        let round_at = self.round_started_at;
+        let to = URL_SAFE_NO_PAD.encode(&self.archive_url);
         let path = || {
             let age_ms = age_ms.map(|age| u128::from(age) + round_at.elapsed().as_millis());
             let report =
                 age_ms.map(|age_ms| format!("&age_ms={age_ms}&to={to}")).unwrap_or_default();
             format!("/backup/increment?after={tip}{report}")
         };
-        self.ask(path, FIRST_TIMEOUT, TIMEOUT).or_else(|_| self.ask(path, TIMEOUT, TIMEOUT))
+        self.request_from_any_learner(path, FIRST_ATTEMPT_TIMEOUT, LEARNER_RESPONSE_TIMEOUT)
+            .or_else(|_| {
+                self.request_from_any_learner(
+                    path,
+                    LEARNER_RESPONSE_TIMEOUT,
+                    LEARNER_RESPONSE_TIMEOUT,
+                )
+            })
     }
 }
 
 /// The streamed body of a learner's response, as a blocking `Read`.
 pub(super) struct Response {
-    learner: String,
+    learner_name: String,
     body: RawResponse,
     unread: Bytes,
-    silence: Duration,
+    idle_timeout: Duration,
     runtime: Handle,
 }
 
 impl Read for Response {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.unread.is_empty() {
-            match self.runtime.block_on(self.body.chunk(self.silence)) {
+            match self.runtime.block_on(self.body.chunk(self.idle_timeout)) {
                 Ok(Some(bytes)) => self.unread = bytes,
                 Ok(None) => break,
                 Err(_) => {
                     return Err(io::Error::other(format!(
                         "the response of {} broke off",
-                        self.learner
+                        self.learner_name
                     )));
                 }
             }

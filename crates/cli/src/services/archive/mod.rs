@@ -31,7 +31,7 @@ use crate::args::MomentArgs;
 use crate::output::exit::{Exit, Failure};
 use crate::output::progress::with_progress;
 use crate::output::{self, moment, printable};
-use crate::services::backup_file::keys_in;
+use crate::services::backup_file::describe_keys_and_leases;
 
 /// Whether the argument `place` of `paxosd restore` names an archive: a directory or a URL.
 pub(crate) fn is_archive(place: &Path) -> bool {
@@ -40,7 +40,7 @@ pub(crate) fn is_archive(place: &Path) -> bool {
 
 /// Replays the archive at `url`, and returns the state at `moment`. The values of the list are
 /// buffered in an unnamed temporary file in the directory `scratch`.
-pub(crate) fn extract(
+pub(crate) fn extract_state_at(
     url: &str,
     moment: &MomentArgs,
     scratch: &Path,
@@ -55,7 +55,7 @@ pub(crate) fn extract(
 /// Returns the changes of members and users that the archive has after `slot`, for the cluster of
 /// `epoch`. The result is empty if `moment` is the end of the archive, or if the archive cannot be
 /// read.
-pub(crate) fn later_changes(
+pub(crate) fn member_and_user_changes_after(
     url: &str,
     moment: &MomentArgs,
     (epoch, slot): (&Epoch, Slot),
@@ -63,10 +63,10 @@ pub(crate) fn later_changes(
 ) -> LaterChanges {
     let read = || {
         let archive = Archive::open(url, &moment.access, false, env).ok()?;
-        let catalog = catalog_of(&archive).ok()?;
+        let catalog = read_catalog(&archive).ok()?;
         Some(with_progress(
             "finding later changes of members and users",
-            Some(&archive.moved),
+            Some(&archive.bytes_transferred),
             || catalog.changes_after(&archive, epoch.id().founded.0, slot),
         ))
     };
@@ -82,7 +82,7 @@ pub(crate) fn replay<W: Write>(
     (moment, running): (&MomentArgs, Option<u64>),
     scratch: impl FnMut() -> io::Result<W>,
 ) -> Result<Extract<W>, Failure> {
-    let mut catalog = catalog_of(archive)?;
+    let mut catalog = read_catalog(archive)?;
     if let Some(id) = &moment.history {
         catalog.choose_history(id);
     }
@@ -91,17 +91,20 @@ pub(crate) fn replay<W: Write>(
     let cluster = cluster.or(running.filter(|id| catalog.clusters().contains(id)));
     let target = moment.target();
     if let Some(at_ms) = moment.at_ms {
-        output::line(&format!("Going back to {}.", moment::exact(at_ms)))?;
+        output::print_line(&format!(
+            "Going back to {}.",
+            moment::format_with_millis_and_offset(at_ms)
+        ))?;
     }
     let work = || catalog.extract(archive, (cluster, target), scratch);
-    let extract = with_progress("replaying the archive", Some(&archive.moved), work);
+    let extract = with_progress("replaying the archive", Some(&archive.bytes_transferred), work);
     let error = extract.as_ref().err().map(ToString::to_string);
     let avoided = extract.iter().flat_map(|it| &it.avoided);
     let faults = avoided.chain(catalog.spans.iter().flat_map(|it| &it.fault));
     for fault in faults.filter(|text| Some(*text) != error.as_ref()).collect::<BTreeSet<_>>() {
         output::print_to_stderr(&format!("warning: {fault}"));
     }
-    let mut extract = extract.map_err(|error| failure(archive, &catalog, &error))?;
+    let mut extract = extract.map_err(|error| replay_failure(archive, &catalog, &error))?;
     let later = catalog.incomplete_after(extract.epoch.id().founded.0, extract.log.slot());
     if let Some((chain, is_alone)) = later.filter(|_| target == Target::Newest) {
         let fault = format!("the chain {} has later writes, but is not complete", chain.name);
@@ -110,8 +113,8 @@ pub(crate) fn replay<W: Write>(
     }
     let Extract { log, at_ms, epoch, .. } = &extract;
     let name = printable(&epoch.cluster);
-    let at = moment::exact(*at_ms);
-    let keys = keys_in(log.store());
+    let at = moment::format_with_millis_and_offset(*at_ms);
+    let keys = describe_keys_and_leases(log.store());
     let mut text = format!(
         "At {at}, the cluster `{name}` had {keys}, and values through index {}.",
         log.index()
@@ -121,13 +124,13 @@ pub(crate) fn replay<W: Write>(
         text =
             format!("{text} The archive has indices through {highest}; a restore can skip them.");
     }
-    output::line(&output::wrapped(&text, output::width()))?;
+    output::print_line(&output::wrapped(&text, output::terminal_width()))?;
     Ok(extract)
 }
 
-pub(crate) fn catalog_of(archive: &Archive) -> Result<Catalog, Failure> {
+pub(crate) fn read_catalog(archive: &Archive) -> Result<Catalog, Failure> {
     with_progress("listing the archive", None, || Catalog::read(archive))
-        .map_err(|error| archive.failure(&error))
+        .map_err(|error| archive.io_failure(&error))
 }
 
 /// Returns the cluster whose hexadecimal id begins with `id`. Fails unless exactly one cluster
@@ -138,13 +141,13 @@ fn cluster_with_id_prefix(id: &str, catalog: &Catalog) -> Result<u64, Failure> {
     fitting.next().filter(|_| fitting.next().is_none()).ok_or_else(|| {
         Failure::new(
             Exit::Usage,
-            format!("`{id}` is not the id of one cluster{}", clusters(catalog)),
+            format!("`{id}` is not the id of one cluster{}", describe_all_clusters(catalog)),
         )
     })
 }
 
 /// Lists the clusters in `catalog` for an error message, each on a new line.
-fn clusters(catalog: &Catalog) -> String {
+fn describe_all_clusters(catalog: &Catalog) -> String {
     let lines =
         catalog.clusters().into_iter().map(|id| format!("\n  {}", describe_cluster(id, catalog)));
     lines.collect::<Vec<_>>().concat()
@@ -155,16 +158,28 @@ pub(crate) fn describe_cluster(cluster: u64, catalog: &Catalog) -> String {
     let own =
         catalog.spans.iter().filter(|span| span.chain.cluster == cluster && span.first.is_some());
     let newest = own.flat_map(|span| &span.last).max_by_key(|head| head.at_ms);
-    let more = newest
-        .map(|head| format!(" `{}`, until {}", printable(&head.name), moment::exact(head.at_ms)));
+    let more = newest.map(|head| {
+        format!(
+            " `{}`, until {}",
+            printable(&head.name),
+            moment::format_with_millis_and_offset(head.at_ms)
+        )
+    });
     format!("{cluster:016x}{}", more.unwrap_or_default())
 }
 
 /// Converts an error of a replay into a failure with a hint.
-pub(crate) fn failure(archive: &Archive, catalog: &Catalog, error: &ArchiveError) -> Failure {
+pub(crate) fn replay_failure(
+    archive: &Archive,
+    catalog: &Catalog,
+    error: &ArchiveError,
+) -> Failure {
     let failure = Failure::new(Exit::Error, format!("the archive {}: {error}", archive.url));
     let nearest = |Head { at_ms, revision, .. }: &Head| {
-        format!("the nearest point is --at '{}', or --revision {revision}", moment::exact(*at_ms))
+        format!(
+            "the nearest point is --at '{}', or --revision {revision}",
+            moment::format_with_millis_and_offset(*at_ms)
+        )
     };
     let is_end =
         |head: &Head| catalog.spans.iter().flat_map(|it| &it.last).all(|it| it.at_ms <= head.at_ms);
@@ -173,22 +188,23 @@ pub(crate) fn failure(archive: &Archive, catalog: &Catalog, error: &ArchiveError
             failure.hint("check the path; a new archiver needs time for its base")
         }
         ArchiveError::SeveralClusters => {
-            Failure::new(Exit::Usage, failure.message + &clusters(catalog))
+            Failure::new(Exit::Usage, failure.message + &describe_all_clusters(catalog))
                 .hint("name one with --cluster ID")
         }
         ArchiveError::Outside(head) if is_end(head) => failure
             .hint(nearest(head))
-            .also_hint("the archive ends there: later changes, if any, are not uploaded yet"),
+            .append_hint("the archive ends there: later changes, if any, are not uploaded yet"),
         ArchiveError::Outside(head) | ArchiveError::Broken(_, Some(head)) => {
             failure.hint(nearest(head))
         }
         ArchiveError::Broken(_, None) => {
             failure.hint("with the right key, `paxosd archive list URL` shows the other chains")
         }
-        ArchiveError::Unreachable(error) => archive.failure(error),
+        ArchiveError::Unreachable(error) => archive.io_failure(error),
         ArchiveError::SeveralHistories(all) => {
             let line = |(id, end): &(String, Head)| {
-                let (at, revision, index) = (moment::exact(end.at_ms), end.revision, end.index);
+                let (at, revision, index) =
+                    (moment::format_with_millis_and_offset(end.at_ms), end.revision, end.index);
                 format!("\n  {id} until {at}, revision {revision}, index {index}")
             };
             Failure::new(

@@ -22,13 +22,13 @@ use crate::args::archive::AccessArgs;
 use crate::output::exit::{Exit, Failure};
 
 /// The longest pause before a request is repeated.
-const PAUSE_MAX: Duration = Duration::from_secs(5);
+const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(5);
 
 /// The maximum number of chains that are listed concurrently.
-const LISTINGS_MAX: usize = 8;
+const CONCURRENT_LISTINGS_MAX: usize = 8;
 
 /// The codes with which S3 refuses a caller.
-const REFUSAL_CODES: [&str; 6] = [
+const AUTH_ERROR_CODES: [&str; 6] = [
     "AccessDenied",
     "ExpiredToken",
     "InvalidAccessKeyId",
@@ -63,11 +63,13 @@ impl S3 {
 
     pub(super) async fn list(&self) -> io::Result<Listing> {
         let list = |chain| self.0.list(Some(&chain)).map_ok(listing_entry).try_collect::<Listing>();
-        let listings = stream::iter(self.chains().await?).map(list).buffered(LISTINGS_MAX);
+        let listings = stream::iter(self.list_chain_prefixes().await?)
+            .map(list)
+            .buffered(CONCURRENT_LISTINGS_MAX);
         listings.try_concat().await.map_err(|error| to_io_error(&error))
     }
 
-    pub(super) async fn list_part(
+    pub(super) async fn list_chain_objects_after(
         &self,
         chain: &str,
         after: &str,
@@ -75,7 +77,8 @@ impl S3 {
     ) -> io::Result<Listing> {
         // Find the chain in the top-level listing first, as a restore would. A restore cannot use
         // the objects of a chain that this listing omits.
-        let Some(chain) = self.chains().await?.into_iter().find(|path| path.as_ref() == chain)
+        let Some(chain) =
+            self.list_chain_prefixes().await?.into_iter().find(|path| path.as_ref() == chain)
         else {
             return Ok(Vec::new());
         };
@@ -110,7 +113,7 @@ impl S3 {
         Ok(())
     }
 
-    async fn chains(&self) -> io::Result<Vec<Path>> {
+    async fn list_chain_prefixes(&self) -> io::Result<Vec<Path>> {
         let all = self.0.list_with_delimiter(None).await.map_err(|error| to_io_error(&error))?;
         Ok(all.common_prefixes.into_iter().filter(|path| Chain::is_name(path.as_ref())).collect())
     }
@@ -143,9 +146,10 @@ pub(super) fn open(
     {
         return Err(usage_error("that is not the name of a bucket".to_owned()));
     }
-    let backoff = BackoffConfig { max_backoff: PAUSE_MAX, base: 3.0, ..BackoffConfig::default() };
+    let backoff =
+        BackoffConfig { max_backoff: RETRY_BACKOFF_MAX, base: 3.0, ..BackoffConfig::default() };
     let mut builder = AmazonS3Builder::new()
-        .with_client_options(options(env).map_err(usage_error)?)
+        .with_client_options(http_client_options(env).map_err(usage_error)?)
         .with_http_connector(Connector)
         .with_retry(RetryConfig { backoff, max_retries: usize::MAX, retry_timeout });
     for (name, value) in
@@ -163,7 +167,9 @@ pub(super) fn open(
         if is_endpoint && !is_url() {
             return Err(usage_error(format!("{name} is not a URL with https:// or http://")));
         }
-        if value.contains(char::is_control) || name.ends_with("_REGION") && !is_region(value) {
+        if value.contains(char::is_control)
+            || name.ends_with("_REGION") && !is_valid_region_name(value)
+        {
             return Err(usage_error(format!("{name} contains invalid characters")));
         }
         if is_endpoint && value.starts_with("http://") {
@@ -185,7 +191,7 @@ pub(super) fn open(
     )))
 }
 
-fn options(env: &Env) -> Result<ClientOptions, String> {
+fn http_client_options(env: &Env) -> Result<ClientOptions, String> {
     let options = ClientOptions::new().with_timeout_disabled();
     let Some(file) = variable(env, "AWS_CA_BUNDLE") else { return Ok(options) };
     let pem = std::fs::read(file.trim())
@@ -206,7 +212,7 @@ fn with_hint(error: &io::Error, hint: &str) -> io::Error {
     io::Error::new(error.kind(), format!("{error}\n  hint: {hint}"))
 }
 
-fn is_region(text: &str) -> bool {
+fn is_valid_region_name(text: &str) -> bool {
     text.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_".contains(letter))
 }
 
@@ -216,12 +222,12 @@ fn to_io_error(error: &Error) -> io::Error {
     let first: &(dyn std::error::Error + 'static) = error;
     let cause = std::iter::successors(Some(first), |it| it.source()).last().unwrap_or(first);
     let text = error.to_string();
-    let tag = |name| super::transport::tag(&text, name);
+    let tag = |name| super::transport::xml_element_text(&text, name);
     let is_missing = matches!(error, Error::NotFound { .. }) && tag("Code") != Some("NoSuchBucket");
     if is_missing {
         return io::Error::new(ErrorKind::NotFound, "it is missing");
     }
-    let is_refused = tag("Code").is_some_and(|code| REFUSAL_CODES.contains(&code))
+    let is_refused = tag("Code").is_some_and(|code| AUTH_ERROR_CODES.contains(&code))
         || matches!(error, Error::PermissionDenied { .. } | Error::Unauthenticated { .. });
     let kind = if is_refused { ErrorKind::PermissionDenied } else { ErrorKind::NotConnected };
     let message = tag("Message").map_or_else(|| cause.to_string(), str::to_owned);

@@ -14,8 +14,8 @@ use paxosd_node::access::NamedFile;
 
 use crate::output::exit::{Exit, Failure};
 
-const PLAIN: &[u8] = b"PXA0";
-const SEALED: &[u8] = b"PXA1";
+const UNENCRYPTED_MAGIC: &[u8] = b"PXA0";
+const ENCRYPTED_MAGIC: &[u8] = b"PXA1";
 
 /// The minimum length of a line in the key file. A shorter key could be guessed.
 const KEY_CHARS_MIN: usize = 32;
@@ -25,9 +25,9 @@ type KeyId = [u8; 4];
 /// The keys of an archive. The first key encrypts, and any of them can decrypt. With no keys,
 /// objects are stored unencrypted.
 #[derive(Default)]
-pub(super) struct Keys(Vec<(KeyId, RandomizedNonceKey)>);
+pub(super) struct EncryptionKeys(Vec<(KeyId, RandomizedNonceKey)>);
 
-impl Keys {
+impl EncryptionKeys {
     pub(super) fn read(file: &Path) -> Result<Self, Failure> {
         let text = NamedFile::new("--key-file", &file.to_string_lossy(), None).text();
         Self::parse(&text.map_err(|error| Failure::new(Exit::Error, error))?).ok_or_else(|| {
@@ -54,27 +54,29 @@ impl Keys {
 
     /// Encrypts `data` for the object `name`. Returns the pieces that make up the object when
     /// concatenated.
-    pub(super) fn seal(&self, name: &str, data: Bytes) -> io::Result<Vec<Bytes>> {
-        let Some((id, key)) = self.0.first() else { return Ok(vec![PLAIN.into(), data]) };
+    pub(super) fn encrypt(&self, name: &str, data: Bytes) -> io::Result<Vec<Bytes>> {
+        let Some((id, key)) = self.0.first() else {
+            return Ok(vec![UNENCRYPTED_MAGIC.into(), data]);
+        };
         let mut data = Vec::from(data);
         let (nonce, tag) =
             key.seal_in_place_separate_tag(Aad::from(name), &mut data).map_err(io::Error::other)?;
-        let head = [SEALED, id, nonce.as_ref()].concat();
+        let head = [ENCRYPTED_MAGIC, id, nonce.as_ref()].concat();
         Ok(vec![head.into(), data.into(), tag.as_ref().to_vec().into()])
     }
 
     /// Decrypts the object `name`. The error is `InvalidInput` if the object was not written with
     /// one of these keys.
-    pub(super) fn open(&self, name: &str, object: &Bytes) -> io::Result<Bytes> {
+    pub(super) fn decrypt(&self, name: &str, object: &Bytes) -> io::Result<Bytes> {
         let damaged = || io::Error::other("it is damaged, or was stored under another name");
         let wrong_key = |why| io::Error::new(ErrorKind::InvalidInput, why);
-        if object.starts_with(PLAIN) {
+        if object.starts_with(UNENCRYPTED_MAGIC) {
             // With keys, reject an unencrypted object: anyone who can write to the bucket could
             // have forged it.
-            let data = self.0.is_empty().then(|| object.slice(PLAIN.len()..));
+            let data = self.0.is_empty().then(|| object.slice(UNENCRYPTED_MAGIC.len()..));
             return data.ok_or_else(|| wrong_key("it is not encrypted, but --key-file is given"));
         }
-        let head = object.strip_prefix(SEALED).and_then(<[u8]>::split_first_chunk);
+        let head = object.strip_prefix(ENCRYPTED_MAGIC).and_then(<[u8]>::split_first_chunk);
         let (id, rest): (&KeyId, _) = head.ok_or_else(damaged)?;
         let (nonce, data) = rest.split_first_chunk::<NONCE_LEN>().ok_or_else(damaged)?;
         let Some((_, key)) = self.0.iter().find(|(own, _)| own == id) else {
@@ -94,15 +96,19 @@ mod tests {
     #[test]
     fn an_object_opens_only_unchanged_under_its_name_and_with_its_key() {
         let [old, new] = ["o", "n"].map(|letter| letter.repeat(KEY_CHARS_MIN));
-        let [old, new, both] =
-            [&old, &new, &format!("{new}\r\n\r\n{old} ")].map(|it| Keys::parse(it).unwrap());
-        let sealed = |keys: &Keys| Bytes::from(keys.seal("a", "secret".into()).unwrap().concat());
-        assert_eq!(both.open("a", &sealed(&old)).unwrap(), "secret");
-        assert_eq!(new.open("a", &sealed(&both)).unwrap(), "secret");
-        assert!(sealed(&old) != sealed(&old) && old.open("a-end", &sealed(&old)).is_err());
-        for (reader, writer) in [(&new, &old), (&Keys::default(), &old), (&old, &Keys::default())] {
+        let [old, new, both] = [&old, &new, &format!("{new}\r\n\r\n{old} ")]
+            .map(|it| EncryptionKeys::parse(it).unwrap());
+        let sealed = |keys: &EncryptionKeys| {
+            Bytes::from(keys.encrypt("a", "secret".into()).unwrap().concat())
+        };
+        assert_eq!(both.decrypt("a", &sealed(&old)).unwrap(), "secret");
+        assert_eq!(new.decrypt("a", &sealed(&both)).unwrap(), "secret");
+        assert!(sealed(&old) != sealed(&old) && old.decrypt("a-end", &sealed(&old)).is_err());
+        for (reader, writer) in
+            [(&new, &old), (&EncryptionKeys::default(), &old), (&old, &EncryptionKeys::default())]
+        {
             assert_eq!(
-                reader.open("a", &sealed(writer)).unwrap_err().kind(),
+                reader.decrypt("a", &sealed(writer)).unwrap_err().kind(),
                 ErrorKind::InvalidInput
             );
         }
@@ -110,10 +116,10 @@ mod tests {
             let mut changed = sealed(&old).to_vec();
             changed[at] ^= 1;
             assert!(
-                old.open("a", &changed.into()).is_err()
-                    && old.open("a", &sealed(&old).slice(..at)).is_err()
+                old.decrypt("a", &changed.into()).is_err()
+                    && old.decrypt("a", &sealed(&old).slice(..at)).is_err()
             );
         }
-        assert!(Keys::parse("short").is_none() && Keys::parse("\n").is_none());
+        assert!(EncryptionKeys::parse("short").is_none() && EncryptionKeys::parse("\n").is_none());
     }
 }

@@ -21,14 +21,14 @@ use tokio::time::timeout;
 use crate::output::print_to_stderr;
 
 /// How long the server may be silent.
-const SILENCE_MAX: Duration = Duration::from_secs(10);
+const SERVER_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// If the server has never responded, retries stop after this time, because its address is probably
 /// wrong.
 const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The timeout of an upload grows by one second for this many bytes.
-const UPLOAD_BYTES_PER_SECOND: usize = 100_000;
+const SLOWEST_UPLOAD_BYTES_PER_SECOND: usize = 100_000;
 
 /// The least time between two warnings.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
@@ -39,18 +39,18 @@ pub(super) struct Connector;
 #[derive(Debug)]
 struct Transport {
     client: HttpClient,
-    began: Instant,
-    has_responded: AtomicBool,
-    warned_at: Mutex<Option<Instant>>,
+    created_at: Instant,
+    has_server_responded: AtomicBool,
+    last_retry_warning_at: Mutex<Option<Instant>>,
 }
 
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
         Ok(HttpClient::new(Transport {
             client: ReqwestConnector::default().connect(options)?,
-            began: Instant::now(),
-            has_responded: AtomicBool::new(false),
-            warned_at: Mutex::default(),
+            created_at: Instant::now(),
+            has_server_responded: AtomicBool::new(false),
+            last_retry_warning_at: Mutex::default(),
         }))
     }
 }
@@ -67,14 +67,16 @@ impl HttpService for Transport {
         Box::pin(async move {
             let is_listing = request.uri().query().is_some_and(|it| it.contains("list-type="));
             let is_get = request.method() == Method::GET;
-            let response =
-                self.exchange(request).await.map_err(|error| self.classify_error(&error))?;
+            let response = self
+                .send_and_read_response(request)
+                .await
+                .map_err(|error| self.classify_error(&error))?;
             let status = response.status();
             let (head, body) = response.into_parts();
             if status == StatusCode::NOT_IMPLEMENTED {
                 return Err(permanent_error("the store does not implement this call"));
             } else if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
-                self.warn(&format!("it answers {status}"));
+                self.warn_of_retry(&format!("it answers {status}"));
             }
             let has = |text| String::from_utf8_lossy(&body).contains(text);
             // A proxy may send an XML or HTML page with any status. No object of an archive begins
@@ -104,18 +106,23 @@ impl HttpService for Transport {
 
 impl Transport {
     /// Sends `request` and reads the whole response. Fails if the server is silent for too long.
-    async fn exchange(&self, request: HttpRequest) -> Result<hyper::Response<Vec<u8>>, HttpError> {
+    async fn send_and_read_response(
+        &self,
+        request: HttpRequest,
+    ) -> Result<hyper::Response<Vec<u8>>, HttpError> {
         let silent = |_| {
             HttpError::new(HttpErrorKind::Timeout, io::Error::other("the store does not answer"))
         };
-        let upload_s = request.body().content_length() / UPLOAD_BYTES_PER_SECOND;
-        let limit = SILENCE_MAX + Duration::from_secs(upload_s.try_into().unwrap_or(0));
+        let upload_s = request.body().content_length() / SLOWEST_UPLOAD_BYTES_PER_SECOND;
+        let limit = SERVER_IDLE_TIMEOUT + Duration::from_secs(upload_s.try_into().unwrap_or(0));
         let response = timeout(limit, self.client.execute(request)).await.map_err(silent)??;
-        self.has_responded.store(true, Ordering::Relaxed);
+        self.has_server_responded.store(true, Ordering::Relaxed);
         let (head, body) = response.into_parts();
         let mut pieces = body.bytes_stream();
         let mut bytes = Vec::new();
-        while let Some(piece) = timeout(SILENCE_MAX, pieces.try_next()).await.map_err(silent)?? {
+        while let Some(piece) =
+            timeout(SERVER_IDLE_TIMEOUT, pieces.try_next()).await.map_err(silent)??
+        {
             bytes.extend_from_slice(&piece);
         }
         Ok(hyper::Response::from_parts(head, bytes))
@@ -130,8 +137,8 @@ impl Transport {
             .last()
             .unwrap_or(first)
             .to_string();
-        let has_never_responded = !self.has_responded.load(Ordering::Relaxed)
-            && self.began.elapsed() > FIRST_RESPONSE_TIMEOUT;
+        let has_never_responded = !self.has_server_responded.load(Ordering::Relaxed)
+            && self.created_at.elapsed() > FIRST_RESPONSE_TIMEOUT;
         if has_never_responded || cause.contains("certificate") {
             return permanent_error(&cause);
         }
@@ -140,12 +147,12 @@ impl Transport {
 
     /// Logs a warning, and returns an error that the library retries.
     fn retryable_error(&self, why: &str) -> HttpError {
-        self.warn(why);
+        self.warn_of_retry(why);
         HttpError::new(HttpErrorKind::Request, io::Error::other(why))
     }
 
-    fn warn(&self, why: &str) {
-        let mut warned_at = self.warned_at.lock();
+    fn warn_of_retry(&self, why: &str) {
+        let mut warned_at = self.last_retry_warning_at.lock();
         if warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
             *warned_at = Some(Instant::now());
             print_to_stderr(&format!(
@@ -164,8 +171,8 @@ fn permanent_error(why: &str) -> HttpError {
 /// such names.
 fn sanitize_listing(listing: &str) -> Result<String, HttpError> {
     // The library would mistake a truncated page without a continuation token for the last page.
-    if tag(listing, "IsTruncated") == Some("true")
-        && tag(listing, "NextContinuationToken").is_none_or(str::is_empty)
+    if xml_element_text(listing, "IsTruncated") == Some("true")
+        && xml_element_text(listing, "NextContinuationToken").is_none_or(str::is_empty)
     {
         return Err(permanent_error(
             "the store cuts its listings off; use one that has ListObjectsV2",
@@ -176,7 +183,9 @@ fn sanitize_listing(listing: &str) -> Result<String, HttpError> {
         let close = format!("</{element}>");
         let is_foreign = |name: &str| Path::parse(name).is_err() || name.contains("&#x");
         let kept = text.split_inclusive(&close).map(|part| match part.split_once(&open) {
-            Some((before, inside)) if tag(inside, field).is_some_and(is_foreign) => before,
+            Some((before, inside)) if xml_element_text(inside, field).is_some_and(is_foreign) => {
+                before
+            }
             Some(_) | None => part,
         });
         kept.collect()
@@ -185,6 +194,6 @@ fn sanitize_listing(listing: &str) -> Result<String, HttpError> {
 }
 
 /// Returns the text of the first XML element with this `name`.
-pub(super) fn tag<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
+pub(super) fn xml_element_text<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
     Some(xml.split_once(&format!("<{name}>"))?.1.split_once('<')?.0)
 }

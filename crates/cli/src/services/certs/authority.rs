@@ -14,12 +14,12 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use x509_parser::parse_x509_certificate;
 
-use super::{CA_DAYS, CA_FILE, CA_KEY_FILE, DAY, text_of};
+use super::{CA_FILE, CA_KEY_FILE, CA_VALIDITY_DAYS, DAY, read_pem_file};
 use crate::output::exit::{Exit, Failure};
-use crate::services::files::write;
+use crate::services::files::write_private_file;
 
 /// Writes a new key and a certificate with the common name `name`.
-pub(super) fn issue(
+pub(super) fn issue_certificate(
     dir: &Path,
     name: &str,
     mut params: CertificateParams,
@@ -32,38 +32,41 @@ pub(super) fn issue(
     set_validity(&mut params, days);
     let key = new_key()?;
     let certificate = params.signed_by(&key, ca).map_err(|error| certificate_error(&error))?;
-    write(dir, &format!("{name}.key"), &key.serialize_pem())?;
-    write(dir, &format!("{name}.crt"), &certificate.pem())
+    write_private_file(dir, &format!("{name}.key"), &key.serialize_pem())?;
+    write_private_file(dir, &format!("{name}.crt"), &certificate.pem())
 }
 
 /// Whether `dir` has a CA, or a part of one.
-pub(crate) fn has_authority(dir: &Path) -> bool {
+pub(crate) fn has_ca_files(dir: &Path) -> bool {
     dir.join(CA_FILE).exists() || dir.join(CA_KEY_FILE).exists()
 }
 
 /// Loads the CA in `dir`, after creating it if there is none.
-pub(crate) fn authority(dir: &Path, cluster: &str) -> Result<Issuer<'static, KeyPair>, Failure> {
+pub(crate) fn load_or_create_ca(
+    dir: &Path,
+    cluster: &str,
+) -> Result<Issuer<'static, KeyPair>, Failure> {
     DirBuilder::new()
         .recursive(true)
         .mode(0o700)
         .create(dir)
         .map_err(|error| Failure::io(format_args!("make {}", dir.display()), &error))?;
-    if !has_authority(dir) {
+    if !has_ca_files(dir) {
         let mut params = CertificateParams::default();
         params.distinguished_name = distinguished_name(&format!("paxosd CA of {cluster}"));
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        set_validity(&mut params, CA_DAYS);
+        set_validity(&mut params, CA_VALIDITY_DAYS);
         let key = new_key()?;
         let certificate = params.self_signed(&key).map_err(|error| certificate_error(&error))?;
-        write(dir, CA_KEY_FILE, &key.serialize_pem())?;
-        write(dir, CA_FILE, &certificate.pem())?;
+        write_private_file(dir, CA_KEY_FILE, &key.serialize_pem())?;
+        write_private_file(dir, CA_FILE, &certificate.pem())?;
     }
-    let key = text_of(dir, CA_KEY_FILE, Content::Key).map_err(|failure| {
+    let key = read_pem_file(dir, CA_KEY_FILE, Content::Key).map_err(|failure| {
         failure.hint(format!("renewing needs the {CA_KEY_FILE} that was made with {CA_FILE}"))
     })?;
     let key = KeyPair::from_pem(&key).map_err(|error| certificate_error(&error))?;
-    let certificates = text_of(dir, CA_FILE, Content::Certificates).map_err(|failure| {
+    let certificates = read_pem_file(dir, CA_FILE, Content::Certificates).map_err(|failure| {
         failure.hint(format!(
             "copy {CA_FILE} from a node; if this CA was never used, delete {CA_KEY_FILE}"
         ))
@@ -81,7 +84,7 @@ pub(crate) fn authority(dir: &Path, cluster: &str) -> Result<Issuer<'static, Key
         let message = format!("{CA_KEY_FILE} belongs to no certificate in {CA_FILE}");
         Failure::new(Exit::Refused, message)
             .hint(format!("put the right {CA_KEY_FILE} into {}", dir.display()))
-            .also_hint("with a new directory, `paxosd certs DIR` makes a new CA")
+            .append_hint("with a new directory, `paxosd certs DIR` makes a new CA")
     })?;
     Issuer::from_ca_cert_der(certificate, key).map_err(|error| certificate_error(&error))
 }

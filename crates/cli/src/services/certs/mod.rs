@@ -15,45 +15,45 @@ use paxosd_http::tls::pem::{Content, alternative_names};
 use paxosd_node::access::NamedFile;
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose};
 
-use self::authority::{authority, certificate_error, issue};
-use self::hosts::LOOPBACK;
+use self::authority::{certificate_error, issue_certificate, load_or_create_ca};
+use self::hosts::LOOPBACK_HOSTS;
 use crate::output;
 use crate::output::exit::{Exit, Failure};
 
 pub(crate) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// How many days the CA's certificate is valid.
-pub(crate) const CA_DAYS: u32 = 10 * 365;
+pub(crate) const CA_VALIDITY_DAYS: u32 = 10 * 365;
 
 pub(crate) const CA_FILE: &str = "ca.crt";
 pub(crate) const CA_KEY_FILE: &str = "ca.key";
 
 /// Issues certificates for `callers`. They are valid only for client authentication, so none can
 /// pass as a node's certificate.
-pub(crate) fn make_for_callers(
+pub(crate) fn issue_caller_certificates(
     dir: &Path,
     config: &Config,
     callers: &[String],
     days: u32,
 ) -> Result<(), Failure> {
-    let ca = authority(dir, &config.cluster.name)?;
+    let ca = load_or_create_ca(dir, &config.cluster.name)?;
     callers.iter().try_for_each(|name| {
         let mut params = CertificateParams::default();
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-        issue(dir, name, params, days, &ca)
+        issue_certificate(dir, name, params, days, &ca)
     })
 }
 
 /// Gives each of `nodes` the additional hosts of the earlier certificates in `dir`. Returns the
 /// union of these hosts.
-pub(crate) fn inherit(
+pub(crate) fn inherit_extra_hosts(
     dir: &Path,
     config: &Config,
     nodes: &mut [CertificateSubject<'_>],
 ) -> Vec<String> {
     let mut all = BTreeSet::new();
     for node in nodes {
-        node.inherited_hosts = hosts::inherited(dir, config, node.name);
+        node.inherited_hosts = hosts::hosts_to_inherit(dir, config, node.name);
         all.extend(node.inherited_hosts.iter().cloned());
     }
     all.into_iter().collect()
@@ -61,13 +61,13 @@ pub(crate) fn inherit(
 
 /// Returns the subject alternative names in the certificate of `name`. The result is empty for a
 /// caller, or if the file is missing.
-pub(crate) fn names_in(dir: &Path, name: &str) -> Vec<String> {
-    let text = text_of(dir, &format!("{name}.crt"), Content::Certificates);
+pub(crate) fn alt_names_in_certificate(dir: &Path, name: &str) -> Vec<String> {
+    let text = read_pem_file(dir, &format!("{name}.crt"), Content::Certificates);
     alternative_names(&text.unwrap_or_default())
 }
 
 /// The nodes, machines and callers that have a certificate and a key in `dir`.
-pub(crate) fn owners_in(dir: &Path) -> BTreeSet<String> {
+pub(crate) fn certificate_owners_in(dir: &Path) -> BTreeSet<String> {
     let files = fs::read_dir(dir).into_iter().flatten().flatten();
     let names =
         files.filter_map(|file| Some(file.file_name().to_str()?.strip_suffix(".crt")?.to_owned()));
@@ -75,15 +75,18 @@ pub(crate) fn owners_in(dir: &Path) -> BTreeSet<String> {
 }
 
 /// Reads the PEM file `name` in `dir`, and checks that it has the expected kind of `content`.
-pub(crate) fn text_of(dir: &Path, name: &str, content: Content) -> Result<String, Failure> {
+pub(crate) fn read_pem_file(dir: &Path, name: &str, content: Content) -> Result<String, Failure> {
     let file = NamedFile::new("", &dir.join(name).display().to_string(), Some(content));
     let text = file.text().map_err(|error| Failure::new(Exit::Error, error))?;
     file.content_fault(&text).map_or(Ok(text), |fault| Err(Failure::new(Exit::Error, fault)))
 }
 
 /// Issues the certificates for `paxosd dev --tls`, and returns the settings that refer to them.
-pub(crate) fn for_dev(dir: &Path, config: &Config) -> Result<paxosd_config::Tls, Failure> {
-    make(dir, config, &certificate_subjects(config, &[]), 365, &[])?;
+pub(crate) fn issue_for_dev_cluster(
+    dir: &Path,
+    config: &Config,
+) -> Result<paxosd_config::Tls, Failure> {
+    issue_node_certificates(dir, config, &certificate_subjects(config, &[]), 365, &[])?;
     let file = |name: &str| dir.join(name).display().to_string();
     Ok(paxosd_config::Tls {
         // TLS is optional, so that commands without the CA's certificate still work.
@@ -96,29 +99,29 @@ pub(crate) fn for_dev(dir: &Path, config: &Config) -> Result<paxosd_config::Tls,
 }
 
 /// Issues the missing certificates for nodes that were added to a local cluster. Does nothing
-/// unless the cluster uses the certificates of [`for_dev`].
-pub(crate) fn for_added(dir: &Path, config: &Config) -> Result<(), Failure> {
+/// unless the cluster uses the certificates of [`issue_for_dev_cluster`].
+pub(crate) fn issue_for_added_dev_nodes(dir: &Path, config: &Config) -> Result<(), Failure> {
     let mut added = certificate_subjects(config, &[]);
     added.retain(|node| !dir.join(format!("{}.crt", node.name)).exists());
     if added.is_empty() || Path::new(&config.tls.certificate_file) != dir.join("{name}.crt") {
         return Ok(());
     }
-    make(dir, config, &added, 365, &[])
+    issue_node_certificates(dir, config, &added, 365, &[])
 }
 
 /// Makes the certificates of `machines`, and a CA if there is none yet.
-pub(crate) fn for_machines(
+pub(crate) fn issue_for_machines(
     dir: &Path,
     config: &Config,
     machines: &[String],
 ) -> Result<(), Failure> {
     let mut machines = certificate_subjects(config, machines);
-    let shared = inherit(dir, config, &mut machines).join(", ");
-    make(dir, config, &machines, 365, &[])?;
+    let shared = inherit_extra_hosts(dir, config, &mut machines).join(", ");
+    issue_node_certificates(dir, config, &machines, 365, &[])?;
     if shared.is_empty() {
         return Ok(());
     }
-    output::line(&format!("Like the others, the new certificates are valid for {shared}."))
+    output::print_line(&format!("Like the others, the new certificates are valid for {shared}."))
 }
 
 /// The subject of a certificate: a node or a machine, with the names and addresses at which it is
@@ -126,7 +129,7 @@ pub(crate) fn for_machines(
 pub(crate) struct CertificateSubject<'a> {
     pub(crate) name: &'a str,
     /// The nodes of a machine, which share its certificate. Empty for a single node.
-    nodes: Vec<String>,
+    machine_node_names: Vec<String>,
     hosts: Vec<&'a str>,
     /// The hosts that `--host` has added to earlier certificates.
     inherited_hosts: Vec<String>,
@@ -144,7 +147,7 @@ pub(crate) fn certificate_subjects<'a>(
         let nodes = machine.map(|it| it.node_names().into()).unwrap_or_default();
         CertificateSubject {
             name,
-            nodes,
+            machine_node_names: nodes,
             hosts: host.into_iter().collect(),
             inherited_hosts: Vec::new(),
         }
@@ -160,7 +163,7 @@ pub(crate) fn certificate_subjects<'a>(
 
 /// Issues a certificate for each of `nodes`, valid for `days` days and also for `hosts`. Creates
 /// the CA if `dir` has none.
-pub(crate) fn make(
+pub(crate) fn issue_node_certificates(
     dir: &Path,
     config: &Config,
     nodes: &[CertificateSubject<'_>],
@@ -172,10 +175,12 @@ pub(crate) fn make(
             format!("no node can be called `ca`: {CA_FILE} and {CA_KEY_FILE} are the CA's");
         return Err(Failure::new(Exit::Refused, message).hint("give the node another name"));
     }
-    let ca = authority(dir, &config.cluster.name)?;
-    for CertificateSubject { name, nodes, hosts: own, inherited_hosts } in nodes {
+    let ca = load_or_create_ca(dir, &config.cluster.name)?;
+    for CertificateSubject { name, machine_node_names: nodes, hosts: own, inherited_hosts } in nodes
+    {
         let mut names = vec![*name];
-        let more = nodes.iter().map(String::as_str).chain(own.iter().copied()).chain(LOOPBACK);
+        let more =
+            nodes.iter().map(String::as_str).chain(own.iter().copied()).chain(LOOPBACK_HOSTS);
         for more in more.chain(inherited_hosts.iter().chain(hosts).map(String::as_str)) {
             if !names.contains(&more) {
                 names.push(more);
@@ -198,7 +203,7 @@ pub(crate) fn make(
             CertificateParams::new(names).map_err(|error| certificate_error(&error))?;
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        issue(dir, name, params, days, &ca)?;
+        issue_certificate(dir, name, params, days, &ca)?;
     }
     Ok(())
 }
@@ -214,19 +219,19 @@ mod tests {
     #[test]
     fn a_key_without_its_certificate_gets_advice_that_works() {
         let dir = tempfile::tempdir().unwrap();
-        authority(dir.path(), "a").unwrap();
+        load_or_create_ca(dir.path(), "a").unwrap();
         fs::remove_file(dir.path().join(CA_FILE)).unwrap();
-        let failure = authority(dir.path(), "a").unwrap_err();
+        let failure = load_or_create_ca(dir.path(), "a").unwrap_err();
         assert!(format!("{failure:?}").contains("delete ca.key"), "{failure:?}");
         fs::remove_file(dir.path().join(CA_KEY_FILE)).unwrap();
-        authority(dir.path(), "a").unwrap();
+        load_or_create_ca(dir.path(), "a").unwrap();
     }
 
     #[test]
     fn each_node_gets_a_certificate_and_the_authority_stays() {
         let dir = tempfile::tempdir().unwrap();
         let mut config = built_in_dev_config().unwrap();
-        config.tls = for_dev(dir.path(), &config).unwrap();
+        config.tls = issue_for_dev_cluster(dir.path(), &config).unwrap();
         let ca = fs::read_to_string(dir.path().join(CA_FILE)).unwrap();
         let found = read(&config, config.named("acceptor1")).unwrap().certificates.unwrap();
         let own = found.own().unwrap();
@@ -234,12 +239,13 @@ mod tests {
         assert!((364 * DAY..=365 * DAY).contains(&own.left()), "{:?}", own.left());
         let key = fs::metadata(dir.path().join("acceptor1.key")).unwrap();
         assert_eq!(std::os::unix::fs::PermissionsExt::mode(&key.permissions()) & 0o777, 0o600);
-        for_dev(dir.path(), &config).unwrap();
+        issue_for_dev_cluster(dir.path(), &config).unwrap();
         assert_eq!(fs::read_to_string(dir.path().join(CA_FILE)).unwrap(), ca);
         assert_ne!(read(&config, config.named("acceptor1")).unwrap().certificates.unwrap(), found);
         // A node that joins, and a host that is another node.
         let more = ["acceptor4".to_owned()];
-        make(dir.path(), &config, &certificate_subjects(&config, &more), 1, &[]).unwrap();
+        issue_node_certificates(dir.path(), &config, &certificate_subjects(&config, &more), 1, &[])
+            .unwrap();
         // While the configuration does not list the new node, the others know it only by its host.
         let mut joined = config.named("acceptor1").unwrap().clone();
         (joined.id, joined.name) = (NodeId::new(11).unwrap(), "acceptor4".to_owned());
@@ -252,14 +258,26 @@ mod tests {
         let refused = read(&config, Some(&joined)).unwrap_err();
         assert!(refused.starts_with("tls: the certificate of this node is that of acceptor2 ("));
         let host = ["client1".to_owned()];
-        let refused =
-            make(dir.path(), &config, &certificate_subjects(&config, &more), 1, &host).unwrap_err();
+        let refused = issue_node_certificates(
+            dir.path(),
+            &config,
+            &certificate_subjects(&config, &more),
+            1,
+            &host,
+        )
+        .unwrap_err();
         assert!(refused.message.contains("acceptor4 could pose as the node client1"), "{refused}");
         // A node whose files would be those of the CA.
         let like_ca = ["acceptor4".to_owned(), "ca".to_owned()];
         let new = dir.path().join("new");
-        let refused =
-            make(&new, &config, &certificate_subjects(&config, &like_ca), 1, &[]).unwrap_err();
+        let refused = issue_node_certificates(
+            &new,
+            &config,
+            &certificate_subjects(&config, &like_ca),
+            1,
+            &[],
+        )
+        .unwrap_err();
         assert!(refused.message.contains("no node can be called `ca`"), "{refused}");
         assert!(!new.exists());
         // The files of another node.
@@ -279,17 +297,17 @@ mod tests {
     fn the_key_of_the_authority_finds_its_certificate() {
         let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let mut config = built_in_dev_config().unwrap();
-        config.tls = for_dev(dir.path(), &config).unwrap();
-        authority(other.path(), "another cluster").unwrap();
+        config.tls = issue_for_dev_cluster(dir.path(), &config).unwrap();
+        load_or_create_ca(other.path(), "another cluster").unwrap();
         let ca = dir.path().join(CA_FILE);
         let own = fs::read_to_string(&ca).unwrap();
         let another = fs::read_to_string(other.path().join(CA_FILE)).unwrap();
         fs::write(&ca, format!("{another}{own}")).unwrap();
-        for_dev(dir.path(), &config).unwrap();
+        issue_for_dev_cluster(dir.path(), &config).unwrap();
         read(&config, config.named("acceptor1")).unwrap();
         // The key of neither.
         fs::write(&ca, another).unwrap();
-        let refused = for_dev(dir.path(), &config).unwrap_err();
+        let refused = issue_for_dev_cluster(dir.path(), &config).unwrap_err();
         assert_eq!(refused.message, "ca.key belongs to no certificate in ca.crt");
     }
 }

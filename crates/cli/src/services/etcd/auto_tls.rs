@@ -8,14 +8,16 @@ use paxosd_http::access::hash;
 use paxosd_node::access::guessable_key_file;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 
-use super::directory::write;
+use super::directory::write_if_changed;
 use super::{DataDir, Flags};
 
 /// The PKCS #8 header of an Ed25519 private key (RFC 8410). The 32 bytes of the key follow it.
-const ED25519: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
+const ED25519_PKCS8_HEADER: &[u8] =
+    b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
 
-/// Points the certificate flags at the files that `store` will generate. As in etcd, `--auto-tls`
-/// and `--peer-auto-tls` have no effect if a certificate is given, or if no listen URL uses https.
+/// Points the certificate flags at the files that `write_auto_certificates` will generate. As in
+/// etcd, `--auto-tls` and `--peer-auto-tls` have no effect if a certificate is given, or if no
+/// listen URL uses https.
 pub(super) fn set_certificate_flags(flags: &mut Flags, dir: &DataDir) {
     for (switch, urls, files) in [
         ("auto-tls", "listen-client-urls", &["cert-file", "key-file"][..]),
@@ -25,13 +27,14 @@ pub(super) fn set_certificate_flags(flags: &mut Flags, dir: &DataDir) {
             &["peer-cert-file", "peer-key-file", "peer-trusted-ca-file"],
         ),
     ] {
-        let is_needed = flags.list(urls).iter().any(|it| it.starts_with("https"))
+        let is_needed = flags.comma_separated_values(urls).iter().any(|it| it.starts_with("https"))
             && files.iter().all(|flag| flags.text(flag).is_none());
         if !is_needed {
-            flags.replace(switch, String::new());
+            flags.override_value(switch, String::new());
         } else if flags.is_on(switch) {
             for name in files {
-                flags.replace(name, file(dir, name).display().to_string());
+                flags
+                    .override_value(name, generated_file_for_flag(dir, name).display().to_string());
             }
         }
     }
@@ -39,25 +42,32 @@ pub(super) fn set_certificate_flags(flags: &mut Flags, dir: &DataDir) {
 
 /// Generates and writes the certificates and keys of the machine `own`. The file with the key of
 /// the nodes must already exist.
-pub(super) fn store(flags: &Flags, dir: &DataDir, own: &MachineConfig) -> io::Result<()> {
-    if flags.is_on("auto-tls") && !file(dir, "cert-file").exists() {
+pub(super) fn write_auto_certificates(
+    flags: &Flags,
+    dir: &DataDir,
+    own: &MachineConfig,
+) -> io::Result<()> {
+    if flags.is_on("auto-tls") && !generated_file_for_flag(dir, "cert-file").exists() {
         let urls = flags.urls("advertise-client-urls").unwrap_or_default();
         let usual = [&own.host, "localhost", "127.0.0.1"].map(str::to_owned);
         let hosts: Vec<String> = urls.into_iter().map(|url| url.host).chain(usual).collect();
         let made = rcgen::generate_simple_self_signed(hosts).map_err(io::Error::other)?;
-        write(&file(dir, "key-file"), &made.signing_key.serialize_pem())?;
-        write(&file(dir, "cert-file"), &made.cert.pem())?;
+        write_if_changed(
+            &generated_file_for_flag(dir, "key-file"),
+            &made.signing_key.serialize_pem(),
+        )?;
+        write_if_changed(&generated_file_for_flag(dir, "cert-file"), &made.cert.pem())?;
     }
     if flags.is_on("peer-auto-tls") {
-        let keys = fs::read_to_string(dir.key_file())?;
+        let keys = fs::read_to_string(dir.node_key_file())?;
         for (name, text) in derive_peer_files(&keys, own).map_err(io::Error::other)? {
-            write(&file(dir, name), &text)?;
+            write_if_changed(&generated_file_for_flag(dir, name), &text)?;
         }
         // If the CA derives from a guessable key, mark the CA file as guessable too. The warning
         // about that key must continue until a restart has replaced the CA.
-        let weak = fs::read_to_string(guessable_key_file(&dir.key_file())).ok();
-        let note = guessable_key_file(&file(dir, "peer-trusted-ca-file"));
-        write(&note, &weak.filter(|key| keys.contains(key)).unwrap_or_default())?;
+        let weak = fs::read_to_string(guessable_key_file(&dir.node_key_file())).ok();
+        let note = guessable_key_file(&generated_file_for_flag(dir, "peer-trusted-ca-file"));
+        write_if_changed(&note, &weak.filter(|key| keys.contains(key)).unwrap_or_default())?;
     }
     Ok(())
 }
@@ -72,7 +82,9 @@ fn derive_peer_files(
     own: &MachineConfig,
 ) -> Result<[(&'static str, String); 3], rcgen::Error> {
     let derive = |purpose: &str, key: &str| {
-        KeyPair::try_from([ED25519, &hash(format!("{purpose} {key}").as_bytes())].concat())
+        KeyPair::try_from(
+            [ED25519_PKCS8_HEADER, &hash(format!("{purpose} {key}").as_bytes())].concat(),
+        )
     };
     let keys: Vec<&str> = keys.lines().map(str::trim).filter(|it| !it.is_empty()).collect();
     let mut authorities = Vec::new();
@@ -94,7 +106,7 @@ fn derive_peer_files(
 }
 
 /// Returns the path of the generated file that is used for the flag `name`.
-fn file(dir: &DataDir, name: &str) -> PathBuf {
+fn generated_file_for_flag(dir: &DataDir, name: &str) -> PathBuf {
     dir.path().join(format!("auto-{}.pem", name.trim_end_matches("-file")))
 }
 

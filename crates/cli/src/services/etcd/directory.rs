@@ -10,7 +10,7 @@ use paxosd_node::access::guessable_key_file;
 use paxosd_storage::{member_table, replace_private};
 use serde_yaml::Value;
 
-use super::restored::Restored;
+use super::restored::RestoredSnapshot;
 use super::{Flags, Members};
 use crate::output::exit::{Exit, Failure};
 
@@ -18,7 +18,7 @@ use crate::output::exit::{Exit, Failure};
 const MEMBERS_FILE: &str = "members.yaml";
 
 /// The prefix of the line in a join marker that records `--initial-cluster`.
-const LIST_LINE: &str = "initial-cluster: ";
+const INITIAL_CLUSTER_LINE_PREFIX: &str = "initial-cluster: ";
 
 /// The environment variable that overrides the data directory. The container image sets it.
 const DATA_DIR_VARIABLE: &str = "PAXOSD__DATA_DIR";
@@ -30,7 +30,7 @@ const NO_DATA_WARNING: &str =
 pub(super) struct DataDir {
     path: PathBuf,
     /// The restored etcd snapshot in this directory, if there is one.
-    pub(super) restored: Option<Restored>,
+    pub(super) restored_snapshot: Option<RestoredSnapshot>,
     /// The value of `PAXOSD__DATA_DIR`. Version 0.2.0 may have stored the data there instead of in
     /// `path`.
     dir_from_env: Option<PathBuf>,
@@ -47,7 +47,11 @@ impl DataDir {
         }
         let path = flags.path("data-dir").map_or_else(usual, Ok);
         let path = path.map_err(|error| Failure::io("find the working directory", &error))?;
-        Ok(Self { restored: Restored::find(&path, flags)?, path, dir_from_env: None })
+        Ok(Self {
+            restored_snapshot: RestoredSnapshot::find(&path, flags)?,
+            path,
+            dir_from_env: None,
+        })
     }
 
     pub(super) fn with_dir_from_env(self, env: &Env) -> Self {
@@ -57,7 +61,7 @@ impl DataDir {
     /// Whether the machine with this `number` has data, or will import a restored snapshot at this
     /// start.
     pub(super) fn has_data(&self, number: u64) -> bool {
-        self.restored.is_some() && self.is_new()
+        self.restored_snapshot.is_some() && self.is_before_first_start()
             || self
                 .dir_from_env
                 .iter()
@@ -98,10 +102,10 @@ impl DataDir {
         };
         let Some(other) = other.filter(|_| flags.path("data-dir").is_some()) else {
             if variable(env, DATA_DIR_VARIABLE).is_none()
-                && !self.is_new()
+                && !self.is_before_first_start()
                 && stored_in(&self.path).is_empty()
             {
-                flags.warn(format!(
+                flags.add_warning(format!(
                     "{NO_DATA_WARNING} the directory of {DATA_DIR_VARIABLE}, if that was set"
                 ));
             }
@@ -118,19 +122,19 @@ impl DataDir {
                 return Err(Failure::new(Exit::Refused, message).hint(hint));
             }
             (true, false) => {
-                flags.warn(format!(
+                flags.add_warning(format!(
                     "the data is in {there} ({DATA_DIR_VARIABLE}), and is lost with a container \
                      unless that is a volume; stop this member, and move {folders} to {here}"
                 ));
                 return Ok(());
             }
-            (true, true) if !self.is_new() => {
-                flags.warn(format!("{NO_DATA_WARNING} {there} ({DATA_DIR_VARIABLE})"));
+            (true, true) if !self.is_before_first_start() => {
+                flags.add_warning(format!("{NO_DATA_WARNING} {there} ({DATA_DIR_VARIABLE})"));
             }
             (_, true) => {}
         }
         if flags.is_on("print-config") {
-            flags.warn(format!(
+            flags.add_warning(format!(
                 "unset {DATA_DIR_VARIABLE} when you use this file, or it replaces data_dir"
             ));
         }
@@ -147,34 +151,39 @@ impl DataDir {
         self.path.join(Config::FROM_FLAGS)
     }
 
-    pub(super) fn key_file(&self) -> PathBuf {
+    pub(super) fn node_key_file(&self) -> PathBuf {
         self.path.join("node.key")
     }
 
     /// Whether no start has stored a member list in this directory yet.
-    pub(super) fn is_new(&self) -> bool {
+    pub(super) fn is_before_first_start(&self) -> bool {
         !self.path.join(MEMBERS_FILE).exists()
     }
 
     /// Whether an earlier start has tried to join a cluster. Version 0.3.0 wrote no join marker, so
     /// its attempt is recognised by a guessable node key without a configuration file.
     pub(super) fn has_begun_to_join(&self) -> bool {
-        let has_guessed = self.key_file().exists() && guessable_key_file(&self.key_file()).exists();
+        let has_guessed =
+            self.node_key_file().exists() && guessable_key_file(&self.node_key_file()).exists();
         self.join_markers().next().is_some() || has_guessed && !self.config_file().exists()
     }
 
     /// Returns the `--initial-cluster` that was recorded when this member began to join. Some tools
     /// pass that flag only while the directory is empty.
-    pub(super) fn join_list(&self) -> Option<String> {
+    pub(super) fn initial_cluster_from_join_marker(&self) -> Option<String> {
         let mut texts = self.join_markers().flat_map(fs::read_to_string);
-        texts.find_map(|text| Some(text.trim().strip_prefix(LIST_LINE)?.to_owned()))
+        texts.find_map(|text| {
+            Some(text.trim().strip_prefix(INITIAL_CLUSTER_LINE_PREFIX)?.to_owned())
+        })
     }
 
     /// Writes a join marker: a file which records that the machine `own` joins an existing cluster.
     /// With that marker, the machine never forms a new, empty cluster.
-    pub(super) fn mark_joining(&self, own: &str, flags: &Flags) -> io::Result<()> {
-        let list = flags.text("initial-cluster").map(|list| format!("{LIST_LINE}{list}\n"));
-        write(&self.path.join(Config::join_marker_name(own)), &list.unwrap_or_default())
+    pub(super) fn write_join_marker(&self, own: &str, flags: &Flags) -> io::Result<()> {
+        let list = flags
+            .text("initial-cluster")
+            .map(|list| format!("{INITIAL_CLUSTER_LINE_PREFIX}{list}\n"));
+        write_if_changed(&self.path.join(Config::join_marker_name(own)), &list.unwrap_or_default())
     }
 
     /// Lists the join markers. A marker is named after the machine, and the cluster may assign the
@@ -186,13 +195,13 @@ impl DataDir {
 
     /// Returns `limits.frame_bytes_max` from the configuration of the previous start, or `None` if
     /// that start used the default.
-    pub(super) fn frame_bytes(&self) -> Option<u64> {
+    pub(super) fn previous_frame_bytes_max(&self) -> Option<u64> {
         let last: Value = serde_yaml::from_slice(&fs::read(self.config_file()).ok()?).ok()?;
         last.get("limits")?.get("frame_bytes_max")?.as_u64()
     }
 
     /// Reads the stored member list. Returns `None` before the first start.
-    pub(super) fn members(&self) -> Result<Option<Members>, Failure> {
+    pub(super) fn read_stored_members(&self) -> Result<Option<Members>, Failure> {
         let file = self.path.join(MEMBERS_FILE);
         let bytes = match fs::read(&file) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -209,7 +218,7 @@ impl DataDir {
 
     /// Creates and locks the directory. The lock is held until the returned file is dropped.
     pub(super) fn lock(&self) -> Result<File, Failure> {
-        let failed = |error| self.unwritable(&error);
+        let failed = |error| self.write_failure(&error);
         DirBuilder::new().recursive(true).mode(0o700).create(&self.path).map_err(failed)?;
         let lock = File::open(&self.path).map_err(failed)?;
         // Other errors are ignored: some file systems cannot lock directories, and the nodes still
@@ -221,41 +230,43 @@ impl DataDir {
         Ok(lock)
     }
 
-    pub(super) fn unwritable(&self, error: &io::Error) -> Failure {
+    pub(super) fn write_failure(&self, error: &io::Error) -> Failure {
         Failure::io(format_args!("write in {}", self.path.display()), error)
     }
 
     /// Writes all files that the nodes need before they start, and imports a restored snapshot.
     /// `config` is the text of the configuration.
-    pub(super) fn store(
+    pub(super) fn write_startup_files(
         &self,
         members: &Members,
         flags: &mut Flags,
         config: &str,
         env: &Env,
     ) -> Result<(), Failure> {
-        let failed = |error| self.unwritable(&error);
-        let own = members.own_machine();
-        if flags.joins()? && !self.path.join(Config::join_marker_name(&own)).exists() {
-            self.mark_joining(&own, flags).map_err(failed)?;
+        let failed = |error| self.write_failure(&error);
+        let own = members.own_machine_name();
+        if flags.joins_existing_cluster()?
+            && !self.path.join(Config::join_marker_name(&own)).exists()
+        {
+            self.write_join_marker(&own, flags).map_err(failed)?;
         }
         member_table::store(&self.member_table_file(), members.member_table.as_ref())
             .map_err(anyhow::Error::new)?;
-        write(&self.config_file(), config).map_err(failed)?;
-        if let Some(restored) = &self.restored {
+        write_if_changed(&self.config_file(), config).map_err(failed)?;
+        if let Some(restored) = &self.restored_snapshot {
             restored.import_once(self, &own, env, flags)?;
         }
-        super::key::store(self, members, flags).map_err(failed)?;
+        super::key::ensure_node_key_file(self, members, flags).map_err(failed)?;
         // The member list marks the first start as complete. Write it last, so that an interrupted
         // first start is repeated.
         let list = serde_yaml::to_string(members).map_err(io::Error::other);
-        list.and_then(|list| write(&self.path.join(MEMBERS_FILE), &list)).map_err(failed)
+        list.and_then(|list| write_if_changed(&self.path.join(MEMBERS_FILE), &list)).map_err(failed)
     }
 }
 
 /// Atomically writes a private file, unless the file already contains `text`. Skipping the write
 /// lets a machine with a full disk restart.
-pub(super) fn write(path: &Path, text: &str) -> io::Result<()> {
+pub(super) fn write_if_changed(path: &Path, text: &str) -> io::Result<()> {
     if fs::read(path).is_ok_and(|old| old == text.as_bytes()) {
         return Ok(());
     }

@@ -14,50 +14,51 @@ const NO_DATA_HINT: &str = "check --data-dir. If the cluster has grown, list tod
     --initial-cluster, and copy node.key from one of them";
 
 /// Returns the state of the directory, and what the flags request. Call this before
-/// `Members::follow_flags` applies changed addresses.
-pub(super) fn gather(
+/// `Members::apply_changed_addresses` applies changed addresses.
+pub(super) fn gather_start_inputs(
     flags: &Flags,
     members: &Members,
     dir: &DataDir,
 ) -> Result<(Directory, Order), Failure> {
-    let directory = directory(members, dir);
-    let given = Members::given(flags).ok();
+    let directory = classify_directory(members, dir);
+    let given = Members::from_flags(flags).ok();
     let listed = given.as_ref().filter(|_| flags.text("initial-cluster").is_some());
     let is_alone = if directory.has_data() {
-        listed.is_none_or(Members::is_alone)
+        listed.is_none_or(Members::is_single_member)
     } else {
-        members.is_alone()
+        members.is_single_member()
     };
     let list = match (is_alone, members.unknown_peers.is_empty()) {
         (true, _) => List::Alone,
         (false, true) => List::Others,
         (false, false) => List::Strangers,
     };
-    let (own, others) = members.addresses();
+    let (own, others) = members.own_and_other_addresses();
     // After a restore from a snapshot, if no flag gives this member's address, use the address of
     // the member that `--name` names.
     let named = others
         .iter()
         .find(|(name, _)| flags.text("name") == Some(name) && directory == Directory::Restored);
-    let address = flags.advertised()?.map(Url::peer_address);
-    let address =
-        address.or_else(|| Some(listed?.addresses().0?.1)).or(named.map(|it| it.1.clone()));
-    let lines = listed.map(Members::first_list).unwrap_or_default();
+    let address = flags.advertised_peer_url()?.map(Url::peer_address);
+    let address = address
+        .or_else(|| Some(listed?.own_and_other_addresses().0?.1))
+        .or(named.map(|it| it.1.clone()));
+    let lines = listed.map(Members::initial_addresses).unwrap_or_default();
     let has_address_of_another = own
         .zip(address)
         .is_some_and(|(own, it)| is_address_of_another((&own, &others), &it, &lines));
-    let intent = if flags.joins()? { Intent::JoinByCall } else { Intent::New };
+    let intent = if flags.joins_existing_cluster()? { Intent::JoinByCall } else { Intent::New };
     Ok((directory, Order { intent, list, has_address_of_another }))
 }
 
-fn directory(members: &Members, dir: &DataDir) -> Directory {
-    let number = members.own_number();
-    if dir.restored.is_some() && dir.is_new() {
-        if members.is_alone() { Directory::LoneRestore } else { Directory::Restored }
+fn classify_directory(members: &Members, dir: &DataDir) -> Directory {
+    let number = members.own_machine_number();
+    if dir.restored_snapshot.is_some() && dir.is_before_first_start() {
+        if members.is_single_member() { Directory::LoneRestore } else { Directory::Restored }
     } else if dir.has_data(number) {
         match &members.member_table {
             Some(member_table) if member_table.table().has_removed(number) => Directory::Removed,
-            None if members.is_alone() => Directory::LoneMember,
+            None if members.is_single_member() => Directory::LoneMember,
             Some(_) | None => Directory::Member,
         }
     } else if dir.has_begun_to_join() {
@@ -72,14 +73,18 @@ fn directory(members: &Members, dir: &DataDir) -> Directory {
 }
 
 /// Returns the error, with hints, for a start that the core has refused.
-pub(super) fn explain(why: StartRefusal, members: &Members, dir: &DataDir) -> Failure {
+pub(super) fn start_refusal_failure(
+    why: StartRefusal,
+    members: &Members,
+    dir: &DataDir,
+) -> Failure {
     let path = dir.path().display();
     match why {
-        StartRefusal::NobodyToAsk => usage_error(why.to_string()).hint(NO_DATA_HINT).also_hint(
+        StartRefusal::NobodyToAsk => usage_error(why.to_string()).hint(NO_DATA_HINT).append_hint(
             "only an empty directory with the state `new` begins another, empty cluster",
         ),
         StartRefusal::NotListed => {
-            let url = members.first_url();
+            let url = members.initial_own_peer_url();
             Failure::new(Exit::Refused, format!("the cluster has no such member at {url}")).hint(
                 format!("run `etcdctl member add NAME --peer-urls {url}`, and use what it prints"),
             )
@@ -89,12 +94,14 @@ pub(super) fn explain(why: StartRefusal, members: &Members, dir: &DataDir) -> Fa
                 "{path} is the directory of {}; start it with the flags of that member",
                 members.name
             ))
-            .also_hint("to move members, write all new URLs into --initial-cluster"),
+            .append_hint("to move members, write all new URLs into --initial-cluster"),
         StartRefusal::LoneRestore => usage_error(why.to_string()).hint(
             "restore on each member with its --name, and with all members in --initial-cluster",
         ),
         StartRefusal::FormedAlone => usage_error(why.to_string())
             .hint("to join, give it an empty --data-dir; to grow, use `etcdctl member add`")
-            .also_hint("if the others have joined this member, start it once with the state `new`"),
+            .append_hint(
+                "if the others have joined this member, start it once with the state `new`",
+            ),
     }
 }

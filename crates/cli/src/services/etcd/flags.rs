@@ -30,17 +30,19 @@ impl Flags {
     /// a flag is unknown, or if paxosd refuses it.
     pub(crate) fn read(words: &[String], env: &Env) -> Result<Self, Failure> {
         let mut flags = Self::default();
-        flags.read_words(words)?;
+        flags.read_command_line(words)?;
         if flags.is_on("version") {
             return Ok(flags);
         }
-        flags.read_variables(env)?;
+        flags.read_env_variables(env)?;
         if let Some(file) = flags.values.remove("config-file").filter(|it| !it.is_empty()) {
-            flags.replace_by_file(&file)?;
+            flags.replace_by_config_file(&file)?;
         }
-        for Flag { name, neutral, handling, .. } in Flag::all() {
+        for Flag { name, no_op_value: neutral, handling, .. } in Flag::all() {
             match flags.text(name).filter(|value| *value != neutral).map(|_| handling) {
-                Some(Handling::Ignored(why)) => flags.warn(format!("--{name} is ignored: {why}")),
+                Some(Handling::Ignored(why)) => {
+                    flags.add_warning(format!("--{name} is ignored: {why}"));
+                }
                 Some(Handling::Refused(remedy)) => {
                     return Err(usage_error(format!("paxosd does not take --{name}")).hint(remedy));
                 }
@@ -55,7 +57,7 @@ impl Flags {
     }
 
     /// Overrides a flag with a value that was derived from other flags.
-    pub(super) fn replace(&mut self, name: &'static str, value: String) {
+    pub(super) fn override_value(&mut self, name: &'static str, value: String) {
         self.values.insert(name, value);
     }
 
@@ -65,33 +67,34 @@ impl Flags {
 
     /// Whether `--initial-cluster-state` is `existing`. Unlike the member list, this flag applies
     /// at every start.
-    pub(super) fn joins(&self) -> Result<bool, Failure> {
+    pub(super) fn joins_existing_cluster(&self) -> Result<bool, Failure> {
         match self.text("initial-cluster-state") {
             Some("new") | None => Ok(false),
             Some("existing") => Ok(true),
-            Some(_) => Err(self.invalid("initial-cluster-state", "new or existing")),
+            Some(_) => Err(self.invalid_value_failure("initial-cluster-state", "new or existing")),
         }
     }
 
     /// Returns the URL at which the other members reach this member, if a flag gives it.
-    pub(super) fn advertised(&self) -> Result<Option<Url>, Failure> {
+    pub(super) fn advertised_peer_url(&self) -> Result<Option<Url>, Failure> {
         Ok(self.urls("initial-advertise-peer-urls")?.into_iter().max_by_key(Url::rank))
     }
 
     /// Splits the value of the flag `name` at commas, and drops empty items.
-    pub(super) fn list(&self, name: &str) -> Vec<&str> {
+    pub(super) fn comma_separated_values(&self, name: &str) -> Vec<&str> {
         let items = self.text(name).unwrap_or_default().split(',');
         items.map(str::trim).filter(|item| !item.is_empty()).collect()
     }
 
     pub(super) fn urls(&self, name: &str) -> Result<Vec<Url>, Failure> {
-        let urls: Result<_, String> = self.list(name).into_iter().map(str::parse).collect();
+        let urls: Result<_, String> =
+            self.comma_separated_values(name).into_iter().map(str::parse).collect();
         urls.map_err(|why| usage_error(format!("--{name}: {why}")))
     }
 
     pub(super) fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, Failure> {
         let number = self.text(name).map(str::parse).transpose();
-        number.map_err(|_| self.invalid(name, "a whole number"))
+        number.map_err(|_| self.invalid_value_failure(name, "a whole number"))
     }
 
     /// Returns the value of the flag `name` as an absolute path.
@@ -101,18 +104,18 @@ impl Flags {
 
     /// Returns the error for an invalid value of the flag `name`. `wanted` describes the valid
     /// values.
-    pub(super) fn invalid(&self, name: &str, wanted: &str) -> Failure {
+    pub(super) fn invalid_value_failure(&self, name: &str, wanted: &str) -> Failure {
         let value = self.text(name).unwrap_or_default();
         usage_error(format!("--{name}: `{value}` is not valid; write {wanted}"))
     }
 
-    pub(super) fn warn(&mut self, text: impl Into<String>) {
+    pub(super) fn add_warning(&mut self, text: impl Into<String>) {
         self.warnings.push(text.into());
     }
 
     /// Parses the command line as Go's `flag` package does: a flag has one dash or two, and a
     /// boolean flag takes a value only after `=`.
-    fn read_words(&mut self, words: &[String]) -> Result<(), Failure> {
+    fn read_command_line(&mut self, words: &[String]) -> Result<(), Failure> {
         let mut words = words.iter().map(String::as_str);
         while let Some(word) = words.next() {
             let (name, value) =
@@ -130,20 +133,20 @@ impl Flags {
             // If an empty shell variable left this flag without a value, do not consume the next
             // flag as its value.
             let next = || words.next().filter(|word| !word.starts_with("--"));
-            let value = value.or(flag.is_switch.then_some("true")).or_else(next);
+            let value = value.or(flag.is_boolean.then_some("true")).or_else(next);
             self.set(flag, value.ok_or_else(|| usage_error(format!("{name} needs a value")))?)?;
         }
         Ok(())
     }
 
-    fn read_variables(&mut self, env: &Env) -> Result<(), Failure> {
+    fn read_env_variables(&mut self, env: &Env) -> Result<(), Failure> {
         for key in env.keys() {
             let Some((name, value)) = key.strip_prefix("ETCD_").zip(variable(env, key)) else {
                 continue;
             };
             let flag = Flag::named(&name.to_ascii_lowercase().replace('_', "-"));
             let Some(flag) = flag.filter(|flag| !ACTION_FLAGS.contains(&flag.name)) else {
-                self.warn(format!("{key} is ignored: it stands for no flag of etcd"));
+                self.add_warning(format!("{key} is ignored: it stands for no flag of etcd"));
                 continue;
             };
             if self.set(flag, value)?.is_some_and(|given| Some(&*given) != self.text(flag.name)) {
@@ -156,7 +159,7 @@ impl Flags {
     }
 
     /// Reads the flags from `file`. As in etcd, the file replaces all flags and variables.
-    fn replace_by_file(&mut self, file: &str) -> Result<(), Failure> {
+    fn replace_by_config_file(&mut self, file: &str) -> Result<(), Failure> {
         let text = NamedFile::new("--config-file", file, None).text().map_err(usage_error)?;
         let document = serde_yaml::from_str(&text);
         let others = mem::take(&mut self.values);
@@ -172,7 +175,7 @@ impl Flags {
                 return Err(usage_error(format!("--{name} has no effect beside --config-file"))
                     .hint("move it into the file, or remove the flag or its variable"));
             } else {
-                self.warn(format!("--{name} is ignored: only --config-file counts"));
+                self.add_warning(format!("--{name} is ignored: only --config-file counts"));
             }
         }
         Ok(())
@@ -187,7 +190,7 @@ impl Flags {
         {
             let name = format!("{}{key}", prefix.unwrap_or_default());
             let flag = Flag::named(&name.replace("peer-allowed-", "peer-cert-allowed-"));
-            match (&*key, flag, text_of(&value)) {
+            match (&*key, flag, yaml_to_flag_value(&value)) {
                 ("client-transport-security" | "discovery-config", ..) => {
                     self.read_section(Some(""), value)?;
                 }
@@ -199,7 +202,9 @@ impl Flags {
                     }
                 }
                 (_, None, _) if prefix.is_none() => {
-                    self.warn(format!("`{key}` of the file is ignored: it stands for no flag"));
+                    self.add_warning(format!(
+                        "`{key}` of the file is ignored: it stands for no flag"
+                    ));
                 }
                 _ => return Err(refusal(format!("paxosd does not take this `{key}`"))),
             }
@@ -210,7 +215,7 @@ impl Flags {
     /// Sets `flag`, and returns its previous value. A boolean is normalised to `true` or `false`.
     fn set(&mut self, flag: Flag, value: &str) -> Result<Option<String>, Failure> {
         let value = match &*value.to_ascii_lowercase() {
-            _ if !flag.is_switch => value,
+            _ if !flag.is_boolean => value,
             "true" | "t" | "1" | "yes" | "on" => "true",
             "false" | "f" | "0" | "no" | "off" => "false",
             _ => {
@@ -226,13 +231,15 @@ impl Flags {
 
 /// Converts a YAML value to the text that the flag would have on the command line. Returns `None`
 /// for a mapping or a tagged value.
-fn text_of(value: &Value) -> Option<String> {
+fn yaml_to_flag_value(value: &Value) -> Option<String> {
     Some(match value {
         Value::Null => String::new(),
         Value::Bool(flag) => flag.to_string(),
         Value::Number(number) => number.to_string(),
         Value::String(text) => text.clone(),
-        Value::Sequence(items) => items.iter().map(text_of).collect::<Option<Vec<_>>>()?.join(","),
+        Value::Sequence(items) => {
+            items.iter().map(yaml_to_flag_value).collect::<Option<Vec<_>>>()?.join(",")
+        }
         Value::Mapping(_) | Value::Tagged(_) => return None,
     })
 }

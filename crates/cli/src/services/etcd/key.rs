@@ -7,65 +7,72 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use paxosd_http::access::hash;
 use paxosd_node::access::guessable_key_file;
 
-use super::directory::write;
+use super::directory::write_if_changed;
 use super::{DataDir, Flags, Members};
 
 /// etcd's default of `--initial-cluster-token`.
-const DEFAULT_TOKEN: &str = "etcd-cluster";
+const DEFAULT_CLUSTER_TOKEN: &str = "etcd-cluster";
 
 /// The example tokens in etcd's guides. The stored key is compared with all of them, because a
 /// member may have been given its token only at its first start.
 const EXAMPLE_TOKENS: [&str; 5] =
-    [DEFAULT_TOKEN, "etcd-cluster-1", "token-01", "tkn", "my-etcd-token"];
+    [DEFAULT_CLUSTER_TOKEN, "etcd-cluster-1", "token-01", "tkn", "my-etcd-token"];
 
 /// A token with fewer random-looking characters than this is considered guessable.
-const SECRET_CHARS_MIN: usize = 20;
+const UNGUESSABLE_TOKEN_CHARS_MIN: usize = 20;
 
 /// Creates the key file if it is missing, and records whether the stored key is guessable.
-pub(super) fn store(dir: &DataDir, members: &Members, flags: &mut Flags) -> io::Result<()> {
-    let file = dir.key_file();
+pub(super) fn ensure_node_key_file(
+    dir: &DataDir,
+    members: &Members,
+    flags: &mut Flags,
+) -> io::Result<()> {
+    let file = dir.node_key_file();
     let token = flags.text("initial-cluster-token").map(str::to_owned);
     // A single member gets a random key. Several members must all derive the same key from their
     // flags.
-    let random = members.is_alone().then(|| uuid::Uuid::new_v4().to_string());
-    let key = key_from_token(random.as_deref().or(token.as_deref()).unwrap_or(DEFAULT_TOKEN));
+    let random = members.is_single_member().then(|| uuid::Uuid::new_v4().to_string());
+    let key =
+        key_from_token(random.as_deref().or(token.as_deref()).unwrap_or(DEFAULT_CLUSTER_TOKEN));
     // Keep an existing key file: it may have been copied to a member with a new disk. The exception
     // is a key from the default token, left behind by a first start that had no token and was
     // killed while it tried to join.
     let is_leftover_default = token.is_some()
-        && dir.is_new()
-        && !dir.has_data(members.own_number())
+        && dir.is_before_first_start()
+        && !dir.has_data(members.own_machine_number())
         && fs::read_to_string(&file)
-            .is_ok_and(|stored| stored.trim() == key_from_token(DEFAULT_TOKEN));
+            .is_ok_and(|stored| stored.trim() == key_from_token(DEFAULT_CLUSTER_TOKEN));
     if !file.exists() || is_leftover_default {
-        write(&file, &format!("{key}\n"))?;
+        write_if_changed(&file, &format!("{key}\n"))?;
     }
     let stored = String::from_utf8_lossy(&fs::read(&file)?).into_owned();
     if token.is_some() && random.is_none() && !stored.contains(&key) {
         let file = file.display();
-        flags.warn(format!("--initial-cluster-token is ignored: the key in {file} counts"));
+        flags.add_warning(format!("--initial-cluster-token is ignored: the key in {file} counts"));
     }
     let weak = token.as_deref().filter(|text| is_guessable(text)).into_iter().chain(EXAMPLE_TOKENS);
     if let Some(key) = weak.map(key_from_token).find(|key| stored.contains(key)) {
         // This write and the next one are optional. A full disk must not make the start fail.
-        write(&guessable_key_file(&file), &key).ok();
+        write_if_changed(&guessable_key_file(&file), &key).ok();
     }
     if stored.is_ascii() && !stored.contains('\n') && !file.is_symlink() {
         // Version 0.2.0 wrote no newline. Add one, or a key that is appended later would end up on
         // the same line.
-        write(&file, &format!("{stored}\n")).ok();
+        write_if_changed(&file, &format!("{stored}\n")).ok();
     }
     Ok(())
 }
 
 /// Whether the stored key, or the key that a first start would store, derives from etcd's default
 /// token.
-pub(super) fn is_default(dir: &DataDir, members: &Members, flags: &Flags) -> bool {
-    match fs::read_to_string(dir.key_file()) {
-        Ok(stored) => stored.contains(&key_from_token(DEFAULT_TOKEN)),
+pub(super) fn is_key_from_default_token(dir: &DataDir, members: &Members, flags: &Flags) -> bool {
+    match fs::read_to_string(dir.node_key_file()) {
+        Ok(stored) => stored.contains(&key_from_token(DEFAULT_CLUSTER_TOKEN)),
         Err(_) => {
-            !members.is_alone()
-                && flags.text("initial-cluster-token").is_none_or(|token| token == DEFAULT_TOKEN)
+            !members.is_single_member()
+                && flags
+                    .text("initial-cluster-token")
+                    .is_none_or(|token| token == DEFAULT_CLUSTER_TOKEN)
         }
     }
 }
@@ -82,7 +89,7 @@ fn is_guessable(token: &str) -> bool {
             || ["etcd", "cluster"].iter().any(|word| part.to_lowercase().contains(word))
     };
     let others = token.split(['-', '_', '.', ' ']).filter(|part| !is_word(part));
-    others.map(str::len).sum::<usize>() < SECRET_CHARS_MIN
+    others.map(str::len).sum::<usize>() < UNGUESSABLE_TOKEN_CHARS_MIN
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use paxosd_etcd::wal::RestoredMember;
 use paxosd_storage::member_table;
 use serde::{Deserialize, Serialize};
 
-use super::restored::Restored;
+use super::restored::RestoredSnapshot;
 use super::{DataDir, Flags, usage_error};
 use crate::output::exit::Failure;
 
@@ -40,7 +40,7 @@ pub(super) struct Members {
     /// The identity that the cluster assigned to this member in response to its join request. If it
     /// is set, `peer_urls` no longer determines the cluster name or the machines.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    joined: Option<Joined>,
+    joined: Option<JoinedCluster>,
     /// The local copy of the table of machines in the log. It replaces `peer_urls`, and is stored
     /// in a separate file.
     #[serde(skip)]
@@ -52,7 +52,7 @@ pub(super) struct Members {
 
 /// The name of the cluster that this member has joined, and this member's entry in its table.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Joined {
+struct JoinedCluster {
     cluster: String,
     own: machines::Machine,
 }
@@ -63,7 +63,7 @@ pub(super) struct Machine {
     /// member if etcd's names are not valid machine names.
     pub(super) name: String,
     /// The name that etcd's flags and API use.
-    pub(super) member: String,
+    pub(super) etcd_member_name: String,
     pub(super) number: u64,
     pub(super) ids: Option<[u64; 4]>,
     pub(super) url: Url,
@@ -72,35 +72,37 @@ pub(super) struct Machine {
 impl Members {
     /// Returns the members that are stored in `dir`. Before the first start, returns those of the
     /// restored snapshot, or else those of the flags.
-    pub(super) fn of(flags: &Flags, dir: &DataDir) -> Result<Self, Failure> {
-        let given = Self::given(flags)
+    pub(super) fn load_or_derive(flags: &Flags, dir: &DataDir) -> Result<Self, Failure> {
+        let given = Self::from_flags(flags)
             .map(|members| Self { last_given: Some(members.peer_urls.clone()), ..members });
-        let Some(mut stored) = dir.members()? else {
-            let Some(restored) = &dir.restored else { return given };
-            return Ok(Self::restored(&restored.members, flags)?.merge_with_flags(given.ok(), dir));
+        let Some(mut stored) = dir.read_stored_members()? else {
+            let Some(restored) = &dir.restored_snapshot else { return given };
+            return Ok(Self::from_restored_snapshot(&restored.members, flags)?
+                .merge_with_flags(given.ok(), dir));
         };
         stored.member_table = member_table::load(&dir.member_table_file());
-        if !dir.has_data(stored.own_number()) {
+        if !dir.has_data(stored.own_machine_number()) {
             stored.member_table = None;
             // A member without data must join again, and only the flags list the members to
             // contact.
-            let lists_more = stored.is_alone() && given.as_ref().is_ok_and(|it| !it.is_alone());
+            let lists_more =
+                stored.is_single_member() && given.as_ref().is_ok_and(|it| !it.is_single_member());
             if stored.joined.is_some() || lists_more {
                 return given;
             }
         }
         if let Ok(given) = &given {
-            stored.find_unknown_peers(given);
+            stored.record_unknown_peers(given);
         }
         Ok(stored)
     }
 
     /// Applies the addresses that have changed in the flags since the previous start.
-    pub(super) fn follow_flags(&mut self, flags: &mut Flags) -> Result<(), Failure> {
+    pub(super) fn apply_changed_addresses(&mut self, flags: &mut Flags) -> Result<(), Failure> {
         if flags.text("initial-cluster").is_some() {
-            self.follow_list(Self::given(flags).ok(), flags);
+            self.apply_changed_initial_cluster(Self::from_flags(flags).ok(), flags);
         }
-        if let Some(new) = flags.advertised()?.map(Url::peer_address)
+        if let Some(new) = flags.advertised_peer_url()?.map(Url::peer_address)
             && self.last_advertised.replace(new.clone()).is_some_and(|old| old != new)
         {
             self.update_own_address(new);
@@ -110,23 +112,25 @@ impl Members {
 
     /// Applies the changed addresses of `--initial-cluster`. `given` is `None` if that flag is
     /// invalid.
-    fn follow_list(&mut self, given: Option<Self>, flags: &mut Flags) {
+    fn apply_changed_initial_cluster(&mut self, given: Option<Self>, flags: &mut Flags) {
         if self.member_table.is_some() || self.joined.is_some() {
             if let Some(given) = given {
                 self.update_table_urls(given, flags);
             }
             return;
         }
-        let given = given.filter(|members| self.has_names_of(members));
+        let given = given.filter(|members| self.has_same_member_names(members));
         if let Some(given) = &given {
             self.update_stored_urls(&given.peer_urls, flags);
         }
         if given.is_none_or(|members| members.peer_urls != self.peer_urls) {
-            flags.warn("--name and --initial-cluster are ignored: those of the first start count");
+            flags.add_warning(
+                "--name and --initial-cluster are ignored: those of the first start count",
+            );
         }
     }
 
-    fn has_names_of(&self, other: &Self) -> bool {
+    fn has_same_member_names(&self, other: &Self) -> bool {
         self.name == other.name && self.peer_urls.keys().eq(other.peer_urls.keys())
     }
 
@@ -138,7 +142,9 @@ impl Members {
             if let Some(old) =
                 self.peer_urls.insert(name.clone(), url.clone()).filter(|previous| previous != url)
             {
-                flags.warn(format!("by --initial-cluster, {name} has moved from {old} to {url}"));
+                flags.add_warning(format!(
+                    "by --initial-cluster, {name} has moved from {old} to {url}"
+                ));
             }
         }
     }
@@ -149,16 +155,16 @@ impl Members {
         let Some(member_table) = &mut self.member_table else { return };
         let last = self.last_given.get_or_insert_with(|| given.peer_urls.clone());
         let Some(moved) =
-            member_table.on_list(&given.name, &parse_addresses(last), &given.first_list())
+            member_table.on_list(&given.name, &parse_addresses(last), &given.initial_addresses())
         else {
-            return flags.warn(
+            return flags.add_warning(
                 "--initial-cluster is ignored: it gives a member the name or the URL of another",
             );
         };
         let known = member_table.machines();
         for (name, url) in given.peer_urls {
             if moved.iter().any(|machine| machine.etcd_name() == name) {
-                flags.warn(format!("by --initial-cluster, {name} has moved to {url}"));
+                flags.add_warning(format!("by --initial-cluster, {name} has moved to {url}"));
             }
             if known.iter().any(|machine| machine.etcd_name() == name) {
                 last.insert(name, url);
@@ -176,7 +182,7 @@ impl Members {
 
     /// Updates the address of a single-member cluster to `address`, where the member reaches its
     /// own listener. A loopback address never replaces an address that other hosts can reach.
-    pub(super) fn follow_listener(&mut self, address: PeerAddress) {
+    pub(super) fn update_sole_member_address(&mut self, address: PeerAddress) {
         let new = Url::at(&address, false);
         if let [old] = &self.machines(false)[..]
             && old.url != new
@@ -188,25 +194,27 @@ impl Members {
 
     /// Finds the members in `given` that are new since the previous flags, and whose addresses
     /// belong to no known machine.
-    fn find_unknown_peers(&mut self, given: &Self) {
+    fn record_unknown_peers(&mut self, given: &Self) {
         let known = self.machines(false);
         let last = self.last_given.as_ref().unwrap_or(&self.peer_urls);
         let is_new = |new: &Machine| {
-            new.member != given.name
-                && last.get(&new.member) != Some(&new.url.to_string())
+            new.etcd_member_name != given.name
+                && last.get(&new.etcd_member_name) != Some(&new.url.to_string())
                 && known
                     .iter()
                     .all(|old| (&old.url.host, old.url.port) != (&new.url.host, new.url.port))
         };
         self.unknown_peers =
-            given.first_machines().filter(is_new).map(|it| it.url.peer_address()).collect();
+            given.initial_machines().filter(is_new).map(|it| it.url.peer_address()).collect();
     }
 
     /// Records the table that the cluster returned for a join request. If this member already has a
     /// local table, that table is updated instead of replaced, so that it keeps its local state.
-    pub(super) fn join(&mut self, received: LocalMemberTable) {
-        self.joined =
-            Some(Joined { cluster: received.epoch().cluster.clone(), own: received.own().clone() });
+    pub(super) fn record_joined_table(&mut self, received: LocalMemberTable) {
+        self.joined = Some(JoinedCluster {
+            cluster: received.epoch().cluster.clone(),
+            own: received.own().clone(),
+        });
         match &mut self.member_table {
             Some(member_table) => member_table.on_epoch(received.epoch()),
             None => self.member_table = Some(received),
@@ -214,16 +222,16 @@ impl Members {
     }
 
     /// Returns the members as the flags list them, regardless of what is stored.
-    pub(super) fn given(flags: &Flags) -> Result<Self, Failure> {
+    pub(super) fn from_flags(flags: &Flags) -> Result<Self, Failure> {
         let name = flags.text("name").unwrap_or("default").to_owned();
         let advertised = flags.urls("initial-advertise-peer-urls")?;
         let mut listed = Vec::new();
-        for entry in flags.list("initial-cluster") {
+        for entry in flags.comma_separated_values("initial-cluster") {
             let pair =
                 entry.split_once('=').and_then(|(name, url)| Some((name, url.parse().ok()?)));
-            listed.push(
-                pair.ok_or_else(|| flags.invalid("initial-cluster", "NAME=http://HOST:PORT,…"))?,
-            );
+            listed.push(pair.ok_or_else(|| {
+                flags.invalid_value_failure("initial-cluster", "NAME=http://HOST:PORT,…")
+            })?);
         }
         if listed.is_empty() {
             let usual = DEFAULT_PEER_URL.parse().map_err(usage_error)?;
@@ -244,7 +252,7 @@ impl Members {
 
     /// Returns the members that a restored snapshot lists. As in etcd, the flags need not list
     /// them.
-    fn restored(all: &[RestoredMember], flags: &Flags) -> Result<Self, Failure> {
+    fn from_restored_snapshot(all: &[RestoredMember], flags: &Flags) -> Result<Self, Failure> {
         let own = all.iter().find(|it| it.is_own).map_or("default", |it| &it.name);
         // A lone member is often restored with the default name and URL.
         if let ([_], Some(url)) = (all, flags.urls("initial-advertise-peer-urls")?.pop()) {
@@ -260,12 +268,13 @@ impl Members {
     /// Combines these members of a restored snapshot with the members `given` by the flags. The
     /// flags are used only if they list the same names.
     fn merge_with_flags(self, given: Option<Self>, dir: &DataDir) -> Self {
-        let Some(given) = given.filter(|members| !members.is_alone() && self.has_names_of(members))
+        let Some(given) = given
+            .filter(|members| !members.is_single_member() && self.has_same_member_names(members))
         else {
             return self;
         };
         // If the stored list was deleted, members may have moved since the restore.
-        if Restored::is_recorded_in(dir) {
+        if RestoredSnapshot::was_imported_into(dir) {
             given
         } else {
             Self { last_given: given.last_given, ..self }
@@ -277,7 +286,7 @@ impl Members {
         let peer_urls = listed.iter().map(|(name, url)| ((*name).to_owned(), url.to_string()));
         let members =
             Self { peer_urls: peer_urls.collect(), name: name.to_owned(), ..Self::default() };
-        if members.first_machines().any(|machine| machine.number > MachineConfig::NUMBER_MAX) {
+        if members.initial_machines().any(|machine| machine.number > MachineConfig::NUMBER_MAX) {
             return Err(usage_error("--initial-cluster has too many members; five are enough"));
         }
         Ok(members)
@@ -286,10 +295,10 @@ impl Members {
     /// Whether a stored list is usable: it contains this member, and all its URLs parse.
     pub(super) fn is_valid(&self) -> bool {
         self.peer_urls.contains_key(&self.name)
-            && self.first_machines().count() == self.peer_urls.len()
+            && self.initial_machines().count() == self.peer_urls.len()
     }
 
-    pub(super) fn is_alone(&self) -> bool {
+    pub(super) fn is_single_member(&self) -> bool {
         match &self.member_table {
             Some(member_table) => member_table.machines().len() == 1,
             None => self.peer_urls.len() == 1 && self.joined.is_none(),
@@ -304,11 +313,11 @@ impl Members {
         let alone = || Some(vec![self.joined.as_ref()?.own.clone()]);
         let Some(lines) = self.member_table.as_ref().map(LocalMemberTable::machines).or_else(alone)
         else {
-            return self.first_machines().collect();
+            return self.initial_machines().collect();
         };
         let machine = |line: &machines::Machine| Machine {
             name: line.name.clone(),
-            member: line.etcd_name().to_owned(),
+            etcd_member_name: line.etcd_name().to_owned(),
             number: line.number,
             ids: MachineConfig::ids_for(line),
             url: Url::at(&line.address, is_https),
@@ -318,10 +327,10 @@ impl Members {
 
     /// Returns the current name and address of this member, and those of all other members,
     /// including members that were added but have not started.
-    pub(super) fn addresses(&self) -> (Option<NamedAddress>, Vec<NamedAddress>) {
-        let (mut all, number) = (self.machines(false), self.own_number());
+    pub(super) fn own_and_other_addresses(&self) -> (Option<NamedAddress>, Vec<NamedAddress>) {
+        let (mut all, number) = (self.machines(false), self.own_machine_number());
         let own = all.extract_if(.., |machine| machine.number == number).next();
-        let named = |machine: Machine| (machine.member, machine.url.peer_address());
+        let named = |machine: Machine| (machine.etcd_member_name, machine.url.peer_address());
         let added = self
             .member_table
             .iter()
@@ -332,18 +341,18 @@ impl Members {
     }
 
     /// Returns the names and addresses in the list of the first start.
-    pub(super) fn first_list(&self) -> Vec<NamedAddress> {
+    pub(super) fn initial_addresses(&self) -> Vec<NamedAddress> {
         parse_addresses(&self.peer_urls)
     }
 
     /// Returns the URL of this member in the list of the first start.
-    pub(super) fn first_url(&self) -> &str {
+    pub(super) fn initial_own_peer_url(&self) -> &str {
         self.peer_urls.get(&self.name).map_or("", String::as_str)
     }
 
     /// Returns the members of the first start as machines. If any member's name is not a valid
     /// label or looks like a node's name, all machines are named `machineN`.
-    fn first_machines(&self) -> impl Iterator<Item = Machine> {
+    fn initial_machines(&self) -> impl Iterator<Item = Machine> {
         let is_a_node =
             |name: &str| name.trim_end_matches(char::is_numeric).parse::<Role>().is_ok();
         let keeps_names =
@@ -352,7 +361,7 @@ impl Members {
             let name = if keeps_names { member.clone() } else { format!("machine{number}") };
             Some(Machine {
                 name,
-                member: member.clone(),
+                etcd_member_name: member.clone(),
                 number,
                 ids: None,
                 url: url.parse().ok()?,
@@ -360,15 +369,22 @@ impl Members {
         })
     }
 
-    pub(super) fn own_machine(&self) -> String {
-        let own =
-            self.machines(false).into_iter().find(|machine| machine.number == self.own_number());
+    pub(super) fn own_machine_name(&self) -> String {
+        let own = self
+            .machines(false)
+            .into_iter()
+            .find(|machine| machine.number == self.own_machine_number());
         own.map(|it| it.name).unwrap_or_default()
     }
 
-    pub(super) fn own_number(&self) -> u64 {
-        let listed =
-            || Some(self.first_machines().find(|machine| machine.member == self.name)?.number);
+    pub(super) fn own_machine_number(&self) -> u64 {
+        let listed = || {
+            Some(
+                self.initial_machines()
+                    .find(|machine| machine.etcd_member_name == self.name)?
+                    .number,
+            )
+        };
         let assigned = self
             .member_table
             .as_ref()

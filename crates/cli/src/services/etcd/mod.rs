@@ -34,11 +34,11 @@ use paxosd_core::paxos::machines::{Peers, Start};
 use self::directory::DataDir;
 pub(crate) use self::flags::Flags;
 use self::members::Members;
-pub(crate) use self::new_flags::new_flags;
+pub(crate) use self::new_flags::restored_member_flags;
 use crate::args::RunArgs;
 use crate::output;
 use crate::output::exit::{Exit, Failure};
-use crate::services::join::Joining;
+use crate::services::join::JoiningMachine;
 use crate::services::{daemon, start};
 
 /// The comment at the top of the generated configuration file.
@@ -52,14 +52,14 @@ pub(crate) fn run(mut flags: Flags, env: &Env) -> Result<(), Failure> {
     // software, and must not configure the nodes.
     let mut env = env.clone();
     env.retain(|name, _| name.starts_with("PAXOSD__"));
-    urls::pick_ports(&mut flags)?;
+    urls::replace_port_zero(&mut flags)?;
     let dir = DataDir::of(&flags)?.with_dir_from_env(&env);
     let mut lock = None;
-    let mut members = decide(&mut flags, &dir, |flags, members| {
+    let mut members = decide_start(&mut flags, &dir, |flags, members| {
         if flags.is_on("print-config") {
             // `--print-config` must not contact other members. So assume a response that lets the
             // member start with the list in its flags.
-            return Ok(if dir.has_data(members.own_number()) {
+            return Ok(if dir.has_data(members.own_machine_number()) {
                 Peers::Silent
             } else {
                 Peers::NoTable
@@ -67,51 +67,55 @@ pub(crate) fn run(mut flags: Flags, env: &Env) -> Result<(), Failure> {
         }
         request_join(flags.clone(), members, &dir, &mut lock, &env)
     })?;
-    let config = configure(&mut flags, &members, &dir, &env)?;
+    let config = config_from_flags(&mut flags, &members, &dir, &env)?;
     let text = config.text();
-    dir.resolve_data_dir_variable(&mut env, &mut flags, &config, &members.own_machine())?;
+    dir.resolve_data_dir_variable(&mut env, &mut flags, &config, &members.own_machine_name())?;
     if flags.is_on("print-config") {
         for warning in &flags.warnings {
             output::print_to_stderr(&format!("warning: {warning}"));
         }
-        return output::bytes(text.as_bytes());
+        return output::print_bytes(text.as_bytes());
     }
-    if dir.is_new() {
-        ports::check_free(&config)?;
+    if dir.is_before_first_start() {
+        ports::check_listen_ports_are_free(&config)?;
     }
     let _lock = lock.map_or_else(|| dir.lock(), Ok)?;
-    let own = config.machine(&members.own_machine());
+    let own = config.machine(&members.own_machine_name());
     if let Some(line) = own.and_then(MachineConfig::line) {
-        members.follow_listener(line.address);
+        members.update_sole_member_address(line.address);
     }
-    dir.store(&members, &mut flags, text, &env)?;
+    dir.write_startup_files(&members, &mut flags, text, &env)?;
     if let Some(own) = own {
-        auto_tls::store(&flags, &dir, own)
+        auto_tls::write_auto_certificates(&flags, &dir, own)
             .map_err(|error| Failure::io("make a certificate", &error))?;
     }
     let config = Some(dir.config_file());
-    let name = vec![members.own_machine()];
+    let name = vec![members.own_machine_name()];
     daemon::run(&RunArgs { config, name, host: None, parent: None }, &env, &flags.warnings)
 }
 
 /// Decides whether this member may start, and returns the member list to start with. `query_peers`
 /// is called if the decision depends on what the other members know.
-fn decide(
+fn decide_start(
     flags: &mut Flags,
     dir: &DataDir,
     mut query_peers: impl FnMut(&Flags, &mut Members) -> Result<Peers, Failure>,
 ) -> Result<Members, Failure> {
-    let mut members = Members::of(flags, dir)?;
-    let lacks_list = flags.text("initial-cluster").is_none() && !dir.has_data(members.own_number());
-    if let Some(list) = dir.join_list().filter(|_| lacks_list && members.is_alone()) {
-        flags.replace("initial-cluster", list);
-        members = Members::of(flags, dir)?;
+    let mut members = Members::load_or_derive(flags, dir)?;
+    let lacks_list =
+        flags.text("initial-cluster").is_none() && !dir.has_data(members.own_machine_number());
+    if let Some(list) =
+        dir.initial_cluster_from_join_marker().filter(|_| lacks_list && members.is_single_member())
+    {
+        flags.override_value("initial-cluster", list);
+        members = Members::load_or_derive(flags, dir)?;
     }
-    let (directory, order) = facts::gather(flags, &members, dir)?;
-    members.follow_flags(flags)?;
-    match start::decide(directory, order, || query_peers(flags, &mut members))? {
-        Start::Refuse(why) => return Err(facts::explain(why, &members, dir)),
-        Start::Join => flags.replace("initial-cluster-state", "existing".to_owned()),
+    let (directory, order) = facts::gather_start_inputs(flags, &members, dir)?;
+    members.apply_changed_addresses(flags)?;
+    match start::decide_start_querying_peers(directory, order, || query_peers(flags, &mut members))?
+    {
+        Start::Refuse(why) => return Err(facts::start_refusal_failure(why, &members, dir)),
+        Start::Join => flags.override_value("initial-cluster-state", "existing".to_owned()),
         Start::Ask | Start::Form | Start::Resume => {}
     }
     Ok(members)
@@ -129,71 +133,84 @@ fn request_join(
     lock: &mut Option<File>,
     env: &Env,
 ) -> Result<Peers, Failure> {
-    let has_data = dir.has_data(members.own_number());
-    let config = &configure(&mut flags, members, dir, env)?;
-    let own = config.machine(&members.own_machine()).expect("the configuration has all members");
-    let had_key = dir.key_file().exists();
+    let has_data = dir.has_data(members.own_machine_number());
+    let config = &config_from_flags(&mut flags, members, dir, env)?;
+    let own =
+        config.machine(&members.own_machine_name()).expect("the configuration has all members");
+    let had_key = dir.node_key_file().exists();
     *lock = Some(lock.take().map_or_else(|| dir.lock(), Ok)?);
     if !has_data {
-        dir.mark_joining(&own.name, &flags).map_err(|error| dir.unwritable(&error))?;
-        if !flags.joins()? {
+        dir.write_join_marker(&own.name, &flags).map_err(|error| dir.write_failure(&error))?;
+        if !flags.joins_existing_cluster()? {
             output::print_to_stderr(
                 "this member has begun to join; a new cluster needs an empty --data-dir",
             );
         }
     }
-    key::store(dir, members, &mut flags)
-        .and_then(|()| auto_tls::store(&flags, dir, own))
-        .map_err(|error| dir.unwritable(&error))?;
-    let derived_key = fs::read(dir.key_file()).ok().filter(|_| !had_key);
-    let joining =
-        Joining { config, own, has_number: has_data, peers: members.unknown_peers.clone() };
+    key::ensure_node_key_file(dir, members, &mut flags)
+        .and_then(|()| auto_tls::write_auto_certificates(&flags, dir, own))
+        .map_err(|error| dir.write_failure(&error))?;
+    let derived_key = fs::read(dir.node_key_file()).ok().filter(|_| !had_key);
+    let joining = JoiningMachine {
+        config,
+        own_machine: own,
+        has_fixed_machine_number: has_data,
+        peers: members.unknown_peers.clone(),
+    };
     let mut received_table = None;
     let peers = if has_data {
-        Ok(joining.try_once(&mut received_table))
+        Ok(joining.try_join_once(&mut received_table))
     } else {
         joining.join(&mut received_table)
     };
     let has_failed = !has_data && !matches!(peers, Ok(Peers::Listed | Peers::NoTable));
-    if has_failed && fs::read(dir.key_file()).is_ok_and(|stored| Some(stored) == derived_key) {
+    if has_failed && fs::read(dir.node_key_file()).is_ok_and(|stored| Some(stored) == derived_key) {
         // Remove the key that this start has derived: the token may have been wrong, and the next
         // start may have the right one.
-        fs::remove_file(dir.key_file()).ok();
+        fs::remove_file(dir.node_key_file()).ok();
     }
     if let Some(table) = received_table {
-        members.join(table);
+        members.record_joined_table(table);
     }
     peers
 }
 
 /// Translates the flags, and parses the result as a configuration.
-fn configure(
+fn config_from_flags(
     flags: &mut Flags,
     members: &Members,
     dir: &DataDir,
     env: &Env,
 ) -> Result<Config, Failure> {
-    Ok(Config::parse("(made from the flags)".to_owned(), translate(flags, members, dir)?, env)?)
+    Ok(Config::parse(
+        "(made from the flags)".to_owned(),
+        flags_to_config_yaml(flags, members, dir)?,
+        env,
+    )?)
 }
 
 /// Translates the flags into the YAML text of a configuration.
-fn translate(flags: &mut Flags, members: &Members, dir: &DataDir) -> Result<String, Failure> {
-    let mut document = settings::Document::default();
+fn flags_to_config_yaml(
+    flags: &mut Flags,
+    members: &Members,
+    dir: &DataDir,
+) -> Result<String, Failure> {
+    let mut document = settings::ConfigDocument::default();
     document.set_top_level("data_dir", dir.path());
     auto_tls::set_certificate_flags(flags, dir);
-    ports::translate(flags, members, dir, &mut document)?;
-    settings::translate(flags, dir, &mut document)?;
+    ports::translate_address_flags(flags, members, dir, &mut document)?;
+    settings::translate_setting_flags(flags, dir, &mut document)?;
     document.set("cluster", "name", members.cluster_name());
-    if flags.joins()? && flags.is_on("print-config") {
-        let marker = Config::join_marker_name(&members.own_machine());
-        flags.warn(format!("for the state `existing`, create {marker} beside this file"));
-    } else if flags.joins()? {
+    if flags.joins_existing_cluster()? && flags.is_on("print-config") {
+        let marker = Config::join_marker_name(&members.own_machine_name());
+        flags.add_warning(format!("for the state `existing`, create {marker} beside this file"));
+    } else if flags.joins_existing_cluster()? {
         // An operator who sets the state `existing` confirms that the directory is empty on
         // purpose.
         document.set("acceptor", "replace_on_root_disk", true);
     }
-    let run = format!("# paxosd run --config FILE --name {}", members.own_machine());
-    Ok(format!("{FILE_HEADER}\n{run}\n{}", document.text()))
+    let run = format!("# paxosd run --config FILE --name {}", members.own_machine_name());
+    Ok(format!("{FILE_HEADER}\n{run}\n{}", document.to_yaml()))
 }
 
 /// Returns the failure for an invalid flag, with exit code 2.

@@ -9,8 +9,8 @@ use crate::services::token;
 /// Returns instructions with the flags for each member in `list`, which has the format of
 /// `--initial-cluster`. Only the first member gets the state `new`. The others join it, so they
 /// cannot form an empty cluster.
-pub(crate) fn new_flags(list: &str, is_drill: bool) -> Result<String, Failure> {
-    let token = token::secret();
+pub(crate) fn restored_member_flags(list: &str, is_drill: bool) -> Result<String, Failure> {
+    let token = token::generate_secret();
     let mut lines = vec![
         "Give each member an empty --data-dir, and these flags in place of the old ones.\n\
          The token is a secret. Keep the other flags. But on another host, change\n\

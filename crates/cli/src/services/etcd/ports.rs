@@ -5,8 +5,8 @@ use std::net::{IpAddr, SocketAddr, TcpListener, ToSocketAddrs as _, UdpSocket};
 use paxosd_config::{Config, Url};
 
 use super::members::{DEFAULT_PEER_URL, Machine};
-use super::settings::Document;
-use super::urls::take_sockets;
+use super::settings::ConfigDocument;
+use super::urls::take_unix_sockets;
 use super::{DataDir, Flags, Members, key, usage_error};
 use crate::output::exit::Failure;
 
@@ -14,16 +14,16 @@ const DEFAULT_CLIENT_URL: &str = "http://localhost:2379";
 
 /// The ciphers that paxosd offers with TLS 1.2, without the prefixes `TLS_ECDHE_RSA_WITH_` and
 /// `TLS_ECDHE_ECDSA_WITH_`.
-const CIPHERS: [&str; 3] = ["AES_128_GCM_SHA256", "AES_256_GCM_SHA384", "CHACHA20_POLY1305"];
+const TLS12_CIPHERS: [&str; 3] = ["AES_128_GCM_SHA256", "AES_256_GCM_SHA384", "CHACHA20_POLY1305"];
 
 /// Adds the machines, their ports and the TLS settings to `document`.
-pub(super) fn translate(
+pub(super) fn translate_address_flags(
     flags: &mut Flags,
     members: &Members,
     dir: &DataDir,
-    document: &mut Document,
+    document: &mut ConfigDocument,
 ) -> Result<(), Failure> {
-    let sockets = take_sockets(flags);
+    let sockets = take_unix_sockets(flags);
     let default_url = sockets.is_empty().then_some(DEFAULT_CLIENT_URL);
     let mut callers = listen_urls(flags, "listen-client-urls", default_url)?;
     callers.extend(listen_urls(flags, "listen-client-http-urls", None)?);
@@ -31,26 +31,30 @@ pub(super) fn translate(
     let monitors = listen_urls(flags, "listen-metrics-urls", None)?;
     let mut advertised = flags.urls("advertise-client-urls")?;
     if advertised.is_empty() {
-        advertised.extend(callers.first().map(reachable));
+        advertised.extend(callers.first().map(wildcard_to_loopback));
     }
     let peers_encrypt = peers.iter().any(|url| url.is_https);
     let mut machines = Vec::new();
-    for Machine { name, member, number, ids, url } in members.machines(peers_encrypt) {
+    for Machine { name, etcd_member_name: member, number, ids, url } in
+        members.machines(peers_encrypt)
+    {
         // A single member connects only to itself, and may have moved since its first start. If its
         // stored URL no longer reaches it, use its listen URL.
-        let is_advertised = flags.advertised()?.as_ref() == Some(&url);
-        let moved = peers
-            .first()
-            .filter(|_| members.is_alone() && !reaches_listener(&url, is_advertised, &peers));
-        let url = reachable(moved.unwrap_or(&url));
+        let is_advertised = flags.advertised_peer_url()?.as_ref() == Some(&url);
+        let moved = peers.first().filter(|_| {
+            members.is_single_member() && !reaches_listener(&url, is_advertised, &peers)
+        });
+        let url = wildcard_to_loopback(moved.unwrap_or(&url));
         if peers.iter().chain([&url]).any(|url| url.is_https != peers_encrypt) {
             return Err(usage_error(format!(
                 "the peer URLs mix http and https; that of {member} is {url}"
             ))
             .hint("use one of them in --listen-peer-urls and --initial-cluster")
-            .also_hint("the stored URLs count unless that list has the names of the first start"));
+            .append_hint(
+                "the stored URLs count unless that list has the names of the first start",
+            ));
         }
-        let mut entry = Document::default();
+        let mut entry = ConfigDocument::default();
         entry.set_top_level("name", &name);
         entry.set_top_level("number", number);
         entry.set_top_level("ids", ids);
@@ -63,7 +67,7 @@ pub(super) fn translate(
             ("peer_listen_urls", &peers),
             ("monitor_listen_urls", &monitors),
         ] {
-            if number == members.own_number() && !urls.is_empty() {
+            if number == members.own_machine_number() && !urls.is_empty() {
                 entry.set_top_level(key, urls.iter().map(Url::to_string).collect::<Vec<_>>());
             }
         }
@@ -73,21 +77,21 @@ pub(super) fn translate(
     if peers_encrypt || callers.iter().chain(&monitors).any(|url| url.is_https) {
         document.set("tls", "cipher_suites", cipher_suites(flags)?);
     }
-    translate_callers(flags, &callers, &monitors, document)?;
+    translate_client_port_flags(flags, &callers, &monitors, document)?;
     if !sockets.is_empty() && flags.text("trusted-ca-file").is_some() {
-        flags.warn("callers need no certificate at a Unix socket, as in etcd");
+        flags.add_warning("callers need no certificate at a Unix socket, as in etcd");
     }
     document.set("callers", "sockets", Some(sockets).filter(|it| !it.is_empty()));
-    translate_peers(flags, members, &peers, dir, document)
+    translate_peer_auth_flags(flags, members, &peers, dir, document)
 }
 
 /// Adds the settings that authenticate the peers: certificates, the key of the nodes, or both.
-fn translate_peers(
+fn translate_peer_auth_flags(
     flags: &mut Flags,
     members: &Members,
     peers: &[Url],
     dir: &DataDir,
-    document: &mut Document,
+    document: &mut ConfigDocument,
 ) -> Result<(), Failure> {
     if peers.iter().any(|url| url.is_https) {
         for (key, flag) in [
@@ -102,7 +106,11 @@ fn translate_peers(
             ("peer_common_names", "peer-cert-allowed-cn"),
             ("peer_hostnames", "peer-cert-allowed-hostname"),
         ] {
-            document.set("tls", key, Some(flags.list(flag)).filter(|it| !it.is_empty()));
+            document.set(
+                "tls",
+                key,
+                Some(flags.comma_separated_values(flag)).filter(|it| !it.is_empty()),
+            );
         }
         if !flags.is_on("peer-auto-tls") {
             return Ok(());
@@ -110,18 +118,18 @@ fn translate_peers(
     } else {
         refuse_unused_tls_flags(flags, "peer-", "listen-peer-urls")?;
     }
-    if key::is_default(dir, members, flags) && !peers.iter().all(Url::is_loopback) {
-        flags.warn(
+    if key::is_key_from_default_token(dir, members, flags) && !peers.iter().all(Url::is_loopback) {
+        flags.add_warning(
             "the peer port has no CA and no secret token: who reaches it has all permissions",
         );
     }
-    document.set("api", "node_key_file", dir.key_file());
+    document.set("api", "node_key_file", dir.node_key_file());
     Ok(())
 }
 
 /// Checks that all ports can be opened. A first start beside a running etcd must fail before it
 /// stores its member list.
-pub(super) fn check_free(config: &Config) -> Result<(), Failure> {
+pub(super) fn check_listen_ports_are_free(config: &Config) -> Result<(), Failure> {
     let lists = config
         .machines
         .iter()
@@ -135,11 +143,11 @@ pub(super) fn check_free(config: &Config) -> Result<(), Failure> {
 }
 
 /// Adds the settings for the client and metrics ports.
-fn translate_callers(
+fn translate_client_port_flags(
     flags: &mut Flags,
     callers: &[Url],
     monitors: &[Url],
-    document: &mut Document,
+    document: &mut ConfigDocument,
 ) -> Result<(), Failure> {
     document.set("callers", "separate", true);
     let only_grpc = flags.text("enable-grpc-gateway") == Some("false");
@@ -156,7 +164,7 @@ fn translate_callers(
         document.set("callers", "ca_file", ca);
         document.set("callers", "common_names", common_names);
         for url in callers.iter().filter(|url| !url.is_https) {
-            flags.warn(format!("callers need no certificate at {url}, as in etcd"));
+            flags.add_warning(format!("callers need no certificate at {url}, as in etcd"));
         }
     } else if common_names {
         return Err(usage_error("--client-cert-auth needs --trusted-ca-file"));
@@ -188,10 +196,11 @@ fn cipher_suites(flags: &Flags) -> Result<Option<Vec<String>>, Failure> {
     match flags.text("tls-min-version") {
         Some("TLS1.3") => return Ok(Some(vec!["none".to_owned()])),
         Some("TLS1.2") | None => {}
-        Some(_) => return Err(flags.invalid("tls-min-version", "TLS1.2 or TLS1.3")),
+        Some(_) => return Err(flags.invalid_value_failure("tls-min-version", "TLS1.2 or TLS1.3")),
     }
-    let allowed: Vec<String> = flags.list("cipher-suites").into_iter().map(str::to_owned).collect();
-    let of = |key| CIPHERS.map(|cipher| format!("TLS_ECDHE_{key}_WITH_{cipher}"));
+    let allowed: Vec<String> =
+        flags.comma_separated_values("cipher-suites").into_iter().map(str::to_owned).collect();
+    let of = |key| TLS12_CIPHERS.map(|cipher| format!("TLS_ECDHE_{key}_WITH_{cipher}"));
     let offered = [of("ECDSA"), of("RSA")].concat();
     // The list may contain only TLS 1.3 suites, whose names have no key exchange and no `_WITH_`.
     let is_usable = |suite: &String| {
@@ -222,7 +231,7 @@ fn listen_urls(flags: &Flags, name: &str, default_url: Option<&str>) -> Result<V
 }
 
 /// Returns `url` with a wildcard host such as 0.0.0.0 replaced by 127.0.0.1.
-fn reachable(url: &Url) -> Url {
+fn wildcard_to_loopback(url: &Url) -> Url {
     let host = if url.is_wildcard() { "127.0.0.1" } else { &url.host };
     Url { host: host.to_owned(), ..url.clone() }
 }

@@ -13,20 +13,21 @@ use paxosd_config::Env;
 use paxosd_core::types::Index;
 use paxosd_etcd::wal::{RestoredMember, restored_members};
 
-use super::directory::write;
+use super::directory::write_if_changed;
 use super::{DataDir, Flags};
 use crate::args::FounderArgs;
 use crate::output::exit::{Exit, Failure};
-use crate::services::restore::{Founder, import};
+use crate::services::restore::{FoundingLearner, restore_snapshot_quietly};
 
-/// The file that stores the `stamp` of the restore that was imported into this directory.
-const STAMP_FILE: &str = "imported";
+/// The file that stores the `database_fingerprint` of the restore that was imported into this
+/// directory.
+const IMPORTED_FINGERPRINT_FILE: &str = "imported";
 
 /// How much of etcd's write-ahead log is read. A restore writes far less, and the rest of the file
 /// is empty.
-const LOG_BYTES_MAX: u64 = 1 << 20;
+const WAL_READ_BYTES_MAX: u64 = 1 << 20;
 
-const HOW_TO_MOVE: &str = "move the keys while etcd runs and nobody writes:
+const MIGRATE_FROM_ETCD_HINT: &str = "move the keys while etcd runs and nobody writes:
     etcdctl snapshot save etcd.db
   If etcd is gone, copy member/snap/db of the member that ran last to etcd.db.
   Stop etcd, and move the directory away, on all members. Then, on one of them:
@@ -35,15 +36,15 @@ const HOW_TO_MOVE: &str = "move the keys while etcd runs and nobody writes:
   Line 2 of cluster.yaml has the NAME. Start all members as a new cluster.";
 
 /// The files that `etcdutl snapshot restore` has written into a data directory.
-pub(super) struct Restored {
+pub(super) struct RestoredSnapshot {
     pub(super) members: Vec<RestoredMember>,
     database: PathBuf,
     /// The size and modification time of the database. They distinguish restores, even two of the
     /// same snapshot.
-    stamp: String,
+    database_fingerprint: String,
 }
 
-impl Restored {
+impl RestoredSnapshot {
     /// Looks for a restored snapshot in `dir`. Returns `None` if `dir` has no files of etcd, and
     /// fails if an etcd has run there.
     pub(super) fn find(dir: &Path, flags: &Flags) -> Result<Option<Self>, Failure> {
@@ -67,22 +68,22 @@ impl Restored {
         let is_used = ["member/snap", "member/wal"].iter().any(|folder| dir.join(folder).exists());
         let place = is_used.then(|| dir.to_owned()).or(wal_dir.filter(|_| !logs.is_empty()));
         let Some(place) = place else { return Ok(None) };
-        Self::read(database, &logs).map(Some).ok_or_else(|| {
+        Self::from_write_ahead_log(database, &logs).map(Some).ok_or_else(|| {
             let message = format!("{} has the data of an etcd", place.display());
-            Failure::new(Exit::Refused, message).hint(HOW_TO_MOVE)
+            Failure::new(Exit::Refused, message).hint(MIGRATE_FROM_ETCD_HINT)
         })
     }
 
     /// Whether a restored snapshot was imported into `dir`. etcd's files may have been deleted
     /// since.
-    pub(super) fn is_recorded_in(dir: &DataDir) -> bool {
-        dir.path().join(STAMP_FILE).exists()
+    pub(super) fn was_imported_into(dir: &DataDir) -> bool {
+        dir.path().join(IMPORTED_FINGERPRINT_FILE).exists()
     }
 
     /// Imports the keys into the learner of `machine`, unless an earlier start has done so.
     ///
-    /// The stamp is written before the import, and the caller stores the member list after it. With
-    /// that order, a start may be interrupted at any step.
+    /// The fingerprint is written before the import, and the caller stores the member list after
+    /// it. With that order, a start may be interrupted at any step.
     pub(super) fn import_once(
         &self,
         dir: &DataDir,
@@ -93,9 +94,9 @@ impl Restored {
         let config = Some(dir.config_file());
         let name = Some(machine.to_owned());
         let args = FounderArgs { config, name, skip_to: None, keep_revisions: true, above: None };
-        let founder = Founder::of(&args, env)?;
-        let record = dir.path().join(STAMP_FILE);
-        let is_occupied = match founder.check(Index::ZERO) {
+        let founder = FoundingLearner::of(&args, env)?;
+        let record = dir.path().join(IMPORTED_FINGERPRINT_FILE);
+        let is_occupied = match founder.check_can_restore(Index::ZERO) {
             Err(failure) if failure.exit != Exit::Refused => return Err(failure),
             checked => checked.is_err(),
         };
@@ -103,19 +104,24 @@ impl Restored {
         let mut acceptors =
             folders.filter(|folder| folder.file_name().to_string_lossy().starts_with("acceptor"));
         if is_occupied
-            || !dir.is_new()
+            || !dir.is_before_first_start()
             || acceptors.any(|folder| folder.path().join("segments").exists())
         {
             // A learner with an empty directory can get its data back only from other members. In a
             // single-member cluster, the data is therefore lost.
             let is_lost = !is_occupied && founder.config.machines.len() == 1;
-            let is_same = fs::read_to_string(&record).is_ok_and(|stamp| stamp == self.stamp);
-            return if is_same && !is_lost { Ok(()) } else { Err(conflict(dir.path())) };
+            let is_same =
+                fs::read_to_string(&record).is_ok_and(|stamp| stamp == self.database_fingerprint);
+            return if is_same && !is_lost {
+                Ok(())
+            } else {
+                Err(existing_data_failure(dir.path()))
+            };
         }
-        let written = write(&record, &self.stamp);
+        let written = write_if_changed(&record, &self.database_fingerprint);
         written.map_err(|error| Failure::io(format_args!("write {}", record.display()), &error))?;
-        import(&self.database, &founder, &mut |text| flags.warn(text))?;
-        flags.warn(
+        restore_snapshot_quietly(&self.database, &founder, &mut |text| flags.add_warning(text))?;
+        flags.add_warning(
             "this member begins with a restored snapshot, and keeps its revisions. Unless the \
              restore had --bump-revision, revisions and fencing tokens can repeat",
         );
@@ -124,22 +130,26 @@ impl Restored {
 
     /// Reads the members from etcd's write-ahead log. Returns `None` unless `logs` is exactly one
     /// file that only a restore has written.
-    fn read(database: PathBuf, logs: &[PathBuf]) -> Option<Self> {
+    fn from_write_ahead_log(database: PathBuf, logs: &[PathBuf]) -> Option<Self> {
         let [log] = logs else { return None };
         let mut bytes = Vec::new();
-        File::open(log).ok()?.take(LOG_BYTES_MAX).read_to_end(&mut bytes).ok()?;
+        File::open(log).ok()?.take(WAL_READ_BYTES_MAX).read_to_end(&mut bytes).ok()?;
         let file = fs::metadata(&database).ok()?;
         let stamp = format!("{} bytes, written at {}\n", file.len(), file.mtime());
-        Some(Self { members: restored_members(bytes.into())?, database, stamp })
+        Some(Self {
+            members: restored_members(bytes.into())?,
+            database,
+            database_fingerprint: stamp,
+        })
     }
 }
 
-fn conflict(dir: &Path) -> Failure {
+fn existing_data_failure(dir: &Path) -> Failure {
     let message = format!(
         "paxosd has run in {}, and its data does not fit the restore in member/",
         dir.display()
     );
     Failure::new(Exit::Refused, message)
         .hint("to keep the data, move member/ away; a copy of the directory needs that too")
-        .also_hint("to go back to the snapshot, move all else away, on all members")
+        .append_hint("to go back to the snapshot, move all else away, on all members")
 }

@@ -16,40 +16,40 @@ const MIB: u64 = 1 << 20;
 const HISTORY_MINUTES_MAX: u64 = 5_256_000;
 
 /// The highest `etcd.history_revisions`.
-const REVISIONS_MAX: u64 = 1_000_000_000_000;
+const HISTORY_REVISIONS_MAX: u64 = 1_000_000_000_000;
 
 /// A YAML configuration under construction. Settings keep their insertion order, and a setting
 /// whose value is `None` is left out.
 #[derive(Debug, Default, Serialize)]
-pub(super) struct Document(Mapping);
+pub(super) struct ConfigDocument(Mapping);
 
-impl Document {
+impl ConfigDocument {
     /// Sets a top-level setting.
     pub(super) fn set_top_level(&mut self, key: &str, value: impl Serialize) {
-        self.0.extend(entry(key, value));
+        self.0.extend(yaml_entry_unless_null(key, value));
     }
 
     /// Sets `section.key`, and creates the section if necessary.
     pub(super) fn set(&mut self, section: &str, key: &str, value: impl Serialize) {
-        let Some((key, value)) = entry(key, value) else { return };
+        let Some((key, value)) = yaml_entry_unless_null(key, value) else { return };
         let section = self.0.entry(section.into()).or_insert_with(|| Mapping::new().into());
         section.as_mapping_mut().expect("no other key has a section's name").insert(key, value);
     }
 
-    pub(super) fn text(&self) -> String {
+    pub(super) fn to_yaml(&self) -> String {
         serde_yaml::to_string(&self.0).expect("it is YAML already")
     }
 }
 
-fn entry(key: &str, value: impl Serialize) -> Option<(Value, Value)> {
+fn yaml_entry_unless_null(key: &str, value: impl Serialize) -> Option<(Value, Value)> {
     let value = serde_yaml::to_value(value).expect("settings are texts and numbers");
     (!value.is_null()).then(|| (key.into(), value))
 }
 
-pub(super) fn translate(
+pub(super) fn translate_setting_flags(
     flags: &mut Flags,
     dir: &DataDir,
-    document: &mut Document,
+    document: &mut ConfigDocument,
 ) -> Result<(), Failure> {
     // Until `auth enable`, etcd lets every caller do everything.
     document.set("api", "users", true);
@@ -58,12 +58,20 @@ pub(super) fn translate(
     document.set("api", "open_member_list", true);
     document.set("etcd", "metrics", true);
     document.set("etcd", "quorum_health", true);
-    document.set("etcd", "login_s", login_s(flags)?);
-    document.set("etcd", "prolong_logins", flags.list("auth-token").first() != Some(&"jwt"));
-    if flags.list("cors").contains(&"*") {
-        flags.warn("--cors '*' is ignored: list the websites");
+    document.set("etcd", "login_s", login_token_ttl_s(flags)?);
+    document.set(
+        "etcd",
+        "prolong_logins",
+        flags.comma_separated_values("auth-token").first() != Some(&"jwt"),
+    );
+    if flags.comma_separated_values("cors").contains(&"*") {
+        flags.add_warning("--cors '*' is ignored: list the websites");
     } else {
-        document.set("api", "cors_origins", Some(flags.list("cors")).filter(|it| !it.is_empty()));
+        document.set(
+            "api",
+            "cors_origins",
+            Some(flags.comma_separated_values("cors")).filter(|it| !it.is_empty()),
+        );
     }
     let heartbeat = clamped_number(flags, "heartbeat-interval", 1..=60_000)?;
     let timeout = clamped_number(flags, "election-timeout", 2..=600_000)?;
@@ -87,7 +95,7 @@ pub(super) fn translate(
 fn translate_sizes(
     flags: &mut Flags,
     dir: &DataDir,
-    document: &mut Document,
+    document: &mut ConfigDocument,
 ) -> Result<(), Failure> {
     let quota = match flags.number::<i64>("quota-backend-bytes")? {
         Some(..0) => Some(MIB * MIB),
@@ -104,7 +112,7 @@ fn translate_sizes(
     let request = (write.unwrap_or(0) / 3 * 4).next_multiple_of(MIB) + MIB;
     let frame = Some(request + MIB).filter(|bytes| *bytes > 16 * MIB);
     // Never lower the frame size: values that were written under earlier flags must still fit.
-    let frame = frame.max(dir.frame_bytes());
+    let frame = frame.max(dir.previous_frame_bytes_max());
     document.set("limits", "request_bytes", Some(request).filter(|bytes| *bytes > 8 * MIB));
     document.set("limits", "frame_bytes_max", frame);
     document.set("journal", "segment_bytes", frame);
@@ -112,28 +120,32 @@ fn translate_sizes(
     Ok(())
 }
 
-fn translate_log(flags: &Flags, document: &mut Document) -> Result<(), Failure> {
+fn translate_log(flags: &Flags, document: &mut ConfigDocument) -> Result<(), Failure> {
     let level = match flags.text("log-level").map(str::to_ascii_lowercase).as_deref() {
         None => flags.is_on("debug").then(|| "debug".to_owned()),
         Some(level @ ("debug" | "info" | "warn" | "error")) => Some(level.to_owned()),
         Some("dpanic" | "panic" | "fatal") => Some("error".to_owned()),
-        Some(_) => return Err(flags.invalid("log-level", "debug, info, warn or error")),
+        Some(_) => {
+            return Err(flags.invalid_value_failure("log-level", "debug, info, warn or error"));
+        }
     };
     document.set("log", "level", level);
     match flags.text("log-format") {
         Some("json") => document.set("log", "format", "json"),
         Some("console") | None => {}
-        Some(_) => return Err(flags.invalid("log-format", "json or console")),
+        Some(_) => return Err(flags.invalid_value_failure("log-format", "json or console")),
     }
     Ok(())
 }
 
-fn translate_history(flags: &mut Flags, document: &mut Document) -> Result<(), Failure> {
+fn translate_history(flags: &mut Flags, document: &mut ConfigDocument) -> Result<(), Failure> {
     const RETENTION: &str = "auto-compaction-retention";
     let retention = flags.text(RETENTION).unwrap_or("0");
     let hours = retention.parse::<u64>().map(|hours| hours.saturating_mul(3_600_000));
     let ms = hours.or_else(|_| Unit::Milliseconds.read(retention));
-    let ms = ms.map_err(|_| flags.invalid(RETENTION, "a number, or a duration such as 30m"))?;
+    let ms = ms.map_err(|_| {
+        flags.invalid_value_failure(RETENTION, "a number, or a duration such as 30m")
+    })?;
     let is_count = retention.parse::<u64>().is_ok();
     let minutes = match flags.text("auto-compaction-mode").unwrap_or("periodic") {
         "periodic" | "revision" if ms == 0 => HISTORY_MINUTES_MAX,
@@ -142,25 +154,29 @@ fn translate_history(flags: &mut Flags, document: &mut Document) -> Result<(), F
             document.set(
                 "etcd",
                 "history_revisions",
-                clamped_number(flags, RETENTION, 1..=REVISIONS_MAX)?,
+                clamped_number(flags, RETENTION, 1..=HISTORY_REVISIONS_MAX)?,
             );
             HISTORY_MINUTES_MAX
         }
         // In this mode etcd reads a duration's nanoseconds as a number of revisions, and so never
         // compacts.
         "revision" => {
-            flags.warn(format!("--{RETENTION} is ignored: the mode `revision` needs a number"));
+            flags.add_warning(format!(
+                "--{RETENTION} is ignored: the mode `revision` needs a number"
+            ));
             HISTORY_MINUTES_MAX
         }
-        _ => return Err(flags.invalid("auto-compaction-mode", "periodic or revision")),
+        _ => {
+            return Err(flags.invalid_value_failure("auto-compaction-mode", "periodic or revision"));
+        }
     };
     document.set("keys", "history_minutes", minutes);
     Ok(())
 }
 
 /// Returns the lifetime of a login token in seconds, or `None` if no flag sets it.
-fn login_s(flags: &mut Flags) -> Result<Option<u64>, Failure> {
-    let options = flags.list("auth-token");
+fn login_token_ttl_s(flags: &mut Flags) -> Result<Option<u64>, Failure> {
+    let options = flags.comma_separated_values("auth-token");
     match options.first() {
         Some(&"simple") | None if flags.text("auth-token-ttl") == Some("0") => Ok(None),
         Some(&"simple") | None => clamped_number(flags, "auth-token-ttl", 1..=31_536_000),
@@ -168,11 +184,11 @@ fn login_s(flags: &mut Flags) -> Result<Option<u64>, Failure> {
             let ttl = options.iter().find_map(|it| it.strip_prefix("ttl=")).unwrap_or("5m");
             let ttl = Unit::Seconds
                 .read(ttl)
-                .map_err(|_| flags.invalid("auth-token", "a ttl such as 10m"))?;
-            flags.warn("only the ttl of --auth-token counts: paxosd makes and takes no JWT");
+                .map_err(|_| flags.invalid_value_failure("auth-token", "a ttl such as 10m"))?;
+            flags.add_warning("only the ttl of --auth-token counts: paxosd makes and takes no JWT");
             Ok(Some(ttl))
         }
-        Some(_) => Err(flags.invalid("auth-token", "simple or jwt")),
+        Some(_) => Err(flags.invalid_value_failure("auth-token", "simple or jwt")),
     }
 }
 
@@ -185,7 +201,9 @@ fn clamped_number(
     let Some(given) = flags.number::<u64>(name)? else { return Ok(None) };
     let taken = given.clamp(*range.start(), *range.end());
     if taken != given {
-        flags.warn(format!("--{name} counts as {taken}, the nearest value that paxosd takes"));
+        flags.add_warning(format!(
+            "--{name} counts as {taken}, the nearest value that paxosd takes"
+        ));
     }
     Ok(Some(taken))
 }

@@ -7,8 +7,8 @@ use self::Handling::{Ignored, Refused, RestrictsAccess, Translated};
 pub(super) enum Handling {
     /// The flag is translated into a setting.
     Translated,
-    /// The flag is translated into a setting that restricts access. Ignoring such a flag would be
-    /// unsafe, so it is an error if `--config-file` overrides it.
+    /// The flag is translated into a setting that restricts access. Ignoring it would be unsafe, so
+    /// it is an error if the flag would have no effect, for example beside `--config-file`.
     RestrictsAccess,
     /// The flag is ignored with a warning that gives this reason.
     Ignored(&'static str),
@@ -21,16 +21,16 @@ pub(super) struct Flag {
     /// The name without the leading dashes and without the prefix `experimental-`.
     pub(super) name: &'static str,
     /// Whether the flag is boolean, and so needs no value.
-    pub(super) is_switch: bool,
+    pub(super) is_boolean: bool,
     /// The value of the flag that matches what paxosd does anyway. That value causes no warning or
     /// error.
-    pub(super) neutral: &'static str,
+    pub(super) no_op_value: &'static str,
     pub(super) handling: Handling,
 }
 
 /// The names of all flags, separated by spaces. `name?` marks a boolean flag, and `name=value`
 /// gives the flag's neutral value.
-const TABLE: &[(Handling, &str)] = &[
+const FLAG_TABLE: &[(Handling, &str)] = &[
     (
         Translated,
         "name data-dir config-file version? print-config? initial-cluster initial-cluster-state \
@@ -106,11 +106,16 @@ const TABLE: &[(Handling, &str)] = &[
 
 impl Flag {
     pub(super) fn all() -> impl Iterator<Item = Self> {
-        TABLE.iter().flat_map(|&(handling, names)| {
+        FLAG_TABLE.iter().flat_map(|&(handling, names)| {
             names.split(' ').map(move |entry| {
                 let (name, neutral) = entry.split_once('=').unwrap_or((entry, ""));
                 let is_switch = name.ends_with('?');
-                Self { name: name.trim_end_matches('?'), is_switch, neutral, handling }
+                Self {
+                    name: name.trim_end_matches('?'),
+                    is_boolean: is_switch,
+                    no_op_value: neutral,
+                    handling,
+                }
             })
         })
     }

@@ -164,11 +164,11 @@ fn translated(line: &str) -> Result<(Config, String), Failure> {
     let env = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
     let mut flags = Flags::read(&words, &env)?;
     let dir = DataDir::of(&flags)?;
-    let members = decide(&mut flags, &dir, |_, _| Ok(Peers::NoTable))?;
-    let text = translate(&mut flags, &members, &dir)?;
+    let members = decide_start(&mut flags, &dir, |_, _| Ok(Peers::NoTable))?;
+    let text = flags_to_config_yaml(&mut flags, &members, &dir)?;
     if flags.text("data-dir").is_some() {
         let _lock = dir.lock()?;
-        dir.store(&members, &mut flags, &text, &Env::new())?;
+        dir.write_startup_files(&members, &mut flags, &text, &Env::new())?;
     }
     Ok((Config::parse(String::new(), text, &Env::new())?, flags.warnings.join("\n")))
 }

@@ -24,46 +24,46 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use self::ports::Callback;
+use self::ports::AddressCheckHandler;
 use crate::connect::client::anonymous_client;
-use crate::connect::nodes::reports::WAITING_TO_JOIN;
+use crate::connect::nodes::reports::WAITING_TO_JOIN_PREFIX;
 use crate::output;
 use crate::output::exit::{Exit, Failure};
-use crate::process::wait_for;
+use crate::process::block_on;
 use crate::services::token;
 
 /// The pause between two rounds of join requests, and between the requests to two peers.
-const PAUSE: Duration = Duration::from_millis(300);
+const JOIN_REQUEST_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Once one peer has responded, how long a round waits for each further response.
-const SILENCE_MAX: Duration = Duration::from_secs(5);
+const FURTHER_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long refusals are retried. The peers may not have learned yet that this machine was added.
-const REFUSAL_GRACE_PERIOD: Duration = Duration::from_secs(5);
+const RETRY_REFUSALS_FOR: Duration = Duration::from_secs(5);
 
-const ASKING_REASON: &str = "it asks the other members";
+const WAIT_REASON_ASKING_PEERS: &str = "it asks the other members";
 
-const NO_TABLE_REASON: &str = "the members have no table of machines, as after a restore; this \
-    machine starts from its file in a few seconds";
+const WAIT_REASON_NO_MACHINE_TABLE: &str = "the members have no table of machines, as after a \
+    restore; this machine starts from its file in a few seconds";
 
-const NOT_ADDED_REASON: &str = "the members do not know this machine yet";
+const WAIT_REASON_NOT_ADDED: &str = "the members do not know this machine yet";
 
 const AUTO_TLS_HINT: &str = "with --peer-auto-tls, copy node.key from the data directory of a \
     member, and start again";
 
 /// A machine that requests its entry in the cluster's table of machines.
-pub(crate) struct Joining<'a> {
+pub(crate) struct JoiningMachine<'a> {
     pub(crate) config: &'a Config,
-    pub(crate) own: &'a MachineConfig,
-    /// Whether this machine must get the entry with the number of `own`. If false, the cluster
-    /// assigns the number.
-    pub(crate) has_number: bool,
+    pub(crate) own_machine: &'a MachineConfig,
+    /// Whether this machine must get the entry with the number of `own_machine`. If false, the
+    /// cluster assigns the number.
+    pub(crate) has_fixed_machine_number: bool,
     pub(crate) peers: Vec<PeerAddress>,
 }
 
 /// The outcome of a join request to one peer. If the peers disagree, the outcome that comes last in
 /// this enum wins.
-enum Verdict {
+enum JoinOutcome {
     /// The peer gave no usable response, for this reason.
     Silent(String),
     /// The peer belongs to another cluster, or its entry for this machine does not match.
@@ -78,7 +78,7 @@ enum Verdict {
     Welcome(Box<LocalMemberTable>, Address),
 }
 
-impl Joining<'_> {
+impl JoiningMachine<'_> {
     /// Repeats the join request until a member gives a definite response, or SIGTERM or SIGINT
     /// arrives. If the member's table lists this machine, stores that table in `received_table`.
     pub(crate) fn join(
@@ -87,14 +87,14 @@ impl Joining<'_> {
     ) -> Result<Peers, Failure> {
         let listed = self.config.lines().into_iter().flatten().map(|it| it.address);
         self.peers.extend(listed.filter(|peer| !self.peers.contains(peer)).collect::<Vec<_>>());
-        wait_for(async {
+        block_on(async {
             // PID 1 of a container receives only the signals for which it has installed a handler.
             let [terminate, interrupt] = [SignalKind::terminate(), SignalKind::interrupt()]
                 .map(|kind| signal(kind).map_err(|error| Failure::io("watch for signals", &error)));
             let (mut terminate, mut interrupt) = (terminate?, interrupt?);
             tokio::select! {
-                joined = Box::pin(self.retry_until_definite()) => {
-                    return joined.map(|verdict| verdict.into_peers(received_table));
+                joined = Box::pin(self.retry_until_admitted_or_refused()) => {
+                    return joined.map(|verdict| verdict.into_start_input(received_table));
                 }
                 _ = terminate.recv() => {}
                 _ = interrupt.recv() => {}
@@ -105,13 +105,17 @@ impl Joining<'_> {
 
     /// Sends a single round of join requests. This is for a machine with data, which must start
     /// regardless of the result, because the quorum may need it.
-    pub(crate) fn try_once(self, received_table: &mut Option<LocalMemberTable>) -> Peers {
-        let asked = wait_for(async {
-            let request = self.listen(&watch::Sender::new(ASKING_REASON.to_owned())).await?;
-            Ok(timeout(REFUSAL_GRACE_PERIOD, self.ask_all(&request)).await)
+    pub(crate) fn try_join_once(self, received_table: &mut Option<LocalMemberTable>) -> Peers {
+        let asked = block_on(async {
+            let request = self
+                .open_ports_and_build_request(&watch::Sender::new(
+                    WAIT_REASON_ASKING_PEERS.to_owned(),
+                ))
+                .await?;
+            Ok(timeout(RETRY_REFUSALS_FOR, self.send_join_to_all_peers(&request)).await)
         });
         if let Ok(Ok(Ok(verdict))) = asked {
-            verdict.into_peers(received_table)
+            verdict.into_start_input(received_table)
         } else {
             Peers::Silent
         }
@@ -119,32 +123,35 @@ impl Joining<'_> {
 
     /// Repeats rounds of join requests until the outcome is definite, and reports the reason for
     /// the wait.
-    async fn retry_until_definite(&self) -> Result<Verdict, Failure> {
-        let reason = watch::Sender::new(ASKING_REASON.to_owned());
-        let request = self.listen(&reason).await?;
+    async fn retry_until_admitted_or_refused(&self) -> Result<JoinOutcome, Failure> {
+        let reason = watch::Sender::new(WAIT_REASON_ASKING_PEERS.to_owned());
+        let request = self.open_ports_and_build_request(&reason).await?;
         let mut last_reported_at = None::<Instant>;
         let mut first_refused_at = None;
         let mut lacked_table = false;
         loop {
-            let verdict = self.ask_all(&request).await?;
-            let lacks_table = matches!(verdict, Verdict::NoTable);
+            let verdict = self.send_join_to_all_peers(&request).await?;
+            let lacks_table = matches!(verdict, JoinOutcome::NoTable);
             let is_newly_without_table = lacks_table && !lacked_table;
             lacked_table = lacks_table;
-            let mut may_lag = || {
-                first_refused_at.get_or_insert_with(Instant::now).elapsed() < REFUSAL_GRACE_PERIOD
-            };
+            let mut may_lag =
+                || first_refused_at.get_or_insert_with(Instant::now).elapsed() < RETRY_REFUSALS_FOR;
             let why = match verdict {
-                Verdict::Welcome(_, ref peer) => {
-                    return self.check_key(peer).await.map(|()| verdict);
+                JoinOutcome::Welcome(_, ref peer) => {
+                    return self.check_peer_accepts_node_key(peer).await.map(|()| verdict);
                 }
                 // A machine with a number was added to a table of machines. If the peer has no
                 // table, it lags behind or the cluster was restored, so retry for a while.
-                Verdict::NoTable if self.has_number && may_lag() => NO_TABLE_REASON.to_owned(),
-                Verdict::NotAdded | Verdict::OtherCluster if may_lag() => {
-                    NOT_ADDED_REASON.to_owned()
+                JoinOutcome::NoTable if self.has_fixed_machine_number && may_lag() => {
+                    WAIT_REASON_NO_MACHINE_TABLE.to_owned()
                 }
-                Verdict::NoTable | Verdict::NotAdded | Verdict::OtherCluster => return Ok(verdict),
-                Verdict::Silent(why) | Verdict::NotNow(why) => why,
+                JoinOutcome::NotAdded | JoinOutcome::OtherCluster if may_lag() => {
+                    WAIT_REASON_NOT_ADDED.to_owned()
+                }
+                JoinOutcome::NoTable | JoinOutcome::NotAdded | JoinOutcome::OtherCluster => {
+                    return Ok(verdict);
+                }
+                JoinOutcome::Silent(why) | JoinOutcome::NotNow(why) => why,
             };
             if is_newly_without_table
                 || last_reported_at.is_none_or(|at| at.elapsed() > CALL_TIMEOUT)
@@ -153,22 +160,29 @@ impl Joining<'_> {
                 last_reported_at = Some(Instant::now());
             }
             reason.send_replace(why);
-            sleep(PAUSE).await;
+            sleep(JOIN_REQUEST_INTERVAL).await;
         }
     }
 
     /// Opens the ports of this machine, and returns the join request to send. The ports are served
     /// until the runtime is dropped, and report `reason` to callers.
-    async fn listen(&self, reason: &watch::Sender<String>) -> Result<JoinRequest, Failure> {
-        let Self { config, own, has_number, .. } = *self;
+    async fn open_ports_and_build_request(
+        &self,
+        reason: &watch::Sender<String>,
+    ) -> Result<JoinRequest, Failure> {
+        let Self { config, own_machine: own, has_fixed_machine_number: has_number, .. } = *self;
         let line = own.line().ok_or_else(|| {
             Failure::new(Exit::Usage, "a machine with `api_ports` cannot join by call")
         })?;
         let key_file =
             Some(&config.api.node_key_file).filter(|path| !has_number && !path.is_empty());
-        let secret = token::secret();
-        let callback = Callback { secret: secret.clone(), key_file: key_file.map(PathBuf::from) };
-        ports::serve(config, own, &self.access()?, callback, reason).await?;
+        let secret = token::generate_secret();
+        let callback = AddressCheckHandler {
+            join_secret: secret.clone(),
+            node_key_file: key_file.map(PathBuf::from),
+        };
+        ports::serve_ports_while_joining(config, own, &self.load_credentials()?, callback, reason)
+            .await?;
         let name =
             if has_number { line.member_name.clone() } else { Some(line.etcd_name().to_owned()) };
         Ok(JoinRequest {
@@ -179,36 +193,41 @@ impl Joining<'_> {
         })
     }
 
-    /// Sends `request` to the other peers, one more after each `PAUSE`, and returns the verdict
-    /// with the highest weight.
+    /// Sends `request` to the other peers, one more after each `JOIN_REQUEST_INTERVAL`, and returns
+    /// the verdict with the highest weight.
     ///
     /// Unlike a client's failover, this round does not end at the first response: a peer that lags
     /// may refuse a machine that another peer already admits.
-    async fn ask_all(&self, request: &JoinRequest) -> Result<Verdict, Failure> {
-        let tls = &self.access()?.tls();
+    async fn send_join_to_all_peers(&self, request: &JoinRequest) -> Result<JoinOutcome, Failure> {
+        let tls = &self.load_credentials()?.tls();
         let others = self.peers.iter().filter(|peer| !peer.is(&request.address));
         let asked = (0..).zip(others).map(|(turn, peer)| async move {
-            sleep(PAUSE * turn).await;
-            self.ask(tls.clone(), dialled(peer), request).await
+            sleep(JOIN_REQUEST_INTERVAL * turn).await;
+            self.send_join_request(tls.clone(), dialled(peer), request).await
         });
         let mut asked: FuturesUnordered<_> = asked.collect();
-        let mut best = Verdict::Silent("it knows no other member".to_owned());
+        let mut best = JoinOutcome::Silent("it knows no other member".to_owned());
         let mut wait = Duration::MAX;
         while let Ok(Some(verdict)) = timeout(wait, asked.next()).await {
-            best = std::cmp::max_by_key(best, verdict, Verdict::weight);
+            best = std::cmp::max_by_key(best, verdict, JoinOutcome::precedence);
             match best {
-                Verdict::Welcome(..) => break,
-                Verdict::Silent(_) => {}
-                Verdict::OtherCluster
-                | Verdict::NoTable
-                | Verdict::NotAdded
-                | Verdict::NotNow(_) => wait = SILENCE_MAX,
+                JoinOutcome::Welcome(..) => break,
+                JoinOutcome::Silent(_) => {}
+                JoinOutcome::OtherCluster
+                | JoinOutcome::NoTable
+                | JoinOutcome::NotAdded
+                | JoinOutcome::NotNow(_) => wait = FURTHER_RESPONSE_TIMEOUT,
             }
         }
         Ok(best)
     }
 
-    async fn ask(&self, tls: Tls, peer: Address, request: &JoinRequest) -> Verdict {
+    async fn send_join_request(
+        &self,
+        tls: Tls,
+        peer: Address,
+        request: &JoinRequest,
+    ) -> JoinOutcome {
         let path = format!("/proposer{PATH}");
         let body = json!(request).to_string();
         let mut post = Request::new(body.into());
@@ -217,24 +236,28 @@ impl Joining<'_> {
         let reply = match anonymous_client(tls).exchange(&peer, &path, post, 3 * CALL_TIMEOUT).await
         {
             // The peer runs an older version, which has no route for joins.
-            Ok(reply) if reply.status == StatusCode::NOT_FOUND => return Verdict::NoTable,
+            Ok(reply) if reply.status == StatusCode::NOT_FOUND => return JoinOutcome::NoTable,
             Ok(reply) => reply,
-            Err(fault) if fault.is_certificate && !self.has_number => {
-                return Verdict::Silent(format!("{}\n  hint: {AUTO_TLS_HINT}", fault.error));
+            Err(fault) if fault.is_certificate && !self.has_fixed_machine_number => {
+                return JoinOutcome::Silent(format!("{}\n  hint: {AUTO_TLS_HINT}", fault.error));
             }
-            Err(fault) => return Verdict::Silent(fault.error.to_string()),
+            Err(fault) => return JoinOutcome::Silent(fault.error.to_string()),
         };
         match serde_json::from_slice(&reply.body) {
             Ok(JoinResponse::Welcome(epoch, number)) => self
-                .member_table(&epoch, number)
-                .map_or(Verdict::OtherCluster, |table| Verdict::Welcome(Box::new(table), peer)),
-            Ok(JoinResponse::NoTable(name)) if name == self.config.cluster.name => Verdict::NoTable,
-            Ok(JoinResponse::NoTable(_)) => Verdict::OtherCluster,
-            Ok(JoinResponse::NotAdded) => Verdict::NotAdded,
-            Ok(JoinResponse::NotNow(why)) => Verdict::NotNow(format!("{peer} says: {why}")),
-            Err(_) => Verdict::Silent(match reason(&reply.body) {
+                .member_table_if_entry_matches(&epoch, number)
+                .map_or(JoinOutcome::OtherCluster, |table| {
+                    JoinOutcome::Welcome(Box::new(table), peer)
+                }),
+            Ok(JoinResponse::NoTable(name)) if name == self.config.cluster.name => {
+                JoinOutcome::NoTable
+            }
+            Ok(JoinResponse::NoTable(_)) => JoinOutcome::OtherCluster,
+            Ok(JoinResponse::NotAdded) => JoinOutcome::NotAdded,
+            Ok(JoinResponse::NotNow(why)) => JoinOutcome::NotNow(format!("{peer} says: {why}")),
+            Err(_) => JoinOutcome::Silent(match reason(&reply.body) {
                 // Do not quote the peer's reason: it may in turn quote the reason of this machine.
-                Some(why) if why.contains(WAITING_TO_JOIN) => format!("{peer} waits too"),
+                Some(why) if why.contains(WAITING_TO_JOIN_PREFIX) => format!("{peer} waits too"),
                 why => format!("{peer} says: {}", why.unwrap_or(reply.status.to_string())),
             }),
         }
@@ -242,25 +265,29 @@ impl Joining<'_> {
 
     /// Builds the local member table from a peer's response, which assigns this machine `number`.
     /// Returns `None` if that entry does not match this machine.
-    fn member_table(&self, epoch: &TableEpoch, number: u64) -> Option<LocalMemberTable> {
+    fn member_table_if_entry_matches(
+        &self,
+        epoch: &TableEpoch,
+        number: u64,
+    ) -> Option<LocalMemberTable> {
         let own = epoch.table().numbered(number)?.machine.clone();
-        if !self.has_number {
+        if !self.has_fixed_machine_number {
             // Pass no configured machines: their numbers were derived locally from etcd's flags,
             // and need not match the cluster's.
             return LocalMemberTable::new(epoch.epoch().clone(), own, &[]);
         }
-        let fits = own.nodes == self.own.line()?.nodes
+        let fits = own.nodes == self.own_machine.line()?.nodes
             && epoch.epoch().cluster == self.config.cluster.name;
         LocalMemberTable::new(epoch.epoch().clone(), own, &self.config.lines()?).filter(|_| fits)
     }
 
     /// Fails if `peer` refuses this machine's key of the nodes. The cluster sends the key only
     /// once, so a member that has lost its disk does not get it again.
-    async fn check_key(&self, peer: &Address) -> Result<(), Failure> {
-        if self.has_number || !self.config.tls.ca_file.is_empty() {
+    async fn check_peer_accepts_node_key(&self, peer: &Address) -> Result<(), Failure> {
+        if self.has_fixed_machine_number || !self.config.tls.ca_file.is_empty() {
             return Ok(());
         }
-        let client = anonymous_client(Tls::default()).showing(self.access()?.bearer());
+        let client = anonymous_client(Tls::default()).showing(self.load_credentials()?.bearer());
         if client
             .get(peer, "/peer/users", CALL_TIMEOUT)
             .await
@@ -280,16 +307,17 @@ impl Joining<'_> {
 
     /// Loads the credentials from their files. They are not cached, because the cluster may have
     /// delivered a key in the meantime.
-    fn access(&self) -> Result<Access, Failure> {
-        let found = access::read(self.config, self.config.named(&self.own.node_name(Role::Client)));
+    fn load_credentials(&self) -> Result<Access, Failure> {
+        let found =
+            access::read(self.config, self.config.named(&self.own_machine.node_name(Role::Client)));
         found.map(Access::new).map_err(|why| Failure::new(Exit::Error, why))
     }
 }
 
-impl Verdict {
+impl JoinOutcome {
     /// Converts this outcome into the input of the core's `Start::decide`. A table that came with
     /// the outcome is stored in `received_table`.
-    fn into_peers(self, received_table: &mut Option<LocalMemberTable>) -> Peers {
+    fn into_start_input(self, received_table: &mut Option<LocalMemberTable>) -> Peers {
         match self {
             Self::Silent(_) => Peers::Silent,
             Self::NoTable => Peers::NoTable,
@@ -301,7 +329,7 @@ impl Verdict {
         }
     }
 
-    const fn weight(&self) -> u8 {
+    const fn precedence(&self) -> u8 {
         match self {
             Self::Silent(_) => 0,
             Self::OtherCluster => 1,

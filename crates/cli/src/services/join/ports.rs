@@ -23,12 +23,12 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::PAUSE;
-use crate::connect::nodes::reports::WAITING_TO_JOIN;
+use super::JOIN_REQUEST_INTERVAL;
+use crate::connect::nodes::reports::WAITING_TO_JOIN_PREFIX;
 
-const WAITING_TITLE: &str = "This machine waits to join its cluster";
+const WAITING_TO_JOIN_TITLE: &str = "This machine waits to join its cluster";
 
-const LIMITS: ServerLimits = ServerLimits {
+const SERVER_LIMITS: ServerLimits = ServerLimits {
     connections_max: 256,
     header_read_timeout: CALL_TIMEOUT,
     stall_timeout: CALL_TIMEOUT,
@@ -36,27 +36,27 @@ const LIMITS: ServerLimits = ServerLimits {
 };
 
 /// Handles the call with which a member verifies that the join request came from this address.
-pub(super) struct Callback {
+pub(super) struct AddressCheckHandler {
     /// The random secret in this machine's join request.
-    pub(super) secret: String,
+    pub(super) join_secret: String,
     /// Where to store the nodes' key, if the cluster sends it.
-    pub(super) key_file: Option<PathBuf>,
+    pub(super) node_key_file: Option<PathBuf>,
 }
 
-struct Port {
+struct WaitingPortService {
     tls: Tls,
     /// Why the machine still waits.
-    reason: watch::Receiver<String>,
+    wait_reason: watch::Receiver<String>,
     /// The handler for the member's call back. It is set only on the peer port.
-    callback: Option<Arc<Callback>>,
+    address_check: Option<Arc<AddressCheckHandler>>,
 }
 
 /// Serves all ports of the machine `own` until the runtime is dropped.
-pub(super) async fn serve(
+pub(super) async fn serve_ports_while_joining(
     config: &Config,
     own: &MachineConfig,
     access: &Access,
-    callback: Callback,
+    callback: AddressCheckHandler,
     reason: &watch::Sender<String>,
 ) -> anyhow::Result<()> {
     let client = config.named(&own.node_name(Role::Client));
@@ -76,13 +76,22 @@ pub(super) async fn serve(
                 (true, false) => Tls::default(),
             };
             let listener = bind(url).await.with_context(|| format!("open the {name} port"))?;
-            let port = Port { tls, reason: reason.subscribe(), callback: callback.clone() };
+            let port = WaitingPortService {
+                tls,
+                wait_reason: reason.subscribe(),
+                address_check: callback.clone(),
+            };
             port.serve(listener);
         }
     }
     for path in &config.callers.sockets {
         let listener = Listener::unix(path).with_context(|| format!("listen at {path}"))?;
-        Port { tls: Tls::default(), reason: reason.subscribe(), callback: None }.serve(listener);
+        WaitingPortService {
+            tls: Tls::default(),
+            wait_reason: reason.subscribe(),
+            address_check: None,
+        }
+        .serve(listener);
     }
     Ok(())
 }
@@ -95,12 +104,12 @@ async fn bind(url: Url) -> Result<Listener, paxosd_http::BindError> {
     }))
 }
 
-impl Port {
+impl WaitingPortService {
     fn serve(self, listener: Listener) {
         let shutdown = (CancellationToken::new(), TaskTracker::new());
         tokio::spawn(paxosd_http::serve_fairly(
             listener,
-            || LIMITS,
+            || SERVER_LIMITS,
             Arc::new(self),
             None,
             shutdown,
@@ -109,7 +118,7 @@ impl Port {
 
     /// Responds to a health check like a running node without a quorum. With etcd's options that
     /// exclude the quorum from the check, the machine is healthy.
-    fn health(&self, query: Query<'_>) -> Response<Body> {
+    fn health_response(&self, query: Query<'_>) -> Response<Body> {
         let is_healthy = query.get("serializable") == Some("true")
             || query.get("exclude") == Some("linearizable_read");
         let (status, word) = if is_healthy {
@@ -117,7 +126,7 @@ impl Port {
         } else {
             (StatusCode::SERVICE_UNAVAILABLE, "unhealthy")
         };
-        let checks = [json!({ "name": "quorum", "ok": false, "detail": self.detail() })];
+        let checks = [json!({ "name": "quorum", "ok": false, "detail": self.wait_message() })];
         let checks = if is_healthy { &[] } else { &checks[..] };
         json_response(
             status,
@@ -125,23 +134,23 @@ impl Port {
         )
     }
 
-    fn detail(&self) -> String {
-        format!("{WAITING_TO_JOIN}: {}", *self.reason.borrow())
+    fn wait_message(&self) -> String {
+        format!("{WAITING_TO_JOIN_PREFIX}: {}", *self.wait_reason.borrow())
     }
 }
 
-impl Service for Port {
+impl Service for WaitingPortService {
     async fn call(self: Arc<Self>, mut request: Request<Incoming>) -> Response<Body> {
-        let result = match (request.uri().path(), &self.callback) {
+        let result = match (request.uri().path(), &self.address_check) {
             // A probe may name a role, as in `/learner/livez`.
             (path, _) if path.ends_with("/livez") => Ok(json_response(StatusCode::OK, &json!({}))),
-            ("/health" | "/readyz", _) => Ok(self.health(Query::of(request.uri()))),
+            ("/health" | "/readyz", _) => Ok(self.health_response(Query::of(request.uri()))),
             // No node runs yet, so there are no metrics.
             ("/metrics", _) => Ok(Response::new(Body::empty())),
             (CHECK_PATH, Some(callback)) => callback.respond(&mut request).await,
-            _ => Err(Problem::unavailable(WAITING_TITLE, Duration::from_secs(1))
+            _ => Err(Problem::unavailable(WAITING_TO_JOIN_TITLE, Duration::from_secs(1))
                 .member("joining", true)
-                .detail(self.detail())
+                .detail(self.wait_message())
                 .hint("start the other members, or correct their addresses on this machine")),
         };
         result.unwrap_or_else(Problem::into_response)
@@ -152,12 +161,12 @@ impl Service for Port {
     }
 }
 
-impl Callback {
+impl AddressCheckHandler {
     async fn respond(&self, request: &mut Request<Incoming>) -> Result<Response<Body>, Problem> {
         if request.method() == Method::POST {
             self.store_delivered_key(request).await?;
         }
-        Ok(json_response(StatusCode::OK, &proof(&self.secret)))
+        Ok(json_response(StatusCode::OK, &proof(&self.join_secret)))
     }
 
     /// Stores the key of the nodes that the member delivers. The key must be on disk before the
@@ -169,12 +178,13 @@ impl Callback {
             read_timeout: CALL_TIMEOUT,
         };
         let KeyDelivery { secret, keys } = parse_json(&read_json(request, &limit).await?)?;
-        if proof(&secret) != proof(&self.secret) {
+        if proof(&secret) != proof(&self.join_secret) {
             return Err(Problem::forbidden("This machine has not asked you"));
         }
-        let Some(file) = &self.key_file else { return Ok(()) };
+        let Some(file) = &self.node_key_file else { return Ok(()) };
         replace_private(file, keys.as_bytes()).map_err(|error| {
-            Problem::unavailable("The key cannot be stored", PAUSE).detail(error.to_string())
+            Problem::unavailable("The key cannot be stored", JOIN_REQUEST_INTERVAL)
+                .detail(error.to_string())
         })
     }
 }

@@ -12,10 +12,10 @@ use paxosd_core::types::{FormatVersion, Index, Revision};
 use paxosd_etcd::messages::KeyValue;
 use paxosd_etcd::{Saved, SavedError};
 
-use super::Founder;
+use super::FoundingLearner;
 use crate::output;
 use crate::output::exit::{Exit, Failure};
-use crate::services::backup_file::unusable;
+use crate::services::backup_file::unusable_backup_failure;
 
 /// Whether `file` is a regular file that begins like a database of etcd. A pipe is not inspected,
 /// because reading would consume its data.
@@ -28,18 +28,19 @@ pub(crate) fn is_snapshot(file: &Path) -> bool {
 
 /// Restores the keys and leases in the snapshot `file` into the directory of `founder`, and prints
 /// a summary.
-pub(crate) fn restore(file: &Path, founder: &Founder) -> Result<(), Failure> {
+pub(crate) fn restore_snapshot(file: &Path, founder: &FoundingLearner) -> Result<(), Failure> {
     let config = &founder.config;
     require_format(config, FormatVersion::JUMPS, "a cluster that begins with a snapshot of etcd")?;
     // Check the target first, because a large file takes long to read.
-    founder.check(Index::ZERO)?;
-    let store =
-        read(file, founder, &mut |text| output::print_to_stderr(&format!("warning: {text}")))?;
+    founder.check_can_restore(Index::ZERO)?;
+    let store = read_snapshot_into_store(file, founder, &mut |text| {
+        output::print_to_stderr(&format!("warning: {text}"));
+    })?;
     let max_bytes = store.usage().total_bytes_max;
     let backup = Backup::of_keys(store, config.log_limits());
-    founder.begin_with(backup, |error| unusable(file, &error))?;
+    founder.restore_and_report(backup, |error| unusable_backup_failure(file, &error))?;
     if config.keys.max_bytes.is_none() && max_bytes > Quota::NEW.max_bytes {
-        output::line(&format!(
+        output::print_line(&format!(
             "The keys need more than the default, so keys.max_bytes is {max_bytes}. Each learner \
              needs memory for that."
         ))?;
@@ -47,23 +48,32 @@ pub(crate) fn restore(file: &Path, founder: &Founder) -> Result<(), Failure> {
     if config.api.users {
         return Ok(());
     }
-    output::line("etcd's users and roles are not taken over, because api.users is not set.")
+    output::print_line("etcd's users and roles are not taken over, because api.users is not set.")
 }
 
-/// Like `restore`, but prints nothing, for use while a member starts. Warnings are passed to
-/// `warn`.
-pub(crate) fn import(
+/// Like `restore_snapshot`, but prints nothing, for use while a member starts. Warnings are passed
+/// to `warn`.
+pub(crate) fn restore_snapshot_quietly(
     file: &Path,
-    founder: &Founder,
+    founder: &FoundingLearner,
     warn: &mut dyn FnMut(String),
 ) -> Result<(), Failure> {
-    let backup = Backup::of_keys(read(file, founder, warn)?, founder.config.log_limits());
-    founder.write(backup, |error| unusable(file, &error)).map(drop)
+    let backup = Backup::of_keys(
+        read_snapshot_into_store(file, founder, warn)?,
+        founder.config.log_limits(),
+    );
+    founder
+        .write_restored_directory(backup, |error| unusable_backup_failure(file, &error))
+        .map(drop)
 }
 
-fn read(file: &Path, founder: &Founder, warn: &mut dyn FnMut(String)) -> Result<Store, Failure> {
+fn read_snapshot_into_store(
+    file: &Path,
+    founder: &FoundingLearner,
+    warn: &mut dyn FnMut(String),
+) -> Result<Store, Failure> {
     let config = &founder.config;
-    let damaged = |error: SavedError| failure(file, &error).hint(error.hint());
+    let damaged = |error: SavedError| cannot_restore_failure(file, &error).hint(error.hint());
     let opened = File::open(file);
     let opened = opened.map_err(|error| Failure::io(format!("open {}", file.display()), &error))?;
     let mut saved = Saved::open(opened).map_err(damaged)?;
@@ -73,9 +83,9 @@ fn read(file: &Path, founder: &Founder, warn: &mut dyn FnMut(String)) -> Result<
     // Import the history only if the revisions are kept. Otherwise they jump ahead, and all earlier
     // revisions are compacted anyway.
     let has_history = founder.continuation.keeps_revisions;
-    let mut store = match adopt(file, &mut saved, config, has_history) {
+    let mut store = match build_store_from_snapshot(file, &mut saved, config, has_history) {
         Err(failure) if has_history => {
-            let store = adopt(file, &mut saved, config, false)?;
+            let store = build_store_from_snapshot(file, &mut saved, config, false)?;
             warn(format!("the history is left out; with it, {}", failure.message));
             store
         }
@@ -99,7 +109,7 @@ fn read(file: &Path, founder: &Founder, warn: &mut dyn FnMut(String)) -> Result<
         require_format(config, FormatVersion::ROTATIONS, "a user with two tokens")?;
     }
     let hint = "without api.users, the users and roles are left out";
-    store.with_users(users).map_err(|error| failure(file, &error).hint(hint))
+    store.with_users(users).map_err(|error| cannot_restore_failure(file, &error).hint(hint))
 }
 
 /// Fails if `cluster.format_max` is below `format`. `what` names the feature that needs this format
@@ -114,14 +124,14 @@ fn require_format(config: &Config, format: FormatVersion, what: &str) -> Result<
 
 /// Builds a store from the leases and keys in `saved`, with their earlier versions if `has_history`
 /// is set.
-fn adopt(
+fn build_store_from_snapshot(
     file: &Path,
     saved: &mut Saved<File>,
     config: &Config,
     has_history: bool,
 ) -> Result<Store, Failure> {
-    let damaged = |error: SavedError| failure(file, &error).hint(error.hint());
-    let refused = |error| refusal(file, &error);
+    let damaged = |error: SavedError| cannot_restore_failure(file, &error).hint(error.hint());
+    let refused = |error| adoption_failure(file, &error);
     let grants = saved.leases().iter().filter_map(|(id, ttl)| {
         Some(Grant { lease: LeaseId::new(*id)?, ttl: u64::try_from(*ttl).unwrap_or(0) })
     });
@@ -135,7 +145,7 @@ fn adopt(
     };
     for version in versions {
         let (key, is_current) = version.map_err(damaged)?;
-        check_length(file, &key, config.limits.request_bytes)?;
+        check_entry_fits_request(file, &key, config.limits.request_bytes)?;
         let add = if is_current { Adoption::add } else { Adoption::add_past };
         add(&mut adoption, &key.key, key.head(), &key.value).map_err(refused)?;
     }
@@ -145,7 +155,7 @@ fn adopt(
 
 /// Fails if a key and its value exceed the request limit `bytes_max`. Such an entry might not fit
 /// into a message to another learner either.
-fn check_length(file: &Path, key: &KeyValue, bytes_max: usize) -> Result<(), Failure> {
+fn check_entry_fits_request(file: &Path, key: &KeyValue, bytes_max: usize) -> Result<(), Failure> {
     let bytes = key.key.len() + key.value.len();
     if bytes <= bytes_max {
         return Ok(());
@@ -157,8 +167,8 @@ fn check_length(file: &Path, key: &KeyValue, bytes_max: usize) -> Result<(), Fai
         .hint(format!("raise limits.request_bytes, which is {bytes_max}")))
 }
 
-fn refusal(file: &Path, error: &AdoptionError) -> Failure {
-    let failure = failure(file, error);
+fn adoption_failure(file: &Path, error: &AdoptionError) -> Failure {
+    let failure = cannot_restore_failure(file, error);
     if let AdoptionError::NoSpace { enough_bytes, .. } = error {
         return Failure::new(Exit::Refused, failure.message)
             .hint(format!("raise keys.max_bytes, for example to {enough_bytes}"));
@@ -166,6 +176,6 @@ fn refusal(file: &Path, error: &AdoptionError) -> Failure {
     failure.hint("`paxosd keys import FILE` gives the keys new revisions, in a running cluster")
 }
 
-fn failure(file: &Path, error: &dyn std::error::Error) -> Failure {
+fn cannot_restore_failure(file: &Path, error: &dyn std::error::Error) -> Failure {
     Failure::new(Exit::Error, format!("{} cannot be restored: {error}", file.display()))
 }

@@ -9,22 +9,31 @@ use crate::output::printable;
 
 /// The note for every restore with etcd's flags. These conditions cannot be checked: each member
 /// has its own flags, and the data does not show whether the token is new.
-pub(crate) const FLAGS: &str = "note: all members need the same --initial-cluster, and a new
+pub(crate) const ETCD_FLAGS_NOTE: &str =
+    "note: all members need the same --initial-cluster, and a new
   --initial-cluster-token. The old token brings back the nodes' first key.
   Flags from `paxosd init --restore` have both.";
 
 /// Returns a warning if the machines or the secrets in `config` may be out of date.
 /// `is_from_etcd_flags` is true if `config` was generated from etcd's flags.
-pub(super) fn warning(config: &Config, is_from_etcd_flags: bool, epoch: &Epoch) -> Option<String> {
-    other_machines(config, is_from_etcd_flags, epoch)
-        .or_else(|| is_from_etcd_flags.then(|| FLAGS.to_owned()))
+pub(super) fn outdated_config_warning(
+    config: &Config,
+    is_from_etcd_flags: bool,
+    epoch: &Epoch,
+) -> Option<String> {
+    machine_mismatch_warning(config, is_from_etcd_flags, epoch)
+        .or_else(|| is_from_etcd_flags.then(|| ETCD_FLAGS_NOTE.to_owned()))
 }
 
-fn other_machines(config: &Config, is_from_etcd_flags: bool, epoch: &Epoch) -> Option<String> {
-    let Some(table) = &epoch.machines else { return other_acceptors(config, epoch) };
+fn machine_mismatch_warning(
+    config: &Config,
+    is_from_etcd_flags: bool,
+    epoch: &Epoch,
+) -> Option<String> {
+    let Some(table) = &epoch.machines else { return acceptor_mismatch_warning(config, epoch) };
     let saved: Vec<&Machine> =
         table.entries.iter().filter(|it| it.has_started).map(|it| &it.machine).collect();
-    let found = differences(&saved, &config.lines().unwrap_or_default())?;
+    let found = describe_machine_differences(&saved, &config.lines().unwrap_or_default())?;
     let text = format!("the data knows other machines. The configuration {found}");
     if is_drill(&config.cluster.name) {
         return Some(format!("warning: {}", printable(&text)));
@@ -50,7 +59,7 @@ fn other_machines(config: &Config, is_from_etcd_flags: bool, epoch: &Epoch) -> O
 
 /// Describes how the `listed` machines differ from the `saved` ones, or returns `None` if they
 /// match. If all addresses have changed, the move is taken to be intentional and is not reported.
-fn differences(saved: &[&Machine], listed: &[Machine]) -> Option<String> {
+fn describe_machine_differences(saved: &[&Machine], listed: &[Machine]) -> Option<String> {
     let line = |of: &Machine| listed.iter().find(|machine| machine.etcd_name() == of.etcd_name());
     let has_stayed =
         |machine: &Machine| line(machine).map(|line| line.address.is(&machine.address));
@@ -70,7 +79,7 @@ fn differences(saved: &[&Machine], listed: &[Machine]) -> Option<String> {
 
 /// Returns a warning if the acceptors of `config` and `epoch` differ. This is the fallback for data
 /// without a table of machines, which has only the ids of its members.
-fn other_acceptors(config: &Config, epoch: &Epoch) -> Option<String> {
+fn acceptor_mismatch_warning(config: &Config, epoch: &Epoch) -> Option<String> {
     let listed = || config.nodes.iter().filter(|node| node.role == Role::Acceptor);
     let more = listed().filter(|node| !epoch.acceptors.contains_key(&AcceptorId(node.id)));
     let lacking = epoch.acceptors.keys().filter(|id| listed().all(|node| node.id != id.node()));

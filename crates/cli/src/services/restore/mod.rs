@@ -20,35 +20,35 @@ use paxosd_storage::{
     member_table, restore_directory,
 };
 
-pub(crate) use self::etcd::import;
+pub(crate) use self::etcd::restore_snapshot_quietly;
 use crate::args::FounderArgs;
-use crate::connect::config::{config_file, own_machine};
+use crate::connect::config::{config_file, named_machine_and_env};
 use crate::output;
 use crate::output::exit::{Exit, Failure};
 use crate::output::progress::with_progress;
-use crate::services::backup_file::keys_in;
+use crate::services::backup_file::describe_keys_and_leases;
 
 /// The learner whose directory receives the saved data. The other learners of the new cluster copy
 /// the data from it.
-pub(crate) struct Founder {
+pub(crate) struct FoundingLearner {
     name: String,
-    pub(crate) path: PathBuf,
+    pub(crate) node_dir: PathBuf,
     pub(crate) identity: Identity,
     /// The segment size in bytes, and the current Unix time in milliseconds.
-    pub(crate) settings: (u64, u64),
+    pub(crate) segment_bytes_and_now_ms: (u64, u64),
     pub(crate) continuation: Continuation,
     /// The highest revision that callers have seen, if the operator has named it.
-    above: Option<Revision>,
+    highest_revision_seen: Option<Revision>,
     /// The configuration of the new cluster.
     pub(crate) config: Config,
 }
 
-impl Founder {
+impl FoundingLearner {
     /// Finds the learner that `args` name in the configuration of the new cluster.
     pub(crate) fn of(args: &FounderArgs, env: &Env) -> Result<Self, Failure> {
         let file = config_file(args.config.as_deref(), env);
         let config = Config::load(&file, env)?;
-        let node = match own_machine(&config, args.name.as_deref(), env) {
+        let node = match named_machine_and_env(&config, args.name.as_deref(), env) {
             Some((machine, env)) => {
                 config.identify(Some(&machine.node_name(Role::Learner)), &env)?
             }
@@ -64,47 +64,52 @@ impl Founder {
         let now_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
         Ok(Self {
             name: node.name,
-            path,
+            node_dir: path,
             identity: Identity { cluster, node: node.id, role: node.role },
-            settings: (config.journal.segment_bytes, now_ms),
+            segment_bytes_and_now_ms: (config.journal.segment_bytes, now_ms),
             continuation: Continuation {
                 skip_to: args.skip_to.map(Index::new),
                 keeps_revisions: args.keep_revisions,
             },
-            above: args.above.map(Revision::new),
+            highest_revision_seen: args.above.map(Revision::new),
             config,
         })
     }
 
     /// Checks that the learner's directory is unused, and that `--skip-to` fits data whose last
     /// value has the index `newest`.
-    pub(crate) fn check(&self, newest: Index) -> Result<(), Failure> {
-        check_target(&self.path, newest, self.continuation.skip_to).map_err(|error| {
+    pub(crate) fn check_can_restore(&self, newest: Index) -> Result<(), Failure> {
+        check_target(&self.node_dir, newest, self.continuation.skip_to).map_err(|error| {
             restore_failure(error, |error| Failure::from(anyhow::Error::new(error)))
         })
     }
 
     /// Marks the learner's directory as being restored. Call this before a long step: if that step
     /// fails, the mark keeps the learner from starting an empty cluster.
-    pub(crate) fn begin(&self) -> Result<(), Failure> {
-        self.check(Index::ZERO)?;
-        Ok(begin_restore(&self.path).map_err(anyhow::Error::new)?)
+    pub(crate) fn mark_restore_in_progress(&self) -> Result<(), Failure> {
+        self.check_can_restore(Index::ZERO)?;
+        Ok(begin_restore(&self.node_dir).map_err(anyhow::Error::new)?)
     }
 
     /// Returns the index of the first new value, given that the last restored value has the index
     /// `newest`.
-    pub(crate) fn next(&self, newest: Index) -> Index {
+    pub(crate) fn next_value_index(&self, newest: Index) -> Index {
         self.continuation.skip_to.unwrap_or_else(|| newest.next())
     }
 
     /// Returns a message that explains at which revision the keys continue after the revision
     /// `newest`. `redo` describes what the operator must do before repeating the command with
     /// `--above`.
-    pub(crate) fn revisions(&self, newest: Revision, redo: &str) -> String {
-        self.revisions_above(self.above, newest, redo)
+    pub(crate) fn describe_next_revision(&self, newest: Revision, redo: &str) -> String {
+        self.describe_next_revision_above(self.highest_revision_seen, newest, redo)
     }
 
-    fn revisions_above(&self, seen: Option<Revision>, newest: Revision, redo: &str) -> String {
+    fn describe_next_revision_above(
+        &self,
+        seen: Option<Revision>,
+        newest: Revision,
+        redo: &str,
+    ) -> String {
         if self.continuation.keeps_revisions {
             return "The keys continue with the next revision, which callers may have seen before."
                 .to_owned();
@@ -113,14 +118,15 @@ impl Founder {
         let mut text = format!(
             "The keys continue at a far higher revision{above}, and all earlier ones are compacted."
         );
-        if self.above.is_none() {
+        if self.highest_revision_seen.is_none() {
             text = format!(
                 "{text}\nPrograms may have seen even higher ones if the cluster had a restore, a \
                  recovery or an import after this data was saved. Then {redo}, and run this again \
                  with --above REVISION."
             );
         }
-        if Jump::may_be_long(seen.unwrap_or_default().max(newest), self.settings.1) {
+        if Jump::may_be_long(seen.unwrap_or_default().max(newest), self.segment_bytes_and_now_ms.1)
+        {
             text += "\nRevisions can have more than 14 digits, so programs in Lua, such as \
                      APISIX, can miss changes.";
         }
@@ -129,23 +135,27 @@ impl Founder {
 
     /// Restores `backup` into the learner's directory, and prints a summary. `broken` builds the
     /// failure for a damaged backup.
-    pub(crate) fn begin_with<R: Read>(
+    pub(crate) fn restore_and_report<R: Read>(
         &self,
         backup: Backup<R>,
         broken: impl Fn(BackupError) -> Failure,
     ) -> Result<(), Failure> {
-        let next = self.next(backup.contents().index);
-        let backup = backup.continuing_above(self.above.unwrap_or_default());
-        let seen = backup.seen().or(self.above);
-        let keys = self.write(backup, broken)?;
-        output::line(&format!(
+        let next = self.next_value_index(backup.contents().index);
+        let backup = backup.continuing_above(self.highest_revision_seen.unwrap_or_default());
+        let seen = backup.seen().or(self.highest_revision_seen);
+        let keys = self.write_restored_directory(backup, broken)?;
+        output::print_line(&format!(
             "{} has everything now. Start all nodes of the new cluster; the next value gets index \
              {next}.\nIt has {}. {}",
             self.name,
-            keys_in(&keys),
-            self.revisions_above(seen, keys.revision(), &format!("delete {}", self.path.display()))
+            describe_keys_and_leases(&keys),
+            self.describe_next_revision_above(
+                seen,
+                keys.revision(),
+                &format!("delete {}", self.node_dir.display())
+            )
         ))?;
-        self.report_users(keys.users())
+        self.print_restored_users_note(keys.users())
     }
 
     /// Whether the configuration was generated by `paxosd etcd --print-config`.
@@ -155,31 +165,39 @@ impl Founder {
 
     /// Prints what the operator should check before starting the cluster. `newest` is the newest
     /// epoch in the saved data.
-    pub(crate) fn advise(&self, newest: &Epoch) -> Result<(), Failure> {
+    pub(crate) fn print_advice_before_start(&self, newest: &Epoch) -> Result<(), Failure> {
         match self.continuation.skip_to {
-            Some(to) => output::line(&format!(
+            Some(to) => output::print_line(&format!(
                 "`paxosd read --all` shows the old values. A restore on another learner needs \
                  --skip-to {to}."
             ))?,
             None => output::print_to_stderr(&format!(
                 "warning: the indices of lost values are used again, so readers of the list can \
                  miss new ones\n  hint: to prevent that, delete {}, and add --skip-to auto",
-                self.path.display()
+                self.node_dir.display()
             )),
         }
-        if let Some(warning) = machines::warning(&self.config, self.is_from_etcd_flags(), newest) {
+        if let Some(warning) =
+            machines::outdated_config_warning(&self.config, self.is_from_etcd_flags(), newest)
+        {
             output::print_to_stderr(&warning);
         }
         Ok(())
     }
 
-    fn write<R: Read>(
+    fn write_restored_directory<R: Read>(
         &self,
         backup: Backup<R>,
         broken: impl Fn(BackupError) -> Failure,
     ) -> Result<Store, Failure> {
         let restored = with_progress("writing the directory", None, || {
-            restore_directory(&self.path, &self.identity, backup, self.continuation, self.settings)
+            restore_directory(
+                &self.node_dir,
+                &self.identity,
+                backup,
+                self.continuation,
+                self.segment_bytes_and_now_ms,
+            )
         });
         let keys = restored.map_err(|error| restore_failure(error, broken))?;
         // Delete the local member table, because the new cluster takes its machines from its
@@ -197,7 +215,7 @@ impl Founder {
         Ok(keys)
     }
 
-    fn report_users(&self, table: &Table) -> Result<(), Failure> {
+    fn print_restored_users_note(&self, table: &Table) -> Result<(), Failure> {
         if table.users.is_empty() {
             return Ok(());
         }
@@ -207,7 +225,7 @@ impl Founder {
                  `users: true` under `api:` before you start the nodes",
             );
         }
-        output::line(
+        output::print_line(
             "The users and roles are as they were saved, without their logins. Repeat later \
              revocations and changes of passwords; `paxosd users list` shows the users.",
         )

@@ -4,11 +4,11 @@ use paxosd_core::types::Role;
 use paxosd_survey::Cluster;
 use paxosd_survey::cluster::{Machine, Node};
 
-use super::{UNRESPONSIVE_STATES, below_table, tone};
-use crate::output::{Cell, NOTHING, Table, Tone, printable};
+use super::{UNRESPONSIVE_STATES, node_state_tone, notes_below_table};
+use crate::output::{Cell, EMPTY_CELL, Table, Tone, printable};
 
 /// How many machines are healthy, in words. `None` if the configuration has no machines.
-pub(crate) fn health(cluster: &Cluster) -> Option<String> {
+pub(crate) fn healthy_machines_summary(cluster: &Cluster) -> Option<String> {
     let is_healthy =
         |machine: &&Machine| nodes_of(cluster, machine).iter().all(|node| node.healthy);
     let healthy = cluster.machines.iter().filter(is_healthy).count();
@@ -17,15 +17,19 @@ pub(crate) fn health(cluster: &Cluster) -> Option<String> {
 }
 
 /// A table with a row for each machine, and for each node that belongs to none.
-pub(crate) fn table(cluster: &Cluster, colour: bool, width: Option<usize>) -> String {
+pub(crate) fn format_machine_table(
+    cluster: &Cluster,
+    colour: bool,
+    width: Option<usize>,
+) -> String {
     let mut table = Table::new([("MACHINE", 0), ("API", 2), ("STATE", 0), ("SLOT", 1)]);
     for machine in &cluster.machines {
         let nodes = nodes_of(cluster, machine);
         let with_role = |role| nodes.iter().copied().find(|node| node.role == role);
-        table.row([
+        table.add_row([
             printable(&machine.name).into_owned().into(),
-            address(with_role(Role::Client)),
-            state(&nodes),
+            api_address_cell(with_role(Role::Client)),
+            machine_state_cell(&nodes),
             Cell::number(with_role(Role::Learner).and_then(|learner| learner.slot)),
         ]);
     }
@@ -33,24 +37,29 @@ pub(crate) fn table(cluster: &Cluster, colour: bool, width: Option<usize>) -> St
         |node: &&Node| cluster.machines.iter().all(|machine| !machine.nodes.contains(&node.name));
     for node in cluster.nodes.iter().filter(is_alone) {
         let name = printable(&node.name);
-        let state = Cell::new(printable(&node.state), tone(node));
-        table.row([name.into_owned().into(), address(Some(node)), state, Cell::number(node.slot)]);
+        let state = Cell::new(printable(&node.state), node_state_tone(node));
+        table.add_row([
+            name.into_owned().into(),
+            api_address_cell(Some(node)),
+            state,
+            Cell::number(node.slot),
+        ]);
     }
-    table.render(colour, width) + &below_table(cluster, width)
+    table.render(colour, width) + &notes_below_table(cluster, width)
 }
 
 fn nodes_of<'c>(cluster: &'c Cluster, machine: &Machine) -> Vec<&'c Node> {
     cluster.nodes.iter().filter(|node| machine.nodes.contains(&node.name)).collect()
 }
 
-fn address(node: Option<&Node>) -> Cell {
+fn api_address_cell(node: Option<&Node>) -> Cell {
     let address = node.and_then(|node| node.api.split_once("://"));
-    printable(address.map_or(NOTHING, |(_, address)| address)).into_owned().into()
+    printable(address.map_or(EMPTY_CELL, |(_, address)| address)).into_owned().into()
 }
 
 /// Returns the state of a machine as a table cell. If only some of its `nodes` have a problem, the
 /// cell names those nodes.
-fn state(nodes: &[&Node]) -> Cell {
+fn machine_state_cell(nodes: &[&Node]) -> Cell {
     if nodes.iter().all(|node| UNRESPONSIVE_STATES.contains(&&*node.state)) {
         return Cell::new("down", Tone::Bad);
     }

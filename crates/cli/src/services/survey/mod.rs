@@ -12,10 +12,10 @@ use paxosd_survey::{Cluster, Kind, Plan, Surveyor, Target, unreachable_api_port}
 
 use crate::connect::config::host_of;
 use crate::connect::nodes::reports::ReportResponses;
-use crate::connect::nodes::{FoundIn, Nodes};
+use crate::connect::nodes::{NodeListSource, Nodes};
 use crate::endpoint::Endpoint;
-use crate::output::exit::{Exit, Failure, IS_IT_RUNNING};
-use crate::output::{Cell, NOTHING, Table, Tone, printable, wrapped};
+use crate::output::exit::{Exit, Failure, IS_CLUSTER_RUNNING_HINT};
+use crate::output::{Cell, EMPTY_CELL, Table, Tone, printable, wrapped};
 
 /// The states of a node that does not answer.
 pub(crate) const UNRESPONSIVE_STATES: [&str; 2] = ["down", "no answer"];
@@ -27,8 +27,8 @@ pub(crate) const UNRESPONSIVE_STATES: [&str; 2] = ["down", "no answer"];
 /// node itself.
 ///
 /// Fails if the nodes refuse the caller, because then nothing is known about the cluster.
-pub(crate) async fn state_of(nodes: &Nodes, env: &Env) -> Result<Cluster, Failure> {
-    let mut cluster = reported_or_observed(nodes, env).await?;
+pub(crate) async fn fetch_cluster_state(nodes: &Nodes, env: &Env) -> Result<Cluster, Failure> {
+    let mut cluster = node_report_or_own_survey(nodes, env).await?;
     // Nodes with established links do no DNS lookups, so add the slow lookups that this process has
     // seen.
     if !has_finding(&cluster, Kind::HostUnresolved) {
@@ -39,11 +39,11 @@ pub(crate) async fn state_of(nodes: &Nodes, env: &Env) -> Result<Cluster, Failur
 }
 
 /// Returns a node's report, or the result of querying all nodes directly if that is more accurate.
-async fn reported_or_observed(nodes: &Nodes, env: &Env) -> Result<Cluster, Failure> {
+async fn node_report_or_own_survey(nodes: &Nodes, env: &Env) -> Result<Cluster, Failure> {
     let (reported, mut plan) = match &nodes.source {
-        FoundIn::File(config) => {
+        NodeListSource::File(config) => {
             let reported = request_report(nodes, config, env).await?;
-            let mut plan = plan_of(config, env);
+            let mut plan = survey_plan_from_config(config, env);
             match reported {
                 // The table of machines in the log is authoritative, and the file may be out of
                 // date.
@@ -58,15 +58,17 @@ async fn reported_or_observed(nodes: &Nodes, env: &Env) -> Result<Cluster, Failu
                 // it no longer lists, because one of them may still be the leader.
                 Some(reported) if !lists_all_nodes(&reported, config) => {
                     if config.nodes.iter().any(|node| has_node(&reported, node)) {
-                        add_joined(&mut plan, &reported);
+                        add_reported_nodes_to_plan(&mut plan, &reported);
                     }
                     (None, plan)
                 }
                 reported => (reported, plan),
             }
         }
-        FoundIn::Report(report) => (Some((**report).clone()), plan_for(nodes, &report.cluster)),
-        FoundIn::Gossip(cluster) => (None, plan_for(nodes, cluster)),
+        NodeListSource::Report(report) => {
+            (Some((**report).clone()), survey_plan_from_discovery(nodes, &report.cluster))
+        }
+        NodeListSource::Gossip(cluster) => (None, survey_plan_from_discovery(nodes, cluster)),
     };
     let Some(mut reported) = reported else {
         return Ok(Surveyor::new(nodes.client.clone()).look(&plan).await);
@@ -82,9 +84,9 @@ async fn reported_or_observed(nodes: &Nodes, env: &Env) -> Result<Cluster, Failu
         reported.findings.extend(unreachable_api_port(&nodes.client, &plan).await);
         return Ok(reported);
     }
-    add_joined(&mut plan, &reported);
+    add_reported_nodes_to_plan(&mut plan, &reported);
     let mut observed = Surveyor::new(nodes.client.clone()).look(&plan).await;
-    if !is_better(&observed, &reported, is_old) {
+    if !is_own_survey_more_accurate(&observed, &reported, is_old) {
         return Ok(reported);
     }
     // Keep these findings from the report: only a node knows the events of the last minutes, and
@@ -102,7 +104,7 @@ async fn reported_or_observed(nodes: &Nodes, env: &Env) -> Result<Cluster, Failu
 
 /// Whether the state that this process has `observed` is more accurate than the state that a node
 /// has `reported`. `is_old` is true if that node runs an older version.
-fn is_better(observed: &Cluster, reported: &Cluster, is_old: bool) -> bool {
+fn is_own_survey_more_accurate(observed: &Cluster, reported: &Cluster, is_old: bool) -> bool {
     let responding = |cluster: &Cluster| {
         cluster.nodes.iter().filter(|node| !UNRESPONSIVE_STATES.contains(&&*node.state)).count()
     };
@@ -125,17 +127,18 @@ fn has_finding(cluster: &Cluster, kind: Kind) -> bool {
 }
 
 /// Adds to `plan` the nodes that only `reported` lists, such as those that joined by gossip.
-fn add_joined(plan: &mut Plan, reported: &Cluster) {
+fn add_reported_nodes_to_plan(plan: &mut Plan, reported: &Cluster) {
     for node in &reported.nodes {
         let (Ok(id), Ok(api)) = (NodeId::new(node.id.into()), node.api.parse()) else { continue };
         if plan.nodes.iter().all(|target| target.id != id) {
-            plan.nodes.push(Target { votes: false, ..target(id, &node.name, node.role, &api) });
+            plan.nodes
+                .push(Target { votes: false, ..survey_target(id, &node.name, node.role, &api) });
         }
     }
 }
 
 /// Returns the survey target for a node of which only the API port is known.
-fn target(id: NodeId, name: &str, role: Role, api: &Endpoint) -> Target {
+fn survey_target(id: NodeId, name: &str, role: Role, api: &Endpoint) -> Target {
     Target {
         id,
         name: name.to_owned(),
@@ -151,11 +154,11 @@ fn target(id: NodeId, name: &str, role: Role, api: &Endpoint) -> Target {
 }
 
 /// Queries all nodes of `config` directly, and returns the state of the cluster.
-pub(crate) async fn survey(client: &HttpClient, config: &Config, env: &Env) -> Cluster {
-    Surveyor::new(client.clone()).look(&plan_of(config, env)).await
+pub(crate) async fn survey_all_nodes(client: &HttpClient, config: &Config, env: &Env) -> Cluster {
+    Surveyor::new(client.clone()).look(&survey_plan_from_config(config, env)).await
 }
 
-fn plan_of(config: &Config, env: &Env) -> Plan {
+fn survey_plan_from_config(config: &Config, env: &Env) -> Plan {
     let mut plan = Plan::of(config, rfc3339(unix_ms()));
     for (target, node) in plan.nodes.iter_mut().zip(&config.nodes) {
         target.ask_at.host = host_of(node, env);
@@ -164,9 +167,12 @@ fn plan_of(config: &Config, env: &Env) -> Plan {
 }
 
 /// Returns the survey plan for nodes that were discovered from a URL.
-fn plan_for(nodes: &Nodes, cluster: &str) -> Plan {
-    let nodes =
-        nodes.all.iter().map(|node| target(node.id, &node.name, node.role, &node.api)).collect();
+fn survey_plan_from_discovery(nodes: &Nodes, cluster: &str) -> Plan {
+    let nodes = nodes
+        .all
+        .iter()
+        .map(|node| survey_target(node.id, &node.name, node.role, &node.api))
+        .collect();
     Plan { cluster: cluster.to_owned(), at: rfc3339(unix_ms()), nodes, ..Plan::default() }
 }
 
@@ -219,13 +225,13 @@ fn has_node(cluster: &Cluster, node: &NodeConfig) -> bool {
 }
 
 /// Fails, with advice, if the cluster cannot accept writes. The message does not name the cause,
-/// because `headline` shows it.
-pub(crate) fn check_writes(cluster: &Cluster) -> Result<(), Failure> {
+/// because `status_headline` shows it.
+pub(crate) fn check_cluster_accepts_writes(cluster: &Cluster) -> Result<(), Failure> {
     if cluster.can_choose() {
         return Ok(());
     }
     if cluster.nodes.iter().all(|node| node.state == "down") {
-        return Err(all_down(cluster));
+        return Err(all_nodes_down_failure(cluster));
     }
     let failure = Failure::new(Exit::Unavailable, "the cluster cannot take writes now");
     let worst = cluster.findings.iter().find(|finding| finding.severity == Severity::Error);
@@ -236,12 +242,12 @@ pub(crate) fn check_writes(cluster: &Cluster) -> Result<(), Failure> {
 }
 
 /// Returns the failure to report when no node of `cluster` responds.
-pub(crate) fn all_down(cluster: &Cluster) -> Failure {
+pub(crate) fn all_nodes_down_failure(cluster: &Cluster) -> Failure {
     match cluster.findings.iter().find(|finding| finding.kind == Kind::HostUnresolved.word()) {
         Some(finding) => Failure::new(Exit::Unavailable, printable(&finding.text))
-            .about("no node answers")
+            .with_headline("no node answers")
             .hint(as_hint(&finding.advice)),
-        None => Failure::new(Exit::Unavailable, "no node answers").hint(IS_IT_RUNNING),
+        None => Failure::new(Exit::Unavailable, "no node answers").hint(IS_CLUSTER_RUNNING_HINT),
     }
 }
 
@@ -253,7 +259,7 @@ fn as_hint(advice: &str) -> String {
 }
 
 /// One line: the leader, how many acceptors vote, and how many nodes are healthy.
-pub(crate) fn headline(cluster: &Cluster, colour: bool) -> String {
+pub(crate) fn status_headline(cluster: &Cluster, colour: bool) -> String {
     let leader = match &cluster.leader {
         Some(leader) => {
             let machine =
@@ -269,7 +275,7 @@ pub(crate) fn headline(cluster: &Cluster, colour: bool) -> String {
     let total = votes.have + votes.missing.len();
     let votes =
         tone.paint(&format!("{have} of {total} acceptors vote, {} needed", votes.need), colour);
-    let health = machines::health(cluster).unwrap_or_else(|| {
+    let health = machines::healthy_machines_summary(cluster).unwrap_or_else(|| {
         format!("{} of {} nodes healthy", cluster.healthy(), cluster.nodes.len())
     });
     format!("{leader}; {votes}; {health}")
@@ -277,7 +283,7 @@ pub(crate) fn headline(cluster: &Cluster, colour: bool) -> String {
 
 /// The nodes that belong to other clusters, one per line, and what to do about them. `None` if
 /// there are none.
-pub(crate) fn foreign_nodes(cluster: &Cluster) -> Option<String> {
+pub(crate) fn describe_foreign_nodes(cluster: &Cluster) -> Option<String> {
     let mixed =
         cluster.findings.iter().find(|finding| finding.kind == Kind::MixedDirectories.word());
     let is_explained =
@@ -295,22 +301,23 @@ pub(crate) fn foreign_nodes(cluster: &Cluster) -> Option<String> {
 }
 
 /// Returns a line with advice for each finding that the table does not already show.
-pub(crate) fn remarks(cluster: &Cluster) -> impl Iterator<Item = String> {
+pub(crate) fn finding_lines(cluster: &Cluster) -> impl Iterator<Item = String> {
     let shown = [Kind::NodeUnhealthy, Kind::OtherCluster].map(Kind::word);
-    // If writes are impossible, omit the advice for the worst finding here: `check_writes` prints
-    // it last.
+    // If writes are impossible, omit the advice for the worst finding here:
+    // `check_cluster_accepts_writes` prints it last.
     let is_hint = |at: usize| at == 0 && !cluster.can_choose();
     let findings = cluster.findings.iter().enumerate();
     let findings = findings.filter(move |(_, finding)| !shown.contains(&finding.kind.as_str()));
     findings.map(move |(at, finding)| {
         let advice = if is_hint(at) { "" } else { &finding.advice };
-        let line = format!("{}: {} {advice}", word(finding.severity).0, finding.text);
+        let line =
+            format!("{}: {} {advice}", severity_label_and_tone(finding.severity).0, finding.text);
         printable(line.trim_end()).into_owned()
     })
 }
 
 /// Returns the label and the colour for a finding of this severity.
-pub(crate) const fn word(severity: Severity) -> (&'static str, Tone) {
+pub(crate) const fn severity_label_and_tone(severity: Severity) -> (&'static str, Tone) {
     match severity {
         Severity::Error => ("Error", Tone::Bad),
         Severity::Warning => ("Warning", Tone::Warning),
@@ -320,7 +327,7 @@ pub(crate) const fn word(severity: Severity) -> (&'static str, Tone) {
 
 /// A table with a row for each node that fits into `width` columns. Below it are the reasons of
 /// unhealthy nodes, what learners have deleted, and the size of the store.
-pub(crate) fn table(cluster: &Cluster, colour: bool, width: Option<usize>) -> String {
+pub(crate) fn format_node_table(cluster: &Cluster, colour: bool, width: Option<usize>) -> String {
     let mut table = Table::new([
         ("NAME", 0),
         ("ID", 3),
@@ -335,29 +342,31 @@ pub(crate) fn table(cluster: &Cluster, colour: bool, width: Option<usize>) -> St
     for node in &cluster.nodes {
         let monitor = node.monitor.as_deref().and_then(|url| url.parse::<Endpoint>().ok());
         let leader = node.current_leader.map(|id| cluster.name_of(id));
-        table.row([
+        table.add_row([
             printable(&node.name).into_owned().into(),
             node.id.to_string().into(),
             node.role.as_str().into(),
-            printable(node.api.split_once("://").map_or(NOTHING, |(_, it)| it)).into_owned().into(),
+            printable(node.api.split_once("://").map_or(EMPTY_CELL, |(_, it)| it))
+                .into_owned()
+                .into(),
             monitor
                 .map_or_else(
-                    || NOTHING.to_owned(),
+                    || EMPTY_CELL.to_owned(),
                     |endpoint| format!(":{}", endpoint.address.port),
                 )
                 .into(),
-            Cell::new(printable(&node.state), tone(node)),
-            leader.unwrap_or_else(|| NOTHING.to_owned()).into(),
+            Cell::new(printable(&node.state), node_state_tone(node)),
+            leader.unwrap_or_else(|| EMPTY_CELL.to_owned()).into(),
             Cell::number(node.slot),
             Cell::number(node.delivered_index),
         ]);
     }
-    table.render(colour, width) + &below_table(cluster, width)
+    table.render(colour, width) + &notes_below_table(cluster, width)
 }
 
 /// Returns the notes that follow a table of nodes or machines, after an empty line. The result may
 /// be empty.
-pub(crate) fn below_table(cluster: &Cluster, width: Option<usize>) -> String {
+pub(crate) fn notes_below_table(cluster: &Cluster, width: Option<usize>) -> String {
     let mut reasons = String::new();
     for node in &cluster.nodes {
         if let Some(reason) = node.reason.as_deref().filter(|_| node.state == "unhealthy") {
@@ -376,7 +385,9 @@ pub(crate) fn below_table(cluster: &Cluster, width: Option<usize>) -> String {
     let place =
         cluster.archives.first().map(|archive| format!(" It is in {}", printable(&archive.url)));
     let archive = cluster.archive.map(|state| state.sentence() + &place.unwrap_or_default());
-    for line in replication_summary(cluster).into_iter().chain(archive).chain(store_size(cluster)) {
+    for line in
+        replication_summary(cluster).into_iter().chain(archive).chain(store_size_summary(cluster))
+    {
         reasons.push('\n');
         reasons.push_str(&wrapped(&line, width));
     }
@@ -395,7 +406,7 @@ fn replication_summary(cluster: &Cluster) -> Option<String> {
 }
 
 /// The size of the key-value store and the free disk, if the store is used.
-fn store_size(cluster: &Cluster) -> Option<String> {
+fn store_size_summary(cluster: &Cluster) -> Option<String> {
     let keys = cluster.keys.filter(|keys| keys.bytes + keys.history_bytes > 0)?;
     let free = cluster.nodes.iter().filter_map(|node| Some(node.disk?.free_bytes)).min();
     Some(format!(
@@ -413,14 +424,14 @@ fn store_size(cluster: &Cluster) -> Option<String> {
 
 /// Formats the cluster's state as tab-separated records for shell scripts, as
 /// `docs/reference/cli.md` specifies. Add new fields only at the end of a record.
-pub(crate) fn records(cluster: &Cluster) -> String {
+pub(crate) fn format_script_records(cluster: &Cluster) -> String {
     let number = |number: Option<u64>| number.map(|it| it.to_string()).unwrap_or_default();
     let Votes { need, have, missing } = &cluster.quorum;
-    let leader = cluster.leader.iter().map(|leader| record(&["leader", &leader.name]));
-    let quorum = record(&["quorum", &need.to_string(), &have.to_string()]);
-    let missing = missing.iter().map(|name| record(&["missing", name]));
+    let leader = cluster.leader.iter().map(|leader| tab_separated_line(&["leader", &leader.name]));
+    let quorum = tab_separated_line(&["quorum", &need.to_string(), &have.to_string()]);
+    let missing = missing.iter().map(|name| tab_separated_line(&["missing", name]));
     let nodes = cluster.nodes.iter().map(|node| {
-        record(&[
+        tab_separated_line(&[
             "node",
             &node.name,
             &node.id.to_string(),
@@ -440,13 +451,13 @@ pub(crate) fn records(cluster: &Cluster) -> String {
 }
 
 /// One line with tabs between `fields`. No field is empty, because a shell's `read` would skip it.
-fn record(fields: &[&str]) -> String {
+fn tab_separated_line(fields: &[&str]) -> String {
     let fields =
-        fields.iter().map(|field| printable(if field.is_empty() { NOTHING } else { field }));
+        fields.iter().map(|field| printable(if field.is_empty() { EMPTY_CELL } else { field }));
     fields.collect::<Vec<_>>().join("\t") + "\n"
 }
 
-pub(crate) fn tone(node: &Node) -> Tone {
+pub(crate) fn node_state_tone(node: &Node) -> Tone {
     match node.state.as_str() {
         _ if !node.healthy => Tone::Bad,
         "leader" => Tone::Good,
@@ -507,13 +518,13 @@ mod tests {
         first.reason = Some("a \"b\"\tc\n".to_owned());
         (second.api, second.monitor) = (String::new(), None);
         assert_eq!(
-            records(&cluster),
+            format_script_records(&cluster),
             "leader\tproposer1\nquorum\t2\t1\nmissing\tacceptor2\nmissing\tacceptor3\n\
              node\tproposer1\t1\tproposer\thttp://127.0.0.1:3001\thttp://127.0.0.1:8001\tfalse\t\
              unhealthy\t12\t3\t17\t4\ta \"b\"\\u0009c\\u000a\n\
              node\tproposer2\t2\tproposer\t-\t-\tfalse\tdown\t-\t-\t-\t-\t-\n"
         );
-        assert_eq!(records(&Cluster::default()), "quorum\t0\t0\n");
+        assert_eq!(format_script_records(&Cluster::default()), "quorum\t0\t0\n");
     }
 
     #[test]
@@ -527,10 +538,10 @@ mod tests {
             ("client1", "serving", 0, None),
         ]);
         assert_eq!(
-            headline(&cluster, false),
+            status_headline(&cluster, false),
             "leader: proposer1; 1 of 3 acceptors vote, 2 needed; 5 of 10 nodes healthy"
         );
-        let shown = table(&cluster, false, None);
+        let shown = format_node_table(&cluster, false, None);
         let rows: Vec<&str> = shown.lines().collect();
         for (at, row) in [
             (
@@ -549,7 +560,7 @@ mod tests {
         }
         assert_eq!(rows.len(), 13);
         for width in [30, 60, 80, 100] {
-            let table = table(&cluster, false, Some(width));
+            let table = format_node_table(&cluster, false, Some(width));
             assert!(table.lines().all(|row| row.chars().count() <= width), "{table}");
         }
     }
@@ -557,20 +568,20 @@ mod tests {
     #[test]
     fn deleted_values_are_reported_below_the_table() {
         let mut cluster = cluster(&[("learner1", "learning", 12, Some(17))]);
-        assert!(!table(&cluster, false, None).contains("keeps"));
+        assert!(!format_node_table(&cluster, false, None).contains("keeps"));
         let learner = cluster.nodes.iter_mut().find(|node| node.name == "learner1").unwrap();
         learner.oldest_index = Some(9);
-        let shown = table(&cluster, false, None);
+        let shown = format_node_table(&cluster, false, None);
         assert!(shown.ends_with("\n\nlearner1 keeps the values from index 9 on."), "{shown}");
     }
 
     #[test]
     fn a_node_of_another_cluster_is_reported_with_its_reason() {
         let mut cluster = cluster(&[]);
-        assert_eq!(foreign_nodes(&cluster), None);
+        assert_eq!(describe_foreign_nodes(&cluster), None);
         cluster.nodes[3].state = "other cluster".to_owned();
         cluster.nodes[3].reason = Some("the node there belongs to cluster `b`, not `a`".to_owned());
-        let told = foreign_nodes(&cluster).unwrap();
+        let told = describe_foreign_nodes(&cluster).unwrap();
         let lines: Vec<&str> = told.lines().collect();
         assert_eq!(lines[0], "acceptor1 belongs to cluster `b`, not `a`.");
         assert_eq!(lines.len(), 2);

@@ -10,18 +10,18 @@ use crate::connect::credentials::{PAXOSD_CA_FILE, PAXOSD_TOKEN_FILE};
 use crate::output::exit::{Exit, Failure};
 use crate::output::shell_quoted;
 use crate::services::certs::CA_FILE;
-use crate::services::certs::authority::has_authority;
-use crate::services::files::{ETC, create_dir, write};
+use crate::services::certs::authority::has_ca_files;
+use crate::services::files::{INSTALLED_CONFIG_DIR, create_private_dir, write_private_file};
 
 /// The paths of the configuration, the administrator's token and the certificates within a
 /// directory of `paxosd init`.
-const CONFIG: &str = "admin/cluster.yaml";
-const TOKEN: &str = "admin/token";
-const TLS: &str = "admin/tls";
+const ADMIN_CONFIG_PATH: &str = "admin/cluster.yaml";
+const ADMIN_TOKEN_PATH: &str = "admin/token";
+const ADMIN_TLS_DIR: &str = "admin/tls";
 
 /// The files that machines must install.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Changed {
+pub(super) enum ChangedFiles {
     /// Only the certificates of the CAs.
     Authorities,
     /// The certificates of the CAs, and each machine's own certificate and key.
@@ -30,46 +30,47 @@ pub(super) enum Changed {
 
 /// The location of the certificates that `paxosd certs` reads and writes.
 #[derive(Debug)]
-pub(super) struct Directory {
+pub(super) struct CertsDirectory {
     /// The directory with the CA and the originals of all certificates.
-    pub(super) tls: PathBuf,
+    pub(super) tls_dir: PathBuf,
     /// The enclosing directory of `paxosd init`, if there is one.
-    init: Option<PathBuf>,
+    init_dir: Option<PathBuf>,
 }
 
-impl Directory {
+impl CertsDirectory {
     /// Resolves the path `given` by the user. A directory of `paxosd init`, its `admin` and its
     /// `admin/tls` all resolve to that `admin/tls`. Any other path is used as it is.
-    pub(super) fn of(given: &Path) -> Result<Self, Failure> {
+    pub(super) fn resolve(given: &Path) -> Result<Self, Failure> {
         let init_root = |path: &Path| {
             let is_init = |(suffix, root): &(&str, &Path)| {
-                let has_own_ca = *suffix != TLS && has_authority(path);
-                path.ends_with(suffix) && root.join(CONFIG).is_file() && !has_own_ca
+                let has_own_ca = *suffix != ADMIN_TLS_DIR && has_ca_files(path);
+                path.ends_with(suffix) && root.join(ADMIN_CONFIG_PATH).is_file() && !has_own_ca
             };
-            let mut roots = ["", "admin", TLS].into_iter().zip(path.ancestors());
+            let mut roots = ["", "admin", ADMIN_TLS_DIR].into_iter().zip(path.ancestors());
             roots.find(is_init).map(|(_, root)| root.to_owned())
         };
         let init = init_root(given).or_else(|| init_root(&given.canonicalize().ok()?));
-        let tls = init.as_ref().map_or_else(|| given.to_owned(), |init| init.join(TLS));
+        let tls = init.as_ref().map_or_else(|| given.to_owned(), |init| init.join(ADMIN_TLS_DIR));
         // Without this check a new CA would be created, which the running machines do not trust.
-        if init.is_some() && !has_authority(&tls) {
+        if init.is_some() && !has_ca_files(&tls) {
             let message = format!("{} is missing", tls.join(CA_FILE).display());
             return Err(Failure::new(Exit::Refused, message)
                 .hint("put the certificate of the cluster's CA there; a machine has a copy"));
         }
-        Ok(Self { tls, init })
+        Ok(Self { tls_dir: tls, init_dir: init })
     }
 
     /// Returns the path of the cluster's configuration, if `paxosd init` created this directory.
     pub(super) fn config_file(&self) -> Option<PathBuf> {
-        self.init.as_ref().map(|init| init.join(CONFIG))
+        self.init_dir.as_ref().map(|init| init.join(ADMIN_CONFIG_PATH))
     }
 
     /// Returns `env` with the administrator's token and the CA of this directory added. Variables
     /// that `env` already sets take precedence.
     pub(super) fn with_credentials(&self, env: &Env) -> Env {
-        let token = self.init.as_ref().map(|init| (PAXOSD_TOKEN_FILE, init.join(TOKEN)));
-        let files = token.into_iter().chain([(PAXOSD_CA_FILE, self.tls.join(CA_FILE))]);
+        let token =
+            self.init_dir.as_ref().map(|init| (PAXOSD_TOKEN_FILE, init.join(ADMIN_TOKEN_PATH)));
+        let files = token.into_iter().chain([(PAXOSD_CA_FILE, self.tls_dir.join(CA_FILE))]);
         let own = files.filter(|(_, file)| file.exists());
         let own = own.map(|(name, file)| (name.to_owned(), file.display().to_string()));
         own.chain(env.clone()).collect()
@@ -77,15 +78,15 @@ impl Directory {
 
     /// Copies the `changed` files into the subdirectories of `machines`, if `paxosd init` created
     /// this directory. Returns the instructions for installing the files.
-    pub(super) fn distribute(
+    pub(super) fn copy_to_machine_dirs(
         &self,
         machines: &[&MachineConfig],
-        changed: Changed,
+        changed: ChangedFiles,
     ) -> Result<String, Failure> {
-        let Some(init) = self.init.as_ref().filter(|_| !machines.is_empty()) else {
+        let Some(init) = self.init_dir.as_ref().filter(|_| !machines.is_empty()) else {
             return Ok(match changed {
-                Changed::Authorities => format!("Copy {CA_FILE} to the machine of each node."),
-                Changed::All => {
+                ChangedFiles::Authorities => format!("Copy {CA_FILE} to the machine of each node."),
+                ChangedFiles::All => {
                     format!("Copy {CA_FILE}, NAME.crt and NAME.key to the machine of each node.")
                 }
             });
@@ -94,18 +95,21 @@ impl Directory {
         for MachineConfig { name, host, .. } in machines {
             let dir = init.join(name);
             let mut files = vec![CA_FILE.to_owned()];
-            if changed == Changed::All {
+            if changed == ChangedFiles::All {
                 files.extend(["crt", "key"].map(|ending| format!("{name}.{ending}")));
             }
-            create_dir(&dir)?;
+            create_private_dir(&dir)?;
             for file in &files {
-                copy(&self.tls.join(file), &dir, file)?;
+                copy_private_file(&self.tls_dir.join(file), &dir, file)?;
             }
             // The command lists only the changed files, because the machine may have newer versions
             // of the others.
             let files: Vec<String> = files.iter().map(|file| format!("{name}/{file}")).collect();
             lines.push(format!("\nCopy {} to {host}, and run there:", shell_quoted(&dir)));
-            lines.push(format!("  sudo install -o paxosd -m 400 -t {ETC} {}", files.join(" ")));
+            lines.push(format!(
+                "  sudo install -o paxosd -m 400 -t {INSTALLED_CONFIG_DIR} {}",
+                files.join(" ")
+            ));
         }
         lines.push("\nThe machines need no restart.".to_owned());
         Ok(lines.join("\n"))
@@ -113,8 +117,8 @@ impl Directory {
 }
 
 /// Copies the text file `from` to the file `name` in `dir`.
-pub(super) fn copy(from: &Path, dir: &Path, name: &str) -> Result<(), Failure> {
+pub(super) fn copy_private_file(from: &Path, dir: &Path, name: &str) -> Result<(), Failure> {
     let text = fs::read_to_string(from)
         .map_err(|error| Failure::io(format_args!("read {}", from.display()), &error))?;
-    write(dir, name, &text)
+    write_private_file(dir, name, &text)
 }

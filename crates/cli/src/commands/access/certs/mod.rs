@@ -14,61 +14,64 @@ use paxosd_http::access::is_name;
 use paxosd_http::tls::pem::Content;
 use paxosd_http::tls::{Expiry, Position};
 
-use self::directory::{Changed, Directory};
+use self::directory::{CertsDirectory, ChangedFiles};
 use self::new_ca::CaChange;
 use crate::args::CertsArgs;
-use crate::connect::config::{cluster_as_written, has_file};
+use crate::connect::config::{has_cluster_file, load_cluster_config_as_written};
 use crate::connect::credentials::PAXOSD_CA_FILE;
 use crate::output::exit::{Exit, Failure};
-use crate::output::{self, counted, shell_quoted};
-use crate::process::wait_for;
-use crate::services::certs::authority::has_authority;
+use crate::output::{self, count_with_noun, shell_quoted};
+use crate::process::block_on;
+use crate::services::certs::authority::has_ca_files;
 use crate::services::certs::{
-    CA_DAYS, CA_FILE, CA_KEY_FILE, DAY, certificate_subjects, inherit, make, make_for_callers,
-    names_in, owners_in, text_of,
+    CA_FILE, CA_KEY_FILE, CA_VALIDITY_DAYS, DAY, alt_names_in_certificate, certificate_owners_in,
+    certificate_subjects, inherit_extra_hosts, issue_caller_certificates, issue_node_certificates,
+    read_pem_file,
 };
 
 /// Makes a certificate for each node or for some callers, and a CA if there is none yet.
 pub(crate) fn certs(args: &CertsArgs, env: &Env) -> Result<(), Failure> {
-    let directory = Directory::of(&args.dir)?;
+    let directory = CertsDirectory::resolve(&args.dir)?;
     let file = args.config.clone().or_else(|| directory.config_file());
-    let config = cluster_as_written(file.as_deref(), env)?;
-    let dir = &directory.tls;
+    let config = load_cluster_config_as_written(file.as_deref(), env)?;
+    let dir = &directory.tls_dir;
     if args.new_ca {
-        if !has_file(file.as_deref(), env) {
+        if !has_cluster_file(file.as_deref(), env) {
             return Err(Failure::new(
                 Exit::Usage,
                 "--new-ca needs the list of the cluster's nodes",
             )
             .hint("name its configuration with --config"));
         }
-        return wait_for(CaChange { args, directory: &directory, config: &config, env }.advance());
+        return block_on(
+            CaChange { args, directory: &directory, config: &config, env }.run_next_step(),
+        );
     }
-    let is_new = !has_authority(dir);
+    let is_new = !has_ca_files(dir);
     let instructions = if args.callers.is_empty() {
         // In a directory that `paxosd init` created, renewing the certificates of all nodes also
         // renews those of the callers.
         let callers = directory.config_file().filter(|_| args.nodes.is_empty());
-        let callers = callers.map(|_| callers_in(dir)).unwrap_or_default();
+        let callers = callers.map(|_| callers_with_certificates(dir)).unwrap_or_default();
         issue_for_nodes(args, &directory, &config, &callers)?
     } else {
         issue_for_callers(args, dir, &config)?
     };
     if is_new {
-        output::line(&format!(
+        output::print_line(&format!(
             "{} has a new CA. Only those who get its {CA_FILE} accept its certificates. Keep \
              {CA_KEY_FILE} in a safe place: who has it can play any {}.",
             dir.display(),
             if args.callers.is_empty() { "node" } else { "caller" }
         ))?;
     }
-    output::line(&instructions)?;
+    output::print_line(&instructions)?;
     if is_new && args.callers.is_empty() {
         warn_of_second_ca(dir, &config, env);
     }
     let nodes = certificate_subjects(&config, &args.nodes);
     let first = args.callers.first().map(String::as_str).or_else(|| Some(nodes.first()?.name));
-    if let Some(warning) = first.and_then(|name| ca_warning(dir, name)) {
+    if let Some(warning) = first.and_then(|name| ca_expiry_warning(dir, name)) {
         output::print_to_stderr(&warning);
     }
     Ok(())
@@ -78,19 +81,20 @@ pub(crate) fn certs(args: &CertsArgs, env: &Env) -> Result<(), Failure> {
 /// instructions for installing them.
 fn issue_for_nodes(
     args: &CertsArgs,
-    directory: &Directory,
+    directory: &CertsDirectory,
     config: &Config,
     callers: &[String],
 ) -> Result<String, Failure> {
-    let dir = &directory.tls;
+    let dir = &directory.tls_dir;
     let days = args.days;
     let mut nodes = certificate_subjects(config, &args.nodes);
-    let mut kept = if args.forget_hosts { Vec::new() } else { inherit(dir, config, &mut nodes) };
+    let mut kept =
+        if args.forget_hosts { Vec::new() } else { inherit_extra_hosts(dir, config, &mut nodes) };
     kept.retain(|host| !args.hosts.contains(host));
-    make(dir, config, &nodes, days, &args.hosts)?;
+    issue_node_certificates(dir, config, &nodes, days, &args.hosts)?;
     let machines: Vec<_> = nodes.iter().filter_map(|it| config.machine(it.name)).collect();
     let owner = if machines.is_empty() { "node" } else { "machine" };
-    let owners = counted(u64::try_from(nodes.len()).unwrap_or(u64::MAX), owner);
+    let owners = count_with_noun(u64::try_from(nodes.len()).unwrap_or(u64::MAX), owner);
     let mut lines = vec![format!(
         "{} has new certificates for {owners}, valid for {days} days.",
         dir.display()
@@ -100,11 +104,11 @@ fn issue_for_nodes(
         lines.push(format!("They keep the earlier hosts: {kept}. --forget-hosts drops them."));
     }
     if !callers.is_empty() {
-        make_for_callers(dir, config, callers, days)?;
+        issue_caller_certificates(dir, config, callers, days)?;
         let callers = callers.join(", ");
         lines.push(format!("Give these callers their new NAME.crt and NAME.key: {callers}."));
     }
-    lines.push(directory.distribute(&machines, Changed::All)?);
+    lines.push(directory.copy_to_machine_dirs(&machines, ChangedFiles::All)?);
     Ok(lines.join("\n"))
 }
 
@@ -119,12 +123,12 @@ fn issue_for_callers(args: &CertsArgs, dir: &Path, config: &Config) -> Result<St
                 .hint("write 1 to 63 letters, digits and any of `-_.@`"));
         }
         let is_listed = config.named(name).is_some() || config.machine(name).is_some();
-        if name == "ca" || is_listed || !names_in(dir, name).is_empty() {
+        if name == "ca" || is_listed || !alt_names_in_certificate(dir, name).is_empty() {
             let message = format!("{name}.crt and {name}.key are the files of a node or of the CA");
             return Err(Failure::new(Exit::Refused, message).hint("give the caller another name"));
         }
     }
-    make_for_callers(dir, config, callers, *days)?;
+    issue_caller_certificates(dir, config, callers, *days)?;
     Ok(format!(
         "{} has new certificates for {}, valid for {days} days.\n\
          Give each caller its NAME.crt and NAME.key. The nodes need {CA_FILE} as \
@@ -136,8 +140,11 @@ fn issue_for_callers(args: &CertsArgs, dir: &Path, config: &Config) -> Result<St
 
 /// Returns the callers that have a certificate in `dir`. Unlike the certificate of a node, that of
 /// a caller has no alternative names.
-fn callers_in(dir: &Path) -> Vec<String> {
-    owners_in(dir).into_iter().filter(|name| names_in(dir, name).is_empty()).collect()
+fn callers_with_certificates(dir: &Path) -> Vec<String> {
+    certificate_owners_in(dir)
+        .into_iter()
+        .filter(|name| alt_names_in_certificate(dir, name).is_empty())
+        .collect()
 }
 
 /// Warns if the cluster already uses a different CA from the one just created in `dir`.
@@ -158,14 +165,14 @@ fn warn_of_second_ca(dir: &Path, config: &Config, env: &Env) {
 
 /// Returns a warning if the CA expires before the new certificate of `name`, which would then stop
 /// working early.
-fn ca_warning(dir: &Path, name: &str) -> Option<String> {
-    let text = |file: &str| text_of(dir, file, Content::Certificates).ok();
+fn ca_expiry_warning(dir: &Path, name: &str) -> Option<String> {
+    let text = |file: &str| read_pem_file(dir, file, Content::Certificates).ok();
     let expiry = Expiry::of(&text(&format!("{name}.crt"))?, &text(CA_FILE)?)?;
     let Expiry { at_s, position: position @ Position::Ca(_) } = &expiry else { return None };
-    // Warn only if the CA is more than a day old. A new CA already has the longest validity that a
-    // certificate can get.
+    // Do not warn about a CA that was just created. Such a CA already has the longest validity that
+    // a certificate can get.
     let left = (UNIX_EPOCH + Duration::from_secs(*at_s)).duration_since(SystemTime::now());
-    (left.unwrap_or_default() < DAY * (CA_DAYS - 1)).then(|| {
+    (left.unwrap_or_default() < DAY * (CA_VALIDITY_DAYS - 1)).then(|| {
         format!(
             "warning: the {position} {}, and the new certificates stop working with it\n  hint: {}",
             expiry.when(),

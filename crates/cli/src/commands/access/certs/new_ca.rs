@@ -18,37 +18,38 @@ use paxosd_http::tls::pem::Content;
 use paxosd_http::{Certificates, ClientError, Tls, TlsMode};
 use paxosd_survey::Cluster;
 
-use super::directory::{Changed, Directory, copy};
-use super::{callers_in, issue_for_nodes};
+use super::directory::{CertsDirectory, ChangedFiles, copy_private_file};
+use super::{callers_with_certificates, issue_for_nodes};
 use crate::args::CertsArgs;
-use crate::connect::client::{anonymous_client, why};
+use crate::connect::client::{anonymous_client, describe_transport_error};
 use crate::connect::config::endpoint_of;
 use crate::connect::nodes::Nodes;
 use crate::endpoint::Endpoint;
 use crate::output;
 use crate::output::exit::{Exit, Failure};
-use crate::services::certs::authority::{authority, has_authority};
+use crate::services::certs::authority::{has_ca_files, load_or_create_ca};
 use crate::services::certs::{
-    CA_FILE, CA_KEY_FILE, certificate_subjects, make_for_callers, names_in, owners_in, text_of,
+    CA_FILE, CA_KEY_FILE, alt_names_in_certificate, certificate_owners_in, certificate_subjects,
+    issue_caller_certificates, read_pem_file,
 };
-use crate::services::files::write;
-use crate::services::survey::state_of;
+use crate::services::files::write_private_file;
+use crate::services::survey::fetch_cluster_state;
 
 /// The directory with the new CA, and the file in it with the number of the last completed step.
-const STATE_DIR: &str = "new-ca";
-const STEP_FILE: &str = "step";
+const NEW_CA_STATE_DIR: &str = "new-ca";
+const LAST_STEP_FILE: &str = "step";
 
-/// The base names of two certificates in `STATE_DIR`, one issued by each CA. They are used only for
-/// the test handshakes.
-const NEW_CA_PROBE: &str = "paxosd-ca-check";
-const OLD_CA_PROBE: &str = "old";
+/// The base names of two certificates in `NEW_CA_STATE_DIR`, one issued by each CA. They are used
+/// only for the test handshakes.
+const NEW_CA_TEST_CERT_NAME: &str = "paxosd-ca-check";
+const OLD_CA_TEST_CERT_NAME: &str = "old";
 
 /// How long a node may take to respond.
-const TIMEOUT: Duration = Duration::from_secs(3);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A step of the replacement. After each step, the machines must install new files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Step {
+enum CaReplacementStep {
     /// Step 1: the machines trust both CAs.
     TrustBoth,
     /// Step 2: the machines use certificates of the new CA.
@@ -60,53 +61,53 @@ enum Step {
 /// One invocation of `paxosd certs --new-ca`.
 pub(super) struct CaChange<'a> {
     pub(super) args: &'a CertsArgs,
-    pub(super) directory: &'a Directory,
+    pub(super) directory: &'a CertsDirectory,
     pub(super) config: &'a Config,
     pub(super) env: &'a Env,
 }
 
 impl CaChange<'_> {
     /// Takes the next step if the last one is complete, and prints what to do.
-    pub(super) async fn advance(&self) -> Result<(), Failure> {
-        let last = self.last_step()?;
+    pub(super) async fn run_next_step(&self) -> Result<(), Failure> {
+        let last = self.last_completed_step()?;
         if let Some(last) = last.filter(|_| !self.args.unchecked) {
-            self.check(last).await?;
+            self.check_step_is_installed(last).await?;
         }
         let (step, instructions) = match last {
-            None => (1, self.trust_both()?),
-            Some(Step::TrustBoth) => (2, self.reissue()?),
-            Some(Step::Reissue) => (3, self.drop_old()?),
-            Some(Step::DropOld) => {
+            None => (1, self.create_and_trust_new_ca()?),
+            Some(CaReplacementStep::TrustBoth) => (2, self.reissue_certificates()?),
+            Some(CaReplacementStep::Reissue) => (3, self.drop_old_ca()?),
+            Some(CaReplacementStep::DropOld) => {
                 let state_dir = self.state_dir();
                 fs::remove_dir_all(&state_dir).map_err(|error| {
                     Failure::io(format_args!("delete {}", state_dir.display()), &error)
                 })?;
-                return output::line("The CA is replaced.");
+                return output::print_line("The CA is replaced.");
             }
         };
         // Record the step last, so that an interrupted step is repeated.
-        write(&self.state_dir(), STEP_FILE, &format!("{step}\n"))?;
-        output::line(&format!(
+        write_private_file(&self.state_dir(), LAST_STEP_FILE, &format!("{step}\n"))?;
+        output::print_line(&format!(
             "Step {step} of 3: {instructions}\nThen run this command again. It checks the nodes, \
              but it cannot check your callers."
         ))
     }
 
     fn state_dir(&self) -> PathBuf {
-        self.directory.tls.join(STATE_DIR)
+        self.directory.tls_dir.join(NEW_CA_STATE_DIR)
     }
 
     /// Returns the last completed step, or `None` if no replacement is in progress.
-    fn last_step(&self) -> Result<Option<Step>, Failure> {
-        let file = self.state_dir().join(STEP_FILE);
+    fn last_completed_step(&self) -> Result<Option<CaReplacementStep>, Failure> {
+        let file = self.state_dir().join(LAST_STEP_FILE);
         if !file.exists() {
             return Ok(None);
         }
         let failed = |error| Failure::io(format_args!("read {}", file.display()), &error);
         match fs::read_to_string(&file).map_err(failed)?.trim() {
-            "1" => Ok(Some(Step::TrustBoth)),
-            "2" => Ok(Some(Step::Reissue)),
-            "3" => Ok(Some(Step::DropOld)),
+            "1" => Ok(Some(CaReplacementStep::TrustBoth)),
+            "2" => Ok(Some(CaReplacementStep::Reissue)),
+            "3" => Ok(Some(CaReplacementStep::DropOld)),
             _ => Err(Failure::new(Exit::Error, format!("{} is damaged", file.display()))
                 .hint("write the number of the last step into it: 1, 2 or 3")),
         }
@@ -114,46 +115,51 @@ impl CaChange<'_> {
 
     /// Step 1: creates the new CA, and adds it to the trusted CAs. This does not need the key of
     /// the old CA, which may be lost.
-    fn trust_both(&self) -> Result<String, Failure> {
-        let (tls, state_dir) = (&self.directory.tls, self.state_dir());
+    fn create_and_trust_new_ca(&self) -> Result<String, Failure> {
+        let (tls, state_dir) = (&self.directory.tls_dir, self.state_dir());
         let nodes = certificate_subjects(self.config, &[]);
-        let has_files = |name: &&str| owners_in(tls).contains(*name);
-        let node = nodes.iter().map(|it| it.name).find(has_files).filter(|_| has_authority(tls));
+        let has_files = |name: &&str| certificate_owners_in(tls).contains(*name);
+        let node = nodes.iter().map(|it| it.name).find(has_files).filter(|_| has_ca_files(tls));
         let node = node.ok_or_else(|| {
             let message = format!("{} has no CA with certificates of these nodes", tls.display());
             Failure::new(Exit::Refused, message)
                 .hint("name the directory of the cluster's CA, and its configuration with --config")
         })?;
-        let old = authorities(tls)?;
-        authority(&state_dir, &self.config.cluster.name)?;
+        let old = read_ca_certificates(tls)?;
+        load_or_create_ca(&state_dir, &self.config.cluster.name)?;
         // Keep a certificate of the old CA, to check at the end that the nodes reject it.
         for ending in ["crt", "key"] {
-            copy(
+            copy_private_file(
                 &tls.join(format!("{node}.{ending}")),
                 &state_dir,
-                &format!("{OLD_CA_PROBE}.{ending}"),
+                &format!("{OLD_CA_TEST_CERT_NAME}.{ending}"),
             )?;
         }
-        let new = authorities(&state_dir)?;
-        write(tls, CA_FILE, &format!("{}\n{new}", old.replace(&new, "").trim_end()))?;
+        let new = read_ca_certificates(&state_dir)?;
+        write_private_file(tls, CA_FILE, &format!("{}\n{new}", old.replace(&new, "").trim_end()))?;
         Ok(format!(
             "everybody trusts the old and the new CA.\n{} has both now. Give it to all \
              callers.\n{}",
             tls.join(CA_FILE).display(),
-            self.distribute(Changed::Authorities)?
+            self.copy_to_all_machine_dirs(ChangedFiles::Authorities)?
         ))
     }
 
     /// Step 2: issues certificates of the new CA for all nodes and callers.
-    fn reissue(&self) -> Result<String, Failure> {
-        let tls = &self.directory.tls;
-        copy(&self.state_dir().join(CA_KEY_FILE), tls, CA_KEY_FILE)?;
-        let instructions =
-            issue_for_nodes(self.args, self.directory, self.config, &callers_in(tls))?;
-        let mut others = owners_in(tls);
+    fn reissue_certificates(&self) -> Result<String, Failure> {
+        let tls = &self.directory.tls_dir;
+        copy_private_file(&self.state_dir().join(CA_KEY_FILE), tls, CA_KEY_FILE)?;
+        let instructions = issue_for_nodes(
+            self.args,
+            self.directory,
+            self.config,
+            &callers_with_certificates(tls),
+        )?;
+        let mut others = certificate_owners_in(tls);
         let listed = certificate_subjects(self.config, &[]);
         others.retain(|owner| {
-            !listed.iter().any(|node| node.name == owner) && !names_in(tls, owner).is_empty()
+            !listed.iter().any(|node| node.name == owner)
+                && !alt_names_in_certificate(tls, owner).is_empty()
         });
         // `others` have a node's certificate, but are not in the configuration. If the
         // configuration lists machines, they have left the cluster and need no new certificates.
@@ -167,39 +173,47 @@ impl CaChange<'_> {
     }
 
     /// Step 3: removes the old CA from the trusted CAs.
-    fn drop_old(&self) -> Result<String, Failure> {
-        let tls = &self.directory.tls;
-        copy(&self.state_dir().join(CA_FILE), tls, CA_FILE)?;
+    fn drop_old_ca(&self) -> Result<String, Failure> {
+        let tls = &self.directory.tls_dir;
+        copy_private_file(&self.state_dir().join(CA_FILE), tls, CA_FILE)?;
         Ok(format!(
             "nobody trusts the old CA any more.\n{} has only the new one now. Give it to all \
              callers.\n{}",
             tls.join(CA_FILE).display(),
-            self.distribute(Changed::Authorities)?
+            self.copy_to_all_machine_dirs(ChangedFiles::Authorities)?
         ))
     }
 
-    fn distribute(&self, changed: Changed) -> Result<String, Failure> {
-        self.directory.distribute(&self.config.machines.iter().collect::<Vec<_>>(), changed)
+    fn copy_to_all_machine_dirs(&self, changed: ChangedFiles) -> Result<String, Failure> {
+        self.directory
+            .copy_to_machine_dirs(&self.config.machines.iter().collect::<Vec<_>>(), changed)
     }
 
     /// Fails unless all nodes use the files of `step`. On failure, prints again how to install
     /// them.
-    async fn check(&self, step: Step) -> Result<(), Failure> {
-        self.check_members().await?;
+    async fn check_step_is_installed(&self, step: CaReplacementStep) -> Result<(), Failure> {
+        self.check_config_lists_all_members().await?;
         let state_dir = self.state_dir();
-        make_for_callers(&state_dir, self.config, &[NEW_CA_PROBE.to_owned()], 1)?;
-        let trusted =
-            authorities(if step == Step::TrustBoth { &self.directory.tls } else { &state_dir })?;
+        issue_caller_certificates(&state_dir, self.config, &[NEW_CA_TEST_CERT_NAME.to_owned()], 1)?;
+        let trusted = read_ca_certificates(if step == CaReplacementStep::TrustBoth {
+            &self.directory.tls_dir
+        } else {
+            &state_dir
+        })?;
         let mut faults = Vec::new();
-        for (node, outcome) in self.handshake_all(&trusted, NEW_CA_PROBE).await? {
-            faults.extend(outcome.err().map(|error| why(node.name.as_deref(), &error)));
+        for (node, outcome) in self.handshake_all(&trusted, NEW_CA_TEST_CERT_NAME).await? {
+            faults.extend(
+                outcome.err().map(|error| describe_transport_error(node.name.as_deref(), &error)),
+            );
         }
-        if step == Step::DropOld && faults.is_empty() {
-            for (node, outcome) in self.handshake_all(&trusted, OLD_CA_PROBE).await? {
+        if step == CaReplacementStep::DropOld && faults.is_empty() {
+            for (node, outcome) in self.handshake_all(&trusted, OLD_CA_TEST_CERT_NAME).await? {
                 let name = node.name.unwrap_or_default();
                 match outcome {
                     Ok(()) => faults.push(format!("{name} still trusts the old CA")),
-                    Err(late @ ClientError::Timeout { .. }) => faults.push(why(Some(&name), &late)),
+                    Err(late @ ClientError::Timeout { .. }) => {
+                        faults.push(describe_transport_error(Some(&name), &late));
+                    }
                     Err(_) => {}
                 }
             }
@@ -207,27 +221,32 @@ impl CaChange<'_> {
         if faults.is_empty() {
             return Ok(());
         }
-        let changed = if step == Step::Reissue { Changed::All } else { Changed::Authorities };
-        output::line(self.distribute(changed)?.trim_start())?;
+        let changed = if step == CaReplacementStep::Reissue {
+            ChangedFiles::All
+        } else {
+            ChangedFiles::Authorities
+        };
+        output::print_line(self.copy_to_all_machine_dirs(changed)?.trim_start())?;
         let message =
             format!("not all nodes have the files of the last step:\n  {}", faults.join("\n  "));
         Err(Failure::new(Exit::Unavailable, message)
             .hint("install the files, and run this command again")
-            .also_hint(
+            .append_hint(
                 "if they are installed but this machine cannot call a node, add --unchecked",
             ))
     }
 
     /// Fails if a member of the cluster is missing from the configuration. That member would get no
     /// new files, and would be disconnected.
-    async fn check_members(&self) -> Result<(), Failure> {
+    async fn check_config_lists_all_members(&self) -> Result<(), Failure> {
         if self.config.machines.is_empty() {
             return Ok(());
         }
         let file = self.args.config.clone().or_else(|| self.directory.config_file());
         let env = self.directory.with_credentials(self.env);
-        let cluster =
-            async { state_of(&Nodes::find(&[], file.as_deref(), &env).await?, &env).await };
+        let cluster = async {
+            fetch_cluster_state(&Nodes::find(&[], file.as_deref(), &env).await?, &env).await
+        };
         let cluster = cluster.await.unwrap_or_else(|failure| {
             let why = failure.message;
             output::print_to_stderr(&format!(
@@ -252,8 +271,8 @@ impl CaChange<'_> {
         owner: &str,
     ) -> Result<Vec<(Endpoint, Result<(), ClientError>)>, Failure> {
         let state_dir = self.state_dir();
-        let chain = text_of(&state_dir, &format!("{owner}.crt"), Content::Certificates)?;
-        let own = Some((chain, text_of(&state_dir, &format!("{owner}.key"), Content::Key)?));
+        let chain = read_pem_file(&state_dir, &format!("{owner}.crt"), Content::Certificates)?;
+        let own = Some((chain, read_pem_file(&state_dir, &format!("{owner}.key"), Content::Key)?));
         let authorities = trusted.to_owned();
         let pem = Pem { mode: TlsMode::Required, authorities, client_authorities: None, own };
         let certificates = Certificates::read(pem).map_err(|error| {
@@ -262,8 +281,8 @@ impl CaChange<'_> {
         let tls = Tls::default();
         tls.set(Some(Arc::new(certificates)));
         let client = &anonymous_client(tls);
-        let calls = self.ports().into_iter().map(async |node| {
-            let reply = client.get(&node.address, "/livez", TIMEOUT).await;
+        let calls = self.distinct_api_endpoints().into_iter().map(async |node| {
+            let reply = client.get(&node.address, "/livez", HANDSHAKE_TIMEOUT).await;
             (node, reply.map(drop))
         });
         Ok(join_all(calls).await)
@@ -271,7 +290,7 @@ impl CaChange<'_> {
 
     /// Returns one endpoint for each node, or a single one for all nodes that share the port of a
     /// machine.
-    fn ports(&self) -> Vec<Endpoint> {
+    fn distinct_api_endpoints(&self) -> Vec<Endpoint> {
         let config = self.config;
         let mut seen = BTreeSet::new();
         let endpoints = config.nodes.iter().map(|node| {
@@ -284,6 +303,6 @@ impl CaChange<'_> {
 }
 
 /// Returns the PEM text of the CA certificates in `dir`.
-fn authorities(dir: &Path) -> Result<String, Failure> {
-    text_of(dir, CA_FILE, Content::Certificates)
+fn read_ca_certificates(dir: &Path) -> Result<String, Failure> {
+    read_pem_file(dir, CA_FILE, Content::Certificates)
 }

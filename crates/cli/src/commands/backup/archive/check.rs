@@ -11,7 +11,7 @@ use paxosd_survey::{Cluster, Kind};
 
 use crate::args::MomentArgs;
 use crate::connect::nodes::reports::ReportResponses;
-use crate::connect::nodes::{FoundIn, Nodes};
+use crate::connect::nodes::{NodeListSource, Nodes};
 use crate::endpoint::Endpoint;
 use crate::output::exit::{Exit, Failure};
 use crate::output::{self, printable};
@@ -20,13 +20,13 @@ use crate::services::archive::replay;
 
 /// An archiver is assumed to have stopped if its last report is this many seconds older than the
 /// newest report of any archiver.
-const STOPPED_AFTER_S: u64 = 60;
+const ARCHIVER_PRESUMED_STOPPED_AFTER_S: u64 = 60;
 
 const NEW_CHAIN_HINT: &str = "restart the archiver, so that it begins a new chain";
 
 /// Replays the archive at `url` up to `moment`. If that is its end, also checks that the archive is
 /// as recent as the running cluster expects.
-pub(super) fn check(
+pub(super) fn check_archive(
     url: &str,
     moment: &MomentArgs,
     urls: &[Endpoint],
@@ -37,7 +37,7 @@ pub(super) fn check(
     // Query the cluster before the replay. The archive keeps growing, so the reverse order could
     // make an intact archive look as if it had lost its end.
     let is_end = moment.target() == Target::Newest && moment.history.is_none();
-    let cluster = is_end.then(|| archive.runtime.block_on(report(urls, config, env)));
+    let cluster = is_end.then(|| archive.runtime.block_on(fetch_cluster_report(urls, config, env)));
     let running = cluster.as_ref().and_then(|result| result.as_ref().ok());
     let extract = replay(&archive, (moment, running.and_then(cluster_id)), || Ok(io::sink()))?;
     if extract.avoided.is_some() {
@@ -47,12 +47,12 @@ pub(super) fn check(
     let id = extract.epoch.id().founded.0;
     let end = extract.log.slot().get();
     if let Some(cluster) = running.filter(|cluster| cluster_id(cluster) == Some(id)) {
-        check_age(cluster, end)?;
+        check_archiver_not_late(cluster, end)?;
     } else if let Some(other) =
-        running.filter(|cluster| may_be_successor(cluster, &extract.epoch.cluster))
+        running.filter(|cluster| may_be_restored_from(cluster, &extract.epoch.cluster))
         && moment.cluster.is_none()
     {
-        check_age(other, 0)?;
+        check_archiver_not_late(other, 0)?;
     }
     match cluster.map(|result| last_archived_slot(&result?, id, &archive.url)) {
         Some(Ok((slot, place))) if slot > end => {
@@ -69,19 +69,19 @@ pub(super) fn check(
         }
         Some(Ok(_)) | None => {}
     }
-    output::line("It can be restored.")
+    output::print_line("It can be restored.")
 }
 
 /// Returns whether `cluster` may have been restored from the cluster named `archived`, and so
 /// should be writing to the archive now. The names need not match: a recovery changes the name, and
 /// so does a different set of members with etcd's flags.
-fn may_be_successor(cluster: &Cluster, archived: &str) -> bool {
+fn may_be_restored_from(cluster: &Cluster, archived: &str) -> bool {
     cluster.cluster == archived || cluster.archives.is_empty() && !is_drill(&cluster.cluster)
 }
 
 /// Fails if the cluster reports that its archiver is late, and has slots after `end`, the last slot
 /// in the archive. Only warns if that report is merely informational.
-fn check_age(cluster: &Cluster, end: u64) -> Result<(), Failure> {
+fn check_archiver_not_late(cluster: &Cluster, end: u64) -> Result<(), Failure> {
     let has_more =
         cluster.nodes.iter().any(|node| node.role == Role::Learner && node.slot > Some(end));
     let late = cluster
@@ -103,9 +103,13 @@ fn cluster_id(cluster: &Cluster) -> Option<u64> {
 }
 
 /// Fetches the cluster's report about itself. The error says why none is available.
-async fn report(urls: &[Endpoint], config: Option<&Path>, env: &Env) -> Result<Cluster, String> {
+async fn fetch_cluster_report(
+    urls: &[Endpoint],
+    config: Option<&Path>,
+    env: &Env,
+) -> Result<Cluster, String> {
     let nodes = Nodes::find(urls, config, env).await.map_err(|failure| failure.message)?;
-    if let FoundIn::Report(report) = nodes.source {
+    if let NodeListSource::Report(report) = nodes.source {
         return Ok(*report);
     }
     let endpoints = nodes.all.into_iter().map(|node| node.api).collect();
@@ -122,7 +126,8 @@ fn last_archived_slot(cluster: &Cluster, id: u64, url: &str) -> Result<(u64, Str
     }
     let newest = cluster.archives.first();
     let own = cluster.archives.iter().find(|archive| archive.url == url);
-    let age_max_s = newest.map_or(0, |archive| archive.archived.age_s + STOPPED_AFTER_S);
+    let age_max_s =
+        newest.map_or(0, |archive| archive.archived.age_s + ARCHIVER_PRESUMED_STOPPED_AFTER_S);
     let named = own.filter(|archive| archive.archived.age_s <= age_max_s).or(newest);
     let named = named.map(|archive| (archive.archived.slot, printable(&archive.url).to_string()));
     let unnamed = cluster.archive.map(|archive| (archive.slot, "an archive".to_owned()));

@@ -19,21 +19,23 @@ use crate::args::archive::{AccessArgs, Order};
 use crate::output::exit::{Exit, Failure};
 use crate::output::progress::with_progress;
 use crate::output::{self, Table, moment};
-use crate::process::wait_for;
+use crate::process::block_on;
 use crate::services::archive::bucket::Archive;
-use crate::services::archive::{archiver, catalog_of, describe_cluster, extract, failure};
-use crate::services::backup_file::{backup_write_failure, begin, has_backup};
+use crate::services::archive::{
+    archiver, describe_cluster, extract_state_at, read_catalog, replay_failure,
+};
+use crate::services::backup_file::{backup_write_failure, create_temporary_backup, is_backup_file};
 
 /// Runs a subcommand of `paxosd archive`.
 pub(crate) fn archive(args: &ArchiveArgs, env: &Env) -> Result<(), Failure> {
     match &args.order {
         Order::Run(args) => archiver::run(args, env),
-        Order::List { archive, access } => list(archive, access, env),
+        Order::List { archive, access } => list_restorable_spans(archive, access, env),
         Order::Check { archive, moment, nodes, config } => {
-            check::check(archive, moment, &nodes.urls, config.as_deref(), env)
+            check::check_archive(archive, moment, &nodes.urls, config.as_deref(), env)
         }
         Order::Retire { nodes, config } => {
-            wait_for(retire::retire(&nodes.urls, config.as_deref(), env))
+            block_on(retire::retire_archivers(&nodes.urls, config.as_deref(), env))
         }
         Order::Extract { archive, file, moment } => {
             let failed = |error| backup_write_failure(file, &error);
@@ -43,13 +45,13 @@ pub(crate) fn archive(args: &ArchiveArgs, env: &Env) -> Result<(), Failure> {
             Replacement::check(file).map_err(failed)?;
             // Never overwrite a file that is not a backup: it could be the archive's encryption
             // key.
-            if file.metadata().is_ok_and(|metadata| metadata.len() > 0) && !has_backup(file) {
+            if file.metadata().is_ok_and(|metadata| metadata.len() > 0) && !is_backup_file(file) {
                 return Err(failed(io::Error::other("it exists, and is not a backup")));
             }
             let directory = directory_of(file);
             directory.metadata().map_err(failed)?;
-            let extract = extract(archive, moment, directory, env)?;
-            let mut new = begin(file).map_err(failed)?;
+            let extract = extract_state_at(archive, moment, directory, env)?;
+            let mut new = create_temporary_backup(file).map_err(failed)?;
             with_progress("writing the backup", None, || extract.write_to(&mut new.file))
                 .map_err(failed)?;
             new.finish().map_err(failed)
@@ -58,9 +60,9 @@ pub(crate) fn archive(args: &ArchiveArgs, env: &Env) -> Result<(), Failure> {
 }
 
 /// Prints the time spans that the archive at `url` can restore. Fails if it is damaged or empty.
-fn list(url: &str, access: &AccessArgs, env: &Env) -> Result<(), Failure> {
+fn list_restorable_spans(url: &str, access: &AccessArgs, env: &Env) -> Result<(), Failure> {
     let archive = Archive::open(url, access, false, env)?;
-    let catalog = catalog_of(&archive)?;
+    let catalog = read_catalog(&archive)?;
     for cluster in catalog.clusters() {
         let mut table =
             Table::new([("FROM", 0), ("TO", 0), ("ZONE", 0), ("REVISIONS", 0), ("SIZE", 1)]);
@@ -71,16 +73,16 @@ fn list(url: &str, access: &AccessArgs, env: &Env) -> Result<(), Failure> {
             // Times are printed in seconds. Round the start up and the end down, so that `--at`
             // accepts both as printed.
             let from_ms = first.at_ms.next_multiple_of(1000).min(last.at_ms);
-            table.row([
-                moment::short(from_ms).into(),
-                moment::short(last.at_ms).into(),
-                moment::zone(last.at_ms).into(),
+            table.add_row([
+                moment::format_to_seconds(from_ms).into(),
+                moment::format_to_seconds(last.at_ms).into(),
+                moment::format_zone_offset(last.at_ms).into(),
                 format!("{}-{}", first.revision, last.revision).into(),
                 ByteSize(chain.bytes).to_string().into(),
             ]);
         }
-        let table = table.render(output::should_use_colour(env), output::width());
-        output::line(&format!("Cluster {}\n{table}", describe_cluster(cluster, &catalog)))?;
+        let table = table.render(output::should_use_colour(env), output::terminal_width());
+        output::print_line(&format!("Cluster {}\n{table}", describe_cluster(cluster, &catalog)))?;
     }
     for span in catalog.spans.iter().filter(|span| span.chain.completed_ms.is_none()) {
         output::print_to_stderr(&format!("the chain {} is not complete", span.chain.name));
@@ -92,7 +94,7 @@ fn list(url: &str, access: &AccessArgs, env: &Env) -> Result<(), Failure> {
         return Err(Failure::new(Exit::Error, format!("an object of {} is missing", chain.name)));
     }
     if catalog.clusters().is_empty() {
-        Err(failure(&archive, &catalog, &ArchiveError::Empty))
+        Err(replay_failure(&archive, &catalog, &ArchiveError::Empty))
     } else {
         Ok(())
     }

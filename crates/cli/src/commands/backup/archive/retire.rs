@@ -10,21 +10,21 @@ use paxosd_config::Env;
 use paxosd_core::types::Role;
 use serde::Deserialize;
 
-use crate::connect::client::client_of;
+use crate::connect::client::client_for_endpoints;
 use crate::connect::nodes::Nodes;
 use crate::endpoint::Endpoint;
 use crate::output;
 use crate::output::exit::Failure;
 
-const TIMEOUT: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Deserialize)]
-struct Retired {
+struct RetireResponse {
     max_age_s: u64,
 }
 
 /// Sends the request to the first learner that responds, which passes it on to the other learners.
-pub(super) async fn retire(
+pub(super) async fn retire_archivers(
     urls: &[Endpoint],
     config: Option<&Path>,
     env: &Env,
@@ -32,11 +32,15 @@ pub(super) async fn retire(
     let nodes = Nodes::find(urls, config, env).await?;
     let learners = nodes.with_role(Role::Learner).map(|it| &it.api);
     let call = Call::new(Effect::None, Method::DELETE, "/backup/reports").untimed();
-    let retired = client_of(&nodes.client, learners, TIMEOUT)?.call::<Retired>(call).await?;
+    let retired = client_for_endpoints(&nodes.client, learners, RESPONSE_TIMEOUT)?
+        .call::<RetireResponse>(call)
+        .await?;
     if retired.max_age_s > 0 {
         output::print_to_stderr(
             "warning: backup.max_age_s still demands an archive; remove that setting",
         );
     }
-    output::line("The cluster forgets its archivers, unless they still run. Their archives stay.")
+    output::print_line(
+        "The cluster forgets its archivers, unless they still run. Their archives stay.",
+    )
 }

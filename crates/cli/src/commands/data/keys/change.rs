@@ -10,20 +10,20 @@ use paxosd_config::Env;
 use crate::args::{Format, GatewayArgs};
 use crate::connect::connect;
 use crate::output;
-use crate::output::changes::{confirmation, write_failure};
+use crate::output::changes::{write_failure, write_success_message};
 use crate::output::exit::Failure;
 
 /// Prints the result of a change of one key.
-pub(super) fn print_key(
+pub(super) fn print_write_result(
     written: Result<Response<Written>, Error>,
     format: Format,
 ) -> Result<(), Failure> {
     let doubt = write_failure("the key was changed", "read the key before you try again");
-    output::answer(format, written.map_err(doubt), confirmation)
+    output::print_response(format, written.map_err(doubt), write_success_message)
 }
 
 /// Writes a key with a new lease.
-pub(super) async fn put_expiring(
+pub(super) async fn put_with_new_lease(
     client: &Client,
     put: Put<'_>,
     ttl: Duration,
@@ -36,9 +36,9 @@ pub(super) async fn put_expiring(
             // The node's hint is about the failed grant, but the user asked for a write, so replace
             // the hint.
             let is_temporary = error.is_temporary();
-            let failure = Failure::from(error).about("the key was not written");
+            let failure = Failure::from(error).with_headline("the key was not written");
             let failure = if is_temporary { failure.hint("try again later") } else { failure };
-            return output::answer(args.output, Err(failure), confirmation);
+            return output::print_response(args.output, Err(failure), write_success_message);
         }
     };
     let written = put.lease(lease.id()).await;
@@ -49,7 +49,7 @@ pub(super) async fn put_expiring(
         // Revoke the unused lease. It would expire by itself, but perhaps only after days.
         lease.end().await.ok();
     }
-    print_key(written, args.output)
+    print_write_result(written, args.output)
 }
 
 /// Deletes all keys that begin with `prefix`, and prints how many they were.
@@ -60,16 +60,22 @@ pub(super) async fn delete_prefix(
 ) -> Result<(), Failure> {
     let done = connect(args, env).await?.txn(&Txn::new().then(Op::delete_prefix(prefix))).await;
     let doubt = write_failure("the keys were deleted", "list the keys before you try again");
-    output::answer(args.output, done.map_err(doubt), |TxnResult { revision, results, .. }| {
-        let deleted: u64 = results.iter().map(|it| it.deleted).sum();
-        let keys = if deleted == 1 { "key" } else { "keys" };
-        format!("ok: revision {revision}, {deleted} {keys} deleted")
-    })
+    output::print_response(
+        args.output,
+        done.map_err(doubt),
+        |TxnResult { revision, results, .. }| {
+            let deleted: u64 = results.iter().map(|it| it.deleted).sum();
+            let keys = if deleted == 1 { "key" } else { "keys" };
+            format!("ok: revision {revision}, {deleted} {keys} deleted")
+        },
+    )
 }
 
 /// Drops the history before `revision`.
 pub(super) async fn compact(revision: u64, args: &GatewayArgs, env: &Env) -> Result<(), Failure> {
     let doubt = write_failure("the history was compacted", "it is safe to try again");
     let done = connect(args, env).await?.compact(revision).await.map_err(doubt);
-    output::answer(args.output, done, |_| format!("ok: the history begins at revision {revision}"))
+    output::print_response(args.output, done, |_| {
+        format!("ok: the history begins at revision {revision}")
+    })
 }

@@ -13,7 +13,7 @@ use crate::output::exit::Failure;
 /// One line of an export: a key with the fields of `GET /keys`, and `ttl`. The import does not
 /// restore the revisions and the version.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct KeyLine {
+pub(super) struct ExportedKey {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) key: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -35,7 +35,7 @@ pub(super) struct KeyLine {
     pub(super) unknown: BTreeMap<String, serde_json::Value>,
 }
 
-impl KeyLine {
+impl ExportedKey {
     fn new(entry: &Entry, ttl: Option<i64>) -> Self {
         let fields = KeyFields::new(&entry.key, Some(&entry.value));
         Self {
@@ -67,7 +67,7 @@ pub(super) async fn export(
             if is_first {
                 read_failure(error)
             } else {
-                read_failure(error).about("the export is not complete")
+                read_failure(error).with_headline("the export is not complete")
             }
         };
         let Some(page) = keys.next_page().await.map_err(to_failure)? else { return Ok(()) };
@@ -76,13 +76,15 @@ pub(super) async fn export(
         }
         let mut text = String::new();
         for entry in &page.keys {
-            let line =
-                KeyLine::new(entry, entry.lease.and_then(|id| ttls.as_ref()?.get(&id).copied()));
+            let line = ExportedKey::new(
+                entry,
+                entry.lease.and_then(|id| ttls.as_ref()?.get(&id).copied()),
+            );
             let json = serde_json::to_string(&line).expect("a line has only texts and numbers");
             text.push_str(&output::json_line(&json));
             text.push('\n');
         }
-        if !output::bytes_if_read(text.as_bytes())? {
+        if !output::print_bytes_unless_pipe_closed(text.as_bytes())? {
             return Ok(());
         }
         is_first = false;

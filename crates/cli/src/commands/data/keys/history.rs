@@ -7,7 +7,7 @@ use crate::args::{Format, HistoryArgs};
 use crate::connect::client::hints::read_failure;
 use crate::connect::connect;
 use crate::output::exit::{Exit, Failure};
-use crate::output::{self, shown};
+use crate::output::{self, escape_for_display};
 
 /// Prints the versions of the key, newest first, up to `--limit`.
 pub(super) async fn history(args: &HistoryArgs, env: &Env) -> Result<(), Failure> {
@@ -21,12 +21,15 @@ pub(super) async fn history(args: &HistoryArgs, env: &Env) -> Result<(), Failure
             .map_err(read_failure)
             .map_err(with_upgrade_hint);
         if args.gateways.output == Format::Json {
-            return output::json(page);
+            return output::print_json_response(page);
         }
         let page = page?.into_inner();
-        output::bytes(page.versions.iter().map(line).collect::<String>().as_bytes())?;
+        output::print_bytes(
+            page.versions.iter().map(format_version_line).collect::<String>().as_bytes(),
+        )?;
         let Some(oldest) = page.versions.last() else {
-            let why = format!("the history has no {}version of this key", older(before));
+            let why =
+                format!("the history has no {}version of this key", older_word_if_paging(before));
             return Err(Failure::new(Exit::Refused, why));
         };
         let revision = oldest.entry.revision;
@@ -45,13 +48,13 @@ pub(super) async fn history(args: &HistoryArgs, env: &Env) -> Result<(), Failure
     }
 }
 
-const fn older(before: Option<u64>) -> &'static str {
+const fn older_word_if_paging(before: Option<u64>) -> &'static str {
     if before.is_some() { "older " } else { "" }
 }
 
-fn line(Change { kind, entry, .. }: &Change) -> String {
+fn format_version_line(Change { kind, entry, .. }: &Change) -> String {
     if *kind == ChangeKind::Put {
-        format!("{}\tput\t{}\n", entry.revision, shown(&entry.value))
+        format!("{}\tput\t{}\n", entry.revision, escape_for_display(&entry.value))
     } else {
         format!("{}\tdelete\n", entry.revision)
     }
@@ -60,10 +63,10 @@ fn line(Change { kind, entry, .. }: &Change) -> String {
 /// Adds an upgrade hint to a 404. Only an older node, which does not have the route, responds with
 /// 404.
 fn with_upgrade_hint(failure: Failure) -> Failure {
-    if !failure.is(ErrorKind::NotFound) {
+    if !failure.has_error_kind(ErrorKind::NotFound) {
         return failure;
     }
     failure
-        .about("this cluster cannot list the versions of a key")
+        .with_headline("this cluster cannot list the versions of a key")
         .hint("upgrade all nodes; `paxosd keys get KEY --revision 7` reads one version")
 }

@@ -16,16 +16,16 @@ use paxosd_config::Env;
 use crate::args::{AnyKeysCommand, Format, KeysCommand, KeysOptions};
 use crate::connect::client::hints::read_failure;
 use crate::connect::connect;
-use crate::input::standard_input;
+use crate::input::read_stdin_bytes;
 use crate::output::exit::Failure;
-use crate::output::{self, shown};
+use crate::output::{self, escape_for_display};
 
 /// Runs a subcommand of `paxosd keys`.
 pub(crate) async fn keys(options: KeysOptions, env: &Env) -> Result<(), Failure> {
     let AnyKeysCommand::Released(command) = options.command;
     match command {
         KeysCommand::Put { key, value, if_absent, if_revision, lease, ttl, gateways } => {
-            let value = if value == "-" { standard_input()? } else { value.into_bytes().into() };
+            let value = if value == "-" { read_stdin_bytes()? } else { value.into_bytes().into() };
             let client = connect(&gateways, env).await?;
             let mut put = client.put(key, value);
             if if_absent {
@@ -35,13 +35,18 @@ pub(crate) async fn keys(options: KeysOptions, env: &Env) -> Result<(), Failure>
                 put = put.if_revision(revision);
             }
             if let Some(ttl) = ttl {
-                return change::put_expiring(&client, put, Duration::from_secs(ttl), &gateways)
-                    .await;
+                return change::put_with_new_lease(
+                    &client,
+                    put,
+                    Duration::from_secs(ttl),
+                    &gateways,
+                )
+                .await;
             }
             if let Some(lease) = lease {
                 put = put.lease(lease);
             }
-            change::print_key(put.await, gateways.output)
+            change::print_write_result(put.await, gateways.output)
         }
         KeysCommand::Delete { key, prefix: true, gateways, .. } => {
             change::delete_prefix(&key, &gateways, env).await
@@ -52,7 +57,7 @@ pub(crate) async fn keys(options: KeysOptions, env: &Env) -> Result<(), Failure>
             if let Some(revision) = if_revision {
                 delete = delete.if_revision(revision);
             }
-            change::print_key(delete.await, gateways.output)
+            change::print_write_result(delete.await, gateways.output)
         }
         KeysCommand::Compact { revision, gateways } => {
             change::compact(revision, &gateways, env).await
@@ -61,22 +66,22 @@ pub(crate) async fn keys(options: KeysOptions, env: &Env) -> Result<(), Failure>
             let client = connect(&gateways, env).await?.with_stale_reads(stale);
             let entry = client.entry(key.as_bytes(), revision).await.map_err(read_failure);
             if gateways.output == Format::Json {
-                return output::json(entry);
+                return output::print_json_response(entry);
             }
             let mut value = Vec::from(entry?.into_inner().value);
             // End the line, so that the shell's prompt does not follow the value directly.
             if io::stdout().is_terminal() && !value.ends_with(b"\n") {
                 value.push(b'\n');
             }
-            output::data(&value)
+            output::print_untrusted(&value)
         }
         KeysCommand::List { prefix, limit, values, revision, stale, gateways } => {
             let client = connect(&gateways, env).await?.with_stale_reads(stale);
             let keys = client.keys(prefix).with_values(values).at(revision).limit(limit);
             if gateways.output == Format::Json {
-                return output::json(keys.first_page().await.map_err(read_failure));
+                return output::print_json_response(keys.first_page().await.map_err(read_failure));
             }
-            if list(keys, values).await? {
+            if print_key_pages(keys, values).await? {
                 output::print_to_stderr(&format!("there are more than {limit} keys; see --limit"));
             }
             Ok(())
@@ -95,11 +100,11 @@ pub(crate) async fn keys(options: KeysOptions, env: &Env) -> Result<(), Failure>
 }
 
 /// Prints `keys` page by page. Returns whether there are more than their limit.
-async fn list(mut keys: Keys, with_values: bool) -> Result<bool, Failure> {
+async fn print_key_pages(mut keys: Keys, with_values: bool) -> Result<bool, Failure> {
     let mut has_more = false;
     loop {
         let mark_incomplete = |failure: Failure| {
-            if has_more { failure.about("the list is not complete") } else { failure }
+            if has_more { failure.with_headline("the list is not complete") } else { failure }
         };
         let Some(page) = keys.next_page().await.map_err(read_failure).map_err(mark_incomplete)?
         else {
@@ -107,14 +112,14 @@ async fn list(mut keys: Keys, with_values: bool) -> Result<bool, Failure> {
         };
         let mut lines = String::new();
         for entry in &page.keys {
-            lines.push_str(&shown(&entry.key));
+            lines.push_str(&escape_for_display(&entry.key));
             if with_values {
                 lines.push('\t');
-                lines.push_str(&shown(&entry.value));
+                lines.push_str(&escape_for_display(&entry.value));
             }
             lines.push('\n');
         }
-        output::bytes(lines.as_bytes())?;
+        output::print_bytes(lines.as_bytes())?;
         has_more = page.has_more && !page.keys.is_empty();
     }
 }

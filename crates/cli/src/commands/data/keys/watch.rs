@@ -7,7 +7,7 @@ use paxosd_config::Env;
 use crate::args::{Format, GatewayArgs};
 use crate::connect::connect;
 use crate::output::exit::Failure;
-use crate::output::{self, shown};
+use crate::output::{self, escape_for_display};
 
 /// Prints changes of the keys that begin with `prefix`, until standard output is closed.
 pub(super) async fn watch(
@@ -29,28 +29,32 @@ pub(super) async fn watch(
     let mut watch = client.watch_from(prefix, from.unwrap_or(current + 1));
     loop {
         let event = match watch.next().await.map_err(Failure::from) {
-            Err(failure) if failure.is(ErrorKind::Gone) => {
+            Err(failure) if failure.has_error_kind(ErrorKind::Gone) => {
                 return Err(failure.hint("changes are missing; read the keys, and watch again"));
             }
             event => event?,
         };
         let text = match args.output {
             Format::Json => [event.json(), b"\n"].concat(),
-            Format::Text => lines(&event.changes).into_bytes(),
+            Format::Text => format_change_lines(&event.changes).into_bytes(),
         };
-        if !output::data_if_read(&text)? {
+        if !output::print_untrusted_unless_pipe_closed(&text)? {
             return Ok(());
         }
     }
 }
 
 /// One line for each change: what happened, the key and the value, with tabs between them.
-fn lines(changes: &[Change]) -> String {
+fn format_change_lines(changes: &[Change]) -> String {
     let line = |Change { kind, entry, .. }: &Change| {
         if *kind == ChangeKind::Put {
-            format!("put\t{}\t{}\n", shown(&entry.key), shown(&entry.value))
+            format!(
+                "put\t{}\t{}\n",
+                escape_for_display(&entry.key),
+                escape_for_display(&entry.value)
+            )
         } else {
-            format!("delete\t{}\n", shown(&entry.key))
+            format!("delete\t{}\n", escape_for_display(&entry.key))
         }
     };
     changes.iter().map(line).collect()
@@ -66,6 +70,6 @@ mod tests {
             {"type":"put","key":"a","value":"two\nlines","revision":7,"created_revision":3},
             {"type":"delete","key":"b","revision":7}]}"#;
         let changes: paxosd_client::Changes = serde_json::from_str(event).unwrap();
-        assert_eq!(lines(&changes.changes), "put\ta\ttwo\\u000alines\ndelete\tb\n");
+        assert_eq!(format_change_lines(&changes.changes), "put\ta\ttwo\\u000alines\ndelete\tb\n");
     }
 }

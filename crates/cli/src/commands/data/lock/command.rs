@@ -9,28 +9,30 @@ use rustix::process::{Pid, Signal, WaitStatus, kill_process};
 use tokio::net::unix::pipe;
 use tokio::time::{sleep, timeout};
 
-use super::guard::{EMPTY_SCANS_MIN, FAST_POLL_INTERVAL, Order, start_under};
+use super::guard::{
+    EMPTY_PROC_SCANS_BEFORE_EXIT, EXIT_POLL_INTERVAL, GuardMessage, spawn_under_subcommand,
+};
 use super::processes::{Descendants, exit_code_of};
 use super::uptime;
 use crate::output::exit::Failure;
 
 /// How long the guard may take to kill all processes. After that, `paxosd lock` kills them itself.
-const GUARD_TIMEOUT: Duration = Duration::from_millis(500);
+const GUARD_KILL_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A running command. Dropping it closes the pipe to the guard, which then kills the command.
 #[derive(Debug)]
-pub(super) struct Command {
+pub(super) struct GuardedCommand {
     descendants: Descendants,
-    guard: Pid,
+    guard_pid: Pid,
     /// The exit status of the guard, once it has been reaped.
-    status: Option<WaitStatus>,
-    orders: pipe::Sender,
+    guard_status: Option<WaitStatus>,
+    guard_pipe: pipe::Sender,
     /// The read end of the pipe. The guard opens it by its path in `/proc` instead of inheriting
     /// it, so that the command does not inherit it too.
     _reader: pipe::Receiver,
 }
 
-impl Command {
+impl GuardedCommand {
     /// Starts `command` with the additional environment `variables`. The guard kills it when the
     /// machine's uptime reaches `kill_at`.
     pub(super) fn start(
@@ -38,77 +40,86 @@ impl Command {
         variables: impl IntoIterator<Item = (&'static str, String)>,
         kill_at: Duration,
     ) -> Result<Self, Failure> {
-        let descendants = Descendants::adopt()?;
+        let descendants = Descendants::become_subreaper()?;
         let (orders, reader) =
             pipe::pipe().map_err(|error| Failure::io("start the command", &error))?;
-        send(&orders, Order::KillAt(kill_at));
-        let path = format!("{}/fd/{}", descendants.own_directory(), reader.as_raw_fd());
-        let guard = start_under(command, |guard| {
+        send_to_guard(&orders, GuardMessage::KillAt(kill_at));
+        let path = format!("{}/fd/{}", descendants.own_proc_directory(), reader.as_raw_fd());
+        let guard = spawn_under_subcommand(command, |guard| {
             guard.args(["--orders", &path]).envs(variables);
         })?;
-        Ok(Self { descendants, guard, status: None, orders, _reader: reader })
+        Ok(Self {
+            descendants,
+            guard_pid: guard,
+            guard_status: None,
+            guard_pipe: orders,
+            _reader: reader,
+        })
     }
 
     /// Waits until the command and the processes that it has started have exited. Returns the
     /// command's exit code.
     ///
     /// This is cancel-safe: a later call continues the wait.
-    pub(super) async fn end(&mut self) -> u8 {
+    pub(super) async fn wait_for_exit(&mut self) -> u8 {
         let status = loop {
-            self.reap();
-            match self.status {
+            self.reap_children();
+            match self.guard_status {
                 Some(status) => break status,
-                None => self.descendants.changed().await,
+                None => self.descendants.wait_for_sigchld().await,
             }
         };
         // If the guard was killed by a signal, only this process can still stop the processes that
         // it left behind.
         let mut empty_scans = 0;
-        while status.signaled() && self.reap() && empty_scans < EMPTY_SCANS_MIN {
-            let has_found = self.descendants.signal(Signal::KILL, None);
+        while status.signaled()
+            && self.reap_children()
+            && empty_scans < EMPTY_PROC_SCANS_BEFORE_EXIT
+        {
+            let has_found = self.descendants.signal_all(Signal::KILL, None);
             empty_scans = if has_found { 0 } else { empty_scans + 1 };
-            sleep(FAST_POLL_INTERVAL).await;
+            sleep(EXIT_POLL_INTERVAL).await;
         }
         exit_code_of(status)
     }
 
     /// Forwards `signal` to the command.
-    pub(super) fn signal(&self, signal: Signal) {
-        send(&self.orders, Order::Signal(signal));
+    pub(super) fn forward_signal(&self, signal: Signal) {
+        send_to_guard(&self.guard_pipe, GuardMessage::Signal(signal));
     }
 
     /// Sets the uptime of the machine at which the guard kills the command.
-    pub(super) fn kill_at(&self, at: Duration) {
-        send(&self.orders, Order::KillAt(at));
+    pub(super) fn set_kill_deadline(&self, at: Duration) {
+        send_to_guard(&self.guard_pipe, GuardMessage::KillAt(at));
     }
 
     /// Stops the command: with SIGTERM now, and with SIGKILL after `grace`. SIGTERM is sent even if
     /// the future is not polled. The future completes when the command has exited.
     pub(super) fn stop(mut self, grace: Duration) -> impl Future<Output = ()> {
-        self.signal(Signal::TERM);
-        self.kill_at(uptime() + grace);
+        self.forward_signal(Signal::TERM);
+        self.set_kill_deadline(uptime() + grace);
         async move {
-            if timeout(grace + GUARD_TIMEOUT, self.end()).await.is_err() {
-                if self.status.is_none() {
-                    kill_process(self.guard, Signal::KILL).ok();
+            if timeout(grace + GUARD_KILL_TIMEOUT, self.wait_for_exit()).await.is_err() {
+                if self.guard_status.is_none() {
+                    kill_process(self.guard_pid, Signal::KILL).ok();
                 }
-                self.end().await;
+                self.wait_for_exit().await;
             }
         }
     }
 
     /// Reaps the guard and any orphaned processes that have exited. As PID 1 of a container, this
     /// process inherits every orphan. Returns whether a child remains.
-    fn reap(&mut self) -> bool {
+    fn reap_children(&mut self) -> bool {
         self.descendants.reap(|id, status| {
-            if id == self.guard {
-                self.status = self.status.or(Some(status));
+            if id == self.guard_pid {
+                self.guard_status = self.guard_status.or(Some(status));
             }
         })
     }
 }
 
-fn send(orders: &pipe::Sender, order: Order) {
+fn send_to_guard(orders: &pipe::Sender, order: GuardMessage) {
     // The pipe is full only if the guard hangs. A short line is written completely or not at all.
     rustix::io::write(orders, format!("{order}\n").as_bytes()).ok();
 }

@@ -22,9 +22,9 @@ use paxosd_config::Env;
 use rustix::process::Signal;
 use rustix::system::uname;
 
-use self::command::Command;
-pub(crate) use self::guard::under;
-use self::signals::{FORWARDED, Signals};
+use self::command::GuardedCommand;
+pub(crate) use self::guard::run_guard_or_exec_command;
+use self::signals::{FORWARDED_SIGNALS, Signals};
 use crate::args::LockArgs;
 use crate::connect::connect;
 use crate::output;
@@ -39,11 +39,11 @@ const PAXOSD_LOCK_REVISION: &str = "PAXOSD_LOCK_REVISION";
 
 /// How long the command may take to exit if the lock is already lost. It is short, because the next
 /// holder may be running.
-const LOST_LOCK_GRACE: Duration = Duration::from_secs(1);
+const EXIT_GRACE_AFTER_LOCK_LOST: Duration = Duration::from_secs(1);
 
 /// Runs the command that `args` name while it holds the lock.
 pub(crate) async fn lock(args: LockArgs, env: &Env) -> Result<(), Failure> {
-    let mut signals = Signals::listen(&FORWARDED)?;
+    let mut signals = Signals::listen(&FORWARDED_SIGNALS)?;
     let client = connect(&args.gateways, env).await?.on_notice(|notice| {
         if let Notice::WaitingFor(predecessor) = notice {
             let holder = predecessor.text().filter(|name| !name.is_empty());
@@ -64,7 +64,7 @@ pub(crate) async fn lock(args: LockArgs, env: &Env) -> Result<(), Failure> {
         signal = signals.next() => Err(interrupted_by(signal)),
     };
     let outcome = match acquired {
-        Ok(lock) => run(&args, &lock, &lease, &mut signals).await,
+        Ok(lock) => run_command_while_locked(&args, &lock, &lease, &mut signals).await,
         Err(failure) => Err(failure),
     };
     if let Err(error) = lease.end().await {
@@ -77,7 +77,7 @@ pub(crate) async fn lock(args: LockArgs, env: &Env) -> Result<(), Failure> {
 }
 
 /// Runs the command until it exits, and stops it if the lock is or may be lost.
-async fn run(
+async fn run_command_while_locked(
     args: &LockArgs,
     lock: &Lock,
     lease: &Lease,
@@ -87,26 +87,26 @@ async fn run(
         (PAXOSD_LOCK_KEY, lock.key().to_owned()),
         (PAXOSD_LOCK_REVISION, lock.fencing_token().to_string()),
     ];
-    let mut command = Command::start(&args.command, variables, lease.expires())?;
+    let mut command = GuardedCommand::start(&args.command, variables, lease.expires())?;
     let mut removed = pin!(lock.until_removed());
     let (why, is_gone) = loop {
         tokio::select! {
-            code = command.end() => match code {
+            code = command.wait_for_exit() => match code {
                 // The lease expired while this process was suspended, so the guard killed the
                 // command.
                 1.. if lease.time_left().is_zero() => break ("its lease expired".to_owned(), true),
                 code => return exit_with(code),
             },
-            signal = signals.next() => command.signal(signal),
+            signal = signals.next() => command.forward_signal(signal),
             why = &mut removed => break (why.to_string(), true),
             renewed = lease.confirm() => match renewed {
-                Ok(()) => command.kill_at(lease.expires()),
+                Ok(()) => command.set_kill_deadline(lease.expires()),
                 Err(why) => break (why.to_string(), why.kind() == ErrorKind::LockLost),
             },
         }
     };
     let (grace, state) = if is_gone {
-        (lease.time_left().min(LOST_LOCK_GRACE), "is")
+        (lease.time_left().min(EXIT_GRACE_AFTER_LOCK_LOST), "is")
     } else {
         (lease.time_left(), "may be")
     };

@@ -19,10 +19,10 @@ use crate::output::exit::Failure;
 #[derive(Debug)]
 pub(super) struct Descendants {
     /// This process.
-    own: Process,
-    /// Children that existed before `adopt`, as after `job & exec paxosd lock`. They and their
-    /// descendants are ignored.
-    preexisting: Vec<Pid>,
+    own_process: Process,
+    /// Children that existed before `become_subreaper`, as after `job & exec paxosd lock`. They and
+    /// their descendants are ignored.
+    preexisting_children: Vec<Pid>,
     /// The stream of SIGCHLD.
     child_exits: unix::Signal,
 }
@@ -32,36 +32,38 @@ pub(super) struct Descendants {
 pub(super) struct Process {
     /// The process id in each PID namespace, from the namespace of `/proc` inwards. `/proc` may
     /// belong to an outer namespace, not to ours.
-    ids: Vec<i32>,
+    pids_by_namespace: Vec<i32>,
     /// The process group id in each of those namespaces. Empty if the kernel does not report it.
-    groups: Vec<i32>,
+    group_ids_by_namespace: Vec<i32>,
     /// The id of the parent process in the namespace of `/proc`.
-    parent: i32,
+    parent_pid: i32,
 }
 
 impl Descendants {
     /// Makes this process a subreaper, so that orphaned descendants become its children.
-    pub(super) fn adopt() -> Result<Self, Failure> {
+    pub(super) fn become_subreaper() -> Result<Self, Failure> {
         let failed = |error| Failure::io("watch the processes of the command", &error);
         set_child_subreaper(Some(getpid())).map_err(|error| failed(error.into()))?;
         let child_exits = unix::signal(SignalKind::child()).map_err(failed)?;
-        let own = Process::read("self").ok_or_else(|| {
+        let own = Process::read_from_proc("self").ok_or_else(|| {
             failed(std::io::Error::other("/proc/self/status cannot be read")).hint("mount /proc")
         })?;
-        let mut descendants = Self { own, preexisting: Vec::new(), child_exits };
+        let mut descendants =
+            Self { own_process: own, preexisting_children: Vec::new(), child_exits };
         if descendants.reap(|_, _| {}) {
-            descendants.preexisting = descendants.list().into_iter().map(|(id, _)| id).collect();
+            descendants.preexisting_children =
+                descendants.list().into_iter().map(|(id, _)| id).collect();
         }
         Ok(descendants)
     }
 
     /// The directory of this process in `/proc`.
-    pub(super) fn own_directory(&self) -> String {
-        format!("/proc/{}", self.own.name())
+    pub(super) fn own_proc_directory(&self) -> String {
+        format!("/proc/{}", self.own_process.pid_in_proc())
     }
 
     /// Waits until a child may have exited.
-    pub(super) async fn changed(&mut self) {
+    pub(super) async fn wait_for_sigchld(&mut self) {
         self.child_exits.recv().await;
     }
 
@@ -71,7 +73,7 @@ impl Descendants {
         loop {
             match wait(WaitOptions::NOHANG) {
                 Ok(Some((id, status))) => {
-                    self.preexisting.retain(|preexisting| *preexisting != id);
+                    self.preexisting_children.retain(|preexisting| *preexisting != id);
                     on_exit(id, status);
                 }
                 Ok(None) => return true,
@@ -82,7 +84,7 @@ impl Descendants {
 
     /// Returns the running descendants that this process may signal, each with its id in our
     /// namespace.
-    pub(super) fn signalable(&self) -> Vec<(Pid, Process)> {
+    pub(super) fn list_signalable(&self) -> Vec<(Pid, Process)> {
         let mut all = self.list();
         all.retain(|(id, _)| may_signal(*id));
         all
@@ -92,10 +94,11 @@ impl Descendants {
     ///
     /// The process group of `leader` is signalled as a whole, so that a process that is forked in
     /// it meanwhile does not miss the signal.
-    pub(super) fn signal(&self, signal: Signal, leader: Option<Pid>) -> bool {
-        let all = self.signalable();
-        let is_member =
-            |process: &Process| leader.is_some() && self.local_id(&process.groups) == leader;
+    pub(super) fn signal_all(&self, signal: Signal, leader: Option<Pid>) -> bool {
+        let all = self.list_signalable();
+        let is_member = |process: &Process| {
+            leader.is_some() && self.id_in_own_namespace(&process.group_ids_by_namespace) == leader
+        };
         // Signal the group only if it has members. Otherwise its id may have been reused.
         if let Some(leader) = leader.filter(|_| all.iter().any(|(_, process)| is_member(process))) {
             kill_process_group(leader, signal).ok();
@@ -108,9 +111,11 @@ impl Descendants {
     }
 
     /// Whether the process `id` is in the same process group as this one.
-    pub(super) fn shares_group(&self, id: Pid) -> bool {
-        let group = self.own.groups.first();
-        self.list().iter().any(|(pid, process)| *pid == id && process.groups.first() == group)
+    pub(super) fn is_in_own_process_group(&self, id: Pid) -> bool {
+        let group = self.own_process.group_ids_by_namespace.first();
+        self.list()
+            .iter()
+            .any(|(pid, process)| *pid == id && process.group_ids_by_namespace.first() == group)
     }
 
     /// Returns all running descendants, parents first, each with its id in our namespace.
@@ -119,18 +124,19 @@ impl Descendants {
         for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
             let name = entry.file_name();
             let name = name.to_str().filter(|name| name.bytes().all(|byte| byte.is_ascii_digit()));
-            if let Some(process) = name.and_then(Process::read) {
-                children.entry(process.parent).or_default().push(process);
+            if let Some(process) = name.and_then(Process::read_from_proc) {
+                children.entry(process.parent_pid).or_default().push(process);
             }
         }
         let mut found = Vec::new();
-        let mut parents = vec![self.own.name()];
+        let mut parents = vec![self.own_process.pid_in_proc()];
         while let Some(parent) = parents.pop() {
             for child in children.remove(&parent).unwrap_or_default() {
-                if let Some(id) =
-                    self.local_id(&child.ids).filter(|id| !self.preexisting.contains(id))
+                if let Some(id) = self
+                    .id_in_own_namespace(&child.pids_by_namespace)
+                    .filter(|id| !self.preexisting_children.contains(id))
                 {
-                    parents.push(child.name());
+                    parents.push(child.pid_in_proc());
                     found.push((id, child));
                 }
             }
@@ -139,23 +145,23 @@ impl Descendants {
     }
 
     /// Returns the element of `ids` that is valid in the PID namespace of this process.
-    fn local_id(&self, ids: &[i32]) -> Option<Pid> {
-        Pid::from_raw(*ids.get(self.own.ids.len().checked_sub(1)?)?)
+    fn id_in_own_namespace(&self, ids: &[i32]) -> Option<Pid> {
+        Pid::from_raw(*ids.get(self.own_process.pids_by_namespace.len().checked_sub(1)?)?)
     }
 }
 
 impl Process {
     /// Returns whether the process still runs, with the same parent and process group.
-    pub(super) fn is_unchanged(&self) -> bool {
-        Self::read(&self.name().to_string()).as_ref() == Some(self)
+    pub(super) fn runs_with_same_parent_and_group(&self) -> bool {
+        Self::read_from_proc(&self.pid_in_proc().to_string()).as_ref() == Some(self)
     }
 
     /// Returns the process id that names its directory in `/proc`.
-    fn name(&self) -> i32 {
-        self.ids.first().copied().unwrap_or_default()
+    fn pid_in_proc(&self) -> i32 {
+        self.pids_by_namespace.first().copied().unwrap_or_default()
     }
 
-    fn read(name: &str) -> Option<Self> {
+    fn read_from_proc(name: &str) -> Option<Self> {
         Self::parse(&String::from_utf8_lossy(&fs::read(format!("/proc/{name}/status")).ok()?))
     }
 
@@ -170,9 +176,9 @@ impl Process {
             return None;
         }
         Some(Self {
-            ids: numbers("NSpid:").or_else(|| numbers("Pid:"))?,
-            groups: numbers("NSpgid:").unwrap_or_default(),
-            parent: field("PPid:")?.parse().ok()?,
+            pids_by_namespace: numbers("NSpid:").or_else(|| numbers("Pid:"))?,
+            group_ids_by_namespace: numbers("NSpgid:").unwrap_or_default(),
+            parent_pid: field("PPid:")?.parse().ok()?,
         })
     }
 }
@@ -201,7 +207,11 @@ mod tests {
                  NSpgid:\t50\t0\nThreads:\t{threads}\n"
             ))
         };
-        let process = Some(Process { ids: vec![70, 3], groups: vec![50, 0], parent: 60 });
+        let process = Some(Process {
+            pids_by_namespace: vec![70, 3],
+            group_ids_by_namespace: vec![50, 0],
+            parent_pid: 60,
+        });
         assert_eq!(parse("S (sleeping)", 1), process);
         assert_eq!(parse("Z (zombie)", 2), process);
         assert_eq!(parse("Z (zombie)", 1), None);

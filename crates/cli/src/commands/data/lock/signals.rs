@@ -7,7 +7,7 @@ use tokio::sync::mpsc;
 use crate::output::exit::Failure;
 
 /// The signals that are passed on to the command.
-pub(super) const FORWARDED: [Signal; 6] =
+pub(super) const FORWARDED_SIGNALS: [Signal; 6] =
     [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT, Signal::USR1, Signal::USR2];
 
 /// A queue of the signals that this process has caught.
@@ -22,7 +22,7 @@ impl Signals {
     /// ignored, so `nohup` works as usual.
     pub(super) fn listen(kinds: &[Signal]) -> Result<Self, Failure> {
         let (sender, signals) = mpsc::channel(kinds.len());
-        let ignored = ignored();
+        let ignored = ignored_signals_mask();
         for kind in kinds.iter().copied().filter(|kind| ignored >> (kind.as_raw() - 1) & 1 == 0) {
             let mut arrivals = signal(SignalKind::from_raw(kind.as_raw()))
                 .map_err(|error| Failure::io("listen for signals", &error))?;
@@ -48,7 +48,7 @@ impl Signals {
 }
 
 /// Returns the mask of the signals that this process ignores. Signal `n` is bit `n - 1`.
-fn ignored() -> u64 {
+fn ignored_signals_mask() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0)

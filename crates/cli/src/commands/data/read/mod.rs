@@ -15,7 +15,7 @@ use crate::output;
 use crate::output::exit::{Exit, Failure};
 
 /// How many values are printed by default. One request asks for no more than this.
-const VALUES_DEFAULT: u64 = 1000;
+const DEFAULT_VALUE_LIMIT: u64 = 1000;
 
 /// Reads the values and prints them.
 pub(crate) async fn read(args: ReadArgs, env: &Env) -> Result<(), Failure> {
@@ -25,26 +25,26 @@ pub(crate) async fn read(args: ReadArgs, env: &Env) -> Result<(), Failure> {
     }
     let nodes = find_gateways(&args.gateways, &[Role::Client, Role::Learner], env).await?;
     let client = nodes.client(&args.gateways, env)?.with_stale_reads(args.stale);
-    let is_long = args.limit.is_some_and(|limit| limit > VALUES_DEFAULT);
+    let is_long = args.limit.is_some_and(|limit| limit > DEFAULT_VALUE_LIMIT);
     if args.all || args.follow || (is_long && args.gateways.output == Format::Text) {
-        return pages::print(&client, &args).await;
+        return pages::print_value_pages(&client, &args).await;
     }
     let page = client.read(args.from, args.limit).await.map_err(read_failure);
     if args.gateways.output == Format::Json {
-        return output::json(page);
+        return output::print_json_response(page);
     }
     let page = page?;
     if args.limit.is_some_and(|limit| is_truncated(&page, args.from, limit)) {
         // A node limits the size of a response, so the rest needs more requests.
-        return pages::print(&client, &args).await;
+        return pages::print_value_pages(&client, &args).await;
     }
-    output::bytes(lines(&page, args.numbered)?.as_bytes())?;
+    output::print_bytes(format_value_lines(&page, args.numbered)?.as_bytes())?;
     // Explain an empty result only on a terminal. A script needs no notice, but a person may think
     // that something is broken.
-    if page.values.is_empty() && output::width().is_some() {
+    if page.values.is_empty() && output::terminal_width().is_some() {
         output::print_to_stderr(&empty_page_notice(&page));
     }
-    if let (None, Some(omitted_notice)) = (args.limit, omitted_notice(&page, args.from)) {
+    if let (None, Some(omitted_notice)) = (args.limit, omitted_values_notice(&page, args.from)) {
         output::print_to_stderr(&omitted_notice);
     }
     Ok(())
@@ -79,7 +79,7 @@ fn empty_page_notice(page: &ValuesPage) -> String {
 }
 
 /// Returns a notice about the values that were not printed, or `None` if there are none.
-fn omitted_notice(page: &ValuesPage, from: Option<u64>) -> Option<String> {
+fn omitted_values_notice(page: &ValuesPage, from: Option<u64>) -> Option<String> {
     let first = page.first_index;
     let next = page.next_index();
     if from.is_none() {
@@ -93,7 +93,7 @@ fn omitted_notice(page: &ValuesPage, from: Option<u64>) -> Option<String> {
 }
 
 /// Formats the values, one per line. With `numbered`, each line begins with the index.
-fn lines(page: &ValuesPage, numbered: bool) -> Result<String, Failure> {
+fn format_value_lines(page: &ValuesPage, numbered: bool) -> Result<String, Failure> {
     let first = page.first_index;
     if first == 0 && numbered && !page.values.is_empty() {
         return Err(Failure::new(Exit::Error, "the answer has no index"));
@@ -116,7 +116,7 @@ mod tests {
 
     #[test]
     fn a_value_stands_on_one_line_as_it_was_sent() {
-        let lines = |body: &[u8], numbered| lines(&parse(body), numbered);
+        let lines = |body: &[u8], numbered| format_value_lines(&parse(body), numbered);
         let body = b"{\"values\":[\"a\\nb\",1.10,{\"k\":\n[]}],\"first_index\":9}";
         assert_eq!(lines(body, false).unwrap(), "\"a\\nb\"\n1.10\n{\"k\": []}\n");
         assert_eq!(lines(body, true).unwrap(), "9\t\"a\\nb\"\n10\t1.10\n11\t{\"k\": []}\n");
@@ -130,8 +130,9 @@ mod tests {
         let page = |first: u64, newest: u64| {
             format!(r#"{{"values":[1,2],"first_index":{first},"delivered_index":{newest}}}"#)
         };
-        let omitted_notice =
-            |from, first, newest| omitted_notice(&parse(page(first, newest).as_bytes()), from);
+        let omitted_notice = |from, first, newest| {
+            omitted_values_notice(&parse(page(first, newest).as_bytes()), from)
+        };
         assert_eq!(omitted_notice(None, 1, 2), None);
         assert!(omitted_notice(None, 2, 3).unwrap().starts_with("1 older value is not shown"));
         assert!(omitted_notice(None, 8, 9).unwrap().starts_with("7 older values are not shown"));

@@ -2,22 +2,25 @@
 
 use paxosd_client::Client;
 
-use super::{VALUES_DEFAULT, lines, older_omitted_notice};
+use super::{DEFAULT_VALUE_LIMIT, format_value_lines, older_omitted_notice};
 use crate::args::{Format, ReadArgs};
 use crate::connect::client::hints::read_failure;
 use crate::output;
 use crate::output::exit::Failure;
-use crate::output::pages::{on_one_line, report_connection_change};
+use crate::output::pages::{json_on_one_line, report_connection_change};
 
 /// Prints the values that `args` select, with as many requests as that takes.
-pub(super) async fn print(client: &Client, args: &ReadArgs) -> Result<(), Failure> {
+pub(super) async fn print_value_pages(client: &Client, args: &ReadArgs) -> Result<(), Failure> {
     let mut values = client.on_notice(report_connection_change).values(args.from.unwrap_or(1));
     if args.follow {
         values = values.follow();
     }
     let mut has_begun = args.from.is_none() && !args.all;
     if has_begun {
-        values.skip_to_last(args.limit.unwrap_or(VALUES_DEFAULT)).await.map_err(read_failure)?;
+        values
+            .skip_to_last(args.limit.unwrap_or(DEFAULT_VALUE_LIMIT))
+            .await
+            .map_err(read_failure)?;
         if let (None, Some(omitted_notice)) =
             (args.limit, older_omitted_notice(values.next_index() - 1))
         {
@@ -32,7 +35,7 @@ pub(super) async fn print(client: &Client, args: &ReadArgs) -> Result<(), Failur
             Ok(Some(page)) => page,
             Ok(None) => return Ok(()),
             Err(error) if has_begun && error.is_temporary() => {
-                return Err(read_failure(error).also_hint(&format!("go on with --from {next}")));
+                return Err(read_failure(error).append_hint(&format!("go on with --from {next}")));
             }
             Err(error) => {
                 // If the values at `next` do not exist, continue after the gap, unless `--from`
@@ -46,8 +49,12 @@ pub(super) async fn print(client: &Client, args: &ReadArgs) -> Result<(), Failur
         };
         has_begun = true;
         let has_reader = match args.gateways.output {
-            Format::Text => output::bytes_if_read(lines(&page, args.numbered)?.as_bytes())?,
-            Format::Json => output::data_if_read(&on_one_line(page.json()))?,
+            Format::Text => output::print_bytes_unless_pipe_closed(
+                format_value_lines(&page, args.numbered)?.as_bytes(),
+            )?,
+            Format::Json => {
+                output::print_untrusted_unless_pipe_closed(&json_on_one_line(page.json()))?
+            }
         };
         if !has_reader {
             return Ok(());

@@ -6,7 +6,7 @@ use std::io::{self, BufRead, BufReader};
 use paxosd_client::{AppendedAll, Client};
 use serde_json::value::RawValue;
 
-use super::{as_json, describe_outcome, is_in_doubt, to_failure};
+use super::{as_json, describe_outcome, may_have_been_written, to_failure};
 use crate::args::Format;
 use crate::input::Lines;
 use crate::output;
@@ -14,10 +14,10 @@ use crate::output::exit::{Exit, Failure};
 
 /// The maximum number of values in one request. How a file is split must depend only on its lines,
 /// so that a rerun with the same idempotency key sends the same requests.
-const VALUES_MAX: usize = 1000;
+const BATCH_VALUES_MAX: usize = 1000;
 
 /// The most bytes of values in one request, unless a single value is longer.
-const BYTES_MAX: usize = 256 << 10;
+const BATCH_BYTES_MAX: usize = 256 << 10;
 
 /// The lines of one request, which are written atomically.
 struct Batch {
@@ -27,22 +27,22 @@ struct Batch {
 }
 
 /// Splits an input into batches.
-pub(super) struct Batches {
+pub(super) struct BatchReader {
     lines: Lines,
     is_json: bool,
     /// Lines before this one are skipped.
     from_line: u64,
     /// A line that was read, but did not fit into the last batch.
-    lookahead: Option<(u64, Box<RawValue>)>,
+    line_for_next_batch: Option<(u64, Box<RawValue>)>,
 }
 
 /// The lines that `send --lines` has written so far.
 #[derive(Debug)]
 struct Progress {
-    values: usize,
+    values_written: usize,
     from_line: u64,
     /// The number of the first line that is not yet written, from which to resume after an error.
-    next_line: u64,
+    first_unwritten_line: u64,
     first_index: Option<u64>,
     last_index: Option<u64>,
 }
@@ -51,11 +51,13 @@ struct Progress {
 pub(super) async fn send_lines(
     client: &Client,
     key: &str,
-    mut batches: Batches,
+    mut batches: BatchReader,
     format: Format,
 ) -> Result<(), Failure> {
     let mut progress = Progress::new(batches.from_line);
-    while let Some(batch) = batches.next().map_err(|failure| progress.annotate(failure, key))? {
+    while let Some(batch) =
+        batches.next().map_err(|failure| progress.add_progress_to_failure(failure, key))?
+    {
         let Batch { first_line, last_line, values } = &batch;
         let reply = client.append_all_once(&format!("{key}/{first_line}"), values).await;
         let reply = reply.map_err(to_failure).map_err(|failure| {
@@ -63,25 +65,29 @@ pub(super) async fn send_lines(
                 0 => format!("line {first_line} was"),
                 _ => format!("lines {first_line} to {last_line} were"),
             };
-            let describe_outcome = describe_outcome(is_in_doubt(failure.exit), &what);
-            progress.annotate(failure.about(&describe_outcome), key)
+            let describe_outcome = describe_outcome(may_have_been_written(failure.exit), &what);
+            progress.add_progress_to_failure(failure.with_headline(&describe_outcome), key)
         });
         if let Ok(reply) = &reply {
-            progress.add(&batch, reply);
+            progress.record_written_batch(&batch, reply);
         }
         match format {
-            Format::Json => output::json(reply)?,
+            Format::Json => output::print_json_response(reply)?,
             Format::Text => drop(reply?),
         }
     }
     match format {
         Format::Json => Ok(()),
-        Format::Text => output::line(&progress.confirmation()),
+        Format::Text => output::print_line(&progress.success_message()),
     }
 }
 
 /// Opens the file `name`, or standard input, to send its lines from `from_line` on.
-pub(super) fn open(name: &str, is_json: bool, from_line: u64) -> Result<Batches, Failure> {
+pub(super) fn open_batch_reader(
+    name: &str,
+    is_json: bool,
+    from_line: u64,
+) -> Result<BatchReader, Failure> {
     let input: Box<dyn BufRead> = if name == "-" {
         Box::new(BufReader::new(io::stdin()))
     } else {
@@ -91,12 +97,12 @@ pub(super) fn open(name: &str, is_json: bool, from_line: u64) -> Result<Batches,
         })?;
         Box::new(BufReader::new(file))
     };
-    Ok(Batches::new(input, is_json, from_line))
+    Ok(BatchReader::new(input, is_json, from_line))
 }
 
-impl Batches {
+impl BatchReader {
     fn new(input: Box<dyn BufRead>, is_json: bool, from_line: u64) -> Self {
-        Self { lines: Lines::new(input), is_json, from_line, lookahead: None }
+        Self { lines: Lines::new(input), is_json, from_line, line_for_next_batch: None }
     }
 
     /// Returns the next batch, or `None` at the end of the input.
@@ -105,10 +111,11 @@ impl Batches {
         let mut last_line = 0;
         let mut bytes = 0;
         let mut values = Vec::new();
-        while let Some((line, value)) = self.value()? {
-            let is_full = values.len() == VALUES_MAX || bytes + value.get().len() > BYTES_MAX;
+        while let Some((line, value)) = self.next_line_and_value()? {
+            let is_full =
+                values.len() == BATCH_VALUES_MAX || bytes + value.get().len() > BATCH_BYTES_MAX;
             if is_full && !values.is_empty() {
-                self.lookahead = Some((line, value));
+                self.line_for_next_batch = Some((line, value));
                 break;
             }
             if values.is_empty() {
@@ -122,12 +129,12 @@ impl Batches {
     }
 
     /// Returns the number (from 1) and the value of the next non-empty line.
-    fn value(&mut self) -> Result<Option<(u64, Box<RawValue>)>, Failure> {
-        if let Some(lookahead) = self.lookahead.take() {
+    fn next_line_and_value(&mut self) -> Result<Option<(u64, Box<RawValue>)>, Failure> {
+        if let Some(lookahead) = self.line_for_next_batch.take() {
             return Ok(Some(lookahead));
         }
-        while let Some(text) = self.lines.text()? {
-            let line = self.lines.number();
+        while let Some(text) = self.lines.next_line_text()? {
+            let line = self.lines.line_number();
             let is_empty = if self.is_json { text.trim().is_empty() } else { text.is_empty() };
             if !is_empty && line >= self.from_line {
                 let value = as_json(text, self.is_json).map_err(|mut failure| {
@@ -146,40 +153,46 @@ impl Batches {
 
 impl Progress {
     const fn new(from_line: u64) -> Self {
-        Self { values: 0, from_line, next_line: from_line, first_index: None, last_index: None }
+        Self {
+            values_written: 0,
+            from_line,
+            first_unwritten_line: from_line,
+            first_index: None,
+            last_index: None,
+        }
     }
 
-    fn add(&mut self, batch: &Batch, sent: &AppendedAll) {
-        self.values += batch.values.len();
-        self.next_line = batch.last_line + 1;
+    fn record_written_batch(&mut self, batch: &Batch, sent: &AppendedAll) {
+        self.values_written += batch.values.len();
+        self.first_unwritten_line = batch.last_line + 1;
         self.first_index = self.first_index.or(Some(sent.first_index));
         self.last_index = Some(sent.last_index);
     }
 
-    fn confirmation(&self) -> String {
-        let values = if self.values == 1 { "value" } else { "values" };
+    fn success_message(&self) -> String {
+        let values = if self.values_written == 1 { "value" } else { "values" };
         let range = match self.first_index.zip(self.last_index) {
             None => String::new(),
             Some((first, last)) if first == last => format!(", index {first}"),
             Some((first, last)) => format!(", index {first} to {last}"),
         };
-        format!("ok: {} {values}{range}", self.values)
+        format!("ok: {} {values}{range}", self.values_written)
     }
 
     /// Adds to `failure` what was written already, and how to continue.
-    fn annotate(&self, mut failure: Failure, key: &str) -> Failure {
-        if self.values > 0 {
-            let (first, last) = (self.from_line, self.next_line - 1);
+    fn add_progress_to_failure(&self, mut failure: Failure, key: &str) -> Failure {
+        if self.values_written > 0 {
+            let (first, last) = (self.from_line, self.first_unwritten_line - 1);
             failure.message = format!("{}\n  lines {first} to {last} are written", failure.message);
         }
-        if self.values == 0 && failure.exit != Exit::Unknown {
+        if self.values_written == 0 && failure.exit != Exit::Unknown {
             return failure;
         }
         // Idempotency keys expire, so resending a long file from its beginning could write lines
         // twice. Suggest resuming instead.
-        failure.also_hint(&format!(
+        failure.append_hint(&format!(
             "continue with --from-line {} --key {key}\n    No line is then written twice.",
-            self.next_line
+            self.first_unwritten_line
         ))
     }
 }
@@ -193,7 +206,7 @@ mod tests {
     }
 
     fn batches_of(bytes: &[u8], is_json: bool) -> Result<Vec<(u64, u64, Vec<String>)>, Failure> {
-        let mut batches = Batches::new(Box::new(io::Cursor::new(bytes.to_vec())), is_json, 1);
+        let mut batches = BatchReader::new(Box::new(io::Cursor::new(bytes.to_vec())), is_json, 1);
         let mut all = Vec::new();
         while let Some(Batch { first_line, last_line, values }) = batches.next()? {
             let values = values.iter().map(|value| value.get().to_owned()).collect();
@@ -214,10 +227,10 @@ mod tests {
 
     #[test]
     fn a_batch_is_limited_in_values_and_bytes() {
-        let many = "x\n".repeat(2 * VALUES_MAX + 1);
+        let many = "x\n".repeat(2 * BATCH_VALUES_MAX + 1);
         let ends: Vec<_> = batches(&many, false).unwrap().iter().map(|it| (it.0, it.1)).collect();
         assert_eq!(ends, [(1, 1000), (1001, 2000), (2001, 2001)]);
-        let long = format!("a\n{}\nb\n", "y".repeat(BYTES_MAX));
+        let long = format!("a\n{}\nb\n", "y".repeat(BATCH_BYTES_MAX));
         let ends: Vec<_> = batches(&long, false).unwrap().iter().map(|it| (it.0, it.1)).collect();
         assert_eq!(ends, [(1, 1), (2, 2), (3, 3)]);
     }

@@ -24,23 +24,23 @@ pub(crate) async fn send(args: SendArgs, env: &Env) -> Result<(), Failure> {
     let key = args.key.unwrap_or_else(|| Uuid::new_v4().to_string());
     let output = args.gateways.output;
     if args.lines {
-        let batches = lines::open(&args.value, args.json, args.from_line)?;
+        let batches = lines::open_batch_reader(&args.value, args.json, args.from_line)?;
         return lines::send_lines(&client, &key, batches, output).await;
     }
-    let text = if args.value == "-" { standard_input()? } else { args.value };
+    let text = if args.value == "-" { read_stdin_text()? } else { args.value };
     let value = as_json(text, args.json)?;
     let reply = client.append_once(&key, &value).await.map_err(to_failure);
     let reply = reply.map_err(|failure| {
-        let is_in_doubt = is_in_doubt(failure.exit);
-        let failure = failure.about(&describe_outcome(is_in_doubt, "the value was"));
+        let is_in_doubt = may_have_been_written(failure.exit);
+        let failure = failure.with_headline(&describe_outcome(is_in_doubt, "the value was"));
         if !is_in_doubt {
             return failure;
         }
         let hint =
             format!("send it again with --key {key}\n    With this key it is written only once.");
-        failure.first_hint(hint)
+        failure.prepend_hint(hint)
     });
-    output::answer(output, reply, confirmation)
+    output::print_response(output, reply, success_message)
 }
 
 /// Converts `error` into a failure, with hints about the options of `send`.
@@ -49,11 +49,11 @@ fn to_failure(error: Error) -> Failure {
         return Failure::new(Exit::Usage, format!("--key {error}"))
             .hint("use letters, digits and dashes");
     }
-    Failure::from(error).with_option_hints(&[hints::KEY, hints::TIMEOUT])
+    Failure::from(error).with_option_hints(&[hints::KEY_OPTION, hints::TIMEOUT_OPTION])
 }
 
 /// Whether the value may have been written although the command failed.
-fn is_in_doubt(exit: Exit) -> bool {
+fn may_have_been_written(exit: Exit) -> bool {
     match exit {
         // A redirect by a proxy results in `Exit::Error`, and says nothing about whether the value
         // was written.
@@ -72,7 +72,7 @@ fn describe_outcome(is_in_doubt: bool, what: &str) -> String {
     }
 }
 
-fn confirmation(sent: Appended) -> String {
+fn success_message(sent: Appended) -> String {
     let slot = sent.slot.map(|slot| format!(", slot {slot}")).unwrap_or_default();
     let request = sent.request_id.map(|id| format!(", request {id}")).unwrap_or_default();
     format!("ok: index {}{slot}{request}", sent.index)
@@ -90,7 +90,7 @@ fn as_json(text: String, is_json: bool) -> Result<Box<RawValue>, Failure> {
         .map_err(|error| Failure::new(Exit::Error, format!("cannot encode the value: {error}")))
 }
 
-fn standard_input() -> Result<String, Failure> {
+fn read_stdin_text() -> Result<String, Failure> {
     let mut bytes = Vec::new();
     io::stdin()
         .lock()
@@ -126,9 +126,9 @@ mod tests {
         let body =
             br#"{"status":"value sent","proposer_id":1,"request_id":"7-3","slot":12,"index":17}"#;
         assert_eq!(
-            confirmation(serde_json::from_slice(body).unwrap()),
+            success_message(serde_json::from_slice(body).unwrap()),
             "ok: index 17, slot 12, request 7-3"
         );
-        assert_eq!(confirmation(serde_json::from_str(r#"{"index":2}"#).unwrap()), "ok: index 2");
+        assert_eq!(success_message(serde_json::from_str(r#"{"index":2}"#).unwrap()), "ok: index 2");
     }
 }

@@ -9,22 +9,22 @@ use serde::Serialize;
 use crate::args::Api;
 
 /// Returns the path and the body of a write to the key with this `number`.
-pub(super) fn put(api: Api, number: u64, value: Bytes) -> (&'static str, Bytes) {
-    let put = PutRequest { key: key(number), value, ..PutRequest::default() };
-    encode(api, ["/v3/kv/put", "/etcdserverpb.KV/Put"], &put)
+pub(super) fn put_request(api: Api, number: u64, value: Bytes) -> (&'static str, Bytes) {
+    let put = PutRequest { key: bench_key(number), value, ..PutRequest::default() };
+    encode_for_api(api, ["/v3/kv/put", "/etcdserverpb.KV/Put"], &put)
 }
 
 /// Returns the path and the body of a read of the key with this `number`.
-pub(super) fn get(api: Api, number: u64, serializable: bool) -> (&'static str, Bytes) {
-    let range = RangeRequest { key: key(number), serializable, ..RangeRequest::default() };
-    encode(api, ["/v3/kv/range", "/etcdserverpb.KV/Range"], &range)
+pub(super) fn get_request(api: Api, number: u64, serializable: bool) -> (&'static str, Bytes) {
+    let range = RangeRequest { key: bench_key(number), serializable, ..RangeRequest::default() };
+    encode_for_api(api, ["/v3/kv/range", "/etcdserverpb.KV/Range"], &range)
 }
 
-fn key(number: u64) -> Bytes {
+fn bench_key(number: u64) -> Bytes {
     format!("paxosd-bench/{number:03}").into()
 }
 
-fn encode(
+fn encode_for_api(
     api: Api,
     [json, grpc]: [&'static str; 2],
     message: &(impl Message + Serialize),

@@ -18,51 +18,51 @@ use tokio::task::{AbortHandle, JoinSet, spawn_local};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::tally::{Outcome, Tally};
-use super::work::Requests;
+use super::work::RequestBuilder;
 use crate::args::Api;
 use crate::endpoint::Endpoint;
 
 /// How long a caller waits after a failed request, so that it does not flood a cluster that is
 /// down.
-const FAILURE_PAUSE: Duration = Duration::from_millis(10);
+const PAUSE_AFTER_FAILED_REQUEST: Duration = Duration::from_millis(10);
 
 /// How much longer a caller waits than the timeout that it passes to the node.
-const TIMEOUT_MARGIN: Duration = Duration::from_millis(500);
+const EXTRA_WAIT_AFTER_NODE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Assigns the request numbers to the callers, and decides when each request is due.
 #[derive(Debug)]
-pub(super) struct Schedule {
+pub(super) struct RequestSchedule {
     /// When the load begins.
     pub(super) start: Instant,
     /// When the load ends, if it is limited by time.
     pub(super) end: Option<Instant>,
     /// After how many requests the load ends, if it is limited by their number.
-    pub(super) requests: Option<u64>,
+    pub(super) requests_max: Option<u64>,
     /// Requests per second in an open loop. `None` is a closed loop, in which each caller sends as
     /// fast as it can.
-    pub(super) rate: Option<u64>,
+    pub(super) requests_per_second: Option<u64>,
     /// How many request numbers have been assigned.
-    pub(super) issued: Cell<u64>,
+    pub(super) requests_issued: Cell<u64>,
     /// Set when the load should end early.
-    pub(super) is_over: Cell<bool>,
+    pub(super) is_interrupted: Cell<bool>,
 }
 
-impl Schedule {
+impl RequestSchedule {
     /// Waits until the next request is due. Returns its number and the instant from which its
     /// latency is measured, or `None` at the end of the load.
     ///
     /// A request that is already late is measured from its due time, so that a stall of the cluster
     /// shows in the latencies of all requests that it delays.
-    async fn next(&self) -> Option<(u64, Instant)> {
-        let number = self.issued.get();
+    async fn wait_for_next_request(&self) -> Option<(u64, Instant)> {
+        let number = self.requests_issued.get();
         let now = Instant::now();
-        let due = self.due(number).unwrap_or(now);
+        let due = self.due_time(number).unwrap_or(now);
         let is_past = self.end.is_some_and(|end| due.max(now) >= end)
-            || self.requests.is_some_and(|requests| number >= requests);
-        if is_past || self.is_over.get() {
+            || self.requests_max.is_some_and(|requests| number >= requests);
+        if is_past || self.is_interrupted.get() {
             return None;
         }
-        self.issued.set(number + 1);
+        self.requests_issued.set(number + 1);
         if due <= now {
             return Some((number, due));
         }
@@ -73,8 +73,8 @@ impl Schedule {
     }
 
     /// Returns when request `number` is due, or `None` in a closed loop.
-    fn due(&self, number: u64) -> Option<Instant> {
-        let rate = self.rate?;
+    fn due_time(&self, number: u64) -> Option<Instant> {
+        let rate = self.requests_per_second?;
         let (seconds, rest) = (number / rate, number % rate);
         let nanos = rest.saturating_mul(1_000_000_000) / rate;
         Some(self.start + Duration::from_secs(seconds) + Duration::from_nanos(nanos))
@@ -86,15 +86,15 @@ impl Schedule {
 pub(super) struct Load {
     pub(super) endpoints: Vec<Endpoint>,
     pub(super) tls: Tls,
-    pub(super) requests: Requests,
+    pub(super) request_builder: RequestBuilder,
     pub(super) timeout: Duration,
-    pub(super) schedule: Schedule,
+    pub(super) schedule: RequestSchedule,
     pub(super) tally: RefCell<Tally>,
 }
 
 /// Runs `callers` concurrent callers until the schedule ends. It must be called inside a
 /// [`tokio::task::LocalSet`].
-pub(super) async fn run(load: &Rc<Load>, callers: u32) {
+pub(super) async fn run_callers(load: &Rc<Load>, callers: u32) {
     let mut tasks = JoinSet::new();
     for number in 0..usize::try_from(callers).unwrap_or(usize::MAX) {
         tasks.spawn_local(run_caller(Rc::clone(load), number));
@@ -107,35 +107,37 @@ pub(super) async fn run(load: &Rc<Load>, callers: u32) {
 async fn run_caller(load: Rc<Load>, first: usize) {
     let mut endpoint_index = first;
     let mut connection = None;
-    while let Some((number, since)) = load.schedule.next().await {
+    while let Some((number, since)) = load.schedule.wait_for_next_request().await {
         let Some(endpoint) = load.endpoints.get(endpoint_index % load.endpoints.len()) else {
             return;
         };
-        let attempt = exchange(&load, number, endpoint, &mut connection);
-        let outcome = match tokio::time::timeout(load.timeout + TIMEOUT_MARGIN, attempt).await {
-            Ok(outcome) => outcome,
-            Err(_) => Err(RequestError::Lost("no answer in time")),
-        };
+        let attempt = connect_and_send(&load, number, endpoint, &mut connection);
+        let outcome =
+            match tokio::time::timeout(load.timeout + EXTRA_WAIT_AFTER_NODE_TIMEOUT, attempt).await
+            {
+                Ok(outcome) => outcome,
+                Err(_) => Err(RequestError::Lost("no answer in time")),
+            };
         let (outcome, is_lost) = match outcome {
             Ok(()) => (Ok(()), false),
             Err(RequestError::Refused(status)) => (Err(status), false),
             Err(RequestError::Lost(why)) => (Err(why.to_owned()), true),
         };
         let is_failed = outcome.is_err();
-        load.record(number, since, outcome);
+        load.record_outcome(number, since, outcome);
         if is_lost {
             connection = None;
             endpoint_index += 1;
         }
         if is_failed {
-            sleep(FAILURE_PAUSE).await;
+            sleep(PAUSE_AFTER_FAILED_REQUEST).await;
         }
     }
 }
 
 impl Load {
-    fn record(&self, number: u64, since: Instant, outcome: Outcome) {
-        let kind = self.requests.kind(number);
+    fn record_outcome(&self, number: u64, since: Instant, outcome: Outcome) {
+        let kind = self.request_builder.kind_of_request(number);
         self.tally.borrow_mut().record(kind, since, Instant::now(), outcome);
     }
 }
@@ -151,9 +153,9 @@ enum RequestError {
 /// A connection to a node.
 struct Connection {
     sender: Sender,
-    host: HeaderValue,
+    host_header: HeaderValue,
     /// The task that drives the connection's I/O.
-    driver: AbortHandle,
+    io_task: AbortHandle,
 }
 
 enum Sender {
@@ -163,7 +165,7 @@ enum Sender {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        self.driver.abort();
+        self.io_task.abort();
     }
 }
 
@@ -188,7 +190,7 @@ impl Connection {
             let (sender, connection) = http1::handshake(stream).await.map_err(|_| UNREACHABLE)?;
             (Sender::Http1(sender), spawn_local(connection))
         };
-        Ok(Self { sender, host, driver: driver.abort_handle() })
+        Ok(Self { sender, host_header: host, io_task: driver.abort_handle() })
     }
 
     fn is_closed(&self) -> bool {
@@ -231,7 +233,7 @@ impl Connection {
 
 /// Sends request `number` and reads its response. Opens `connection` first if it is missing or
 /// closed.
-async fn exchange(
+async fn connect_and_send(
     load: &Load,
     number: u64,
     endpoint: &Endpoint,
@@ -239,21 +241,27 @@ async fn exchange(
 ) -> Result<(), RequestError> {
     let connection = match connection {
         Some(connection) if !connection.is_closed() => connection,
-        Some(_) | None => {
-            connection.insert(Connection::open(endpoint, &load.tls, load.requests.api).await?)
-        }
+        Some(_) | None => connection
+            .insert(Connection::open(endpoint, &load.tls, load.request_builder.api).await?),
     };
-    connection.send(load.requests.request(number, endpoint, &connection.host)).await
+    connection.send(load.request_builder.request(number, endpoint, &connection.host_header)).await
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn schedule(rate: Option<u64>, requests: Option<u64>) -> Schedule {
+    fn schedule(rate: Option<u64>, requests: Option<u64>) -> RequestSchedule {
         let start = Instant::now();
         let end = None;
-        Schedule { start, end, requests, rate, issued: Cell::new(0), is_over: Cell::new(false) }
+        RequestSchedule {
+            start,
+            end,
+            requests_max: requests,
+            requests_per_second: rate,
+            requests_issued: Cell::new(0),
+            is_interrupted: Cell::new(false),
+        }
     }
 
     #[tokio::test]
@@ -261,24 +269,27 @@ mod tests {
         let mut schedule = schedule(Some(3), None);
         let begun = schedule.start.checked_sub(Duration::from_secs(2)).unwrap();
         schedule.start = begun;
-        let due = |number| schedule.due(number).unwrap().duration_since(begun).as_micros();
+        let due = |number| schedule.due_time(number).unwrap().duration_since(begun).as_micros();
         assert_eq!([0, 1, 3, 7].map(due), [0, 333_333, 1_000_000, 2_333_333]);
         // Two seconds have passed without a request, so these are late and are measured from their
         // due times.
         for number in 0..3 {
-            let since = schedule.due(number).unwrap();
-            assert_eq!(schedule.next().await.unwrap(), (number, since));
+            let since = schedule.due_time(number).unwrap();
+            assert_eq!(schedule.wait_for_next_request().await.unwrap(), (number, since));
         }
     }
 
     #[tokio::test]
     async fn a_schedule_ends_after_its_requests_or_when_it_is_told_to() {
         let counted = schedule(None, Some(2));
-        assert!(counted.next().await.is_some() && counted.next().await.is_some());
-        assert!(counted.next().await.is_none());
+        assert!(
+            counted.wait_for_next_request().await.is_some()
+                && counted.wait_for_next_request().await.is_some()
+        );
+        assert!(counted.wait_for_next_request().await.is_none());
         let endless = schedule(None, None);
-        assert!(endless.next().await.is_some());
-        endless.is_over.set(true);
-        assert!(endless.next().await.is_none());
+        assert!(endless.wait_for_next_request().await.is_some());
+        endless.is_interrupted.set(true);
+        assert!(endless.wait_for_next_request().await.is_none());
     }
 }

@@ -23,14 +23,14 @@ use paxosd_core::types::Role;
 use tokio::task::LocalSet;
 use tokio::time::{Instant, interval};
 
-use self::disk::Disks;
-use self::load::{Load, Schedule};
+use self::disk::SyncBaseline;
+use self::load::{Load, RequestSchedule};
 use self::report::Report;
 use self::tally::Tally;
-use self::work::Requests;
+use self::work::RequestBuilder;
 use crate::args::{Api, BenchArgs, Format, IS_QUICK_BUILD, Work};
-use crate::connect::client::http_client_of;
-use crate::connect::credentials::{bearer, trusted};
+use crate::connect::client::http_client_for_cluster;
+use crate::connect::credentials::{load_bearer, load_client_tls};
 use crate::connect::{Gateways, find_gateways};
 use crate::output;
 use crate::output::exit::{Exit, Failure};
@@ -49,8 +49,8 @@ pub(crate) async fn bench(args: BenchArgs, env: &Env) -> Result<(), Failure> {
     }
     let Gateways { endpoints, config, .. } =
         find_gateways(&args.gateways, &[Role::Client], env).await?;
-    let requests = Requests::new(&args, bearer(config.as_ref(), env)?);
-    let tls = trusted(config.as_ref(), env)?;
+    let requests = RequestBuilder::new(&args, load_bearer(config.as_ref(), env)?);
+    let tls = load_client_tls(config.as_ref(), env)?;
     if args.api == Api::EtcdGrpc && tls.now().is_some() {
         let failure = Failure::new(Exit::Usage, "--api etcd-grpc works only without TLS");
         return Err(failure.hint("use --api etcd-json"));
@@ -72,8 +72,8 @@ pub(crate) async fn bench(args: BenchArgs, env: &Env) -> Result<(), Failure> {
     let disks = match config {
         None => None,
         Some(config) => {
-            let client = http_client_of(&config, args.gateways.config.as_deref(), env)?;
-            Some((Disks::before(&client, &config, env).await, client))
+            let client = http_client_for_cluster(&config, args.gateways.config.as_deref(), env)?;
+            Some((SyncBaseline::fetch_before_load(&client, &config, env).await, client))
         }
     };
     let start = Instant::now();
@@ -83,39 +83,39 @@ pub(crate) async fn bench(args: BenchArgs, env: &Env) -> Result<(), Failure> {
         endpoints,
         tls,
         tally: RefCell::new(Tally::new(counted_from, requests.kinds())),
-        requests,
+        request_builder: requests,
         timeout: Duration::from_millis(args.gateways.timeout_ms),
-        schedule: Schedule {
+        schedule: RequestSchedule {
             start,
             end: args.requests.is_none().then(|| counted_from + Duration::from_secs(args.seconds)),
-            requests: args.requests,
-            rate: args.rate,
-            issued: Cell::new(0),
-            is_over: Cell::new(false),
+            requests_max: args.requests,
+            requests_per_second: args.rate,
+            requests_issued: Cell::new(0),
+            is_interrupted: Cell::new(false),
         },
     });
-    LocalSet::new().run_until(drive(&load, args.clients)).await;
+    LocalSet::new().run_until(run_load_with_progress(&load, args.clients)).await;
     let ended = Instant::now();
     let acceptors = match disks {
-        Some((disks, client)) => disks.since(&client).await,
+        Some((disks, client)) => disks.fetch_syncs_since_baseline(&client).await,
         None => Vec::new(),
     };
     let load = Rc::into_inner(load).expect("every caller has ended");
-    let (results, measured) = load.tally.into_inner().close(ended);
+    let (results, measured) = load.tally.into_inner().finish(ended);
     print_report(&args, &Report::new(&args, results, measured, acceptors), env)
 }
 
 /// Runs the callers until the schedule ends or Ctrl-C is pressed. After Ctrl-C, the results so far
 /// are reported.
-async fn drive(load: &Rc<Load>, callers: u32) {
+async fn run_load_with_progress(load: &Rc<Load>, callers: u32) {
     let bar = progress_bar(&load.schedule);
     let mut ticks = interval(PROGRESS_INTERVAL);
-    let running = load::run(load, callers);
+    let running = load::run_callers(load, callers);
     tokio::pin!(running);
     loop {
         tokio::select! {
             () = &mut running => break,
-            _ = tokio::signal::ctrl_c() => load.schedule.is_over.set(true),
+            _ = tokio::signal::ctrl_c() => load.schedule.is_interrupted.set(true),
             _ = ticks.tick() => update_progress(&bar, load),
         }
     }
@@ -123,8 +123,8 @@ async fn drive(load: &Rc<Load>, callers: u32) {
 }
 
 /// Creates the progress bar. It is drawn on standard error, and only if that is a terminal.
-fn progress_bar(schedule: &Schedule) -> ProgressBar {
-    let length = match (schedule.requests, schedule.end) {
+fn progress_bar(schedule: &RequestSchedule) -> ProgressBar {
+    let length = match (schedule.requests_max, schedule.end) {
         (Some(requests), _) => requests,
         (None, end) => end.map_or(0, |end| millis(end.duration_since(schedule.start))),
     };
@@ -133,12 +133,12 @@ fn progress_bar(schedule: &Schedule) -> ProgressBar {
 }
 
 fn update_progress(bar: &ProgressBar, load: &Load) {
-    let position = match load.schedule.requests {
-        Some(_) => load.schedule.issued.get(),
+    let position = match load.schedule.requests_max {
+        Some(_) => load.schedule.requests_issued.get(),
         None => millis(load.schedule.start.elapsed()),
     };
     bar.set_position(position);
-    bar.set_message(format!("{} requests", load.tally.borrow().granted()));
+    bar.set_message(format!("{} requests", load.tally.borrow().successful_requests()));
 }
 
 fn millis(duration: Duration) -> u64 {
@@ -149,17 +149,19 @@ fn millis(duration: Duration) -> u64 {
 fn print_report(args: &BenchArgs, report: &Report, env: &Env) -> Result<(), Failure> {
     match args.gateways.output {
         Format::Text => {
-            output::line(&report.text(output::should_use_colour(env), output::width()))?;
+            output::print_line(
+                &report.to_text(output::should_use_colour(env), output::terminal_width()),
+            )?;
         }
         Format::Json => {
             let json = serde_json::to_string(report).map_err(|error| {
                 Failure::new(Exit::Error, format!("cannot encode the report: {error}"))
             })?;
-            output::line(&json)?;
+            output::print_line(&json)?;
         }
     }
-    if report.granted() == 0 {
-        let message = format!("no request succeeded: {}", report.failures());
+    if report.successful_requests() == 0 {
+        let message = format!("no request succeeded: {}", report.describe_failures());
         return Err(Failure::new(Exit::Unavailable, message)
             .hint("`paxosd status` shows which nodes are down"));
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::disk::{Synced, is_too_fast};
+use super::disk::{SyncStats, is_too_fast_for_real_sync};
 use super::tally::{Kind, Results};
 use crate::args::{BenchArgs, Work};
 use crate::output::{Cell, Table, wrapped};
@@ -23,17 +23,17 @@ pub(super) struct Report {
     /// How long the measurement took.
     seconds: f64,
     #[serde(skip_serializing_if = "Option::is_none")]
-    writes: Option<KindReport>,
+    writes: Option<RequestKindReport>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    reads: Option<KindReport>,
+    reads: Option<RequestKindReport>,
     /// The journal syncs of the acceptors that responded.
-    acceptors: Vec<Synced>,
+    acceptors: Vec<SyncStats>,
     warnings: Vec<String>,
 }
 
 /// The results of one kind of request.
 #[derive(Debug, Serialize)]
-struct KindReport {
+struct RequestKindReport {
     /// The number of successful requests.
     granted: u64,
     granted_per_second: f64,
@@ -63,16 +63,18 @@ impl Report {
         args: &BenchArgs,
         mut results: BTreeMap<Kind, Results>,
         measured: Duration,
-        acceptors: Vec<Synced>,
+        acceptors: Vec<SyncStats>,
     ) -> Self {
         let seconds = measured.as_secs_f64().max(f64::MIN_POSITIVE);
         let values = (args.values > 1).then_some(args.values);
-        let writes =
-            results.remove(&Kind::Write).map(|results| KindReport::new(&results, seconds, values));
-        let reads =
-            results.remove(&Kind::Read).map(|results| KindReport::new(&results, seconds, None));
+        let writes = results
+            .remove(&Kind::Write)
+            .map(|results| RequestKindReport::new(&results, seconds, values));
+        let reads = results
+            .remove(&Kind::Read)
+            .map(|results| RequestKindReport::new(&results, seconds, None));
         let mut report = Self {
-            work: name(args.work),
+            work: workload_name(args.work),
             clients: args.clients,
             rate: args.rate,
             value_bytes: args.value_bytes,
@@ -88,19 +90,19 @@ impl Report {
     }
 
     /// How many requests succeeded.
-    pub(super) fn granted(&self) -> u64 {
+    pub(super) fn successful_requests(&self) -> u64 {
         self.kind_reports().map(|(_, report)| report.granted).sum()
     }
 
     /// Why requests failed, for a load in which none succeeded.
-    pub(super) fn failures(&self) -> String {
+    pub(super) fn describe_failures(&self) -> String {
         let failures = self.kind_reports().flat_map(|(_, report)| &report.failed);
         let reasons: Vec<String> =
             failures.map(|(what, count)| format!("{count}x {what}")).collect();
         if reasons.is_empty() { "no answer came in time".to_owned() } else { reasons.join(", ") }
     }
 
-    fn kind_reports(&self) -> impl Iterator<Item = (&'static str, &KindReport)> {
+    fn kind_reports(&self) -> impl Iterator<Item = (&'static str, &RequestKindReport)> {
         let reports = [("writes", &self.writes), ("reads", &self.reads)];
         reports.into_iter().filter_map(|(name, report)| Some((name, report.as_ref()?)))
     }
@@ -111,7 +113,8 @@ impl Report {
         // average shows the speed of the disk only if the load has no reads.
         let writes_only = work == Work::Write;
         let mut warnings = Vec::new();
-        if let Some(fast) = self.acceptors.iter().find(|synced| writes_only && is_too_fast(synced))
+        if let Some(fast) =
+            self.acceptors.iter().find(|synced| writes_only && is_too_fast_for_real_sync(synced))
         {
             warnings.push(format!(
                 "the disk of an acceptor answers in {:.0} us, so it does not really sync: these \
@@ -123,9 +126,9 @@ impl Report {
     }
 
     /// The report for people, at most `width` columns wide.
-    pub(super) fn text(&self, colour: bool, width: Option<usize>) -> String {
+    pub(super) fn to_text(&self, colour: bool, width: Option<usize>) -> String {
         let pace = match self.rate {
-            Some(rate) => format!("open loop, {} requests a second", grouped(rate)),
+            Some(rate) => format!("open loop, {} requests a second", format_with_commas(rate)),
             None => "closed loop".to_owned(),
         };
         let values = match self.values_per_request {
@@ -147,28 +150,28 @@ impl Report {
             ("max ms", 3),
         ]);
         for (name, report) in self.kind_reports() {
-            table.row(report.row(name));
+            table.add_row(report.table_row(name));
         }
         lines.push(table.render(colour, width));
         let mut remarks: Vec<String> =
-            self.kind_reports().flat_map(|(name, report)| report.remarks(name)).collect();
-        remarks.extend(self.disks());
+            self.kind_reports().flat_map(|(name, report)| report.notes_below_table(name)).collect();
+        remarks.extend(self.describe_disk_syncs());
         remarks.extend(self.warnings.iter().map(|warning| format!("warning: {warning}")));
         lines.extend(remarks.iter().map(|remark| wrapped(remark, width)));
         lines.join("\n")
     }
 
-    fn disks(&self) -> Option<String> {
+    fn describe_disk_syncs(&self) -> Option<String> {
         if self.acceptors.is_empty() {
             return None;
         }
-        let turn = |synced: &Synced| format!("{:.0} x {:.0} us", synced.turns, synced.mean_us);
+        let turn = |synced: &SyncStats| format!("{:.0} x {:.0} us", synced.turns, synced.mean_us);
         let turns: Vec<String> = self.acceptors.iter().map(turn).collect();
         Some(format!("syncs to disk of the acceptors: {}", turns.join(", ")))
     }
 }
 
-impl KindReport {
+impl RequestKindReport {
     fn new(results: &Results, seconds: f64, values: Option<u32>) -> Self {
         let granted = results.latencies.len();
         let granted_per_second = as_f64(granted) / seconds;
@@ -177,7 +180,7 @@ impl KindReport {
             granted,
             granted_per_second,
             values_per_second: values.map(|values| granted_per_second * f64::from(values)),
-            failed: results.failures.clone(),
+            failed: results.failures_by_reason.clone(),
             latency_us: Latency {
                 p50: at(0.5),
                 p90: at(0.9),
@@ -185,18 +188,18 @@ impl KindReport {
                 p999: at(0.999),
                 max: results.latencies.max(),
             },
-            longest_gap_ms: results.gap.as_secs_f64() * 1e3,
-            longest_gap_at_s: results.gap_at.as_secs_f64(),
+            longest_gap_ms: results.longest_gap_without_success.as_secs_f64() * 1e3,
+            longest_gap_at_s: results.longest_gap_start.as_secs_f64(),
         }
     }
 
-    fn row(&self, name: &str) -> [Cell; 8] {
+    fn table_row(&self, name: &str) -> [Cell; 8] {
         let Latency { p50, p90, p99, p999, max } = self.latency_us;
         let ms = |micros: u64| format!("{:.2}", as_f64(micros) / 1e3);
         [
             name.into(),
-            grouped(self.granted).into(),
-            rounded(self.granted_per_second).into(),
+            format_with_commas(self.granted).into(),
+            format_rounded_with_commas(self.granted_per_second).into(),
             ms(p50).into(),
             ms(p90).into(),
             ms(p99).into(),
@@ -205,23 +208,23 @@ impl KindReport {
         ]
     }
 
-    fn remarks(&self, name: &str) -> Vec<String> {
+    fn notes_below_table(&self, name: &str) -> Vec<String> {
         let mut remarks = Vec::new();
         if let Some(values) = self.values_per_second {
-            remarks.push(format!("{name}: {} values a second", rounded(values)));
+            remarks.push(format!("{name}: {} values a second", format_rounded_with_commas(values)));
         }
         remarks.push(format!(
             "{name}: longest time without an answer: {:.0} ms, after {:.2} s",
             self.longest_gap_ms, self.longest_gap_at_s
         ));
         for (what, count) in &self.failed {
-            remarks.push(format!("{name}: {} failed: {what}", grouped(*count)));
+            remarks.push(format!("{name}: {} failed: {what}", format_with_commas(*count)));
         }
         remarks
     }
 }
 
-fn name(work: Work) -> &'static str {
+fn workload_name(work: Work) -> &'static str {
     match work {
         Work::Write => "write",
         Work::Read => "read",
@@ -236,13 +239,13 @@ fn as_f64(count: u64) -> f64 {
 }
 
 /// Formats `number` as the nearest integer, with commas between the thousands.
-fn rounded(number: f64) -> String {
+fn format_rounded_with_commas(number: f64) -> String {
     let text = format!("{number:.0}");
-    text.parse().map_or(text, grouped)
+    text.parse().map_or(text, format_with_commas)
 }
 
 /// Formats `number` with commas between the thousands.
-fn grouped(number: u64) -> String {
+fn format_with_commas(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::with_capacity(digits.len() + digits.len() / 3);
     for (position, digit) in digits.chars().enumerate() {
@@ -268,7 +271,7 @@ mod tests {
         args
     }
 
-    fn report(options: &[&str], acceptors: Vec<Synced>) -> Report {
+    fn report(options: &[&str], acceptors: Vec<SyncStats>) -> Report {
         let start = Instant::now();
         let ms = |ms| start + Duration::from_millis(ms);
         let mut tally = Tally::new(start, &[Kind::Write]);
@@ -276,14 +279,14 @@ mod tests {
             tally.record(Kind::Write, ms(number * 20), ms(number * 20 + 5), Ok(()));
         }
         tally.record(Kind::Write, ms(0), ms(1_990), Err("status 503".to_owned()));
-        let (seen, counted) = tally.close(ms(2_000));
+        let (seen, counted) = tally.finish(ms(2_000));
         Report::new(&args(options), seen, counted, acceptors)
     }
 
     #[test]
     fn a_report_says_rates_latencies_the_gap_and_failures() {
         let report = report(&["write", "--values", "20"], vec![]);
-        let text = report.text(false, None);
+        let text = report.to_text(false, None);
         for part in ["64 clients", "closed loop", "2.0 s", "100 ", "50 ", "p50 ms", "5.00", "20 ms"]
         {
             assert!(text.contains(part), "{part} in\n{text}");
@@ -299,19 +302,19 @@ mod tests {
 
     #[test]
     fn a_disk_that_does_not_sync_is_warned_of_where_only_writes_were_measured() {
-        let fast = vec![Synced { turns: 900.0, mean_us: 4.0 }];
+        let fast = vec![SyncStats { turns: 900.0, mean_us: 4.0 }];
         assert!(
-            report(&["write"], fast.clone()).text(false, None).contains("does not really sync")
+            report(&["write"], fast.clone()).to_text(false, None).contains("does not really sync")
         );
-        assert!(!report(&["mixed"], fast).text(false, None).contains("does not really sync"));
-        let real = vec![Synced { turns: 900.0, mean_us: 240.0 }];
-        let text = report(&["write"], real).text(false, None);
+        assert!(!report(&["mixed"], fast).to_text(false, None).contains("does not really sync"));
+        let real = vec![SyncStats { turns: 900.0, mean_us: 240.0 }];
+        let text = report(&["write"], real).to_text(false, None);
         assert!(text.contains("900 x 240 us") && !text.contains("warning"), "{text}");
     }
 
     #[test]
     fn thousands_are_separated_by_commas() {
-        let shown = [0, 999, 1_000, 12_345_678].map(grouped);
+        let shown = [0, 999, 1_000, 12_345_678].map(format_with_commas);
         assert_eq!(shown, ["0", "999", "1,000", "12,345,678"]);
     }
 }

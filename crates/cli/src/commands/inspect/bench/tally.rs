@@ -11,7 +11,7 @@ use tokio::time::Instant;
 const LATENCY_MAX_US: u64 = 3_600_000_000;
 
 /// The number of significant decimal digits that the histogram keeps.
-const DIGITS: u8 = 3;
+const HISTOGRAM_SIGNIFICANT_DIGITS: u8 = 3;
 
 /// The kind of a request. Results are recorded separately for each kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,11 +29,11 @@ pub(super) struct Results {
     /// The latencies of the successful requests, in microseconds.
     pub(super) latencies: Histogram<u64>,
     /// The number of failed requests, by reason.
-    pub(super) failures: BTreeMap<String, u64>,
+    pub(super) failures_by_reason: BTreeMap<String, u64>,
     /// The longest time in which no request succeeded.
-    pub(super) gap: Duration,
-    /// When `gap` began, measured from the start of the measurement.
-    pub(super) gap_at: Duration,
+    pub(super) longest_gap_without_success: Duration,
+    /// When the longest gap began, measured from the start of the measurement.
+    pub(super) longest_gap_start: Duration,
     /// When the last request succeeded, or else the start of the measurement.
     last_success_at: Instant,
 }
@@ -42,7 +42,7 @@ pub(super) struct Results {
 #[derive(Debug)]
 pub(super) struct Tally {
     /// The end of the warm-up. Earlier responses are ignored.
-    from: Instant,
+    warmup_end: Instant,
     results: BTreeMap<Kind, Results>,
 }
 
@@ -50,57 +50,57 @@ impl Tally {
     /// Creates a tally for requests of these `kinds` that complete at `from` or later.
     pub(super) fn new(from: Instant, kinds: &[Kind]) -> Self {
         let results = kinds.iter().map(|kind| (*kind, Results::new(from))).collect();
-        Self { from, results }
+        Self { warmup_end: from, results }
     }
 
     /// Records a request of `kind` that completed `now`. Its latency is measured from `since`.
     pub(super) fn record(&mut self, kind: Kind, since: Instant, now: Instant, outcome: Outcome) {
-        if now < self.from {
+        if now < self.warmup_end {
             return;
         }
         let Some(results) = self.results.get_mut(&kind) else { return };
         match outcome {
             Ok(()) => {
-                results.close_gap(self.from, now);
+                results.update_longest_gap(self.warmup_end, now);
                 results.last_success_at = now;
                 results.latencies.saturating_record(micros(now.saturating_duration_since(since)));
             }
-            Err(failure) => *results.failures.entry(failure).or_default() += 1,
+            Err(failure) => *results.failures_by_reason.entry(failure).or_default() += 1,
         }
     }
 
     /// How many requests have succeeded so far.
-    pub(super) fn granted(&self) -> u64 {
+    pub(super) fn successful_requests(&self) -> u64 {
         self.results.values().map(|results| results.latencies.len()).sum()
     }
 
     /// Ends the measurement at `now`. Returns the results and the duration of the measurement.
-    pub(super) fn close(mut self, now: Instant) -> (BTreeMap<Kind, Results>, Duration) {
+    pub(super) fn finish(mut self, now: Instant) -> (BTreeMap<Kind, Results>, Duration) {
         for results in self.results.values_mut() {
-            results.close_gap(self.from, now);
+            results.update_longest_gap(self.warmup_end, now);
         }
-        (self.results, now.saturating_duration_since(self.from))
+        (self.results, now.saturating_duration_since(self.warmup_end))
     }
 }
 
 impl Results {
     fn new(from: Instant) -> Self {
-        let latencies = Histogram::new_with_bounds(1, LATENCY_MAX_US, DIGITS);
+        let latencies = Histogram::new_with_bounds(1, LATENCY_MAX_US, HISTOGRAM_SIGNIFICANT_DIGITS);
         Self {
             latencies: latencies.expect("the bounds are in order"),
-            failures: BTreeMap::new(),
-            gap: Duration::ZERO,
-            gap_at: Duration::ZERO,
+            failures_by_reason: BTreeMap::new(),
+            longest_gap_without_success: Duration::ZERO,
+            longest_gap_start: Duration::ZERO,
             last_success_at: from,
         }
     }
 
     /// Records the time from the last success until `now`, if it is the longest gap so far.
-    fn close_gap(&mut self, from: Instant, now: Instant) {
+    fn update_longest_gap(&mut self, from: Instant, now: Instant) {
         let gap = now.saturating_duration_since(self.last_success_at);
-        if gap > self.gap {
-            self.gap = gap;
-            self.gap_at = self.last_success_at.saturating_duration_since(from);
+        if gap > self.longest_gap_without_success {
+            self.longest_gap_without_success = gap;
+            self.longest_gap_start = self.last_success_at.saturating_duration_since(from);
         }
     }
 }
@@ -123,8 +123,8 @@ mod tests {
         let mut tally = Tally::new(start + ms(100), &[Kind::Write]);
         tally.record(Kind::Write, start, start + ms(99), Ok(()));
         tally.record(Kind::Write, start + ms(90), start + ms(110), Ok(()));
-        assert_eq!(tally.granted(), 1);
-        let (seen, counted) = tally.close(start + ms(150));
+        assert_eq!(tally.successful_requests(), 1);
+        let (seen, counted) = tally.finish(start + ms(150));
         let latencies = &seen[&Kind::Write].latencies;
         assert!((19_900..=20_100).contains(&latencies.max()), "{}", latencies.max());
         assert_eq!(counted, ms(50));
@@ -140,9 +140,15 @@ mod tests {
         }
         tally.record(Kind::Write, at(75), at(90), Err("503".to_owned()));
         tally.record(Kind::Read, at(0), at(10), Ok(()));
-        let (seen, _) = tally.close(at(100));
-        assert_eq!((seen[&Kind::Write].gap, seen[&Kind::Write].gap_at), (ms(50), ms(20)));
-        assert_eq!((seen[&Kind::Read].gap, seen[&Kind::Read].gap_at), (ms(90), ms(10)));
-        assert_eq!(seen[&Kind::Write].failures, BTreeMap::from([("503".to_owned(), 1)]));
+        let (seen, _) = tally.finish(at(100));
+        assert_eq!(
+            (seen[&Kind::Write].longest_gap_without_success, seen[&Kind::Write].longest_gap_start),
+            (ms(50), ms(20))
+        );
+        assert_eq!(
+            (seen[&Kind::Read].longest_gap_without_success, seen[&Kind::Read].longest_gap_start),
+            (ms(90), ms(10))
+        );
+        assert_eq!(seen[&Kind::Write].failures_by_reason, BTreeMap::from([("503".to_owned(), 1)]));
     }
 }

@@ -15,48 +15,48 @@ use super::tally::Kind;
 use crate::args::{Api, BenchArgs, Work};
 use crate::endpoint::Endpoint;
 
-const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
+const GRPC_CONTENT_TYPE: HeaderValue = HeaderValue::from_static("application/grpc");
 
 /// The number of hexadecimal digits at the start of a value, which make it unique within its run.
-const DIGITS: usize = 16;
+const VALUE_NUMBER_HEX_DIGITS: usize = 16;
 
 /// By default a load overwrites this many keys repeatedly, so that it does not fill the store.
-const KEYS_DEFAULT: u64 = 1000;
+const DEFAULT_KEY_COUNT: u64 = 1000;
 
 /// The requests of a load.
 #[derive(Debug)]
-pub(super) struct Requests {
-    work: Work,
+pub(super) struct RequestBuilder {
+    workload: Work,
     pub(super) api: Api,
     reads_percent: u64,
     timeout_ms: u64,
     /// A random id that pads each value, so that values differ from those of every other run.
     run_id: String,
     value_bytes: usize,
-    values: u64,
-    keys: u64,
+    values_per_request: u64,
+    key_count: u64,
     bearer: Bearer,
 }
 
-impl Requests {
+impl RequestBuilder {
     /// The requests that `args` asks for.
     pub(super) fn new(args: &BenchArgs, bearer: Bearer) -> Self {
         Self {
-            work: args.work,
+            workload: args.work,
             api: args.api,
             reads_percent: args.reads_percent.into(),
             timeout_ms: args.gateways.timeout_ms,
             run_id: Uuid::new_v4().simple().to_string(),
             value_bytes: usize::try_from(args.value_bytes).unwrap_or(usize::MAX),
-            values: args.values.into(),
-            keys: args.keys.unwrap_or(KEYS_DEFAULT),
+            values_per_request: args.values.into(),
+            key_count: args.keys.unwrap_or(DEFAULT_KEY_COUNT),
             bearer,
         }
     }
 
     /// The kinds of requests in this load.
     pub(super) fn kinds(&self) -> &'static [Kind] {
-        match self.work {
+        match self.workload {
             Work::Write => &[Kind::Write],
             Work::Read | Work::ReadStale => &[Kind::Read],
             Work::Mixed => &[Kind::Write, Kind::Read],
@@ -64,8 +64,8 @@ impl Requests {
     }
 
     /// Returns the kind of request `number`. In a mixed load, the reads are spread evenly.
-    pub(super) fn kind(&self, number: u64) -> Kind {
-        match self.work {
+    pub(super) fn kind_of_request(&self, number: u64) -> Kind {
+        match self.workload {
             Work::Write => Kind::Write,
             Work::Read | Work::ReadStale => Kind::Read,
             Work::Mixed => {
@@ -82,16 +82,19 @@ impl Requests {
         endpoint: &Endpoint,
         host: &HeaderValue,
     ) -> Request<Full<Bytes>> {
-        let (method, path, body) =
-            if self.api == Api::List { self.to_list(number) } else { self.to_keys(number) };
+        let (method, path, body) = if self.api == Api::List {
+            self.list_api_request(number)
+        } else {
+            self.etcd_api_request(number)
+        };
         let is_grpc = self.api == Api::EtcdGrpc;
-        let path = endpoint.path(&path);
+        let path = endpoint.prefixed_path(&path);
         let path = if is_grpc { format!("http://{}{path}", endpoint.address) } else { path };
         let mut request = Request::new(Full::new(body));
         *request.method_mut() = method;
         *request.uri_mut() = path.parse().expect("an endpoint's prefix is the path of a URL");
         request.headers_mut().insert(HOST, host.clone());
-        request.headers_mut().insert(CONTENT_TYPE, if is_grpc { GRPC } else { JSON });
+        request.headers_mut().insert(CONTENT_TYPE, if is_grpc { GRPC_CONTENT_TYPE } else { JSON });
         self.bearer.write(request.headers_mut());
         if let Some(cluster) = &endpoint.cluster {
             cluster.write(request.headers_mut());
@@ -99,10 +102,10 @@ impl Requests {
         request
     }
 
-    fn to_list(&self, number: u64) -> (Method, String, Bytes) {
-        let (method, path, body) = match self.kind(number) {
-            Kind::Write => (Method::POST, "/send?", self.body(number)),
-            Kind::Read if self.work == Work::ReadStale => {
+    fn list_api_request(&self, number: u64) -> (Method, String, Bytes) {
+        let (method, path, body) = match self.kind_of_request(number) {
+            Kind::Write => (Method::POST, "/send?", self.append_request_body(number)),
+            Kind::Read if self.workload == Work::ReadStale => {
                 (Method::GET, "/read?limit=1&consistency=stale&", Bytes::new())
             }
             Kind::Read => (Method::GET, "/read?limit=1&", Bytes::new()),
@@ -110,35 +113,36 @@ impl Requests {
         (method, format!("{path}timeout_ms={}", self.timeout_ms), body)
     }
 
-    fn to_keys(&self, number: u64) -> (Method, String, Bytes) {
-        let key = number % self.keys;
-        let (path, body) = match self.kind(number) {
+    fn etcd_api_request(&self, number: u64) -> (Method, String, Bytes) {
+        let key = number % self.key_count;
+        let (path, body) = match self.kind_of_request(number) {
             Kind::Write => {
                 let mut value = String::with_capacity(self.value_bytes);
                 self.push_value(&mut value, number);
-                keys::put(self.api, key, value.into())
+                keys::put_request(self.api, key, value.into())
             }
-            Kind::Read => keys::get(self.api, key, self.work == Work::ReadStale),
+            Kind::Read => keys::get_request(self.api, key, self.workload == Work::ReadStale),
         };
         (Method::POST, path.to_owned(), body)
     }
 
-    fn body(&self, number: u64) -> Bytes {
-        let many = self.values > 1;
-        let mut body = String::with_capacity(32 + (self.value_bytes + 3) * self.count());
+    fn append_request_body(&self, number: u64) -> Bytes {
+        let many = self.values_per_request > 1;
+        let mut body =
+            String::with_capacity(32 + (self.value_bytes + 3) * self.values_per_request_usize());
         body.push_str(if many { "{\"values\":[" } else { "{\"value\":" });
-        for value in 0..self.values {
+        for value in 0..self.values_per_request {
             if value > 0 {
                 body.push(',');
             }
-            self.push_value(&mut body, number * self.values + value);
+            self.push_value(&mut body, number * self.values_per_request + value);
         }
         body.push_str(if many { "]}" } else { "}" });
         Bytes::from(body)
     }
 
-    fn count(&self) -> usize {
-        usize::try_from(self.values).unwrap_or(usize::MAX)
+    fn values_per_request_usize(&self) -> usize {
+        usize::try_from(self.values_per_request).unwrap_or(usize::MAX)
     }
 
     /// Appends the value `number` to `body`, as a JSON string of `value_bytes` including its
@@ -146,8 +150,9 @@ impl Requests {
     fn push_value(&self, body: &mut String, number: u64) {
         let text_bytes = self.value_bytes.saturating_sub(2);
         body.push('"');
-        write!(body, "{number:0DIGITS$x}").expect("a string takes all that is written");
-        let mut padding_bytes = text_bytes.saturating_sub(DIGITS);
+        write!(body, "{number:0VALUE_NUMBER_HEX_DIGITS$x}")
+            .expect("a string takes all that is written");
+        let mut padding_bytes = text_bytes.saturating_sub(VALUE_NUMBER_HEX_DIGITS);
         while padding_bytes > 0 {
             let part = self.run_id.get(..padding_bytes.min(self.run_id.len())).unwrap_or_default();
             body.push_str(part);
@@ -161,18 +166,18 @@ impl Requests {
 mod tests {
     use super::*;
 
-    fn requests(work: Work, values: u64) -> Requests {
+    fn requests(work: Work, values: u64) -> RequestBuilder {
         let run_id = "r".repeat(32);
         let bearer = Bearer::default();
-        Requests {
+        RequestBuilder {
             api: Api::List,
-            work,
+            workload: work,
             reads_percent: 30,
             timeout_ms: 5_000,
             run_id,
             value_bytes: 100,
-            values,
-            keys: 1,
+            values_per_request: values,
+            key_count: 1,
             bearer,
         }
     }
@@ -180,9 +185,9 @@ mod tests {
     #[test]
     fn values_are_as_long_as_was_asked_and_all_different() {
         let one: serde_json::Value =
-            serde_json::from_slice(&requests(Work::Write, 1).body(7)).unwrap();
+            serde_json::from_slice(&requests(Work::Write, 1).append_request_body(7)).unwrap();
         assert_eq!(one["value"].to_string().len(), 100);
-        let body = requests(Work::Write, 5).body(7);
+        let body = requests(Work::Write, 5).append_request_body(7);
         let many: serde_json::Value = serde_json::from_slice(&body).unwrap();
         let values = many["values"].as_array().unwrap();
         let distinct: std::collections::BTreeSet<_> = values.iter().map(|v| v.as_str()).collect();
@@ -192,7 +197,8 @@ mod tests {
     #[test]
     fn a_mix_spreads_its_reads_evenly() {
         let requests = requests(Work::Mixed, 1);
-        let reads = |from, to| (from..to).filter(|n| requests.kind(*n) == Kind::Read).count();
+        let reads =
+            |from, to| (from..to).filter(|n| requests.kind_of_request(*n) == Kind::Read).count();
         assert_eq!(reads(0, 1_000), 300);
         assert!((reads_per_ten_requests(&reads)).iter().all(|count| *count == 3));
     }

@@ -11,11 +11,11 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::task::TaskTracker;
 
 use super::process::Process;
-use crate::connect::dev::folder::Folder;
-use crate::process::program;
+use crate::connect::dev::folder::DevFolder;
+use crate::process::current_binary_path;
 
 /// How many signals may wait to be sent.
-const SIGNALS_MAX: usize = 8;
+const QUEUED_SIGNALS_MAX: usize = 8;
 
 /// The variables, besides `PAXOSD_*`, that set the identity of a node. The children must not
 /// inherit them.
@@ -27,18 +27,18 @@ pub(super) struct Child {
     pub(super) name: String,
     pub(super) pid: u32,
     /// The length of the log file before this process started, in bytes.
-    pub(super) log_start: u64,
+    pub(super) log_start_offset: u64,
     signals: mpsc::Sender<Signal>,
     /// The exit status, or `None` while the process runs.
-    end: watch::Receiver<Option<ExitStatus>>,
+    exit_status: watch::Receiver<Option<ExitStatus>>,
 }
 
 /// The notice that a child process has exited.
 #[derive(Debug)]
-pub(super) struct Exited {
+pub(super) struct ChildExit {
     pub(super) name: String,
     pub(super) pid: u32,
-    pub(super) log_start: u64,
+    pub(super) log_start_offset: u64,
     pub(super) status: ExitStatus,
 }
 
@@ -49,14 +49,14 @@ impl Child {
     /// When its log cannot be opened, or the process cannot be started.
     pub(super) fn start(
         process: &Process,
-        folder: &Folder,
-        ended: mpsc::Sender<Exited>,
+        folder: &DevFolder,
+        ended: mpsc::Sender<ChildExit>,
         tasks: &TaskTracker,
     ) -> io::Result<Self> {
         let Process { name, .. } = process;
         let log = File::options().create(true).append(true).open(folder.log_file(name))?;
         let log_start = log.metadata()?.len();
-        let mut command = Command::new(program()?);
+        let mut command = Command::new(current_binary_path()?);
         command
             .arg("run")
             .arg("--config")
@@ -81,22 +81,30 @@ impl Child {
         let mut running = command.spawn()?;
         let pid = running.id().ok_or_else(|| io::Error::other("the process exited immediately"))?;
         fs::write(folder.pid_file(name), format!("{pid}\n"))?;
-        let (signals, mut to_send) = mpsc::channel(SIGNALS_MAX);
+        let (signals, mut to_send) = mpsc::channel(QUEUED_SIGNALS_MAX);
         let (status_sender, end) = watch::channel(None);
-        let child = Self { name: name.clone(), pid, log_start, signals, end };
+        let child = Self {
+            name: name.clone(),
+            pid,
+            log_start_offset: log_start,
+            signals,
+            exit_status: end,
+        };
         let name = child.name.clone();
         tasks.spawn(async move {
             let status = loop {
                 tokio::select! {
                     status = running.wait() => break status,
-                    Some(signal) = to_send.recv() => send(signal, running.id()),
+                    Some(signal) = to_send.recv() => send_signal(signal, running.id()),
                 }
             };
             // Waiting for a child of ours cannot fail.
             if let Ok(status) = status {
                 status_sender.send_replace(Some(status));
                 // The receiver is gone while the whole cluster stops.
-                drop(ended.send(Exited { name, pid, log_start, status }).await);
+                drop(
+                    ended.send(ChildExit { name, pid, log_start_offset: log_start, status }).await,
+                );
             }
         });
         Ok(child)
@@ -104,7 +112,7 @@ impl Child {
 
     /// Returns `true` until the exit of the process has been observed.
     pub(super) fn is_running(&self) -> bool {
-        self.end.borrow().is_none()
+        self.exit_status.borrow().is_none()
     }
 
     /// Sends `signal` to the process. Does nothing if it has exited.
@@ -113,15 +121,15 @@ impl Child {
     }
 
     /// Waits until the process exits, and returns its status.
-    pub(super) async fn end(&self) -> Option<ExitStatus> {
-        let mut end = self.end.clone();
+    pub(super) async fn wait_for_exit(&self) -> Option<ExitStatus> {
+        let mut end = self.exit_status.clone();
         end.wait_for(Option::is_some).await.ok().and_then(|status| *status)
     }
 }
 
 /// Sends `signal` to the child `pid`. The child has not been reaped yet, so its id cannot have been
 /// reused.
-fn send(signal: Signal, pid: Option<u32>) {
+fn send_signal(signal: Signal, pid: Option<u32>) {
     let pid = pid.and_then(|pid| i32::try_from(pid).ok()).and_then(Pid::from_raw);
     if let Some(pid) = pid {
         // This fails if the process has just exited, which is harmless.

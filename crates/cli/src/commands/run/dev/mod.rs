@@ -39,19 +39,19 @@ use paxosd_node::access::{self, Access};
 use self::process::Process;
 use crate::args::{DevArgs, Order};
 use crate::connect::client::anonymous_client;
-use crate::connect::config::{load_dev_base_config, no_such_node};
+use crate::connect::config::{load_dev_base_config, no_such_node_message};
 use crate::connect::dev::control::{self, Reply, Request};
-use crate::connect::dev::folder::{self, Folder};
+use crate::connect::dev::folder::{self, DevFolder};
 use crate::output;
 use crate::output::exit::{Exit, Failure};
 use crate::services::certs;
 
 /// How long it may take until the ports of a killed cluster are free.
-const PORTS_TIMEOUT: Duration = Duration::from_millis(500);
+const PORT_RELEASE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Starts a cluster and runs until it stops, or sends a command to a running one.
 pub(crate) fn dev(args: &DevArgs, env: &Env) -> Result<(), Failure> {
-    let folder = Folder::at(&args.data)?;
+    let folder = DevFolder::at(&args.data)?;
     let Some(order) = &args.order else { return run_cluster(args, folder, env) };
     if args.config.is_some() || !args.nodes.is_empty() {
         return Err(Failure::new(
@@ -59,11 +59,11 @@ pub(crate) fn dev(args: &DevArgs, env: &Env) -> Result<(), Failure> {
             "--config and --nodes only work when a cluster is started",
         ));
     }
-    send_order(order, &folder)
+    send_control_command(order, &folder)
 }
 
 /// Sends `order` to the cluster that runs at `folder`.
-fn send_order(order: &Order, folder: &Folder) -> Result<(), Failure> {
+fn send_control_command(order: &Order, folder: &DevFolder) -> Result<(), Failure> {
     let (request, stops_all) = match order {
         Order::Start { name } => (Request::Start { node: name.clone() }, false),
         Order::Kill { name } => (Request::Kill { node: name.clone() }, false),
@@ -71,12 +71,12 @@ fn send_order(order: &Order, folder: &Folder) -> Result<(), Failure> {
         Order::Stop { name: None } => (Request::StopAll, true),
         Order::Status => (Request::Status, false),
     };
-    let Some(Reply { done, text }) = control::tell(folder, &request)? else {
-        let message = format!("no `paxosd dev` runs in {}", folder.shown());
+    let Some(Reply { done, text }) = control::send_request(folder, &request)? else {
+        let message = format!("no `paxosd dev` runs in {}", folder.display_path());
         if stops_all {
-            return output::line(&message);
+            return output::print_line(&message);
         }
-        let hint = format!("start one with `paxosd dev{}`", folder.flag());
+        let hint = format!("start one with `paxosd dev{}`", folder.data_option_suffix());
         return Err(Failure::new(Exit::Unavailable, message).hint(hint));
     };
     if !done {
@@ -85,30 +85,30 @@ fn send_order(order: &Order, folder: &Folder) -> Result<(), Failure> {
     if stops_all {
         // Wait for the directory's lock, so that the cluster can be started again as soon as this
         // command returns.
-        folder.wait_until_free()?;
+        folder.wait_until_unlocked()?;
     }
-    output::line(&text)
+    output::print_line(&text)
 }
 
 /// Starts the cluster, and supervises it until a signal or a command stops it.
-fn run_cluster(args: &DevArgs, folder: Folder, env: &Env) -> Result<(), Failure> {
+fn run_cluster(args: &DevArgs, folder: DevFolder, env: &Env) -> Result<(), Failure> {
     let (base, file) = load_dev_base_config(args.config.as_deref(), env)?;
-    let mut config = for_folder(&base, &folder)?;
-    let processes = process::processes(&base, &config);
+    let mut config = local_config_for_folder(&base, &folder)?;
+    let processes = process::group_nodes_into_processes(&base, &config);
     let names = selected_processes(&config, &processes, &args.nodes)?;
-    let claim = folder.claim()?;
+    let claim = folder.create_and_lock()?;
     if args.tls {
-        config.tls = certs::for_dev(&folder.dir().join(folder::TLS), &config)?;
+        config.tls = certs::issue_for_dev_cluster(&folder.dir().join(folder::TLS_DIR), &config)?;
     }
-    let client = client_of(&config)?;
+    let client = client_with_node_credentials(&config)?;
     let started = Instant::now();
     loop {
         let wanted = processes.iter().filter(|process| names.contains(&process.name));
-        let taken = ports::taken(wanted.flat_map(|process| &process.nodes));
+        let taken = ports::ports_in_use(wanted.flat_map(|process| &process.nodes));
         if taken.is_empty() {
             break;
         }
-        if started.elapsed() >= PORTS_TIMEOUT {
+        if started.elapsed() >= PORT_RELEASE_TIMEOUT {
             let mut message = "these ports are in use by other processes:".to_owned();
             for port in taken {
                 message = format!("{message}\n  {port}");
@@ -126,14 +126,18 @@ fn run_cluster(args: &DevArgs, folder: Folder, env: &Env) -> Result<(), Failure>
         .enable_all()
         .build()
         .map_err(|error| Failure::io("start the runtime", &error))?;
-    let cluster = supervisor::Parts { folder, config, processes, client };
-    let ended = runtime.block_on(supervisor::run(cluster, names, output::should_use_colour(env)));
+    let cluster = supervisor::SupervisorInputs { folder, config, processes, client };
+    let ended = runtime.block_on(supervisor::supervise_cluster(
+        cluster,
+        names,
+        output::should_use_colour(env),
+    ));
     drop(claim);
     ended
 }
 
 /// Returns a client with the nodes' own credentials, so that `paxosd dev` needs no token.
-fn client_of(config: &Config) -> Result<HttpClient, Failure> {
+fn client_with_node_credentials(config: &Config) -> Result<HttpClient, Failure> {
     let found = access::read(config, None).map_err(|why| Failure::new(Exit::Error, why))?;
     let access = Access::new(found);
     Ok(anonymous_client(access.tls()).showing(access.bearer()))
@@ -144,7 +148,7 @@ fn client_of(config: &Config) -> Result<HttpClient, Failure> {
 ///
 /// If no two nodes of `base` share a port, the monitor ports stay as they are. So a second cluster
 /// can have its own ports.
-fn for_folder(base: &Config, folder: &Folder) -> Result<Config, Failure> {
+fn local_config_for_folder(base: &Config, folder: &DevFolder) -> Result<Config, Failure> {
     let mut config = base.for_dev()?;
     let ports: BTreeSet<u16> =
         base.nodes.iter().flat_map(|node| [node.api_port, node.monitor_port]).collect();
@@ -153,7 +157,7 @@ fn for_folder(base: &Config, folder: &Folder) -> Result<Config, Failure> {
             node.monitor_port = original.monitor_port;
         }
     }
-    folder::check_names(&config)?;
+    folder::check_no_reserved_node_names(&config)?;
     // Each node gets its name as an option, and the cluster has no other nodes.
     config.name = None;
     config.seeds.clear();
@@ -172,11 +176,11 @@ fn selected_processes(
         return Ok(processes.iter().map(|process| process.name.clone()).collect());
     }
     let only: Vec<String> =
-        only.iter().flat_map(|name| process::resolve_name(processes, name)).collect();
+        only.iter().flat_map(|name| process::expand_machine_name(processes, name)).collect();
     let mut names = Vec::new();
     for name in &only {
-        let Some(process) = process::find(processes, name) else {
-            return Err(Failure::new(Exit::Usage, no_such_node(config, name)));
+        let Some(process) = process::find_by_process_or_node_name(processes, name) else {
+            return Err(Failure::new(Exit::Usage, no_such_node_message(config, name)));
         };
         let is_named = |name: &String| only.contains(name);
         if !is_named(&process.name) && !process.nodes.iter().all(|node| is_named(&node.name)) {
@@ -201,12 +205,12 @@ mod tests {
     #[test]
     fn the_derived_file_reads_back_as_what_it_was_derived_from() {
         let dir = tempfile::tempdir().unwrap();
-        let folder = Folder::at(&dir.path().join("data")).unwrap();
+        let folder = DevFolder::at(&dir.path().join("data")).unwrap();
         let mut base = built_in_dev_config().unwrap();
         base.name = Some("acceptor1".to_owned());
         base.journal.max_bytes = 1 << 30;
-        let config = for_folder(&base, &folder).unwrap();
-        let claim = folder.claim().unwrap();
+        let config = local_config_for_folder(&base, &folder).unwrap();
+        let claim = folder.create_and_lock().unwrap();
         folder.write_config(&config, None).unwrap();
         let read = Config::load(&folder.config_file(), &Env::new()).unwrap();
         assert_eq!(read.nodes, config.nodes);
@@ -219,7 +223,7 @@ mod tests {
 
     #[test]
     fn unshared_monitor_ports_are_kept() {
-        let folder = Folder::at(Path::new("data")).unwrap();
+        let folder = DevFolder::at(Path::new("data")).unwrap();
         let mut base = built_in_dev_config().unwrap();
         let ports = |config: &Config| -> Vec<u16> {
             config.nodes.iter().map(|node| node.monitor_port).collect()
@@ -227,23 +231,30 @@ mod tests {
         for (node, port) in base.nodes.iter_mut().zip(9000..) {
             node.monitor_port = port;
         }
-        assert_eq!(ports(&for_folder(&base, &folder).unwrap())[..3], [9000, 9001, 9002]);
+        assert_eq!(
+            ports(&local_config_for_folder(&base, &folder).unwrap())[..3],
+            [9000, 9001, 9002]
+        );
         base.nodes[1].monitor_port = 9000;
-        assert_eq!(ports(&for_folder(&base, &folder).unwrap())[..3], [8001, 8002, 8003]);
+        assert_eq!(
+            ports(&local_config_for_folder(&base, &folder).unwrap())[..3],
+            [8001, 8002, 8003]
+        );
     }
 
     #[test]
     fn a_node_named_like_a_directory_of_ours_is_refused() {
         let mut base = built_in_dev_config().unwrap();
         "logs".clone_into(&mut base.nodes[3].name);
-        let failure = for_folder(&base, &Folder::at(Path::new("data")).unwrap()).unwrap_err();
+        let failure =
+            local_config_for_folder(&base, &DevFolder::at(Path::new("data")).unwrap()).unwrap_err();
         assert_eq!(failure.exit, Exit::Refused);
     }
 
     #[test]
     fn a_subset_names_nodes_that_are_there() {
         let config = built_in_dev_config().unwrap();
-        let processes = process::processes(&config, &config);
+        let processes = process::group_nodes_into_processes(&config, &config);
         let selected_processes = |only: &[&str]| {
             let only: Vec<String> = only.iter().map(ToString::to_string).collect();
             selected_processes(&config, &processes, &only)
@@ -262,7 +273,7 @@ mod tests {
         for node in &mut original.nodes {
             node.host = format!("machine{}", node.name.chars().last().unwrap());
         }
-        let processes = process::processes(&original, &config);
+        let processes = process::group_nodes_into_processes(&original, &config);
         let selected_processes = |only: &[&str]| {
             let only: Vec<String> = only.iter().map(ToString::to_string).collect();
             selected_processes(&config, &processes, &only)

@@ -33,13 +33,13 @@ use crate::connect::dev::control::{PendingRequest, Reply, Request as Order};
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
 /// How much longer to wait for a client node than that node's own timeout.
-const SEND_MARGIN: Duration = Duration::from_secs(1);
+const EXTRA_WAIT_AFTER_NODE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The retry delay that a 503 response suggests.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// The limits of the page's server.
-const LIMITS: ServerLimits = ServerLimits {
+const SERVER_LIMITS: ServerLimits = ServerLimits {
     connections_max: 200,
     header_read_timeout: Duration::from_secs(125),
     stall_timeout: Duration::from_secs(30),
@@ -47,22 +47,22 @@ const LIMITS: ServerLimits = ServerLimits {
 };
 
 /// The names of the nodes that are paused.
-pub(super) type Paused = Arc<Mutex<BTreeSet<String>>>;
+pub(super) type PausedNodes = Arc<Mutex<BTreeSet<String>>>;
 
 /// The nodes of a local cluster.
 #[derive(Debug)]
-struct Nodes {
+struct LocalCluster {
     config: watch::Receiver<Config>,
-    paused: Paused,
+    paused_nodes: PausedNodes,
 }
 
-impl Source for Nodes {
+impl Source for LocalCluster {
     async fn plan(&self) -> Plan {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let unix_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
         let mut plan = Plan::of(&self.config.borrow(), rfc3339(unix_ms));
         plan.controls = true;
-        let paused = self.paused.lock();
+        let paused = self.paused_nodes.lock();
         for target in &mut plan.nodes {
             target.is_paused = paused.contains(&target.name);
         }
@@ -81,14 +81,14 @@ enum Endpoint {
     Send,
 }
 
-const READ: Needs = Needs::OneOf(&[Permission::Read]);
+const NEEDS_READ_PERMISSION: Needs = Needs::OneOf(&[Permission::Read]);
 
 /// The routes, each with the permission that it requires if the nodes require tokens.
 const ROUTES: [(Method, &str, (Needs, Endpoint)); 6] = [
-    (Method::GET, "/", (READ, Endpoint::Index)),
-    (Method::GET, "/page/{file}", (READ, Endpoint::File)),
-    (Method::GET, "/cluster", (READ, Endpoint::Cluster)),
-    (Method::GET, "/cluster/events", (READ, Endpoint::Events)),
+    (Method::GET, "/", (NEEDS_READ_PERMISSION, Endpoint::Index)),
+    (Method::GET, "/page/{file}", (NEEDS_READ_PERMISSION, Endpoint::File)),
+    (Method::GET, "/cluster", (NEEDS_READ_PERMISSION, Endpoint::Cluster)),
+    (Method::GET, "/cluster/events", (NEEDS_READ_PERMISSION, Endpoint::Events)),
     (
         Method::POST,
         "/nodes/{name}/{order}",
@@ -99,43 +99,43 @@ const ROUTES: [(Method, &str, (Needs, Endpoint)); 6] = [
 
 /// The server of the page.
 struct PageServer {
-    live: Arc<Live<Nodes>>,
+    live_cluster_state: Arc<Live<LocalCluster>>,
     router: Router<(Needs, Endpoint)>,
-    orders: mpsc::Sender<PendingRequest>,
+    supervisor_requests: mpsc::Sender<PendingRequest>,
     client: HttpClient,
     config: Config,
-    paused: Paused,
+    paused_nodes: PausedNodes,
 }
 
 /// Serves the page until `closing` is cancelled. `live` has the current configuration. Returns the
 /// page's address, or `None` if it cannot be served; the cluster works without the page.
-pub(super) async fn start(
+pub(super) async fn start_page_server(
     live: watch::Receiver<Config>,
     client: &HttpClient,
-    paused: Paused,
+    paused: PausedNodes,
     orders: mpsc::Sender<PendingRequest>,
     closing: CancellationToken,
     tasks: &TaskTracker,
 ) -> Option<Address> {
     let config = live.borrow().clone();
-    let listener = listen(&config).await?;
+    let listener = bind_page_port(&config).await?;
     let address = Address::from(listener.local_addr().ok()?);
-    let nodes = Nodes { config: live, paused: paused.clone() };
+    let nodes = LocalCluster { config: live, paused_nodes: paused.clone() };
     let page = PageServer {
-        live: Live::new(nodes, client.clone(), closing.clone(), tasks.clone()),
+        live_cluster_state: Live::new(nodes, client.clone(), closing.clone(), tasks.clone()),
         router: Router::new(ROUTES).ok()?,
-        orders,
+        supervisor_requests: orders,
         client: client.clone(),
         config,
-        paused,
+        paused_nodes: paused,
     };
-    tasks.spawn(serve(listener, || LIMITS, Arc::new(page), closing, tasks.clone()));
+    tasks.spawn(serve(listener, || SERVER_LIMITS, Arc::new(page), closing, tasks.clone()));
     Some(address)
 }
 
 /// Binds the port just below the lowest monitor port, normally 8000. If that port is in use, or a
 /// node needs it, binds any free port.
-async fn listen(config: &Config) -> Option<TcpListener> {
+async fn bind_page_port(config: &Config) -> Option<TcpListener> {
     let first = config.nodes.iter().map(|node| node.monitor_port).min()?.saturating_sub(1);
     let is_needed = config.nodes.iter().any(|node| node.api_port == first);
     let first = if is_needed { 0 } else { first };
@@ -156,21 +156,22 @@ impl Service for PageServer {
             Ok(found) => {
                 let param = |name| found.param(name).unwrap_or_default();
                 let (needs, endpoint) = *found.endpoint;
-                if let Err(problem) = self.admit(needs, &request) {
+                if let Err(problem) = self.authorize(needs, &request) {
                     return problem.into_response();
                 }
                 match endpoint {
                     Endpoint::Index => Ok(page::index()),
                     Endpoint::File => page::file(param("file")),
-                    Endpoint::Cluster => self.cluster(&request).await,
+                    Endpoint::Cluster => self.handle_get_cluster(&request).await,
                     Endpoint::Events => {
                         let last = sse::last_event_id(request.headers());
-                        Ok(self.live.events(last, Some("send")))
+                        Ok(self.live_cluster_state.events(last, Some("send")))
                     }
                     Endpoint::Order => {
-                        self.order(request.headers(), param("name"), param("order")).await
+                        self.handle_node_command(request.headers(), param("name"), param("order"))
+                            .await
                     }
-                    Endpoint::Send => self.send(request).await,
+                    Endpoint::Send => self.forward_write(request).await,
                 }
             }
         };
@@ -181,20 +182,23 @@ impl Service for PageServer {
 impl PageServer {
     /// Checks the caller's token if the nodes require tokens. The token files are read for each
     /// request, so that a change takes effect here as soon as in the nodes.
-    fn admit(&self, needs: Needs, request: &Request<Incoming>) -> Result<(), Problem> {
+    fn authorize(&self, needs: Needs, request: &Request<Incoming>) -> Result<(), Problem> {
         let found = access::read(&self.config, None).map_err(|why| {
             Problem::unavailable("The tokens cannot be read", RETRY_AFTER).detail(why)
         })?;
         found.guard.admit(needs, request).map(drop)
     }
 
-    async fn cluster(&self, request: &Request<Incoming>) -> Result<Response<Body>, Problem> {
+    async fn handle_get_cluster(
+        &self,
+        request: &Request<Incoming>,
+    ) -> Result<Response<Body>, Problem> {
         let fresh = Query::of(request.uri()).flag("fresh", false)?;
-        Ok(self.live.cluster(fresh, Some("send")).await)
+        Ok(self.live_cluster_state.cluster(fresh, Some("send")).await)
     }
 
     /// Kills, pauses, resumes, stops or starts a node.
-    async fn order(
+    async fn handle_node_command(
         &self,
         headers: &HeaderMap,
         name: &str,
@@ -211,7 +215,7 @@ impl PageServer {
             other => return Err(Problem::not_found(&format!("/nodes/{name}/{other}"))),
         };
         let (reply, replied) = oneshot::channel();
-        let is_sent = self.orders.send((order, reply)).await.is_ok();
+        let is_sent = self.supervisor_requests.send((order, reply)).await.is_ok();
         let replied = if is_sent { replied.await.ok() } else { None };
         match replied {
             Some(Reply { done: true, text }) => {
@@ -223,7 +227,10 @@ impl PageServer {
     }
 
     /// Forwards a write to the first client node that is reachable and not paused.
-    async fn send(&self, mut request: Request<Incoming>) -> Result<Response<Body>, Problem> {
+    async fn forward_write(
+        &self,
+        mut request: Request<Incoming>,
+    ) -> Result<Response<Body>, Problem> {
         check_origin(request.headers())?;
         let limits = &self.config.limits;
         let limit = BodyLimit {
@@ -234,8 +241,9 @@ impl PageServer {
         let body = read_json(&mut request, &limit).await?;
         let key = request.headers().get(IDEMPOTENCY_KEY);
         let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
-        let timeout = Duration::from_millis(self.config.client.timeout_ms) + SEND_MARGIN;
-        let paused = self.paused.lock().clone();
+        let timeout =
+            Duration::from_millis(self.config.client.timeout_ms) + EXTRA_WAIT_AFTER_NODE_TIMEOUT;
+        let paused = self.paused_nodes.lock().clone();
         let is_unpaused = |node: &&NodeConfig| !paused.contains(&node.name);
         for node in self.config.with_role(Role::Client).filter(is_unpaused) {
             let mut request = Request::new(Full::new(body.clone()));
@@ -315,8 +323,9 @@ mod tests {
 
     #[tokio::test]
     async fn the_page_leaves_the_ports_of_the_nodes_alone() {
-        let own_port =
-            async |config: &Config| listen(config).await.unwrap().local_addr().unwrap().port();
+        let own_port = async |config: &Config| {
+            bind_page_port(config).await.unwrap().local_addr().unwrap().port()
+        };
         let free = bind(&Address::new("127.0.0.1", 0)).await.unwrap().local_addr().unwrap().port();
         let mut config = built_in_dev_config().unwrap();
         for node in &mut config.nodes {
@@ -334,7 +343,7 @@ mod tests {
         let client = bind(&Address::new("127.0.0.1", 0)).await.unwrap();
         let port = client.local_addr().unwrap().port();
         let echo = Arc::new(Echo);
-        tasks.spawn(serve(client, || LIMITS, echo, closing.clone(), tasks.clone()));
+        tasks.spawn(serve(client, || SERVER_LIMITS, echo, closing.clone(), tasks.clone()));
         let mut config = built_in_dev_config().unwrap();
         for node in &mut config.nodes {
             // With monitor port 1 the page binds port 0, which selects a free port.
@@ -342,9 +351,11 @@ mod tests {
             node.monitor_port = 1;
         }
         let (orders, mut asked) = mpsc::channel(1);
-        let (client, paused) = (anonymous_client(Tls::default()), Paused::default());
+        let (client, paused) = (anonymous_client(Tls::default()), PausedNodes::default());
         let live = watch::channel(config.clone()).1;
-        let page = start(live, &client, paused, orders, closing.clone(), &tasks).await.unwrap();
+        let page = start_page_server(live, &client, paused, orders, closing.clone(), &tasks)
+            .await
+            .unwrap();
         let origin = format!("http://{page}");
 
         let sent = post(&page, "/send?timeout_ms=7", &origin).await;

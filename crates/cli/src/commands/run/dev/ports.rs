@@ -9,7 +9,7 @@ use paxosd_config::NodeConfig;
 ///
 /// The check lets the user see all conflicts at once, before anything is started. A port can still
 /// be taken before its node binds it; the node then reports that itself.
-pub(super) fn taken<'n>(nodes: impl IntoIterator<Item = &'n NodeConfig>) -> Vec<String> {
+pub(super) fn ports_in_use<'n>(nodes: impl IntoIterator<Item = &'n NodeConfig>) -> Vec<String> {
     let mut taken = Vec::new();
     for node in nodes {
         for (port, what) in [(node.api_port, "api"), (node.monitor_port, "monitor")] {
@@ -36,8 +36,8 @@ mod tests {
         let mut node = built_in_dev_config().unwrap().nodes.remove(0);
         node.api_port = port;
         node.monitor_port = 0;
-        assert_eq!(taken([&node]), [format!("127.0.0.1:{port}  (api port of proposer1)")]);
+        assert_eq!(ports_in_use([&node]), [format!("127.0.0.1:{port}  (api port of proposer1)")]);
         drop(holder);
-        assert!(taken([&node]).is_empty());
+        assert!(ports_in_use([&node]).is_empty());
     }
 }

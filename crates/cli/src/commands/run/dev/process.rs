@@ -15,7 +15,7 @@ pub(super) struct Process {
 }
 
 impl Process {
-    fn of(node: &NodeConfig, machine: Option<String>) -> Self {
+    fn for_single_node(node: &NodeConfig, machine: Option<String>) -> Self {
         Self { name: node.name.clone(), nodes: vec![node.clone()], machine }
     }
 
@@ -34,7 +34,7 @@ impl Process {
 /// Groups the nodes of `config` into processes. `original` is the configuration before its
 /// hosts were rewritten to this machine. Each of its hosts gets one process. If it has only one
 /// host, each node gets its own process.
-pub(super) fn processes(original: &Config, config: &Config) -> Vec<Process> {
+pub(super) fn group_nodes_into_processes(original: &Config, config: &Config) -> Vec<Process> {
     let hosts: BTreeSet<&str> = original.nodes.iter().map(|node| node.host.as_str()).collect();
     let mut processes = Vec::<(&str, Process)>::new();
     for (NodeConfig { host, .. }, node) in original.nodes.iter().zip(&config.nodes) {
@@ -44,7 +44,7 @@ pub(super) fn processes(original: &Config, config: &Config) -> Vec<Process> {
             process.nodes.push(node.clone());
         } else {
             let machine = original.machine_of(&node.name).map(|it| it.name.clone());
-            processes.push((host, Process::of(node, machine)));
+            processes.push((host, Process::for_single_node(node, machine)));
         }
     }
     for (host, process) in &mut processes {
@@ -59,26 +59,29 @@ pub(super) fn processes(original: &Config, config: &Config) -> Vec<Process> {
 
 /// Updates the nodes of `processes` from the reloaded configuration `live`, and adds a process for
 /// each new node. The process of a removed node stays, because it may still run.
-pub(super) fn follow(processes: &mut Vec<Process>, live: &Config) {
+pub(super) fn update_from_config(processes: &mut Vec<Process>, live: &Config) {
     for node in &live.nodes {
         let mut known = processes.iter_mut().flat_map(|process| &mut process.nodes);
         match known.find(|known| known.name == node.name) {
             Some(known) => known.clone_from(node),
-            None => processes.push(Process::of(node, None)),
+            None => processes.push(Process::for_single_node(node, None)),
         }
     }
 }
 
 /// Returns the names of the processes of the machine `name`, or just `name` if there is no such
 /// machine.
-pub(super) fn resolve_name(processes: &[Process], name: &str) -> Vec<String> {
+pub(super) fn expand_machine_name(processes: &[Process], name: &str) -> Vec<String> {
     let on_machine = processes.iter().filter(|process| process.machine.as_deref() == Some(name));
     let names: Vec<String> = on_machine.map(|process| process.name.clone()).collect();
     if names.is_empty() { vec![name.to_owned()] } else { names }
 }
 
 /// The process that is called `name`, or runs the node with this name.
-pub(super) fn find<'p>(processes: &'p [Process], name: &str) -> Option<&'p Process> {
+pub(super) fn find_by_process_or_node_name<'p>(
+    processes: &'p [Process],
+    name: &str,
+) -> Option<&'p Process> {
     processes.iter().find(|process| process.matches_name(name))
 }
 
@@ -89,7 +92,7 @@ mod tests {
 
     fn names(original: &Config) -> Vec<(String, String)> {
         let config = built_in_dev_config().unwrap();
-        let processes = processes(original, &config);
+        let processes = group_nodes_into_processes(original, &config);
         processes.iter().map(|it| (it.name.clone(), it.node_names())).collect()
     }
 
@@ -115,8 +118,9 @@ mod tests {
             // The host of all other nodes has the same name as the node `client2`.
             node.host = if node.name == "client2" { "lonely" } else { "client2" }.to_owned();
         }
-        let processes = processes(&original, &config);
-        let found = |name| find(&processes, name).map(|it| it.name.as_str());
+        let processes = group_nodes_into_processes(&original, &config);
+        let found =
+            |name| find_by_process_or_node_name(&processes, name).map(|it| it.name.as_str());
         assert_eq!(found("learner1"), Some("proposer1"));
         assert_eq!([found("client2"), found("nobody")], [Some("client2"), None]);
     }

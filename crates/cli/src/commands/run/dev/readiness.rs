@@ -10,24 +10,25 @@ use tokio::time::{Instant, sleep};
 use super::child::Child;
 use super::process::Process;
 use crate::connect::dev::control::Reply;
-use crate::connect::dev::folder::Folder;
-use crate::services::survey::survey;
+use crate::connect::dev::folder::DevFolder;
+use crate::services::survey::survey_all_nodes;
 
 /// How often a starting cluster is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long to wait for the last nodes once the cluster serves.
-const STRAGGLERS_TIMEOUT: Duration = Duration::from_secs(1);
+const WAIT_FOR_LAST_NODES_MAX: Duration = Duration::from_secs(1);
 
 /// How long a cluster may take to serve. After that its state is shown as it is.
-const START_TIMEOUT: Duration = Duration::from_secs(20);
+const CLUSTER_START_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How long one node may take to become healthy after its start.
-const NODE_TIMEOUT: Duration = Duration::from_secs(5);
+const NODE_START_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The findings that are normal just after a node's start, until its links are up and a leader is
 /// elected.
-const REJOINING: [Kind; 4] = [Kind::NoLeader, Kind::CutOff, Kind::ClientCutOff, Kind::Detour];
+const FINDINGS_WHILE_REJOINING: [Kind; 4] =
+    [Kind::NoLeader, Kind::CutOff, Kind::ClientCutOff, Kind::Detour];
 
 /// Waits until the cluster serves and `started` nodes are healthy, or until the timeout. Returns
 /// the last survey.
@@ -36,14 +37,14 @@ pub(super) async fn wait_until_serving(
     config: &Config,
     started: usize,
 ) -> Cluster {
-    let deadline = Instant::now() + START_TIMEOUT;
+    let deadline = Instant::now() + CLUSTER_START_TIMEOUT;
     let mut wait_until = deadline;
     loop {
         // All nodes of a local cluster are at 127.0.0.1, whatever the environment says.
-        let survey = survey(client, config, &Env::new()).await;
+        let survey = survey_all_nodes(client, config, &Env::new()).await;
         let now = Instant::now();
         if survey.serves() {
-            wait_until = wait_until.min(now + STRAGGLERS_TIMEOUT);
+            wait_until = wait_until.min(now + WAIT_FOR_LAST_NODES_MAX);
         }
         if now >= wait_until || (survey.serves() && survey.healthy() >= started) {
             return survey;
@@ -52,19 +53,19 @@ pub(super) async fn wait_until_serving(
     }
 }
 
-/// Waits until all nodes of `process` are healthy, its `child` exits, or `NODE_TIMEOUT` passes.
-/// Returns the reply to the start command.
+/// Waits until all nodes of `process` are healthy, its `child` exits, or `NODE_START_TIMEOUT`
+/// passes. Returns the reply to the start command.
 pub(super) async fn wait_until_healthy(
     client: &HttpClient,
     process: &Process,
     child: &Child,
-    folder: &Folder,
+    folder: &DevFolder,
 ) -> Reply {
     let healthy = async {
         for node in &process.nodes {
             let monitor = Address::new(&node.host, node.monitor_port);
             let is_healthy = async || {
-                let reply = client.get(&monitor, "/health", NODE_TIMEOUT).await;
+                let reply = client.get(&monitor, "/health", NODE_START_TIMEOUT).await;
                 reply.is_ok_and(|reply| health_problem(&reply).is_none())
             };
             while !is_healthy().await {
@@ -75,14 +76,16 @@ pub(super) async fn wait_until_healthy(
     let label = format!("{} (pid {})", child.name, child.pid);
     tokio::select! {
         () = healthy => Reply::done(format!("{label} is running")),
-        _ = child.end() => {
+        _ = child.wait_for_exit() => {
             let mut text = format!("{label} ended right after the start");
-            for line in folder.log_tail(&child.name, child.log_start) {
+            for line in folder.log_tail(&child.name, child.log_start_offset) {
                 text = format!("{text}\n    {line}");
             }
             Reply::refused(text)
         }
-        () = sleep(NODE_TIMEOUT) => Reply::done(format!("{label} is running, but not ready yet")),
+        () = sleep(NODE_START_TIMEOUT) => {
+            Reply::done(format!("{label} is running, but not ready yet"))
+        }
     }
 }
 
@@ -91,8 +94,11 @@ pub(super) async fn wait_until_healthy(
 /// write after `paxosd dev start` would fail.
 pub(super) async fn wait_until_rejoined(client: &HttpClient, config: &Config) {
     loop {
-        let findings = survey(client, config, &Env::new()).await.findings;
-        if !findings.iter().any(|found| REJOINING.iter().any(|kind| kind.word() == found.kind)) {
+        let findings = survey_all_nodes(client, config, &Env::new()).await.findings;
+        if !findings
+            .iter()
+            .any(|found| FINDINGS_WHILE_REJOINING.iter().any(|kind| kind.word() == found.kind))
+        {
             return;
         }
         sleep(POLL_INTERVAL).await;

@@ -12,10 +12,10 @@ use super::process::{self, Process};
 use crate::output::exit::Failure;
 
 /// How long all nodes may take to stop cleanly.
-pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const CLEAN_STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long the nodes of one role may take to stop before the next role is stopped.
-const STAGE_TIMEOUT: Duration = Duration::from_millis(2_500);
+const STOP_TIMEOUT_PER_ROLE: Duration = Duration::from_millis(2_500);
 
 /// Nodes that accept requests stop first and those that store values last, so that requests in
 /// progress can finish.
@@ -29,34 +29,34 @@ pub(super) fn ask_to_stop(child: &Child) {
 
 /// Stops the nodes, one role after the other, and waits for them.
 pub(super) async fn stop_in_order(running: &[Child], processes: &[Process]) {
-    let deadline = Instant::now() + STOP_TIMEOUT;
+    let deadline = Instant::now() + CLEAN_STOP_TIMEOUT;
     for role in STOP_ORDER {
         let is_of_role = |child: &&Child| {
-            let process = process::find(processes, &child.name);
+            let process = process::find_by_process_or_node_name(processes, &child.name);
             process.is_some_and(|process| process.nodes.iter().any(|node| node.role == role))
         };
         let stage: Vec<&Child> = running.iter().filter(is_of_role).collect();
         for child in &stage {
             ask_to_stop(child);
         }
-        let until = (Instant::now() + STAGE_TIMEOUT).min(deadline);
+        let until = (Instant::now() + STOP_TIMEOUT_PER_ROLE).min(deadline);
         for child in stage {
             // A slow node does not delay the next role any longer. It is waited for at the end.
-            drop(timeout_at(until, child.end()).await);
+            drop(timeout_at(until, child.wait_for_exit()).await);
         }
     }
     for child in running {
-        drop(timeout_at(deadline, child.end()).await);
+        drop(timeout_at(deadline, child.wait_for_exit()).await);
     }
 }
 
 /// The two signals that stop the cluster.
-pub(super) struct Signals {
+pub(super) struct StopSignals {
     interrupt: unix::Signal,
     terminate: unix::Signal,
 }
 
-impl Signals {
+impl StopSignals {
     pub(super) fn new() -> Result<Self, Failure> {
         let listen =
             |kind| unix::signal(kind).map_err(|error| Failure::io("listen for signals", &error));

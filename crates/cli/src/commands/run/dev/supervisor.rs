@@ -15,32 +15,32 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::child::{Child, Exited};
-use super::page::{self, Paused};
+use super::child::{Child, ChildExit};
+use super::page::{self, PausedNodes};
 use super::ports;
 use super::process::{self, Process};
 use super::readiness::{wait_until_healthy, wait_until_rejoined, wait_until_serving};
-use super::stopping::{STOP_TIMEOUT, Signals, ask_to_stop, stop_in_order};
-use crate::connect::config::{built_in_dev_config, no_such_node};
+use super::stopping::{CLEAN_STOP_TIMEOUT, StopSignals, ask_to_stop, stop_in_order};
+use crate::connect::config::{built_in_dev_config, no_such_node_message};
 use crate::connect::dev::control::{self, PendingRequest, Reply, Request};
-use crate::connect::dev::folder::{self, Folder};
+use crate::connect::dev::folder::{self, DevFolder};
 use crate::output;
 use crate::output::exit::{Exit, Failure};
 use crate::services::certs;
-use crate::services::survey::{headline, table};
+use crate::services::survey::{format_node_table, status_headline};
 
 /// How long the other nodes may take to reconnect to a restarted node after it has become healthy.
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a process may take to exit after SIGKILL.
-const KILL_TIMEOUT: Duration = Duration::from_secs(5);
+const EXIT_TIMEOUT_AFTER_SIGKILL: Duration = Duration::from_secs(5);
 
 /// The capacity of the channel for exit notices, enough for all nodes to exit at once.
-const EXITS_MAX: usize = 99;
+const QUEUED_CHILD_EXITS_MAX: usize = 99;
 
 /// The inputs of the supervisor, prepared before any process starts.
-pub(super) struct Parts {
-    pub(super) folder: Folder,
+pub(super) struct SupervisorInputs {
+    pub(super) folder: DevFolder,
     pub(super) config: Config,
     pub(super) processes: Vec<Process>,
     pub(super) client: HttpClient,
@@ -48,27 +48,27 @@ pub(super) struct Parts {
 
 /// A cluster of child processes.
 struct Supervisor {
-    folder: Folder,
+    folder: DevFolder,
     config: Config,
     /// Publishes changes of `config` to the web page.
     config_updates: watch::Sender<Config>,
     processes: Vec<Process>,
-    colour: bool,
+    use_colour: bool,
     /// The most recently started child for each process name.
     children: BTreeMap<String, Child>,
     /// The ids of the processes that the user has asked to stop or kill. Their exit is not reported
     /// as unexpected.
-    expected_exits: BTreeSet<u32>,
-    paused: Paused,
+    pids_expected_to_exit: BTreeSet<u32>,
+    paused_nodes: PausedNodes,
     /// The address of the cluster's web page.
-    page: Option<Address>,
-    ended: mpsc::Sender<Exited>,
+    web_page_address: Option<Address>,
+    child_exit_sender: mpsc::Sender<ChildExit>,
     client: HttpClient,
     tasks: TaskTracker,
 }
 
 /// Why the supervisor stops.
-enum Stop {
+enum StopReason {
     Signal,
     /// `paxosd dev stop` was run, and waits for this reply.
     Order(oneshot::Sender<Reply>),
@@ -78,42 +78,44 @@ enum Stop {
 
 /// Runs the processes `names` until a signal or a command stops the cluster. The caller must hold
 /// the lock on the folder.
-pub(super) async fn run(
-    Parts { folder, config, processes, client }: Parts,
+pub(super) async fn supervise_cluster(
+    SupervisorInputs { folder, config, processes, client }: SupervisorInputs,
     names: Vec<String>,
     colour: bool,
 ) -> Result<(), Failure> {
-    let mut signals = Signals::new()?;
+    let mut signals = StopSignals::new()?;
     let tasks = TaskTracker::new();
     let (orders, requests) = mpsc::channel(control::PENDING_REQUESTS_MAX);
     let listener = control::listen(&folder)?;
     let serving = tokio::spawn(control::serve(listener, orders.clone(), tasks.clone()));
-    let (ended, exits) = mpsc::channel(EXITS_MAX);
+    let (ended, exits) = mpsc::channel(QUEUED_CHILD_EXITS_MAX);
     let closing = CancellationToken::new();
-    let paused = Paused::default();
+    let paused = PausedNodes::default();
     let (config_updates, live) = watch::channel(config.clone());
-    let page = page::start(live, &client, paused.clone(), orders, closing.clone(), &tasks).await;
+    let page =
+        page::start_page_server(live, &client, paused.clone(), orders, closing.clone(), &tasks)
+            .await;
     let mut supervisor = Supervisor {
         folder,
         config,
         config_updates,
         processes,
-        colour,
+        use_colour: colour,
         children: BTreeMap::new(),
-        expected_exits: BTreeSet::new(),
-        paused,
-        page,
-        ended,
+        pids_expected_to_exit: BTreeSet::new(),
+        paused_nodes: paused,
+        web_page_address: page,
+        child_exit_sender: ended,
         client,
         tasks,
     };
 
     let outcome = match supervisor.start_all(&names) {
-        Ok(()) => Ok(supervisor.watch(&mut signals, requests, exits).await),
+        Ok(()) => Ok(supervisor.handle_events_until_stop(&mut signals, requests, exits).await),
         Err(failure) => Err(failure),
     };
     let survivors = supervisor.stop_all(&mut signals).await;
-    control::close(&supervisor.folder);
+    control::remove_socket(&supervisor.folder);
     let stopped = if survivors.is_empty() {
         Reply::done("All nodes have stopped. Their data is kept.")
     } else {
@@ -122,16 +124,18 @@ pub(super) async fn run(
             survivors.join(", ")
         ))
     };
-    say(&stopped.text);
+    print_wrapped(&stopped.text);
     let ended = match outcome {
-        Ok(Stop::Signal) if stopped.done => Ok(()),
-        Ok(Stop::Signal) => Err(Failure::new(Exit::Error, stopped.text)),
-        Ok(Stop::Order(reply)) => {
+        Ok(StopReason::Signal) if stopped.done => Ok(()),
+        Ok(StopReason::Signal) => Err(Failure::new(Exit::Error, stopped.text)),
+        Ok(StopReason::Order(reply)) => {
             drop(reply.send(stopped));
             Ok(())
         }
-        Ok(Stop::Failed) => Err(Failure::new(Exit::Error, "all nodes ended right after the start")
-            .hint(format!("their logs are in {}", supervisor.folder.shown_logs()))),
+        Ok(StopReason::Failed) => {
+            Err(Failure::new(Exit::Error, "all nodes ended right after the start")
+                .hint(format!("their logs are in {}", supervisor.folder.display_logs_path())))
+        }
         Err(failure) => Err(failure),
     };
     serving.abort();
@@ -152,11 +156,11 @@ impl Supervisor {
         } else {
             String::new()
         };
-        say(&format!(
+        print_wrapped(&format!(
             "Starting {count} of {} nodes{shared}. Data: {}, logs: {}.",
             self.config.nodes.len(),
-            self.folder.shown(),
-            self.folder.shown_logs()
+            self.folder.display_path(),
+            self.folder.display_logs_path()
         ));
         wanted.iter().try_for_each(|process| {
             self.spawn(process).map(drop).map_err(|text| Failure::new(Exit::Error, text))
@@ -165,7 +169,8 @@ impl Supervisor {
 
     fn spawn(&mut self, process: &Process) -> Result<Child, String> {
         let name = &process.name;
-        let child = Child::start(process, &self.folder, self.ended.clone(), &self.tasks);
+        let child =
+            Child::start(process, &self.folder, self.child_exit_sender.clone(), &self.tasks);
         let child = child.map_err(|error| {
             let log = self.folder.log_file(name);
             format!("cannot start {name} with its log {}: {error}", log.display())
@@ -175,12 +180,12 @@ impl Supervisor {
     }
 
     /// Handles commands, exits and signals until there is a reason to stop.
-    async fn watch(
+    async fn handle_events_until_stop(
         &mut self,
-        signals: &mut Signals,
+        signals: &mut StopSignals,
         mut requests: mpsc::Receiver<PendingRequest>,
-        mut exits: mpsc::Receiver<Exited>,
-    ) -> Stop {
+        mut exits: mpsc::Receiver<ChildExit>,
+    ) -> StopReason {
         let started = Instant::now();
         let client = self.client.clone();
         let config = self.config.clone();
@@ -191,27 +196,33 @@ impl Supervisor {
         let mut has_started = false;
         loop {
             tokio::select! {
-                () = signals.next() => return Stop::Signal,
+                () = signals.next() => return StopReason::Signal,
                 Some((request, reply)) = requests.recv() => match request {
-                    Request::StopAll => return Stop::Order(reply),
-                    Request::Start { node } => self.for_each(&node, reply, Self::start),
-                    Request::Kill { node } => self.for_each(&node, reply, Self::kill),
-                    Request::Stop { node } => self.for_each(&node, reply, Self::stop),
-                    Request::Pause { node } => drop(reply.send(self.pause(&node))),
-                    Request::Resume { node } => drop(reply.send(self.resume(&node))),
-                    Request::Status => drop(reply.send(Reply::done(self.processes()))),
+                    Request::StopAll => return StopReason::Order(reply),
+                    Request::Start { node } => {
+                        self.run_for_selected_processes(&node, reply, Self::start_process);
+                    }
+                    Request::Kill { node } => {
+                        self.run_for_selected_processes(&node, reply, Self::kill_process);
+                    }
+                    Request::Stop { node } => {
+                        self.run_for_selected_processes(&node, reply, Self::stop_process);
+                    }
+                    Request::Pause { node } => drop(reply.send(self.pause_process(&node))),
+                    Request::Resume { node } => drop(reply.send(self.resume_process(&node))),
+                    Request::Status => drop(reply.send(Reply::done(self.format_process_table()))),
                 },
                 Some(end) = exits.recv() => {
-                    self.on_exit(&end);
+                    self.on_child_exit(&end);
                     if !has_started && self.children.is_empty() {
-                        return Stop::Failed;
+                        return StopReason::Failed;
                     }
                 }
                 survey = &mut startup, if !has_started => {
                     has_started = true;
                     // Print without wrapping: the text already fits the terminal, and its commands
                     // must stay on one line each.
-                    drop(output::line(&self.welcome(&survey, started.elapsed())));
+                    drop(output::print_line(&self.startup_message(&survey, started.elapsed())));
                 }
             }
         }
@@ -219,8 +230,8 @@ impl Supervisor {
 
     /// Forgets a child that has exited, and reports the exit. An unexpected exit is shown with the
     /// end of its log.
-    fn on_exit(&mut self, end: &Exited) {
-        let Exited { name, pid, log_start, status } = end;
+    fn on_child_exit(&mut self, end: &ChildExit) {
+        let ChildExit { name, pid, log_start_offset: log_start, status } = end;
         // The node may have been started again in the meantime.
         if self.children.get(name).is_some_and(|child| child.pid == *pid) {
             self.children.remove(name);
@@ -228,26 +239,26 @@ impl Supervisor {
             // Delete the pid file, which would otherwise name a process that no longer exists.
             drop(fs::remove_file(self.folder.pid_file(name)));
         }
-        if self.expected_exits.remove(pid) {
-            return say(&format!("{name} (pid {pid}) has ended, as requested: {status}"));
+        if self.pids_expected_to_exit.remove(pid) {
+            return print_wrapped(&format!("{name} (pid {pid}) has ended, as requested: {status}"));
         }
         let mut text = format!("{name} (pid {pid}) has ended unexpectedly: {status}");
         for line in self.folder.log_tail(name, *log_start) {
             text = format!("{text}\n    {line}");
         }
-        let flag = self.folder.flag();
-        say(&format!("{text}\n  start it again with `paxosd dev start {name}{flag}`"));
+        let flag = self.folder.data_option_suffix();
+        print_wrapped(&format!("{text}\n  start it again with `paxosd dev start {name}{flag}`"));
     }
 
     /// Runs `order` for each process that `name` selects, and sends one combined reply.
-    fn for_each(
+    fn run_for_selected_processes(
         &mut self,
         name: &str,
         reply: oneshot::Sender<Reply>,
         order: fn(&mut Self, &str, oneshot::Sender<Reply>),
     ) {
         let mut parts = Vec::new();
-        for name in process::resolve_name(&self.processes, name) {
+        for name in process::expand_machine_name(&self.processes, name) {
             let (reply, replied) = oneshot::channel();
             order(self, &name, reply);
             parts.push(replied);
@@ -262,10 +273,10 @@ impl Supervisor {
 
     /// Starts the process of `name`. Replies when it has rejoined the cluster, has exited, or a
     /// timeout has passed.
-    fn start(&mut self, name: &str, reply: oneshot::Sender<Reply>) {
+    fn start_process(&mut self, name: &str, reply: oneshot::Sender<Reply>) {
         match self.try_spawn(name) {
             Ok((child, process)) => {
-                say(&format!("{} (pid {}) has started", child.name, child.pid));
+                print_wrapped(&format!("{} (pid {}) has started", child.name, child.pid));
                 let client = self.client.clone();
                 let folder = self.folder.clone();
                 let config = self.config.clone();
@@ -273,7 +284,7 @@ impl Supervisor {
                     let started = wait_until_healthy(&client, &process, &child, &folder).await;
                     tokio::select! {
                         () = wait_until_rejoined(&client, &config) => {}
-                        _ = child.end() => {}
+                        _ = child.wait_for_exit() => {}
                         () = sleep(REJOIN_TIMEOUT) => {}
                     }
                     drop(reply.send(started));
@@ -286,9 +297,9 @@ impl Supervisor {
     /// Reloads the configuration file, because the user may have added a node.
     fn reload_config(&mut self) -> Result<(), Failure> {
         let config = Config::load(&self.folder.config_file(), &Env::new())?;
-        folder::check_names(&config)?;
-        certs::for_added(&self.folder.dir().join(folder::TLS), &config)?;
-        process::follow(&mut self.processes, &config);
+        folder::check_no_reserved_node_names(&config)?;
+        certs::issue_for_added_dev_nodes(&self.folder.dir().join(folder::TLS_DIR), &config)?;
+        process::update_from_config(&mut self.processes, &config);
         self.config_updates.send_replace(config.clone());
         self.config = config;
         Ok(())
@@ -299,13 +310,14 @@ impl Supervisor {
     fn try_spawn(&mut self, name: &str) -> Result<(Child, Process), Reply> {
         // An invalid file is a refusal, because the node could not start with it either.
         self.reload_config().map_err(|failure| Reply::refused(failure.to_string()))?;
-        let Some(process) = process::find(&self.processes, name).cloned() else {
-            return Err(Reply::refused(no_such_node(&self.config, name)));
+        let Some(process) = process::find_by_process_or_node_name(&self.processes, name).cloned()
+        else {
+            return Err(Reply::refused(no_such_node_message(&self.config, name)));
         };
-        if let Some(child) = self.running(name) {
+        if let Some(child) = self.running_child(name) {
             return Err(Reply::done(format!("{name} is already running (pid {})", child.pid)));
         }
-        let taken = ports::taken(&process.nodes);
+        let taken = ports::ports_in_use(&process.nodes);
         if !taken.is_empty() {
             return Err(Reply::refused(format!("in use by another process: {}", taken.join(", "))));
         }
@@ -313,20 +325,20 @@ impl Supervisor {
         Ok((child, process))
     }
 
-    fn kill(&mut self, name: &str, reply: oneshot::Sender<Reply>) {
+    fn kill_process(&mut self, name: &str, reply: oneshot::Sender<Reply>) {
         let child = match self.expect_exit(name) {
             Ok(child) => child,
             Err(refusal) => return drop(reply.send(refusal)),
         };
         child.signal(Signal::KILL);
         self.tasks.spawn(async move {
-            child.end().await;
+            child.wait_for_exit().await;
             let text = format!("{} (pid {}) was killed", child.name, child.pid);
             drop(reply.send(Reply::done(text)));
         });
     }
 
-    fn stop(&mut self, name: &str, reply: oneshot::Sender<Reply>) {
+    fn stop_process(&mut self, name: &str, reply: oneshot::Sender<Reply>) {
         let child = match self.expect_exit(name) {
             Ok(child) => child,
             Err(refusal) => return drop(reply.send(refusal)),
@@ -334,10 +346,11 @@ impl Supervisor {
         ask_to_stop(&child);
         self.tasks.spawn(async move {
             let label = format!("{} (pid {})", child.name, child.pid);
-            let in_time = tokio::time::timeout(STOP_TIMEOUT, child.end()).await.is_ok();
+            let in_time =
+                tokio::time::timeout(CLEAN_STOP_TIMEOUT, child.wait_for_exit()).await.is_ok();
             if !in_time {
                 child.signal(Signal::KILL);
-                child.end().await;
+                child.wait_for_exit().await;
             }
             drop(reply.send(if in_time {
                 Reply::done(format!("{label} has stopped"))
@@ -349,17 +362,17 @@ impl Supervisor {
 
     /// Records that the process of `name` is expected to exit, and returns its child.
     fn expect_exit(&mut self, name: &str) -> Result<Child, Reply> {
-        if process::find(&self.processes, name).is_none() {
-            return Err(Reply::refused(no_such_node(&self.config, name)));
+        if process::find_by_process_or_node_name(&self.processes, name).is_none() {
+            return Err(Reply::refused(no_such_node_message(&self.config, name)));
         }
-        let child = self.running(name).cloned();
+        let child = self.running_child(name).cloned();
         let child = child.ok_or_else(|| Reply::refused(format!("{name} is not running")))?;
-        self.expected_exits.insert(child.pid);
+        self.pids_expected_to_exit.insert(child.pid);
         Ok(child)
     }
 
-    fn pause(&self, name: &str) -> Reply {
-        let Some(child) = self.running(name) else {
+    fn pause_process(&self, name: &str) -> Reply {
+        let Some(child) = self.running_child(name) else {
             return Reply::refused(format!("{name} is not running"));
         };
         child.signal(Signal::STOP);
@@ -367,8 +380,8 @@ impl Supervisor {
         Reply::done(format!("{name} (pid {}) is paused", child.pid))
     }
 
-    fn resume(&self, name: &str) -> Reply {
-        let Some(child) = self.running(name) else {
+    fn resume_process(&self, name: &str) -> Reply {
+        let Some(child) = self.running_child(name) else {
             return Reply::refused(format!("{name} is not running"));
         };
         child.signal(Signal::CONT);
@@ -377,8 +390,11 @@ impl Supervisor {
     }
 
     fn set_paused(&self, name: &str, is_paused: bool) {
-        let mut paused = self.paused.lock();
-        for node in process::find(&self.processes, name).into_iter().flat_map(|it| &it.nodes) {
+        let mut paused = self.paused_nodes.lock();
+        for node in process::find_by_process_or_node_name(&self.processes, name)
+            .into_iter()
+            .flat_map(|it| &it.nodes)
+        {
             if is_paused {
                 paused.insert(node.name.clone());
             } else {
@@ -388,22 +404,22 @@ impl Supervisor {
     }
 
     /// Returns the running child that is called `name`, or that runs the node `name`.
-    fn running(&self, name: &str) -> Option<&Child> {
-        let process = process::find(&self.processes, name)?;
+    fn running_child(&self, name: &str) -> Option<&Child> {
+        let process = process::find_by_process_or_node_name(&self.processes, name)?;
         self.children.get(&process.name).filter(|child| child.is_running())
     }
 
     /// Returns the output of `paxosd dev status`: a table of the nodes and their process ids.
-    fn processes(&self) -> String {
+    fn format_process_table(&self) -> String {
         let mut table = output::Table::new([("NAME", 0), ("PID", 0)]);
         for node in &self.config.nodes {
-            let pid = self.running(&node.name).map(|child| u64::from(child.pid));
-            table.row([node.name.as_str().into(), output::Cell::number(pid)]);
+            let pid = self.running_child(&node.name).map(|child| u64::from(child.pid));
+            table.add_row([node.name.as_str().into(), output::Cell::number(pid)]);
         }
         let is_shared = self.processes.iter().any(|process| process.nodes.len() > 1);
         let (whose, name) = if is_shared { ("host", "HOST") } else { ("node", "NAME") };
         let logs = self.folder.log_file(name).display().to_string();
-        let page = match &self.page {
+        let page = match &self.web_page_address {
             Some(page) => format!("\n\nThe cluster in a browser:\nhttp://{page}/"),
             None => String::new(),
         };
@@ -412,14 +428,15 @@ impl Supervisor {
 
     /// Stops all nodes, cleanly if possible, and returns the names of those that had to be killed.
     /// A second signal kills them at once.
-    async fn stop_all(&mut self, signals: &mut Signals) -> Vec<String> {
+    async fn stop_all(&mut self, signals: &mut StopSignals) -> Vec<String> {
         let running: Vec<Child> =
             self.children.values().filter(|child| child.is_running()).cloned().collect();
         if !running.is_empty() {
-            let processes =
-                running.iter().filter_map(|child| process::find(&self.processes, &child.name));
+            let processes = running.iter().filter_map(|child| {
+                process::find_by_process_or_node_name(&self.processes, &child.name)
+            });
             let count = processes.map(|process| process.nodes.len()).sum::<usize>();
-            say(&format!("Stopping {count} nodes."));
+            print_wrapped(&format!("Stopping {count} nodes."));
         }
         tokio::select! {
             () = stop_in_order(&running, &self.processes) => {}
@@ -429,9 +446,9 @@ impl Supervisor {
         for child in &survivors {
             child.signal(Signal::KILL);
         }
-        let deadline = Instant::now() + KILL_TIMEOUT;
+        let deadline = Instant::now() + EXIT_TIMEOUT_AFTER_SIGKILL;
         for child in &survivors {
-            drop(timeout_at(deadline, child.end()).await);
+            drop(timeout_at(deadline, child.wait_for_exit()).await);
         }
         for child in self.children.values() {
             drop(fs::remove_file(self.folder.pid_file(&child.name)));
@@ -441,17 +458,18 @@ impl Supervisor {
 
     /// Returns the text that is shown when the cluster is ready, or when the wait for that has
     /// timed out.
-    fn welcome(&self, survey: &Cluster, after: Duration) -> String {
-        let colour = self.colour;
-        let width = output::width();
+    fn startup_message(&self, survey: &Cluster, after: Duration) -> String {
+        let colour = self.use_colour;
+        let width = output::terminal_width();
         let readiness = if survey.serves() {
             format!("The cluster is ready after {:.1} s.", after.as_secs_f64())
         } else {
             format!("The cluster is not ready after {:.0} s:", after.as_secs_f64())
         };
-        let headline = output::wrapped(&headline(survey, colour), width);
-        let mut text = format!("{readiness}\n{headline}\n\n{}\n", table(survey, colour, width));
-        if let Some(page) = &self.page {
+        let headline = output::wrapped(&status_headline(survey, colour), width);
+        let mut text =
+            format!("{readiness}\n{headline}\n\n{}\n", format_node_table(survey, colour, width));
+        if let Some(page) = &self.web_page_address {
             text = format!(
                 "{text}\nWatch the cluster in a browser, and stop and start its nodes there:\
                  \n  http://{page}/\n"
@@ -464,7 +482,7 @@ impl Supervisor {
             let file = self.folder.config_file();
             text = format!("{text}\n  export PAXOSD_CONFIG={}", file.display());
         }
-        let flag = self.folder.flag();
+        let flag = self.folder.data_option_suffix();
         let name = self.config.with_role(Role::Acceptor).next().map_or("NAME", |node| &node.name);
         text = format!(
             "{text}\n  paxosd send hello; paxosd read; paxosd status\
@@ -486,6 +504,6 @@ impl Supervisor {
 
 /// Prints `text`, wrapped to the terminal. Errors are ignored, so that the cluster keeps running if
 /// standard output is closed.
-fn say(text: &str) {
-    drop(output::line(&output::wrapped(text, output::width())));
+fn print_wrapped(text: &str) {
+    drop(output::print_line(&output::wrapped(text, output::terminal_width())));
 }

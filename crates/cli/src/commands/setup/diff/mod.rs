@@ -17,25 +17,29 @@ use crate::output::{self, printable};
 
 /// The effect of an edit of the configuration on the running nodes.
 #[derive(Debug, Default)]
-struct Diff<'c> {
+struct ConfigDiff<'c> {
     /// For each node of either file: its action (`keep`, `add`, `remove`, `move` or `restart`), the
     /// node, and the settings that take effect only at its restart.
-    nodes: Vec<(&'static str, &'c NodeConfig, String)>,
+    node_actions: Vec<(&'static str, &'c NodeConfig, String)>,
     /// The changed settings, with their old and new values.
-    settings: BTreeSet<String>,
+    changed_settings: BTreeSet<String>,
     /// Whether the edit has a conflict that keeps the running nodes from applying any of it until
     /// they restart.
-    has_conflict: bool,
+    blocks_live_reload: bool,
 }
 
 /// Prints a line for each change. Fails if the nodes would refuse the edit.
 pub(crate) fn diff(args: &DiffArgs, env: &Env) -> Result<(), Failure> {
     if args.objects {
-        return rollout::compare(&args.old, &args.new);
+        return rollout::print_rollout_records(&args.old, &args.new);
     }
-    let old = load(&args.old, env)?;
-    let new = load(&args.new, env)?;
-    let Diff { nodes, settings, has_conflict } = Diff::between(&old, &new).map_err(|errors| {
+    let old = load_config_or_config_map(&args.old, env)?;
+    let new = load_config_or_config_map(&args.new, env)?;
+    let ConfigDiff {
+        node_actions: nodes,
+        changed_settings: settings,
+        blocks_live_reload: has_conflict,
+    } = ConfigDiff::between(&old, &new).map_err(|errors| {
         Failure::new(Exit::Refused, format!("running nodes would refuse this edit:\n{errors}"))
     })?;
     let mut lines = Vec::new();
@@ -53,10 +57,14 @@ pub(crate) fn diff(args: &DiffArgs, env: &Env) -> Result<(), Failure> {
         let changed = nodes.iter().filter(|(action, ..)| *action != "keep");
         lines.extend(changed.map(|(action, node, _)| format!("{action} {}", node.name)));
     }
-    output::line(&if lines.is_empty() { "nothing changes".to_owned() } else { lines.join("\n") })
+    output::print_line(&if lines.is_empty() {
+        "nothing changes".to_owned()
+    } else {
+        lines.join("\n")
+    })
 }
 
-impl<'c> Diff<'c> {
+impl<'c> ConfigDiff<'c> {
     fn between(old: &'c Config, new: &'c Config) -> Result<Self, ConfigErrors> {
         let mut diff = Self::default();
         for old_node in &old.nodes {
@@ -72,24 +80,25 @@ impl<'c> Diff<'c> {
             let waiting = followed.iter().flat_map(|it| &it.waiting);
             let keys = waiting
                 .filter_map(|change| change.trim_start_matches(&own_prefix).split(':').next());
-            diff.nodes.push((action, old_node, keys.collect::<Vec<_>>().join(", ")));
+            diff.node_actions.push((action, old_node, keys.collect::<Vec<_>>().join(", ")));
             // A machine rejects every file that does not list it, so the error of a removed machine
             // is expected and ignored.
             if new_node.is_some() || old.machines.is_empty() {
                 let followed = followed?;
-                diff.has_conflict |= followed.conflict.is_some();
+                diff.blocks_live_reload |= followed.conflict.is_some();
                 let changes = followed.taken.into_iter().chain(followed.waiting);
-                diff.settings.extend(changes.filter(|change| !change.starts_with("nodes:")));
+                diff.changed_settings
+                    .extend(changes.filter(|change| !change.starts_with("nodes:")));
             }
         }
         let added = new.nodes.iter().filter(|node| old.node(node.id).is_none());
-        diff.nodes.extend(added.map(|node| ("add", node, String::new())));
+        diff.node_actions.extend(added.map(|node| ("add", node, String::new())));
         Ok(diff)
     }
 }
 
 /// Reads a configuration, or the one in a `ConfigMap`.
-fn load(path: &Path, env: &Env) -> Result<Config, ConfigErrors> {
+fn load_config_or_config_map(path: &Path, env: &Env) -> Result<Config, ConfigErrors> {
     let origin = Origin::new(path.to_owned(), env.clone(), None);
     let text = origin.read()?;
     let document: serde_yaml::Value = serde_yaml::from_str(&text).unwrap_or_default();

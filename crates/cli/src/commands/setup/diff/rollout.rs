@@ -23,143 +23,184 @@ use paxosd_config::{Config, NodeConfig, TlsMode, variable};
 use paxosd_core::types::Role;
 use paxosd_survey::capacity::{memory_needed, size};
 
-use super::objects::{Objects, Pod};
+use super::objects::{KubernetesObjects, Pod};
 use crate::output;
 use crate::output::exit::{Exit, Failure};
 
 #[derive(Debug, Default)]
-struct Records(Vec<String>);
+struct RolloutRecords(Vec<String>);
 
 /// Prints the records that describe the change from the objects in the file `running` to those in
 /// `wanted`.
-pub(super) fn compare(running: &Path, wanted: &Path) -> Result<(), Failure> {
+pub(super) fn print_rollout_records(running: &Path, wanted: &Path) -> Result<(), Failure> {
     let read = |path: &Path| {
         let act = format!("read {}", path.display());
         let text = std::fs::read_to_string(path).map_err(|error| Failure::io(&act, &error))?;
-        Objects::parse(&text)
+        KubernetesObjects::parse(&text)
             .map_err(|error| Failure::new(Exit::Error, format!("cannot {act}: {error}")))
     };
-    output::line(&Records::between(&read(running)?, &read(wanted)?).0.join("\n"))
+    output::print_line(&RolloutRecords::between(&read(running)?, &read(wanted)?).0.join("\n"))
 }
 
-impl Records {
-    fn between(running: &Objects, wanted: &Objects) -> Self {
+impl RolloutRecords {
+    fn between(running: &KubernetesObjects, wanted: &KubernetesObjects) -> Self {
         let mut records = Self::default();
         // If the running file is invalid, the nodes have ignored it. Read the new file with the old
         // pod's variables instead, because those still apply.
         let config_of = |old| running.config_of(old).or_else(|| wanted.config_of(old));
         for new in wanted.pods() {
             let old = running.pod(new.name);
-            let fields = old.map(|old| old.changes(new)).unwrap_or_default();
+            let fields = old.map(|old| old.changed_template_fields(new)).unwrap_or_default();
             if !fields.is_empty() {
-                records.add(&["restart", new.name, &fields.join(", ")]);
+                records.add_record(&["restart", new.name, &fields.join(", ")]);
             }
-            for secret in new.secrets().filter(|name| !wanted.has_secret(name)) {
-                if !old.is_some_and(|old| old.secrets().any(|name| name == secret)) {
-                    records.add(&["secret", new.name, secret]);
+            for secret in new.required_secrets().filter(|name| !wanted.has_secret(name)) {
+                if !old.is_some_and(|old| old.required_secrets().any(|name| name == secret)) {
+                    records.add_record(&["secret", new.name, secret]);
                 }
             }
             if old.is_some_and(Pod::has_env_from) && !new.has_env_from() {
-                records.add(&["weakens", new.name, "envFrom"]);
+                records.add_record(&["weakens", new.name, "envFrom"]);
             }
-            let new_config = match wanted.read_as(new) {
+            let new_config = match wanted.parse_config_with_pod_env(new) {
                 Some(Ok(config)) => config,
                 Some(Err(errors)) if variable(&new.env(), "PAXOSD_NAME").is_some() => {
-                    records.add(&["unreadable", new.name, &output::printable(&errors.to_string())]);
+                    records.add_record(&[
+                        "unreadable",
+                        new.name,
+                        &output::printable(&errors.to_string()),
+                    ]);
                     continue;
                 }
                 Some(Err(_)) | None => continue,
             };
             // If the cluster was deleted but its data kept, there is no old pod, only the old file.
             let old_config = old.map_or_else(|| running.config_of(new), config_of);
-            records.nodes(new, &new_config);
-            records.ports(old, new, &new_config);
-            records.memory(
+            records.add_node_records(new, &new_config);
+            records.add_port_mismatch_record(old, new, &new_config);
+            records.add_memory_shortage_record(
                 old_config.as_ref().map(|old_config| (old.unwrap_or(new), old_config)),
                 new,
                 &new_config,
             );
-            if let Some(old_config) =
-                old_config.filter(|old_config| old_config.nodes.iter().any(|node| new.runs(node)))
+            if let Some(old_config) = old_config
+                .filter(|old_config| old_config.nodes.iter().any(|node| new.runs_node(node)))
             {
-                records.security(new, &old_config, &new_config, !fields.is_empty());
+                records.add_security_change_records(
+                    new,
+                    &old_config,
+                    &new_config,
+                    !fields.is_empty(),
+                );
             }
         }
         // Also list the nodes of removed pods, because a removed proposer may still be the leader.
         for old in running.pods().filter(|old| wanted.pod(old.name).is_none()) {
             if let Some(old_config) = config_of(old) {
-                records.nodes(old, &old_config);
+                records.add_node_records(old, &old_config);
             }
         }
         if wanted.pods().any(|new| running.pod(new.name).is_some()) {
-            records.external_access(running, wanted);
+            records.add_newly_exposed_records(running, wanted);
         } else {
-            records.kept_value_files(running, wanted);
+            records.add_unlisted_volume_records(running, wanted);
         }
         records
     }
 
     /// Adds a `node` record for each node that `pod` runs.
-    fn nodes(&mut self, pod: Pod<'_>, config: &Config) {
-        for NodeConfig { name, id, role, .. } in config.nodes.iter().filter(|node| pod.runs(node)) {
-            self.add(&["node", pod.name, name, &id.to_string(), role.as_str(), config.scheme()]);
+    fn add_node_records(&mut self, pod: Pod<'_>, config: &Config) {
+        for NodeConfig { name, id, role, .. } in
+            config.nodes.iter().filter(|node| pod.runs_node(node))
+        {
+            self.add_record(&[
+                "node",
+                pod.name,
+                name,
+                &id.to_string(),
+                role.as_str(),
+                config.scheme(),
+            ]);
         }
     }
 
     /// Adds a record if the ports of the old or the new pod contradict `config`.
-    fn ports(&mut self, old: Option<Pod<'_>>, new: Pod<'_>, config: &Config) {
+    fn add_port_mismatch_record(&mut self, old: Option<Pod<'_>>, new: Pod<'_>, config: &Config) {
         let Some(node) = config.named(new.name) else { return };
         let refuses = |pod: Pod<'_>| {
             variable(&pod.env(), "PORT").is_some_and(|port| port != node.api_port.to_string())
         };
-        let differs =
-            |name, port: u16| new.port(name).is_some_and(|actual| actual != u64::from(port));
+        let differs = |name, port: u16| {
+            new.container_port(name).is_some_and(|actual| actual != u64::from(port))
+        };
         if refuses(new) || differs("api", node.api_port) || differs("monitor", node.monitor_port) {
-            self.add(&["wrong_port", new.name]);
+            self.add_record(&["wrong_port", new.name]);
         } else if old.is_some_and(refuses) {
-            self.add(&["fixed_port", new.name]);
+            self.add_record(&["fixed_port", new.name]);
         }
     }
 
     /// Adds a `memory` record if the new pod is too small for a full store.
-    fn memory(&mut self, old: Option<(Pod<'_>, &Config)>, new: Pod<'_>, config: &Config) {
+    fn add_memory_shortage_record(
+        &mut self,
+        old: Option<(Pod<'_>, &Config)>,
+        new: Pod<'_>,
+        config: &Config,
+    ) {
         let Some((needs, has)) = memory_shortage(new, config) else { return };
         let is_worse = old.is_some_and(|(old, old_config)| {
             memory_shortage(old, old_config).is_none_or(|(needed, had)| needs - has > needed - had)
         });
-        self.add(&["memory", new.name, &size(needs), &size(has), &is_worse.to_string()]);
+        self.add_record(&["memory", new.name, &size(needs), &size(has), &is_worse.to_string()]);
     }
 
     /// Adds a record for each protection that changes, and `splits` if a restarted pod could not
     /// talk to the old pods.
-    fn security(&mut self, pod: Pod<'_>, old_config: &Config, new_config: &Config, restarts: bool) {
+    fn add_security_change_records(
+        &mut self,
+        pod: Pod<'_>,
+        old_config: &Config,
+        new_config: &Config,
+        restarts: bool,
+    ) {
         for ((what, had), (_, has)) in
-            protections(old_config).into_iter().zip(protections(new_config))
+            security_levels(old_config).into_iter().zip(security_levels(new_config))
         {
             if has != had {
-                self.add(&[if has < had { "weakens" } else { "demands" }, pod.name, what]);
+                self.add_record(&[if has < had { "weakens" } else { "demands" }, pod.name, what]);
             }
         }
-        if restarts && !(admits(old_config, new_config) && admits(new_config, old_config)) {
-            self.add(&["splits", pod.name]);
+        if restarts
+            && !(accepts_calls_from(old_config, new_config)
+                && accepts_calls_from(new_config, old_config))
+        {
+            self.add_record(&["splits", pod.name]);
         }
     }
 
     /// Adds `publishes` records if a namespace that was not exposed becomes reachable from outside.
-    fn external_access(&mut self, running: &Objects, wanted: &Objects) {
+    fn add_newly_exposed_records(
+        &mut self,
+        running: &KubernetesObjects,
+        wanted: &KubernetesObjects,
+    ) {
         let ways = ["NodePort", "LoadBalancer", "Ingress"];
-        let is_closed = !ways.iter().any(|way| running.publishes(way));
-        for way in ways.into_iter().filter(|way| is_closed && wanted.publishes(way)) {
-            self.add(&["publishes", way]);
+        let is_closed = !ways.iter().any(|way| running.is_exposed_by(way));
+        for way in ways.into_iter().filter(|way| is_closed && wanted.is_exposed_by(way)) {
+            self.add_record(&["publishes", way]);
         }
     }
 
     /// Adds an `unlisted` record if the new pods leave out too many of the kept volumes. The data
     /// can be used only with a majority of its acceptors and one of its learners.
-    fn kept_value_files(&mut self, running: &Objects, wanted: &Objects) {
+    fn add_unlisted_volume_records(
+        &mut self,
+        running: &KubernetesObjects,
+        wanted: &KubernetesObjects,
+    ) {
         let old_config = wanted.pods().find_map(|pod| running.config_of(pod));
         for role in [Role::Acceptor, Role::Learner] {
-            let mut kept = running.nodes_with_claims(role.as_str());
+            let mut kept = running.nodes_with_volume_claims(role.as_str());
             // Ignore the `PersistentVolumeClaim` of a node that the old configuration no longer
             // lists.
             kept.retain(|name| {
@@ -169,12 +210,12 @@ impl Records {
                 kept.len().saturating_sub(1) / if role == Role::Acceptor { 2 } else { 1 };
             kept.retain(|name| wanted.pod(name).is_none());
             if kept.len() > dispensable {
-                self.add(&["unlisted", &kept.join(" ")]);
+                self.add_record(&["unlisted", &kept.join(" ")]);
             }
         }
     }
 
-    fn add(&mut self, fields: &[&str]) {
+    fn add_record(&mut self, fields: &[&str]) {
         self.0.push(fields.join("\t"));
     }
 }
@@ -184,15 +225,15 @@ impl Records {
 fn memory_shortage(pod: Pod<'_>, config: &Config) -> Option<(u64, u64)> {
     let needs = memory_needed(config.keys.max_bytes?);
     let has = pod.memory_bytes_max()?;
-    (needs > has && config.with_role(Role::Learner).any(|node| pod.runs(node)))
+    (needs > has && config.with_role(Role::Learner).any(|node| pod.runs_node(node)))
         .then_some((needs, has))
 }
 
 /// Returns the name of each security feature with its level in `config`. 0 is off, and a higher
 /// level is stricter.
-fn protections(config: &Config) -> [(&'static str, u8); 4] {
+fn security_levels(config: &Config) -> [(&'static str, u8); 4] {
     [
-        ("TLS", u8::from(has_tls(config)) + u8::from(demands_tls(config))),
+        ("TLS", u8::from(has_tls(config)) + u8::from(requires_tls(config))),
         ("tokens", (!config.api.tokens_file.is_empty()).into()),
         ("tls.client_ca_file", (!config.tls.client_ca_file.is_empty()).into()),
         ("api.users", config.api.users.into()),
@@ -201,9 +242,9 @@ fn protections(config: &Config) -> [(&'static str, u8); 4] {
 
 /// Returns whether a node with the configuration `node` accepts calls from a node with the
 /// configuration `peer`.
-fn admits(node: &Config, peer: &Config) -> bool {
+fn accepts_calls_from(node: &Config, peer: &Config) -> bool {
     let demands_key = !node.api.tokens_file.is_empty() || node.api.users;
-    if demands_tls(node) {
+    if requires_tls(node) {
         has_tls(peer)
     } else {
         !demands_key || !peer.api.node_key_file.is_empty()
@@ -214,6 +255,6 @@ fn has_tls(config: &Config) -> bool {
     !config.tls.ca_file.is_empty()
 }
 
-fn demands_tls(config: &Config) -> bool {
+fn requires_tls(config: &Config) -> bool {
     has_tls(config) && config.tls.mode == TlsMode::Required
 }

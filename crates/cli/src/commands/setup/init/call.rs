@@ -10,25 +10,25 @@ use paxosd_core::types::Role;
 use paxosd_core::types::machines::{Machine, MemberId};
 use paxosd_core::types::xxh3::xxh3_64;
 
-use super::VARIABLES;
-use crate::connect::client::http_client_of;
+use super::ADMIN_ENV_FILES;
+use crate::connect::client::http_client_for_cluster;
 use crate::connect::config::endpoint_of;
 use crate::output;
 use crate::output::exit::Failure;
-use crate::process::wait_for;
+use crate::process::block_on;
 use crate::services::files;
-use crate::services::member_calls::{CallFailure, call};
+use crate::services::member_calls::{CallFailure, send_member_call};
 
 /// The name of a marker file in `admin`. It exists while the cluster may have a machine that the
 /// administrator's configuration does not list yet.
-pub(super) const UNFINISHED_MARKER: &str = "adding";
+pub(super) const UNFINISHED_ADD_MARKER_FILE: &str = "adding";
 
-const TIMEOUT: Duration = Duration::from_secs(20);
+const ADD_MACHINE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Adds the `wanted` machines to the running cluster, whose configuration is `old`. The first
 /// replaces the machine `leaving`, if given. Returns them with the numbers and ids that the cluster
 /// has assigned, or `None` if the cluster has certainly added none.
-pub(super) fn add(
+pub(super) fn add_to_running_cluster(
     admin: &Path,
     old: &Config,
     wanted: &[MachineConfig],
@@ -36,10 +36,14 @@ pub(super) fn add(
 ) -> Result<Option<Vec<Machine>>, Failure> {
     let wanted: Option<Vec<_>> = wanted.iter().map(MachineConfig::line).collect();
     let Some(wanted) = wanted else { return Ok(None) };
-    let marker = admin.join(UNFINISHED_MARKER);
+    let marker = admin.join(UNFINISHED_ADD_MARKER_FILE);
     let is_repeated = marker.exists();
     let mut added = Vec::new();
-    files::write(admin, UNFINISHED_MARKER, "The last `init` has not finished. Run it again.\n")?;
+    files::write_private_file(
+        admin,
+        UNFINISHED_ADD_MARKER_FILE,
+        "The last `init` has not finished. Run it again.\n",
+    )?;
     let mut replaces = leaving.and_then(|name| old.machine(name)).map(MachineConfig::number);
     for line in wanted {
         // Derive the id from the inputs, so that a repeated command finds its earlier entry instead
@@ -57,7 +61,7 @@ pub(super) fn add(
         // A failure proves that the cluster is unchanged only if no earlier request, in this run or
         // an interrupted one, may have added a machine.
         let is_first = !is_repeated && added.is_empty();
-        let failure = match wait_for(async { Ok(add_one(admin, old, new).await) })? {
+        let failure = match block_on(async { Ok(add_one_machine(admin, old, new).await) })? {
             Ok(machine) => {
                 added.push(machine);
                 continue;
@@ -70,9 +74,9 @@ pub(super) fn add(
         let CallFailure::NotApplied(why) = failure else { return Err(failure.into()) };
         if !is_first {
             let hint = format!("if the cluster is lost, delete {} first", marker.display());
-            return Err(Failure::from(CallFailure::Unknown(why)).also_hint(&hint));
+            return Err(Failure::from(CallFailure::Unknown(why)).append_hint(&hint));
         }
-        output::line(&format!(
+        output::print_line(&format!(
             "The cluster has not changed: {why}.\nSo all machines need the new file.\n"
         ))?;
         return Ok(None);
@@ -80,11 +84,15 @@ pub(super) fn add(
     Ok(Some(added))
 }
 
-async fn add_one(admin: &Path, old: &Config, new: NewMachine) -> Result<Machine, CallFailure> {
+async fn add_one_machine(
+    admin: &Path,
+    old: &Config,
+    new: NewMachine,
+) -> Result<Machine, CallFailure> {
     let variable =
         |(name, file)| (format!("PAXOSD_{name}"), admin.join(file).display().to_string());
-    let env: Env = VARIABLES.map(variable).into_iter().collect();
-    let client = http_client_of(old, None, &env);
+    let env: Env = ADMIN_ENV_FILES.map(variable).into_iter().collect();
+    let client = http_client_for_cluster(old, None, &env);
     let client = client.map_err(|_| {
         CallFailure::NotApplied(format!("{} has no usable token or CA", admin.display()))
     })?;
@@ -96,7 +104,8 @@ async fn add_one(admin: &Path, old: &Config, new: NewMachine) -> Result<Machine,
     let proposers: Vec<_> =
         proposers.iter().map(|node| endpoint_of(node, old.api_entrance(node), &env)).collect();
     let id = new.id;
-    let add = |new| call(&client, &proposers, MemberCall::Add(new), TIMEOUT);
+    let add =
+        |new| send_member_call(&client, &proposers, MemberCall::Add(new), ADD_MACHINE_TIMEOUT);
     let epoch = match add(new.clone()).await {
         // The machine to be replaced has already been removed, so only add the new one.
         Err(CallFailure::NoSuchMachine) => add(NewMachine { replaces: None, ..new }).await?,

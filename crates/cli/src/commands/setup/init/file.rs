@@ -3,12 +3,16 @@
 use paxosd_config::{Config, Env, MachineConfig, Url};
 use paxosd_core::types::machines::Machine;
 
-use super::numbers::Ids;
+use super::numbers::NodeIdAllocator;
 use crate::output::exit::{Exit, Failure};
-use crate::services::files::ETC;
+use crate::services::files::INSTALLED_CONFIG_DIR;
 
 /// The configuration of a new cluster, with TLS and tokens.
-pub(super) fn create(file: &str, cluster: &str, hosts: &[String]) -> Result<Config, Failure> {
+pub(super) fn new_cluster_config(
+    file: &str,
+    cluster: &str,
+    hosts: &[String],
+) -> Result<Config, Failure> {
     let text = format!(
         "# A paxosd cluster. Every machine has the same copy of this file.
 
@@ -18,39 +22,44 @@ cluster:
   name: {}
 
 api:
-  tokens_file: {ETC}/tokens.yaml
+  tokens_file: {INSTALLED_CONFIG_DIR}/tokens.yaml
   users: true
 
 tls:
   mode: required
-  ca_file: {ETC}/ca.crt
-  certificate_file: {ETC}/{{machine}}.crt
-  key_file: {ETC}/{{machine}}.key
+  ca_file: {INSTALLED_CONFIG_DIR}/ca.crt
+  certificate_file: {INSTALLED_CONFIG_DIR}/{{machine}}.crt
+  key_file: {INSTALLED_CONFIG_DIR}/{{machine}}.key
 
 # All machines must run when the cluster starts for the first time. Later, a majority is enough.
 machines:
 {}",
-        quoted(cluster),
-        lines("  ", 1, Ids::default(), hosts)?
+        yaml_quoted(cluster),
+        new_machine_lines("  ", 1, NodeIdAllocator::default(), hosts)?
     );
     Ok(Config::parse(file.to_owned(), text, &Env::new())?)
 }
 
 /// Returns `old` with a new machine for each of `hosts`, numbered from `first`, and without the
 /// machine `removed`. The rest of the text is preserved.
-pub(super) fn edit(
+pub(super) fn with_new_hosts(
     file: &str,
     old: &Config,
     first: u64,
     hosts: &[String],
     removed: Option<&str>,
 ) -> Result<Config, Failure> {
-    with_lines(file, old, |indent| lines(indent, first, Ids::of(old), hosts), removed)
+    with_machine_lines(
+        file,
+        old,
+        |indent| new_machine_lines(indent, first, NodeIdAllocator::of(old), hosts),
+        removed,
+    )
 }
 
-/// Like `edit`, but with the numbers and ids that the running cluster has assigned to the `added`
-/// machines.
-pub(super) fn edit_as_added(
+/// Like `with_new_hosts`, but with the numbers and ids that the running cluster has assigned to the
+/// `added` machines.
+pub(super) fn with_machines_added_by_cluster(
     file: &str,
     old: &Config,
     added: &[Machine],
@@ -60,16 +69,21 @@ pub(super) fn edit_as_added(
         Ok(added
             .iter()
             .map(|machine| {
-                line(indent, machine.number, &machine.address.host, MachineConfig::ids_for(machine))
+                machine_line(
+                    indent,
+                    machine.number,
+                    &machine.address.host,
+                    MachineConfig::ids_for(machine),
+                )
             })
             .collect())
     };
-    with_lines(file, old, lines, removed)
+    with_machine_lines(file, old, lines, removed)
 }
 
 /// Returns `old` edited for a restored cluster. Its machines move to `hosts`, in order, and the
 /// cluster is renamed to `name` if that is given.
-pub(super) fn restored(
+pub(super) fn config_for_restore(
     file: &str,
     old: &Config,
     hosts: &[String],
@@ -79,14 +93,14 @@ pub(super) fn restored(
     let mut section = "";
     for line in old.text().lines().filter(|line| !line.starts_with(Config::REPLACED)) {
         section = if line.starts_with(char::is_alphabetic) { line } else { section };
-        let position = machine_in(line)
+        let position = parse_machine_line(line)
             .and_then(|listed| old.machines.iter().position(|machine| machine.name == listed.name));
         let new = match position.and_then(|index| hosts.get(index).zip(old.machines.get(index))) {
             Some((host, machine)) if *host == machine.host => None,
-            Some((host, machine)) => moved(line, machine, host),
+            Some((host, machine)) => line_with_new_host(line, machine, host),
             None => name
                 .filter(|_| section.starts_with("cluster:"))
-                .and_then(|name| with_value(line, "name:", name)),
+                .and_then(|name| line_with_new_value(line, "name:", name)),
         };
         text.extend([new.as_deref().unwrap_or(line), "\n"]);
     }
@@ -101,10 +115,10 @@ pub(super) fn restored(
 
 /// Returns the `line` of `machine` with a new `host`. Its URLs are rewritten too, or they would
 /// lead to the old host.
-fn moved(line: &str, machine: &MachineConfig, host: &str) -> Option<String> {
+fn line_with_new_host(line: &str, machine: &MachineConfig, host: &str) -> Option<String> {
     let MachineConfig { client_urls, listen_urls, peer_listen_urls, monitor_listen_urls, .. } =
         machine;
-    let mut line = with_value(line, "host:", host)?;
+    let mut line = line_with_new_value(line, "host:", host)?;
     for text in
         [client_urls, listen_urls, peer_listen_urls, monitor_listen_urls].into_iter().flatten()
     {
@@ -119,7 +133,7 @@ fn moved(line: &str, machine: &MachineConfig, host: &str) -> Option<String> {
 
 /// Returns `line` with the value of `key` replaced by `value`, or `None` if the line has no such
 /// key.
-fn with_value(line: &str, key: &str, value: &str) -> Option<String> {
+fn line_with_new_value(line: &str, key: &str, value: &str) -> Option<String> {
     let (before, rest) = line.split_once(key)?;
     let after = rest
         .find([',', '}'])
@@ -127,12 +141,12 @@ fn with_value(line: &str, key: &str, value: &str) -> Option<String> {
         .chain(rest.find(" #"))
         .min()
         .and_then(|end| rest.get(end..));
-    Some(format!("{before}{key} {}{}", quoted(value), after.unwrap_or_default()))
+    Some(format!("{before}{key} {}{}", yaml_quoted(value), after.unwrap_or_default()))
 }
 
 /// Returns `old` with new lines after its last machine, and without the line of the machine
 /// `removed`. `lines` builds the new lines for a given indentation.
-fn with_lines(
+fn with_machine_lines(
     file: &str,
     old: &Config,
     lines: impl Fn(&str) -> Result<String, Failure>,
@@ -145,11 +159,11 @@ fn with_lines(
     let mut text: Vec<String> = old.text().lines().map(|line| format!("{line}\n")).collect();
     let line_of = |name: &str| {
         let lists_machine =
-            |line: &String| machine_in(line).is_some_and(|machine| machine.name == name);
+            |line: &String| parse_machine_line(line).is_some_and(|machine| machine.name == name);
         text.iter().position(lists_machine).ok_or_else(unusual)
     };
     let last = line_of(&old.machines.last().ok_or_else(unusual)?.name)?;
-    let ports = super::ports::inherited(old, removed);
+    let ports = super::ports::inherited_port_fields(old, removed);
     let removed = removed.map(line_of).transpose()?;
     let indent = text.get(last).and_then(|line| line.split_once('-')).unwrap_or_default().0;
     let added = lines(indent)?.replace("}\n", &format!("{ports}}}\n"));
@@ -161,31 +175,36 @@ fn with_lines(
 }
 
 /// The machine that `line` lists, if it lists one.
-fn machine_in(line: &str) -> Option<MachineConfig> {
+fn parse_machine_line(line: &str) -> Option<MachineConfig> {
     serde_yaml::from_str::<Vec<MachineConfig>>(line).ok()?.pop()
 }
 
 /// Returns a line for each of `hosts`, with machine numbers from `first` on.
-fn lines(indent: &str, first: u64, mut ids: Ids, hosts: &[String]) -> Result<String, Failure> {
+fn new_machine_lines(
+    indent: &str,
+    first: u64,
+    mut ids: NodeIdAllocator,
+    hosts: &[String],
+) -> Result<String, Failure> {
     let mut lines = Vec::new();
     for (number, host) in (first..).zip(hosts) {
         if hosts.iter().filter(|other| other.eq_ignore_ascii_case(host)).count() > 1 {
             return Err(Failure::new(Exit::Usage, format!("the host {host} comes twice"))
                 .hint("each machine needs a host of its own; `paxosd dev` runs a local cluster"));
         }
-        lines.push(line(indent, number, host, ids.take(number)?));
+        lines.push(machine_line(indent, number, host, ids.allocate_for_machine(number)?));
     }
     Ok(lines.concat())
 }
 
-fn line(indent: &str, number: u64, host: &str, ids: Option<[u64; 4]>) -> String {
-    let host = quoted(host);
+fn machine_line(indent: &str, number: u64, host: &str, ids: Option<[u64; 4]>) -> String {
+    let host = yaml_quoted(host);
     let ids = ids.map(|ids| format!(", ids: {ids:?}")).unwrap_or_default();
     format!("{indent}- {{name: machine{number}, host: {host}, number: {number}{ids}}}\n")
 }
 
 /// Quotes `text` for YAML. Every JSON string is a valid YAML string.
-fn quoted(text: &str) -> String {
+fn yaml_quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
 
@@ -199,10 +218,10 @@ mod tests {
 
     #[test]
     fn an_edit_changes_only_the_lines_of_machines() {
-        let text = create("c", "paxos", &hosts("a ::1 c")).unwrap().text().to_owned();
+        let text = new_cluster_config("c", "paxos", &hosts("a ::1 c")).unwrap().text().to_owned();
         let text = text.replace("1}\n", "1}  # rack 7\n") + "log:\n  level: warn";
         let old = Config::parse("c".to_owned(), text.clone(), &Env::new()).unwrap();
-        let new = edit("c", &old, 4, &hosts("d"), Some("machine3")).unwrap();
+        let new = with_new_hosts("c", &old, 4, &hosts("d"), Some("machine3")).unwrap();
         let expected = text.replace("3, host: \"c\", number: 3", "4, host: \"d\", number: 4");
         assert_eq!(new.text(), expected + "\n");
     }
@@ -210,10 +229,17 @@ mod tests {
     #[test]
     fn wrong_hosts_and_unusual_files_are_refused() {
         for (line, error) in [("a b A", "comes twice"), ("a:1 b}", "not a valid host")] {
-            assert!(create("c", "paxos", &hosts(line)).unwrap_err().message.contains(error));
+            assert!(
+                new_cluster_config("c", "paxos", &hosts(line)).unwrap_err().message.contains(error)
+            );
         }
         let text = "machines:\n- name: m\n  host: a\n  number: 1\n".to_owned();
         let old = Config::parse("c".to_owned(), text, &Env::new()).unwrap();
-        assert!(edit("c", &old, 2, &hosts("b"), None).unwrap_err().message.contains("one line"));
+        assert!(
+            with_new_hosts("c", &old, 2, &hosts("b"), None)
+                .unwrap_err()
+                .message
+                .contains("one line")
+        );
     }
 }

@@ -26,20 +26,20 @@ use crate::args::{InitArgs, InitOptions};
 use crate::output::exit::{Exit, Failure};
 use crate::output::{self, shell_quoted};
 use crate::services::certs::{self, CA_FILE};
-use crate::services::files::{self, ETC, create_dir};
-use crate::services::start::PEER_LINE;
+use crate::services::files::{self, INSTALLED_CONFIG_DIR, create_private_dir};
+use crate::services::start::PEER_LINE_PREFIX;
 use crate::services::token;
 
-const CONFIG: &str = "cluster.yaml";
-const TOKENS: &str = "tokens.yaml";
+const CONFIG_FILE: &str = "cluster.yaml";
+const TOKENS_FILE: &str = "tokens.yaml";
 
 /// The command that starts a machine, without the name of the systemd unit.
-const ENABLE: [&str; 4] = ["sudo", "systemctl", "enable", "--now"];
+const SYSTEMCTL_ENABLE_COMMAND: [&str; 4] = ["sudo", "systemctl", "enable", "--now"];
 
 /// The environment variables with which commands find the cluster, without their prefix `PAXOSD_`,
 /// and the files in `admin` to which they point.
-const VARIABLES: [(&str, &str); 3] =
-    [("CONFIG", CONFIG), ("CA_FILE", "tls/ca.crt"), ("TOKEN_FILE", "token")];
+const ADMIN_ENV_FILES: [(&str, &str); 3] =
+    [("CONFIG", CONFIG_FILE), ("CA_FILE", "tls/ca.crt"), ("TOKEN_FILE", "token")];
 
 /// The text of the join marker, the file that stops a machine from founding a new cluster.
 const JOIN_MARKER_TEXT: &str = "While this file lies beside the configuration, this machine only \
@@ -49,33 +49,33 @@ const JOIN_MARKER_TEXT: &str = "While this file lies beside the configuration, t
 /// Writes the files, and prints the next commands.
 pub(crate) fn init(options: &InitOptions) -> Result<(), Failure> {
     if options.restore {
-        restore::prepare(&options.released, options.drill)
+        restore::prepare_restore(&options.released, options.drill)
     } else {
-        create_or_extend(&options.released)
+        create_or_extend_cluster(&options.released)
     }
 }
 
 /// Writes the files of a new cluster, or of the machines that `--add` or `--replace` adds.
-fn create_or_extend(args: &InitArgs) -> Result<(), Failure> {
+fn create_or_extend_cluster(args: &InitArgs) -> Result<(), Failure> {
     let admin = args.dir.join("admin");
-    let file = admin.join(CONFIG).display().to_string();
+    let file = admin.join(CONFIG_FILE).display().to_string();
     let is_new = !args.add && args.replace.is_none();
     let (config, peers) = if is_new {
-        let config = file::create(&file, &args.cluster, &args.hosts)?;
-        create_admin(&args.dir, &admin)?;
+        let config = file::new_cluster_config(&file, &args.cluster, &args.hosts)?;
+        create_admin_dir(&args.dir, &admin)?;
         (config, None)
     } else {
-        edited(args, &file)?
+        add_or_replace_machines(args, &file)?
     };
     let (kept, added) = config.machines.split_at(config.machines.len() - args.hosts.len());
     let names: Vec<String> = added.iter().map(|machine| machine.name.clone()).collect();
-    certs::for_machines(&admin.join("tls"), &config, &names)?;
+    certs::issue_for_machines(&admin.join("tls"), &config, &names)?;
     for machine in added {
         let dir = args.dir.join(&machine.name);
-        create_machine(&admin, &dir, machine, &config)?;
+        create_machine_dir(&admin, &dir, machine, &config)?;
         if !is_new {
             let text = format!("{JOIN_MARKER_TEXT}{}", peers.as_deref().unwrap_or_default());
-            files::write(&dir, &Config::join_marker_name(&machine.name), &text)?;
+            files::write_private_file(&dir, &Config::join_marker_name(&machine.name), &text)?;
         }
     }
     // If the cluster had a single machine, that machine's configuration may still list only itself.
@@ -84,36 +84,41 @@ fn create_or_extend(args: &InitArgs) -> Result<(), Failure> {
     if let Some(MachineConfig { name, .. }) = lone {
         let dir = args.dir.join(name);
         let others = if peers.is_some() { added } else { &[] };
-        create_dir(&dir)?;
-        let text = format!("{JOIN_MARKER_TEXT}{}", peer_lines(&config, others));
-        files::write(&dir, &Config::join_marker_name(name), &text)?;
+        create_private_dir(&dir)?;
+        let text = format!("{JOIN_MARKER_TEXT}{}", join_marker_peer_lines(&config, others));
+        files::write_private_file(&dir, &Config::join_marker_name(name), &text)?;
     }
     for dir in kept.iter().map(|machine| args.dir.join(&machine.name)).filter(|dir| dir.is_dir()) {
-        files::write(&dir, CONFIG, config.text())?;
+        files::write_private_file(&dir, CONFIG_FILE, config.text())?;
     }
-    numbers::record(&args.dir, &config)?;
+    numbers::store_highest_machine_number(&args.dir, &config)?;
     // Write the administrator's configuration last, so that it lists the machines only when they
     // have their files.
-    files::write(&admin, CONFIG, config.text())?;
-    fs::remove_file(admin.join(call::UNFINISHED_MARKER)).ok();
+    files::write_private_file(&admin, CONFIG_FILE, config.text())?;
+    fs::remove_file(admin.join(call::UNFINISHED_ADD_MARKER_FILE)).ok();
     // If the running cluster has added the machines itself, the others need no new file.
     let outdated = if peers.is_some() { &[] } else { kept };
-    output::line(&next_steps(&args.dir, lone, outdated, added, is_new))
+    output::print_line(&install_instructions(&args.dir, lone, outdated, added, is_new))
 }
 
 /// Returns the configuration in `file` with the machines that `args` add, and without the machine
 /// that they replace. If the running cluster has accepted the change, also returns the peer lines
 /// for the join markers of the new machines.
-fn edited(args: &InitArgs, file: &str) -> Result<(Config, Option<String>), Failure> {
-    let old = load(&args.dir)?;
+fn add_or_replace_machines(
+    args: &InitArgs,
+    file: &str,
+) -> Result<(Config, Option<String>), Failure> {
+    let old = load_admin_config(&args.dir)?;
     if let Some(name) = args.replace.as_deref().filter(|name| old.machine(name).is_none()) {
         return Err(Failure::new(Exit::Usage, format!("{file} lists no machine `{name}`")));
     }
-    let last = numbers::last(&args.dir, &old);
+    let last = numbers::highest_machine_number_ever(&args.dir, &old);
     let replaced = args.replace.as_deref();
-    let planned = file::edit(file, &old, last + 1, &args.hosts, replaced)?;
+    let planned = file::with_new_hosts(file, &old, last + 1, &args.hosts, replaced)?;
     let (_, wanted) = planned.machines.split_at(planned.machines.len() - args.hosts.len());
-    let Some(added) = call::add(&args.dir.join("admin"), &old, wanted, replaced)? else {
+    let Some(added) =
+        call::add_to_running_cluster(&args.dir.join("admin"), &old, wanted, replaced)?
+    else {
         // Record in the file which machine is replaced. Omitting its line is not enough: if it was
         // added through the API, the other machines' files may never have listed it.
         let Some(machine) = replaced.and_then(|name| old.machine(name)) else {
@@ -122,14 +127,18 @@ fn edited(args: &InitArgs, file: &str) -> Result<(Config, Option<String>), Failu
         let text = format!("{}{}{}\n", planned.text(), Config::REPLACED, machine.number());
         return Ok((Config::parse(file.to_owned(), text, &Env::new())?, None));
     };
-    Ok((file::edit_as_added(file, &old, &added, replaced)?, Some(peer_lines(&old, &old.machines))))
+    Ok((
+        file::with_machines_added_by_cluster(file, &old, &added, replaced)?,
+        Some(join_marker_peer_lines(&old, &old.machines)),
+    ))
 }
 
 /// Loads the administrator's configuration in `dir`. Fails if the certificate of the CA is missing.
-fn load(dir: &Path) -> Result<Config, Failure> {
-    let old = Config::load(&dir.join("admin").join(CONFIG), &Env::new()).map_err(|errors| {
-        Failure::from(errors).hint("--dir names the directory with the files of the cluster")
-    })?;
+fn load_admin_config(dir: &Path) -> Result<Config, Failure> {
+    let old =
+        Config::load(&dir.join("admin").join(CONFIG_FILE), &Env::new()).map_err(|errors| {
+            Failure::from(errors).hint("--dir names the directory with the files of the cluster")
+        })?;
     // Without this check a new CA would be created, which the running machines do not trust.
     let ca = dir.join("admin/tls").join(CA_FILE);
     if !ca.exists() {
@@ -140,59 +149,67 @@ fn load(dir: &Path) -> Result<Config, Failure> {
 }
 
 /// Returns the lines of a join marker that name `machines` as the peers to contact.
-fn peer_lines(config: &Config, machines: &[MachineConfig]) -> String {
+fn join_marker_peer_lines(config: &Config, machines: &[MachineConfig]) -> String {
     let urls =
         machines.iter().filter_map(MachineConfig::line).map(|line| config.peer_url(&line.address));
-    urls.map(|url| format!("{PEER_LINE}{url}\n")).collect::<Vec<_>>().concat()
+    urls.map(|url| format!("{PEER_LINE_PREFIX}{url}\n")).collect::<Vec<_>>().concat()
 }
 
 /// Writes the token of the administrator, and the variables with which commands find the cluster.
-fn create_admin(dir: &Path, admin: &Path) -> Result<(), Failure> {
+fn create_admin_dir(dir: &Path, admin: &Path) -> Result<(), Failure> {
     if fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some()) {
         return Err(Failure::new(Exit::Refused, format!("{} is not empty", dir.display()))
             .hint("name another directory with --dir, or add machines to its cluster with --add"));
     }
-    create_dir(admin)?;
-    let secret = token::secret();
+    create_private_dir(admin)?;
+    let secret = token::generate_secret();
     let rights = [Permission::Read, Permission::Write, Permission::Administer];
-    token::add(&admin.join(TOKENS), &Tokens::line("admin", &secret, &rights))?;
-    files::write(admin, "token", &format!("{secret}\n"))?;
-    write_env(admin)
+    token::append_to_token_file(
+        &admin.join(TOKENS_FILE),
+        &Tokens::line("admin", &secret, &rights),
+    )?;
+    files::write_private_file(admin, "token", &format!("{secret}\n"))?;
+    write_admin_env_file(admin)
 }
 
-fn write_env(admin: &Path) -> Result<(), Failure> {
+fn write_admin_env_file(admin: &Path) -> Result<(), Failure> {
     let full = path::absolute(admin).map_err(|error| Failure::io("find the directory", &error))?;
     let export =
         |(name, file)| format!("export PAXOSD_{name}={}\n", shell_quoted(&full.join(file)));
     // `PAXOSD_ENDPOINTS` takes precedence over the file, and would direct a restore drill to the
     // real cluster.
-    files::write(admin, "env", &(VARIABLES.map(export).concat() + "unset PAXOSD_ENDPOINTS\n"))
+    files::write_private_file(
+        admin,
+        "env",
+        &(ADMIN_ENV_FILES.map(export).concat() + "unset PAXOSD_ENDPOINTS\n"),
+    )
 }
 
 /// Writes the files of one machine into `dir`. The machine gets no private key but its own.
-fn create_machine(
+fn create_machine_dir(
     admin: &Path,
     dir: &Path,
     MachineConfig { name, .. }: &MachineConfig,
     config: &Config,
 ) -> Result<(), Failure> {
-    create_dir(dir)?;
+    create_private_dir(dir)?;
     let tls = admin.join("tls");
     let own = |ending| format!("{name}.{ending}");
-    for (from, file) in [(admin, TOKENS), (&tls, CA_FILE), (&tls, &own("crt")), (&tls, &own("key"))]
+    for (from, file) in
+        [(admin, TOKENS_FILE), (&tls, CA_FILE), (&tls, &own("crt")), (&tls, &own("key"))]
     {
         let from = from.join(file);
         let text = fs::read_to_string(&from);
         let text =
             text.map_err(|error| Failure::io(format_args!("read {}", from.display()), &error))?;
-        files::write(dir, file, &text)?;
+        files::write_private_file(dir, file, &text)?;
     }
-    files::write(dir, CONFIG, config.text())
+    files::write_private_file(dir, CONFIG_FILE, config.text())
 }
 
 /// Returns the instructions to install the join marker on a `lone` old machine, to start the
 /// `added` machines, and to give the new configuration to the `kept` machines.
-fn next_steps(
+fn install_instructions(
     dir: &Path,
     lone: Option<&MachineConfig>,
     kept: &[MachineConfig],
@@ -200,8 +217,8 @@ fn next_steps(
     is_new: bool,
 ) -> String {
     let inside = |name: &str| shell_quoted(&dir.join(name));
-    let install = format!("sudo install -o paxosd -m 400 -t {ETC}");
-    let enable = ENABLE.join(" ");
+    let install = format!("sudo install -o paxosd -m 400 -t {INSTALLED_CONFIG_DIR}");
+    let enable = SYSTEMCTL_ENABLE_COMMAND.join(" ");
     let mut lines = vec![format!(
         "{} has the files. Keep {} secret: it has the CA's key and your token.",
         dir.display(),
@@ -224,9 +241,9 @@ fn next_steps(
     }
     if !kept.is_empty() {
         let hosts: Vec<&str> = kept.iter().map(|machine| &*machine.host).collect();
-        let file = inside(&format!("admin/{CONFIG}"));
+        let file = inside(&format!("admin/{CONFIG_FILE}"));
         lines.push(format!("\nThen copy {file} to {}, and run there:", hosts.join(", ")));
-        lines.push(format!("  {install} {CONFIG}"));
+        lines.push(format!("  {install} {CONFIG_FILE}"));
     }
     if let Some(first) = added.first().filter(|_| is_new) {
         let callers = first.caller_port();

@@ -4,7 +4,7 @@ use paxosd_config::{Config, MachineConfig};
 
 /// Returns the YAML fields for the ports of a new machine, each with a leading comma. They are
 /// copied from the machine `replaced`, or else from the last machine of `old`.
-pub(super) fn inherited(old: &Config, replaced: Option<&str>) -> String {
+pub(super) fn inherited_port_fields(old: &Config, replaced: Option<&str>) -> String {
     let model = replaced.and_then(|name| old.machine(name)).or(old.machines.last());
     let Some(MachineConfig { port, peer_port, monitor_port, api_ports, monitor_ports, .. }) = model
     else {

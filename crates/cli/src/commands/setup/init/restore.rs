@@ -8,24 +8,27 @@ use std::{fs, io};
 use paxosd_config::{Config, MachineConfig};
 use paxosd_core::backup::archive::DRILL;
 
-use super::{CONFIG, ENABLE, JOIN_MARKER_TEXT, TOKENS, create_machine, file, load, write_env};
+use super::{
+    CONFIG_FILE, JOIN_MARKER_TEXT, SYSTEMCTL_ENABLE_COMMAND, TOKENS_FILE, create_machine_dir, file,
+    load_admin_config, write_admin_env_file,
+};
 use crate::args::InitArgs;
 use crate::output::exit::{Exit, Failure};
 use crate::output::{self, shell_quoted};
-use crate::services::etcd::new_flags;
-use crate::services::files::{self, ETC, create_dir};
+use crate::services::etcd::restored_member_flags;
+use crate::services::files::{self, INSTALLED_CONFIG_DIR, create_private_dir};
 use crate::services::{certs, token};
 
 /// The file in `admin` that keeps the configuration from before the last change of the hosts.
-const PREVIOUS_CONFIG: &str = "before.yaml";
+const PREVIOUS_CONFIG_FILE: &str = "before.yaml";
 
 /// Writes the files, and prints the next commands.
-pub(super) fn prepare(args: &InitArgs, is_drill: bool) -> Result<(), Failure> {
+pub(super) fn prepare_restore(args: &InitArgs, is_drill: bool) -> Result<(), Failure> {
     if args.hosts.iter().any(|host| host.contains('=')) {
-        return output::line(&new_flags(&args.hosts.join(","), is_drill)?);
+        return output::print_line(&restored_member_flags(&args.hosts.join(","), is_drill)?);
     }
-    let old = load(&args.dir).map_err(|failure| {
-        failure.also_hint("with etcd's flags, list each member as NAME=PEER_URL")
+    let old = load_admin_config(&args.dir).map_err(|failure| {
+        failure.append_hint("with etcd's flags, list each member as NAME=PEER_URL")
     })?;
     check_hosts(&old, &args.hosts, is_drill)?;
     let key = args.dir.join("admin/tls").join(certs::CA_KEY_FILE);
@@ -34,31 +37,37 @@ pub(super) fn prepare(args: &InitArgs, is_drill: bool) -> Result<(), Failure> {
             .hint("put the key of the cluster's CA there"));
     }
     let name = is_drill.then(|| format!("{}{DRILL}", old.cluster.name));
-    let config = file::restored(CONFIG, &old, &args.hosts, name.as_deref())?;
-    let dir = if is_drill { copy_for_drill(&args.dir)? } else { args.dir.clone() };
+    let config = file::config_for_restore(CONFIG_FILE, &old, &args.hosts, name.as_deref())?;
+    let dir = if is_drill { copy_admin_dir_for_drill(&args.dir)? } else { args.dir.clone() };
     let admin = dir.join("admin");
     if !is_drill && config.machines != old.machines {
-        files::write(&admin, PREVIOUS_CONFIG, old.text())?;
-        output::line(&format!(
-            "The machines have other hosts now. admin/{PREVIOUS_CONFIG} has the old ones."
+        files::write_private_file(&admin, PREVIOUS_CONFIG_FILE, old.text())?;
+        output::print_line(&format!(
+            "The machines have other hosts now. admin/{PREVIOUS_CONFIG_FILE} has the old ones."
         ))?;
     }
     // Write these two files first, so that the copy for a drill never points to the real cluster,
     // even if a later step fails.
-    files::write(&admin, CONFIG, config.text())?;
-    write_env(&admin)?;
-    certs::for_machines(&admin.join("tls"), &config, &[])?;
-    let extra = extra_files(&admin, &config)?;
+    files::write_private_file(&admin, CONFIG_FILE, config.text())?;
+    write_admin_env_file(&admin)?;
+    certs::issue_for_machines(&admin.join("tls"), &config, &[])?;
+    let extra = renew_node_key_and_read_extra_files(&admin, &config)?;
     for machine in &config.machines {
         let machine_dir = dir.join(&machine.name);
-        create_machine(&admin, &machine_dir, machine, &config)?;
+        create_machine_dir(&admin, &machine_dir, machine, &config)?;
         // This marker names no peers. It overwrites any earlier marker, which would make the
         // machine contact the old cluster.
-        files::write(&machine_dir, &Config::join_marker_name(&machine.name), JOIN_MARKER_TEXT)?;
-        extra.iter().try_for_each(|(name, text)| files::write(&machine_dir, name, text))?;
+        files::write_private_file(
+            &machine_dir,
+            &Config::join_marker_name(&machine.name),
+            JOIN_MARKER_TEXT,
+        )?;
+        extra
+            .iter()
+            .try_for_each(|(name, text)| files::write_private_file(&machine_dir, name, text))?;
     }
-    output::line(&callers(&admin)?)?;
-    output::line(&next_steps(&dir, &config.machines))
+    output::print_line(&valid_tokens_notice(&admin)?)?;
+    output::print_line(&restore_instructions(&dir, &config.machines))
 }
 
 /// Fails unless `hosts` has one host for each machine, or is empty. A drill needs hosts, and none
@@ -70,7 +79,7 @@ fn check_hosts(old: &Config, hosts: &[String], is_drill: bool) -> Result<(), Fai
             Exit::Usage,
             format!("name one host each for {}", names.join(", ")),
         )
-        .hint(format!("if one of them has left, delete its line in admin/{CONFIG}")));
+        .hint(format!("if one of them has left, delete its line in admin/{CONFIG_FILE}")));
     }
     let is_named =
         |machine: &&MachineConfig| hosts.iter().any(|new| new.eq_ignore_ascii_case(&machine.host));
@@ -84,7 +93,7 @@ fn check_hosts(old: &Config, hosts: &[String], is_drill: bool) -> Result<(), Fai
 }
 
 /// Creates the directory for a restore drill beside `dir`, with a copy of its `admin`.
-fn copy_for_drill(dir: &Path) -> Result<PathBuf, Failure> {
+fn copy_admin_dir_for_drill(dir: &Path) -> Result<PathBuf, Failure> {
     let failed = |error| Failure::io(format_args!("copy {}", dir.display()), &error);
     let named: PathBuf = match dir.file_name() {
         Some(_) => dir.components().collect(),
@@ -96,7 +105,7 @@ fn copy_for_drill(dir: &Path) -> Result<PathBuf, Failure> {
             .hint("delete it if the last drill is over"));
     }
     for folder in ["admin", "admin/tls"] {
-        create_dir(&copy.join(folder))?;
+        create_private_dir(&copy.join(folder))?;
         copy_files(&dir.join(folder), &copy.join(folder)).map_err(failed)?;
     }
     Ok(copy)
@@ -115,14 +124,18 @@ fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
 /// Returns the names and contents of the optional files that the configuration refers to: the node
 /// key and the CA of the callers. The node key is generated anew, because the copy in `admin` may
 /// have been replaced on the machines since.
-fn extra_files(admin: &Path, config: &Config) -> Result<Vec<(String, String)>, Failure> {
+fn renew_node_key_and_read_extra_files(
+    admin: &Path,
+    config: &Config,
+) -> Result<Vec<(String, String)>, Failure> {
     let name_of = |path: &str| {
-        let is_beside = [ETC, ".", ""].map(Path::new).contains(&Path::new(path).parent()?);
+        let is_beside =
+            [INSTALLED_CONFIG_DIR, ".", ""].map(Path::new).contains(&Path::new(path).parent()?);
         path.rsplit('/').next().filter(|_| is_beside).map(str::to_owned)
     };
     if let Some(name) = name_of(&config.api.node_key_file) {
-        files::write(admin, &name, &format!("{}\n", token::secret()))?;
-        output::line(&format!("{name} is new, so all machines need the files of this run."))?;
+        files::write_private_file(admin, &name, &format!("{}\n", token::generate_secret()))?;
+        output::print_line(&format!("{name} is new, so all machines need the files of this run."))?;
     }
     let mut files = Vec::new();
     for path in [&config.api.node_key_file, &config.tls.client_ca_file] {
@@ -141,20 +154,20 @@ fn extra_files(admin: &Path, config: &Config) -> Result<Vec<(String, String)>, F
 
 /// Returns a notice that lists the callers in the token file of `admin`. The user must check it,
 /// because a caller may have been removed only on the machines.
-fn callers(admin: &Path) -> Result<String, Failure> {
-    let path = admin.join(TOKENS);
+fn valid_tokens_notice(admin: &Path) -> Result<String, Failure> {
+    let path = admin.join(TOKENS_FILE);
     let text = fs::read_to_string(&path).map_err(|error| Failure::io("read the tokens", &error))?;
     let list: serde_yaml::Value = serde_yaml::from_str(&text).unwrap_or_default();
     let entries = list.as_sequence().into_iter().flatten();
     let names: Vec<&str> = entries.filter_map(|entry| entry.get("name")?.as_str()).collect();
     Ok(format!(
-        "These tokens will work: {}.\nIf one was revoked, delete it in admin/{TOKENS}, and run \
-         this again.\n",
+        "These tokens will work: {}.\nIf one was revoked, delete it in admin/{TOKENS_FILE}, and \
+         run this again.\n",
         output::printable(&names.join(", "))
     ))
 }
 
-fn next_steps(dir: &Path, machines: &[MachineConfig]) -> String {
+fn restore_instructions(dir: &Path, machines: &[MachineConfig]) -> String {
     let mut lines = vec![
         format!(
             "{} has today's files. With them, no machine forms an empty cluster.",
@@ -166,14 +179,14 @@ fn next_steps(dir: &Path, machines: &[MachineConfig]) -> String {
     ];
     for (position, MachineConfig { name, host, .. }) in machines.iter().enumerate() {
         lines.push(format!("\nCopy {} to {host}, and run there:", shell_quoted(&dir.join(name))));
-        lines.push(format!("  sudo install -o paxosd -m 400 -t {ETC} {name}/*"));
+        lines.push(format!("  sudo install -o paxosd -m 400 -t {INSTALLED_CONFIG_DIR} {name}/*"));
         let restore = format!("paxosd restore BACKUP --skip-to auto --name {name}");
         lines.extend((position == 0).then(|| format!("  sudo -u paxosd {restore}")));
     }
     lines.push("\nWhen all are ready, start each on its host, and then any archiver:".to_owned());
-    lines.extend(
-        machines.iter().map(|machine| format!("  {} paxosd@{}", ENABLE.join(" "), machine.name)),
-    );
+    lines.extend(machines.iter().map(|machine| {
+        format!("  {} paxosd@{}", SYSTEMCTL_ENABLE_COMMAND.join(" "), machine.name)
+    }));
     let env = shell_quoted(&dir.join("admin/env"));
     lines.push(format!("\nThen, on this machine:\n  . {env}\n  paxosd status"));
     lines.join("\n")

@@ -11,31 +11,33 @@ use std::path::Path;
 use paxosd_config::{Config, Env, NodeConfig};
 
 use crate::args::ManifestsArgs;
-use crate::connect::config::no_such_node;
+use crate::connect::config::no_such_node_message;
 use crate::output;
 use crate::output::exit::{Exit, Failure};
 
 /// The start of the first line of a generated file. The checksum of the other lines follows it.
-const HEADER: &str = "# Written by `paxosd manifests`. Put your changes into an overlay. Checksum:";
+const GENERATED_HEADER_PREFIX: &str =
+    "# Written by `paxosd manifests`. Put your changes into an overlay. Checksum:";
 
 /// The maximum length of a node's name. Kubernetes allows 63 characters, and the name of the node's
 /// `PersistentVolumeClaim` appends `-data`.
-const NAME_CHARS_MAX: usize = 58;
+const NODE_NAME_CHARS_MAX: usize = 58;
 
 /// Kubernetes reads these words as booleans or null.
-const YAML_WORDS: [&str; 9] = ["y", "n", "yes", "no", "on", "off", "true", "false", "null"];
+const YAML_RESERVED_WORDS: [&str; 9] =
+    ["y", "n", "yes", "no", "on", "off", "true", "false", "null"];
 
 /// Writes the files that are out of date, and prints their paths. If any of them was edited by
 /// hand, writes none.
 pub(crate) fn manifests(args: &ManifestsArgs, env: &Env) -> Result<(), Failure> {
     let config = Config::load(&args.config, env)?;
     if let Some(name) = args.except.iter().find(|name| config.named(name).is_none()) {
-        return Err(Failure::new(Exit::Usage, no_such_node(&config, name)));
+        return Err(Failure::new(Exit::Usage, no_such_node_message(&config, name)));
     }
-    let problems = problems(&config);
+    let problems = kubernetes_incompatibilities(&config);
     if !problems.is_empty() {
         let title = format!("{} cannot run on Kubernetes:", args.config.display());
-        return Err(Failure::new(Exit::Error, problems.join("\n  ")).about(&title));
+        return Err(Failure::new(Exit::Error, problems.join("\n  ")).with_headline(&title));
     }
     let file: serde_yaml::Value = serde_yaml::from_str(config.text()).unwrap_or_default();
     if file.get("keys").is_some_and(|keys| keys.get("max_bytes").is_none()) {
@@ -43,24 +45,25 @@ pub(crate) fn manifests(args: &ManifestsArgs, env: &Env) -> Result<(), Failure> 
             "warning: set keys.max_bytes; 576MiB fits the pods of the learners",
         );
     }
-    let mut files = vec![(args.dir.join("base/01-configmap.yaml"), render::config_map(&config)?)];
+    let mut files =
+        vec![(args.dir.join("base/01-configmap.yaml"), render::render_config_map(&config)?)];
     files.retain(|(path, text)| !fs::read_to_string(path).is_ok_and(|old| old == *text));
-    for (name, body) in render::files(&config, &args.except) {
+    for (name, body) in render::render_manifest_files(&config, &args.except) {
         let path = args.dir.join(name);
-        let header = header_of(&body);
+        let header = header_with_checksum(&body);
         if is_outdated(&path, &header)? {
             files.push((path, format!("{header}\n{body}")));
         }
     }
     for (path, text) in files {
         paxosd_storage::replace_file(&path, text.as_bytes()).map_err(anyhow::Error::new)?;
-        output::line(&format!("wrote {}", path.display()))?;
+        output::print_line(&format!("wrote {}", path.display()))?;
     }
     Ok(())
 }
 
-fn header_of(body: &str) -> String {
-    format!("{HEADER} {:08x}", crc32c::crc32c(body.as_bytes()))
+fn header_with_checksum(body: &str) -> String {
+    format!("{GENERATED_HEADER_PREFIX} {:08x}", crc32c::crc32c(body.as_bytes()))
 }
 
 /// Returns whether the file at `path` must be rewritten, because it does not begin with `header`.
@@ -75,7 +78,7 @@ fn is_outdated(path: &Path, header: &str) -> Result<bool, Failure> {
         .replace("\r\n", "\n");
     match text.trim_start_matches('\u{feff}').split_once('\n') {
         Some((first, _)) if first == header => Ok(false),
-        Some((first, body)) if first == header_of(body) => Ok(true),
+        Some((first, body)) if first == header_with_checksum(body) => Ok(true),
         Some(_) | None => {
             let message = format!("{} must change, but was edited by hand", path.display());
             Err(Failure::new(Exit::Refused, message)
@@ -86,11 +89,11 @@ fn is_outdated(path: &Path, header: &str) -> Result<bool, Failure> {
 
 /// Returns a message for each setting that is valid on plain machines, but would not work in these
 /// pods.
-fn problems(config: &Config) -> Vec<String> {
+fn kubernetes_incompatibilities(config: &Config) -> Vec<String> {
     if !config.machines.is_empty() {
         return vec!["these manifests need `nodes`; for `machines`, use the Helm chart".to_owned()];
     }
-    let mut problems: Vec<String> = config.nodes.iter().filter_map(problem_of).collect();
+    let mut problems: Vec<String> = config.nodes.iter().filter_map(node_incompatibility).collect();
     if config.name.is_some() {
         problems.push("remove `name`: all pods share this file".to_owned());
     }
@@ -101,15 +104,15 @@ fn problems(config: &Config) -> Vec<String> {
     problems
 }
 
-fn problem_of(NodeConfig { name, host, .. }: &NodeConfig) -> Option<String> {
-    let is_reserved = YAML_WORDS.contains(&name.as_str())
+fn node_incompatibility(NodeConfig { name, host, .. }: &NodeConfig) -> Option<String> {
+    let is_reserved = YAML_RESERVED_WORDS.contains(&name.as_str())
         || ["-services", "-external"].iter().any(|end| name.ends_with(end))
         || ["archive", "backup", "restore"].contains(&name.as_str());
     if is_reserved {
         Some(format!("{name}: this name is reserved; choose another"))
-    } else if name.len() > NAME_CHARS_MAX || !name.starts_with(char::is_alphabetic) {
+    } else if name.len() > NODE_NAME_CHARS_MAX || !name.starts_with(char::is_alphabetic) {
         Some(format!(
-            "{name}: begin the name with a letter, and use at most {NAME_CHARS_MAX} \
+            "{name}: begin the name with a letter, and use at most {NODE_NAME_CHARS_MAX} \
              characters"
         ))
     } else if host.split('.').next() != Some(name) {

@@ -17,20 +17,20 @@ const NODE_PORTS: [(Role, u16, u16); 3] =
     [(Role::Client, 30601, 30801), (Role::Proposer, 30301, 30811), (Role::Learner, 30501, 30821)];
 
 /// The section that is appended to a configuration without `keys`.
-const KEYS: &str = "
+const DEFAULT_KEYS_SECTION: &str = "
 # What fits the pods of the learners. A section `keys` in config/cluster.yaml replaces this one.
 keys:
   max_bytes: 603979776
 ";
 
 /// The `ConfigMap` with the text of `config`.
-pub(super) fn config_map(config: &Config) -> Result<String, Failure> {
+pub(super) fn render_config_map(config: &Config) -> Result<String, Failure> {
     let lines = config.text().trim_start_matches('\u{feff}').lines();
     let lines = lines.flat_map(|line| line.trim_end_matches('\r').split('\r'));
     let mut text: String = lines.flat_map(|line| [line, "\n"]).collect();
     if serde_yaml::from_str::<serde_yaml::Value>(&text).is_ok_and(|yaml| yaml.get("keys").is_none())
     {
-        text.push_str(KEYS);
+        text.push_str(DEFAULT_KEYS_SECTION);
         serde_yaml::from_str::<serde_yaml::Value>(&text).map_err(|_| {
             Failure::new(Exit::Error, "cannot add the limit for keys to this configuration")
                 .hint("set keys.max_bytes there; 576MiB fits the pods")
@@ -46,26 +46,32 @@ pub(super) fn config_map(config: &Config) -> Result<String, Failure> {
 
 /// Returns the path and the text of each file other than the `ConfigMap`. The objects of the nodes
 /// in `except` are omitted, because an overlay provides them.
-pub(super) fn files(config: &Config, except: &[String]) -> Vec<(String, String)> {
+pub(super) fn render_manifest_files(config: &Config, except: &[String]) -> Vec<(String, String)> {
     let mut files = Vec::new();
     for (number, role) in (2..).zip(ROLES) {
-        let mut text = for_role(include_str!("templates/role.yaml"), role);
-        let mut objects = config.with_role(role).filter(|it| !except.contains(&it.name)).map(node);
+        let mut text = fill_template_for_role(include_str!("templates/role.yaml"), role);
+        let mut objects =
+            config.with_role(role).filter(|it| !except.contains(&it.name)).map(render_node_objects);
         text.extend(objects.next());
         text.extend(objects.map(|objects| without_comments(&objects)));
         files.push((format!("base/0{number}-{role}s.yaml"), text));
     }
-    let for_all = |template| config.nodes.iter().map(|it| for_node(template, it)).collect();
+    let for_all =
+        |template| config.nodes.iter().map(|it| fill_template_for_node(template, it)).collect();
     let paths: String = for_all(include_str!("templates/ingress-path.yaml"));
     let ingress = include_str!("templates/ingress.yaml").to_owned()
-        + &fill(&paths, &[("prefix", &""), ("port", &"api")])
-        + &fill(&paths, &[("prefix", &"/monitor"), ("port", &"monitor")]);
+        + &fill_placeholders(&paths, &[("prefix", &""), ("port", &"api")])
+        + &fill_placeholders(&paths, &[("prefix", &"/monitor"), ("port", &"monitor")]);
     let node_ports = NODE_PORTS.into_iter().filter_map(|(role, api, monitor)| {
         let first = config.with_role(role).min_by_key(|node| node.id)?;
-        let service = for_node(include_str!("templates/node-port.yaml"), first);
-        Some(fill(&service, &[("api_node_port", &api), ("monitor_node_port", &monitor)]))
+        let service = fill_template_for_node(include_str!("templates/node-port.yaml"), first);
+        Some(fill_placeholders(
+            &service,
+            &[("api_node_port", &api), ("monitor_node_port", &monitor)],
+        ))
     });
-    let budgets = ROLES.map(|role| for_role(include_str!("templates/budget.yaml"), role));
+    let budgets =
+        ROLES.map(|role| fill_template_for_role(include_str!("templates/budget.yaml"), role));
     let tls = include_str!("templates/tls.yaml").to_owned()
         + &for_all(include_str!("templates/tls-node.yaml"));
     files.extend([
@@ -78,15 +84,15 @@ pub(super) fn files(config: &Config, except: &[String]) -> Vec<(String, String)>
 }
 
 /// The Service, the claim and the Deployment of `node`.
-fn node(node: &NodeConfig) -> String {
+fn render_node_objects(node: &NodeConfig) -> String {
     let (cpu, memory, memory_max, startup_s) = match node.role {
         Role::Proposer => ("50m", "64Mi", "1Gi", 120),
         Role::Acceptor => ("100m", "128Mi", "1536Mi", 600),
         Role::Learner => ("100m", "128Mi", "2304Mi", 1800),
         Role::Client => ("50m", "64Mi", "1280Mi", 120),
     };
-    fill(
-        &for_node(include_str!("templates/node.yaml"), node),
+    fill_placeholders(
+        &fill_template_for_node(include_str!("templates/node.yaml"), node),
         &[
             ("cpu", &cpu),
             ("memory", &memory),
@@ -98,16 +104,16 @@ fn node(node: &NodeConfig) -> String {
 }
 
 /// Fills `template` with the values of `node`.
-fn for_node(template: &str, node: &NodeConfig) -> String {
+fn fill_template_for_node(template: &str, node: &NodeConfig) -> String {
     let NodeConfig { name, id, role, api_port, monitor_port, host: _ } = node;
-    fill(
-        &for_role(template, *role),
+    fill_placeholders(
+        &fill_template_for_role(template, *role),
         &[("name", name), ("id", id), ("api_port", api_port), ("monitor_port", monitor_port)],
     )
 }
 
 /// Keeps the lines of `template` that apply to `role`, and fills in the role.
-fn for_role(template: &str, role: Role) -> String {
+fn fill_template_for_role(template: &str, role: Role) -> String {
     let mut text = String::new();
     let mut is_wanted = true;
     for line in template.lines() {
@@ -119,10 +125,10 @@ fn for_role(template: &str, role: Role) -> String {
             text.extend([line, "\n"]);
         }
     }
-    fill(&text, &[("role", &role)])
+    fill_placeholders(&text, &[("role", &role)])
 }
 
-fn fill(template: &str, values: &[(&str, &dyn Display)]) -> String {
+fn fill_placeholders(template: &str, values: &[(&str, &dyn Display)]) -> String {
     values.iter().fold(template.to_owned(), |text, (key, value)| {
         text.replace(&["{{", key, "}}"].concat(), &value.to_string())
     })

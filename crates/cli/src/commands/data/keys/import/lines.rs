@@ -11,23 +11,23 @@ use bytes::Bytes;
 use paxosd_config::Encoding;
 use paxosd_etcd::messages::KeyValue;
 
-use super::super::export::KeyLine;
+use super::super::export::ExportedKey;
 use crate::input::Lines;
 use crate::output::exit::{Exit, Failure};
 
 /// The format of a file is detected from this many bytes at its start.
-const HEAD_BYTES: u64 = 4096;
+const FORMAT_DETECTION_BYTES: u64 = 4096;
 
 /// The keys of a file or of standard input.
-pub(super) struct KeyLines(Lines);
+pub(super) struct KeyLineReader(Lines);
 
 /// A key, and the TTL of its lease in seconds if the line has one.
 pub(super) type KeyWithTtl = (KeyValue, Option<i64>);
 
-impl KeyLines {
+impl KeyLineReader {
     /// Opens `path`, or returns `None` if it is not a file of JSON lines. A file is validated to
     /// its end first, so that a bad line does not cause a partial import.
-    pub(super) fn open(path: &Path) -> Result<Option<Self>, Failure> {
+    pub(super) fn open_if_json_lines(path: &Path) -> Result<Option<Self>, Failure> {
         let failed = |error| Failure::io(format!("read {}", path.display()), &error);
         if path == Path::new("-") {
             let mut input = BufReader::new(io::stdin());
@@ -41,7 +41,9 @@ impl KeyLines {
         }
         let open = || File::open(path).map(BufReader::new);
         let mut head = Vec::new();
-        open().and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut head)).map_err(failed)?;
+        open()
+            .and_then(|file| file.take(FORMAT_DETECTION_BYTES).read_to_end(&mut head))
+            .map_err(failed)?;
         if head.is_empty() {
             return Err(empty_input_error(&path.display().to_string()));
         }
@@ -50,18 +52,19 @@ impl KeyLines {
         }
         let lines = || Ok(Self(Lines::new(Box::new(open().map_err(failed)?))));
         let mut checked: Self = lines()?;
-        let name_file =
-            |failure: Failure| failure.about(&format!("{} cannot be imported", path.display()));
+        let name_file = |failure: Failure| {
+            failure.with_headline(&format!("{} cannot be imported", path.display()))
+        };
         while checked.next().map_err(name_file)?.is_some() {}
         lines().map(Some)
     }
 
     /// Returns the key on the next non-empty line, or `None` at the end of the input.
     pub(super) fn next(&mut self) -> Result<Option<KeyWithTtl>, Failure> {
-        while let Some(text) = self.0.text()? {
+        while let Some(text) = self.0.next_line_text()? {
             if !text.trim().is_empty() {
-                return parse(&text).map(Some).map_err(|why| {
-                    Failure::new(Exit::Error, format!("line {}: {why}", self.0.number())).hint(
+                return parse_key_line(&text).map(Some).map_err(|why| {
+                    Failure::new(Exit::Error, format!("line {}: {why}", self.0.line_number())).hint(
                         r#"write one object on each line, such as {"key": "a", "value": "1"}"#,
                     )
                 });
@@ -82,20 +85,20 @@ fn looks_like_json(head: &[u8]) -> bool {
     Encoding::marked(head).is_some() || matches!(head.trim_ascii_start(), [b'{' | b'[', ..])
 }
 
-fn parse(text: &str) -> Result<KeyWithTtl, String> {
+fn parse_key_line(text: &str) -> Result<KeyWithTtl, String> {
     // Serde would also accept an array as the fields of the struct.
     if !text.trim_start().starts_with('{') {
         return Err("it is not a JSON object".to_owned());
     }
-    let line: KeyLine = serde_json::from_str(text)
+    let line: ExportedKey = serde_json::from_str(text)
         .map_err(|error| error.to_string().replace(" at line 1 column ", " at column "))?;
     // Reject unknown fields. Such a field may be a misspelled `ttl`, and ignoring it would create a
     // key that never expires.
     if let Some(name) = line.unknown.keys().next() {
         return Err(format!("a key has no field `{}`", name.escape_debug()));
     }
-    let key = bytes("key", line.key, line.key_base64)?;
-    let value = bytes("value", line.value, line.value_base64)?;
+    let key = decode_text_or_base64("key", line.key, line.key_base64)?;
+    let value = decode_text_or_base64("value", line.value, line.value_base64)?;
     let lease = line.lease.unwrap_or(0);
     if key.is_empty() {
         return Err("the key is empty".to_owned());
@@ -108,7 +111,11 @@ fn parse(text: &str) -> Result<KeyWithTtl, String> {
 }
 
 /// Decodes the field `name`, which must be given either as text or as Base64.
-fn bytes(name: &str, text: Option<String>, base64: Option<String>) -> Result<Bytes, String> {
+fn decode_text_or_base64(
+    name: &str,
+    text: Option<String>,
+    base64: Option<String>,
+) -> Result<Bytes, String> {
     match (text, base64) {
         (Some(text), None) => Ok(text.into()),
         (None, Some(coded)) => {
@@ -126,7 +133,8 @@ mod tests {
 
     #[test]
     fn a_line_has_text_or_base64_and_perhaps_a_lease() {
-        let (key, ttl) = parse(r#"{"key":"a","value_base64":"/w==","lease":7,"ttl":30}"#).unwrap();
+        let (key, ttl) =
+            parse_key_line(r#"{"key":"a","value_base64":"/w==","lease":7,"ttl":30}"#).unwrap();
         assert_eq!((&key.key[..], &key.value[..]), (&b"a"[..], &b"\xff"[..]));
         assert_eq!((key.lease, ttl), (7, Some(30)));
     }
@@ -143,7 +151,7 @@ mod tests {
             (r#"{"key":"a","value":"cut"#, "EOF"),
             (r#"["a",null,"1"]"#, "not a JSON object"),
         ] {
-            let error = parse(line).unwrap_err();
+            let error = parse_key_line(line).unwrap_err();
             assert!(error.contains(why), "{line}: {error}");
         }
     }

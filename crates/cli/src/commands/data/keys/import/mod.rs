@@ -30,21 +30,22 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
-use self::lines::KeyLines;
-use self::step::{Step, request_bytes, same_lease};
-use self::summary::{Summary, name_of};
+use self::lines::KeyLineReader;
+use self::step::{ImportStep, same_lease_condition, single_key_request_bytes};
+use self::summary::{Summary, truncated_key_name};
 use crate::args::{Format, ImportArgs};
 use crate::connect::find_gateways;
 use crate::output::exit::{Exit, Failure};
-use crate::output::{self, counted};
-use crate::services::backup_file::has_backup;
+use crate::output::{self, count_with_noun};
+use crate::services::backup_file::is_backup_file;
 
 /// The maximum number of keys in one transaction, and the approximate maximum of their bytes. A
 /// larger key is sent alone.
-const KEYS_MAX: usize = 100;
-const BYTES_MAX: usize = 512 << 10;
+const BATCH_KEYS_MAX: usize = 100;
+const BATCH_BYTES_MAX: usize = 512 << 10;
 
-/// An import in progress. Pass each key that `selects` accepts to `take`, and then call `finish`.
+/// An import in progress. Pass each key that `match_and_mark_prefixes` accepts to
+/// `import_or_defer_key`, and then call `finish`.
 struct Import<'a> {
     args: &'a ImportArgs,
     client: Client,
@@ -52,16 +53,16 @@ struct Import<'a> {
     /// running cluster may have another limit.
     request_bytes_max: usize,
     /// The TTL in seconds of each lease, by lease id.
-    leases: BTreeMap<i64, i64>,
+    lease_ttls: BTreeMap<i64, i64>,
     /// The keys of the next transaction.
     batch: Vec<KeyValue>,
     batch_bytes: usize,
     /// The maximum number of keys in a batch. It is lowered when the cluster rejects a transaction
     /// for having too many operations.
-    keys_max: usize,
+    batch_keys_max: usize,
     /// The keys with leases. They are written last, because a lease starts to run out when it is
     /// granted.
-    leased_keys: BTreeMap<Bytes, KeyValue>,
+    deferred_leased_keys: BTreeMap<Bytes, KeyValue>,
     /// The `--prefix` values that no key has matched so far.
     unmatched_prefixes: Vec<&'a String>,
     summary: Summary,
@@ -73,22 +74,28 @@ pub(super) async fn import(args: &ImportArgs, env: &Env) -> Result<(), Failure> 
         return Err(Failure::new(Exit::Usage, "an archive cannot be imported")
             .hint("`paxosd archive extract URL FILE` makes a file that can"));
     }
-    if has_backup(&args.file) {
-        return backup::import(args, env).await;
+    if is_backup_file(&args.file) {
+        return backup::import_backup(args, env).await;
     }
-    let Some(mut lines) = KeyLines::open(&args.file)? else {
+    let Some(mut lines) = KeyLineReader::open_if_json_lines(&args.file)? else {
         return import_snapshot(args, env).await;
     };
     let mut import = Import::new(args, env).await?;
-    while let Some((key, ttl)) = lines.next().map_err(|failure| import.with_progress(failure))? {
+    while let Some((key, ttl)) =
+        lines.next().map_err(|failure| import.add_progress_to_failure(failure))?
+    {
         if let Some(ttl) = ttl {
-            import.leases.insert(key.lease, ttl);
+            import.lease_ttls.insert(key.lease, ttl);
         }
-        if !import.selects(&key.key) {
+        if !import.match_and_mark_prefixes(&key.key) {
             continue;
         }
-        if import.has_lease(key.lease).await.map_err(|failure| import.with_progress(failure))? {
-            import.take(key).await?;
+        if import
+            .is_lease_usable(key.lease)
+            .await
+            .map_err(|failure| import.add_progress_to_failure(failure))?
+        {
+            import.import_or_defer_key(key).await?;
         } else {
             import.summary.expired += 1;
         }
@@ -97,25 +104,28 @@ pub(super) async fn import(args: &ImportArgs, env: &Env) -> Result<(), Failure> 
 }
 
 async fn import_snapshot(args: &ImportArgs, env: &Env) -> Result<(), Failure> {
-    let broken = |error: SavedError| unusable(&args.file, &error);
-    let mut saved = open(&args.file)?;
+    let broken = |error: SavedError| unusable_snapshot_failure(&args.file, &error);
+    let mut saved = open_etcd_snapshot(&args.file)?;
     let mut import = Import::new(args, env).await?;
-    import.leases.clone_from(saved.leases());
+    import.lease_ttls.clone_from(saved.leases());
     import.summary.revision = saved.revision();
     if !args.dry_run {
-        import.raise_revision().await.map_err(|failure| import.with_progress(failure))?;
+        import
+            .raise_revision_above_snapshot()
+            .await
+            .map_err(|failure| import.add_progress_to_failure(failure))?;
     }
     for key in saved.keys().map_err(broken)? {
         let key = key.map_err(broken)?;
-        if import.selects(&key.key) {
-            import.take(key).await?;
+        if import.match_and_mark_prefixes(&key.key) {
+            import.import_or_defer_key(key).await?;
         }
     }
     import.finish().await
 }
 
 /// Opens a snapshot of etcd, and warns if it has no checksum.
-fn open(path: &Path) -> Result<Saved<File>, Failure> {
+fn open_etcd_snapshot(path: &Path) -> Result<Saved<File>, Failure> {
     let failed = |error| Failure::io(format!("open {}", path.display()), &error);
     let metadata = fs::metadata(path).map_err(failed)?;
     if !metadata.is_file() {
@@ -127,7 +137,7 @@ fn open(path: &Path) -> Result<Saved<File>, Failure> {
         ));
     }
     let saved = Saved::open(File::open(path).map_err(failed)?);
-    let saved = saved.map_err(|error| unusable(path, &error))?;
+    let saved = saved.map_err(|error| unusable_snapshot_failure(path, &error))?;
     if !saved.has_checksum() {
         output::print_to_stderr(&format!(
             "warning: {} has no checksum, so damage may go unnoticed\n  a copy of etcd's own \
@@ -138,7 +148,7 @@ fn open(path: &Path) -> Result<Saved<File>, Failure> {
     Ok(saved)
 }
 
-fn unusable(file: &Path, error: &SavedError) -> Failure {
+fn unusable_snapshot_failure(file: &Path, error: &SavedError) -> Failure {
     let message = format!("{} cannot be imported: {error}", file.display());
     Failure::new(Exit::Error, message).hint(error.hint())
 }
@@ -151,36 +161,36 @@ impl<'a> Import<'a> {
             args,
             client: gateways.client(&args.gateways, env)?,
             request_bytes_max: limits.unwrap_or_else(|| Limits::default().request_bytes),
-            leases: BTreeMap::new(),
+            lease_ttls: BTreeMap::new(),
             batch: Vec::new(),
             batch_bytes: 0,
-            keys_max: KEYS_MAX,
-            leased_keys: BTreeMap::new(),
+            batch_keys_max: BATCH_KEYS_MAX,
+            deferred_leased_keys: BTreeMap::new(),
             unmatched_prefixes: args.prefixes.iter().collect(),
             summary: Summary::default(),
         })
     }
 
     /// Returns whether `--prefix` selects `key`, and marks the prefixes that match it as used.
-    fn selects(&mut self, key: &[u8]) -> bool {
+    fn match_and_mark_prefixes(&mut self, key: &[u8]) -> bool {
         self.unmatched_prefixes.retain(|prefix| !key.starts_with(prefix.as_bytes()));
         let prefixes = &self.args.prefixes;
         prefixes.is_empty() || prefixes.iter().any(|prefix| key.starts_with(prefix.as_bytes()))
     }
 
     /// Adds the next key of the file to the batch. A key with a lease is held back until `finish`.
-    async fn take(&mut self, key: KeyValue) -> Result<(), Failure> {
+    async fn import_or_defer_key(&mut self, key: KeyValue) -> Result<(), Failure> {
         // JSON lines can repeat a key. With `--overwrite` the last occurrence wins, and otherwise
         // the first.
-        if !self.args.overwrite && self.leased_keys.contains_key(&key.key) {
+        if !self.args.overwrite && self.deferred_leased_keys.contains_key(&key.key) {
             self.summary.kept += 1;
             return Ok(());
         }
-        self.leased_keys.remove(&key.key);
+        self.deferred_leased_keys.remove(&key.key);
         if key.lease == 0 {
-            return self.add(key).await;
+            return self.add_to_batch(key).await;
         }
-        self.leased_keys.insert(key.key.clone(), key);
+        self.deferred_leased_keys.insert(key.key.clone(), key);
         Ok(())
     }
 
@@ -190,31 +200,31 @@ impl<'a> Import<'a> {
         // Keys with leases may be the queue of a lock, in which the oldest key holds the lock. So
         // write each in a revision of its own, in the original order.
         let mut leased_keys: Vec<KeyValue> =
-            mem::take(&mut self.leased_keys).into_values().collect();
+            mem::take(&mut self.deferred_leased_keys).into_values().collect();
         leased_keys.sort_by_key(|key| key.create_revision);
         let used: BTreeSet<i64> = leased_keys.iter().map(|key| key.lease).collect();
         let mut expired_leases = BTreeSet::new();
         for key in leased_keys {
             let lease = key.lease;
-            if expired_leases.contains(&lease) || !self.write_leased(key).await? {
+            if expired_leases.contains(&lease) || !self.write_leased_key(key).await? {
                 expired_leases.insert(lease);
                 self.summary.expired += 1;
             }
         }
         // Also grant the leases without keys, because applications may be renewing them. With
         // `--prefix`, skip the leases that no imported key uses.
-        self.leases.retain(|id, _| self.args.prefixes.is_empty() || used.contains(id));
-        for id in self.leases.clone().into_keys() {
-            self.ensure_lease(id).await.map_err(|failure| self.with_progress(failure))?;
+        self.lease_ttls.retain(|id, _| self.args.prefixes.is_empty() || used.contains(id));
+        for id in self.lease_ttls.clone().into_keys() {
+            self.ensure_lease(id).await.map_err(|failure| self.add_progress_to_failure(failure))?;
         }
-        self.report()
+        self.print_summary()
     }
 
     /// Writes one key in a transaction of its own. Returns `false` if its lease has expired during
     /// the import.
-    async fn write_leased(&mut self, key: KeyValue) -> Result<bool, Failure> {
+    async fn write_leased_key(&mut self, key: KeyValue) -> Result<bool, Failure> {
         let lease = key.lease;
-        self.add(key).await?;
+        self.add_to_batch(key).await?;
         let Err(failure) = self.flush_batch().await else { return Ok(true) };
         let has_ended = self.summary.leases.contains(&lease)
             && matches!(self.granted_ttl(lease).await, Ok(None));
@@ -223,12 +233,12 @@ impl<'a> Import<'a> {
 
     /// Returns whether a key can be written with the lease `id`: it is 0 (no lease), or it exists
     /// in the file or in the cluster.
-    async fn has_lease(&mut self, id: i64) -> Result<bool, Failure> {
-        if id == 0 || self.leases.contains_key(&id) {
+    async fn is_lease_usable(&mut self, id: i64) -> Result<bool, Failure> {
+        if id == 0 || self.lease_ttls.contains_key(&id) {
             return Ok(true);
         }
         let ttl = self.granted_ttl(id).await?;
-        self.leases.extend(ttl.map(|ttl| (id, ttl)));
+        self.lease_ttls.extend(ttl.map(|ttl| (id, ttl)));
         Ok(ttl.is_some())
     }
 
@@ -236,13 +246,13 @@ impl<'a> Import<'a> {
     async fn granted_ttl(&mut self, id: i64) -> Result<Option<i64>, Failure> {
         let request = LeaseTimeToLiveRequest { ID: id, keys: false };
         let response: LeaseTimeToLiveResponse =
-            self.call(Effect::None, "/v3/lease/timetolive", &request).await?;
+            self.call_etcd_api(Effect::None, "/v3/lease/timetolive", &request).await?;
         Ok((response.TTL >= 0).then_some(response.grantedTTL))
     }
 
     /// Raises the revision above the file's, so that watchers of the old etcd list their keys again
     /// and fencing tokens keep rising. Warns if the cluster cannot do that.
-    async fn raise_revision(&mut self) -> Result<(), Failure> {
+    async fn raise_revision_above_snapshot(&mut self) -> Result<(), Failure> {
         let saved = self.summary.revision;
         if saved <= RAISE_MAX
             && let Some(Raised { revision, raised }) = self.client.raise_revision(saved).await?
@@ -258,7 +268,8 @@ impl<'a> Import<'a> {
         // The cluster has not raised its revision. Read it, to warn only if it is too low.
         let request =
             RangeRequest { key: vec![0].into(), count_only: true, ..RangeRequest::default() };
-        let found: RangeResponse = self.call(Effect::None, "/v3/kv/range", &request).await?;
+        let found: RangeResponse =
+            self.call_etcd_api(Effect::None, "/v3/kv/range", &request).await?;
         let revision = found.header.map_or(0, |header| header.revision.unsigned_abs());
         if revision <= saved {
             let why = if saved > RAISE_MAX {
@@ -277,18 +288,22 @@ impl<'a> Import<'a> {
 
     /// Appends `key` to the batch, after writing the batch if it is full. A dry run only counts the
     /// key.
-    async fn add(&mut self, key: KeyValue) -> Result<(), Failure> {
+    async fn add_to_batch(&mut self, key: KeyValue) -> Result<(), Failure> {
         let bytes = key.key.len() + key.value.len();
         if self.args.dry_run {
-            match request_bytes(&key) {
-                needs if needs > self.request_bytes_max => self.summary.leave_out(&key, needs),
-                _ => self.summary.add(&key),
+            match single_key_request_bytes(&key) {
+                needs if needs > self.request_bytes_max => {
+                    self.summary.record_oversized_key(&key, needs);
+                }
+                _ => self.summary.record_imported_key(&key),
             }
             return Ok(());
         }
         // JSON lines can repeat a key, but one transaction cannot write a key twice.
         let is_repeated = self.batch.iter().any(|other| other.key == key.key);
-        if is_repeated || self.batch.len() >= self.keys_max || self.batch_bytes + bytes > BYTES_MAX
+        if is_repeated
+            || self.batch.len() >= self.batch_keys_max
+            || self.batch_bytes + bytes > BATCH_BYTES_MAX
         {
             self.flush_batch().await?;
         }
@@ -301,16 +316,18 @@ impl<'a> Import<'a> {
     async fn flush_batch(&mut self) -> Result<(), Failure> {
         self.batch_bytes = 0;
         let keys = mem::take(&mut self.batch);
-        let Some(first) = keys.first().map(name_of) else { return Ok(()) };
+        let Some(first) = keys.first().map(truncated_key_name) else { return Ok(()) };
         let written = self.write_keys(keys).await;
-        written.map_err(|failure| self.with_progress(failure.about(&format!("at the key {first}"))))
+        written.map_err(|failure| {
+            self.add_progress_to_failure(failure.with_headline(&format!("at the key {first}")))
+        })
     }
 
     /// Adds the progress of the import to `failure`, and a hint on how to resume.
-    fn with_progress(&self, failure: Failure) -> Failure {
-        let imported = counted(self.summary.imported, "new key");
-        let failure = failure.about(&format!("stopped after {imported}"));
-        failure.also_hint("then import the file again: it continues")
+    fn add_progress_to_failure(&self, failure: Failure) -> Failure {
+        let imported = count_with_noun(self.summary.imported, "new key");
+        let failure = failure.with_headline(&format!("stopped after {imported}"));
+        failure.append_hint("then import the file again: it continues")
     }
 
     /// Creates `keys`. Those that exist already are compared, and with `--overwrite` replaced if
@@ -319,15 +336,15 @@ impl<'a> Import<'a> {
         for key in &mut keys {
             key.lease = self.ensure_lease(key.lease).await?;
         }
-        let (created, existing) = self.apply(Step::Create, keys).await?;
+        let (created, existing) = self.apply_step(ImportStep::Create, keys).await?;
         for key in &created {
-            self.summary.add(key);
+            self.summary.record_imported_key(key);
         }
-        let (same, different) = self.apply(Step::Compare, existing).await?;
+        let (same, different) = self.apply_step(ImportStep::Compare, existing).await?;
         let count = |keys: &[KeyValue]| u64::try_from(keys.len()).unwrap_or(u64::MAX);
         self.summary.unchanged += count(&same);
         if self.args.overwrite {
-            let (replaced, _) = self.apply(Step::Replace, different).await?;
+            let (replaced, _) = self.apply_step(ImportStep::Replace, different).await?;
             self.summary.replaced += count(&replaced);
         } else {
             self.summary.kept += count(&different);
@@ -337,23 +354,23 @@ impl<'a> Import<'a> {
 
     /// Applies `step` to all `keys`. Returns the keys for which it succeeded, and those for which
     /// it did not. A key that is too large is in neither list, and is recorded in the summary.
-    async fn apply(
+    async fn apply_step(
         &mut self,
-        step: Step,
+        step: ImportStep,
         keys: Vec<KeyValue>,
     ) -> Result<(Vec<KeyValue>, Vec<KeyValue>), Failure> {
-        let mut together = self.apply_together(step, &keys).await?.into_iter();
+        let mut together = self.apply_step_in_one_request(step, &keys).await?.into_iter();
         let mut succeeded = Vec::new();
         let mut failed = Vec::new();
         for key in keys {
             let has_succeeded = match together.next() {
                 Some(has_succeeded) => Some(has_succeeded),
-                None => self.apply_alone(step, &key).await?,
+                None => self.apply_step_to_one_key(step, &key).await?,
             };
             match has_succeeded {
                 Some(true) => succeeded.push(key),
                 Some(false) => failed.push(key),
-                None => self.summary.leave_out(&key, request_bytes(&key)),
+                None => self.summary.record_oversized_key(&key, single_key_request_bytes(&key)),
             }
         }
         Ok((succeeded, failed))
@@ -361,45 +378,56 @@ impl<'a> Import<'a> {
 
     /// Applies `step` to `keys` in one request, and returns for each key whether it succeeded.
     /// Returns an empty list if the request is too large; the caller then sends each key alone.
-    async fn apply_together(
+    async fn apply_step_in_one_request(
         &mut self,
-        step: Step,
+        step: ImportStep,
         keys: &[KeyValue],
     ) -> Result<Vec<bool>, Failure> {
         let bytes: usize = keys.iter().map(|key| key.key.len() + key.value.len()).sum();
-        if keys.is_empty() || bytes > BYTES_MAX.min(self.request_bytes_max) {
+        if keys.is_empty() || bytes > BATCH_BYTES_MAX.min(self.request_bytes_max) {
             return Ok(Vec::new());
         }
-        let response: TxnResponse =
-            match self.call(step.effect(), "/v3/kv/txn", &step.for_all(keys)).await {
-                Err(failure) if failure.is(ErrorKind::RequestTooLarge) => return Ok(Vec::new()),
-                Err(failure) if failure.is(ErrorKind::TooManyOperations) => {
-                    self.keys_max = keys.len().div_ceil(2);
-                    return Ok(Vec::new());
-                }
-                response => response?,
-            };
+        let response: TxnResponse = match self
+            .call_etcd_api(step.effect(), "/v3/kv/txn", &step.etcd_txn_for_keys(keys))
+            .await
+        {
+            Err(failure) if failure.has_error_kind(ErrorKind::RequestTooLarge) => {
+                return Ok(Vec::new());
+            }
+            Err(failure) if failure.has_error_kind(ErrorKind::TooManyOperations) => {
+                self.batch_keys_max = keys.len().div_ceil(2);
+                return Ok(Vec::new());
+            }
+            response => response?,
+        };
         let held = |txn: Option<TxnResponse>| txn.is_some_and(|txn| txn.succeeded);
         Ok(response.responses.into_iter().map(|response| held(response.response_txn)).collect())
     }
 
     /// Returns whether `step` succeeded, or `None` if the key is too large.
-    async fn apply_alone(&mut self, step: Step, key: &KeyValue) -> Result<Option<bool>, Failure> {
-        let applied = self.client.txn_body(step.effect(), &step.for_one(key)).await;
+    async fn apply_step_to_one_key(
+        &mut self,
+        step: ImportStep,
+        key: &KeyValue,
+    ) -> Result<Option<bool>, Failure> {
+        let applied = self.client.txn_body(step.effect(), &step.native_txn_for_key(key)).await;
         match applied.map(|it| it.succeeded).map_err(Failure::from) {
-            Ok(true) if step == Step::Compare => {
-                let request =
-                    TxnRequest { compare: vec![same_lease(key)], ..TxnRequest::default() };
-                let response: TxnResponse = self.call(Effect::None, "/v3/kv/txn", &request).await?;
+            Ok(true) if step == ImportStep::Compare => {
+                let request = TxnRequest {
+                    compare: vec![same_lease_condition(key)],
+                    ..TxnRequest::default()
+                };
+                let response: TxnResponse =
+                    self.call_etcd_api(Effect::None, "/v3/kv/txn", &request).await?;
                 Ok(Some(response.succeeded))
             }
             Ok(succeeded) => Ok(Some(succeeded)),
-            Err(failure) if failure.is(ErrorKind::RequestTooLarge) => Ok(None),
+            Err(failure) if failure.has_error_kind(ErrorKind::RequestTooLarge) => Ok(None),
             // A node may close the connection before all of a long request is sent.
             Err(failure)
                 if failure.exit == Exit::Unknown
-                    && failure.body().is_none()
-                    && request_bytes(key) > self.request_bytes_max =>
+                    && failure.response_body().is_none()
+                    && single_key_request_bytes(key) > self.request_bytes_max =>
             {
                 Ok(None)
             }
@@ -411,29 +439,32 @@ impl<'a> Import<'a> {
     /// not have that lease, grants it with its full TTL. Returns 0 (no lease) if the lease had
     /// already expired in etcd.
     async fn ensure_lease(&mut self, id: i64) -> Result<i64, Failure> {
-        let Some(ttl) = self.leases.get(&id).copied() else { return Ok(0) };
+        let Some(ttl) = self.lease_ttls.get(&id).copied() else { return Ok(0) };
         let is_unchecked = !self.summary.leases.contains(&id) && !self.args.dry_run;
         if is_unchecked && self.granted_ttl(id).await?.is_some() {
             self.summary.existing_leases.insert(id);
         } else if is_unchecked {
             let grant = LeaseGrantRequest { TTL: ttl, ID: id };
-            let _: LeaseGrantResponse = self.call(Effect::Write, "/v3/lease/grant", &grant).await?;
+            let _: LeaseGrantResponse =
+                self.call_etcd_api(Effect::Write, "/v3/lease/grant", &grant).await?;
         }
         self.summary.leases.insert(id);
         Ok(id)
     }
 
     /// Prints what was done. Fails if keys were left out.
-    fn report(&self) -> Result<(), Failure> {
+    fn print_summary(&self) -> Result<(), Failure> {
         match self.args.gateways.output {
-            Format::Json => output::line(&json!(self.summary).to_string())?,
-            Format::Text => output::line(&self.summary.text(self.args.dry_run))?,
+            Format::Json => output::print_line(&json!(self.summary).to_string())?,
+            Format::Text => output::print_line(&self.summary.to_text(self.args.dry_run))?,
         }
         for prefix in &self.unmatched_prefixes {
             let prefix = output::printable(prefix);
             output::print_to_stderr(&format!("warning: no key of the file begins with `{prefix}`"));
         }
-        let Some((keys, hint)) = self.summary.too_large() else { return Ok(()) };
+        let Some((keys, hint)) = self.summary.oversized_keys_message_and_hint() else {
+            return Ok(());
+        };
         if self.args.dry_run {
             // The running cluster may have another limit.
             let limit = self.request_bytes_max;
@@ -446,7 +477,7 @@ impl<'a> Import<'a> {
     }
 
     /// Calls etcd's API.
-    async fn call<T: DeserializeOwned>(
+    async fn call_etcd_api<T: DeserializeOwned>(
         &self,
         effect: Effect,
         path: &str,
@@ -454,7 +485,7 @@ impl<'a> Import<'a> {
     ) -> Result<T, Failure> {
         match self.client.call::<T>(Call::post(effect, path, message)?).await.map_err(Failure::from)
         {
-            Err(failure) if failure.is(ErrorKind::StoreFull) => {
+            Err(failure) if failure.has_error_kind(ErrorKind::StoreFull) => {
                 Err(failure.hint("the store is full; delete keys"))
             }
             response => Ok(response?.into_inner()),

@@ -13,16 +13,17 @@ use serde_json::json;
 /// An operation on a key. Creating and comparing are separate steps so that a request contains each
 /// value only once, because values may be large.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum ImportStep {
     /// Writes the key. Succeeds if it did not exist.
     Create,
-    /// Succeeds if the key has this value and this lease. `for_one` compares only the value.
+    /// Succeeds if the key has this value and this lease. `native_txn_for_key` compares only the
+    /// value.
     Compare,
     /// Writes the key unconditionally.
     Replace,
 }
 
-impl Step {
+impl ImportStep {
     /// Returns the effect of this step's request, which decides whether it may be retried on
     /// another node.
     pub(super) const fn effect(self) -> Effect {
@@ -34,13 +35,16 @@ impl Step {
     }
 
     /// Returns the request to etcd's API for all `keys`, with a nested transaction for each key.
-    pub(super) fn for_all(self, keys: &[KeyValue]) -> TxnRequest {
-        let nested = |key| RequestOp { request_txn: Some(self.txn(key)), ..RequestOp::default() };
+    pub(super) fn etcd_txn_for_keys(self, keys: &[KeyValue]) -> TxnRequest {
+        let nested = |key| RequestOp {
+            request_txn: Some(self.etcd_txn_for_key(key)),
+            ..RequestOp::default()
+        };
         TxnRequest { success: keys.iter().map(nested).collect(), ..TxnRequest::default() }
     }
 
     /// Returns the body of `POST /txn` for one key.
-    pub(super) fn for_one(self, key: &KeyValue) -> TxnBody {
+    pub(super) fn native_txn_for_key(self, key: &KeyValue) -> TxnBody {
         let [name, value_base64] = [&key.key, &key.value].map(|bytes| Some(STANDARD.encode(bytes)));
         let of_key = ConditionBody { key_base64: name.clone(), ..ConditionBody::default() };
         let put = PutBody { key_base64: name, lease: Some(key.lease), ..PutBody::default() };
@@ -55,8 +59,8 @@ impl Step {
         TxnBody { conditions, then, or_else: Vec::new() }
     }
 
-    fn txn(self, key: &KeyValue) -> TxnRequest {
-        let same_lease = same_lease(key);
+    fn etcd_txn_for_key(self, key: &KeyValue) -> TxnRequest {
+        let same_lease = same_lease_condition(key);
         let KeyValue { key, value, lease, .. } = key.clone();
         let of_key = Compare { key: key.clone(), ..Compare::default() };
         let put = PutRequest { key, value: value.clone(), lease, ..PutRequest::default() };
@@ -78,13 +82,13 @@ impl Step {
 
 /// Returns the condition that the key in the cluster has the same lease as `key`, or that neither
 /// has a lease.
-pub(super) fn same_lease(key: &KeyValue) -> Compare {
+pub(super) fn same_lease_condition(key: &KeyValue) -> Compare {
     let target = CompareTarget::Lease;
     let lease = Some(key.lease);
     Compare { key: key.key.clone(), target, lease, ..Compare::default() }
 }
 
 /// The length of the longest request for `key` alone, in bytes.
-pub(super) fn request_bytes(key: &KeyValue) -> usize {
-    json!(Step::Create.for_one(key)).to_string().len()
+pub(super) fn single_key_request_bytes(key: &KeyValue) -> usize {
+    json!(ImportStep::Create.native_txn_for_key(key)).to_string().len()
 }

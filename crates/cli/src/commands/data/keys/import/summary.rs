@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use paxosd_etcd::messages::KeyValue;
 use serde::Serialize;
 
-use crate::output::counted;
+use crate::output::count_with_noun;
 
 /// At most this many bytes of a key's name are shown.
-const NAME_BYTES_MAX: usize = 200;
+const SHOWN_KEY_BYTES_MAX: usize = 200;
 
 /// The counts of an import, or of a dry run. `--output json` prints these fields.
 #[derive(Debug, Default, Serialize)]
@@ -29,7 +29,7 @@ pub(super) struct Summary {
     /// The number of keys that were not written, because their lease has expired.
     pub(super) expired: u64,
     /// Keys that are too large for the cluster.
-    pub(super) left_out: Vec<LeftOut>,
+    pub(super) left_out: Vec<OversizedKey>,
     /// The ids of the imported leases, including those without keys.
     pub(super) leases: BTreeSet<i64>,
     /// The leases that already existed in the cluster. The import does not renew them.
@@ -38,8 +38,8 @@ pub(super) struct Summary {
 
 /// A key that is too large.
 #[derive(Debug, Serialize)]
-pub(super) struct LeftOut {
-    /// The key, truncated to `NAME_BYTES_MAX`.
+pub(super) struct OversizedKey {
+    /// The key, truncated to `SHOWN_KEY_BYTES_MAX`.
     key: String,
     /// The size in bytes of the request that would write the key.
     request_bytes: usize,
@@ -47,19 +47,19 @@ pub(super) struct LeftOut {
 
 impl Summary {
     /// Counts a new key.
-    pub(super) fn add(&mut self, key: &KeyValue) {
+    pub(super) fn record_imported_key(&mut self, key: &KeyValue) {
         self.imported += 1;
         self.bytes += key.key.len() + key.value.len();
     }
 
     /// Records that `key` is skipped, because its request of `request_bytes` is too long.
-    pub(super) fn leave_out(&mut self, key: &KeyValue, request_bytes: usize) {
-        self.left_out.push(LeftOut { key: name_of(key), request_bytes });
+    pub(super) fn record_oversized_key(&mut self, key: &KeyValue, request_bytes: usize) {
+        self.left_out.push(OversizedKey { key: truncated_key_name(key), request_bytes });
     }
 
     /// Returns a message that lists the keys that are too large, and a hint. Returns `None` if
     /// there are no such keys.
-    pub(super) fn too_large(&self) -> Option<(String, String)> {
+    pub(super) fn oversized_keys_message_and_hint(&self) -> Option<(String, String)> {
         let bytes_max = self.left_out.iter().map(|it| it.request_bytes).max()?;
         let names: Vec<&str> = self.left_out.iter().map(|it| it.key.as_str()).collect();
         let message = format!("too large for the cluster:\n  {}", names.join("\n  "));
@@ -67,31 +67,32 @@ impl Summary {
         Some((message, hint))
     }
 
-    pub(super) fn text(&self, is_dry: bool) -> String {
+    pub(super) fn to_text(&self, is_dry: bool) -> String {
         let Self { revision, imported, bytes, unchanged, replaced, kept, leases, .. } = self;
         let verb = if is_dry { "would import" } else { "imported" };
         let from =
             if *revision > 0 { format!(", from revision {revision}") } else { String::new() };
         let mut lines = vec![format!(
             "{verb} {} with {} KiB{from}",
-            counted(*imported, "key"),
+            count_with_noun(*imported, "key"),
             bytes.div_ceil(1024),
         )];
         if *unchanged > 0 {
-            lines.push(format!("{} had the same value already", counted(*unchanged, "key")));
+            lines
+                .push(format!("{} had the same value already", count_with_noun(*unchanged, "key")));
         }
         if *replaced > 0 {
             lines.push(format!(
                 "{} had another value or lease, which was replaced",
-                counted(*replaced, "key")
+                count_with_noun(*replaced, "key")
             ));
         }
         if *kept > 0 {
-            let kept = counted(*kept, "key");
+            let kept = count_with_noun(*kept, "key");
             lines.push(format!("{kept} with another value or lease stayed; see --overwrite"));
         }
         if self.expired > 0 {
-            let expired = counted(self.expired, "key");
+            let expired = count_with_noun(self.expired, "key");
             lines.push(format!("{expired} left out, because the lease has ended"));
         }
         // Print lease ids as the source of the import shows them: hexadecimal for a snapshot, like
@@ -100,7 +101,7 @@ impl Summary {
         let new = leases - &self.existing_leases;
         for (ids, time) in [(&new, "the full time"), (&self.existing_leases, "the time left")] {
             if !ids.is_empty() {
-                let count = counted(u64::try_from(ids.len()).unwrap_or(u64::MAX), "lease");
+                let count = count_with_noun(u64::try_from(ids.len()).unwrap_or(u64::MAX), "lease");
                 let ids = ids.iter().map(shown).collect::<Vec<_>>().join(", ");
                 lines.push(format!(
                     "{count} with {time}; without a renewal, the keys end with it: {ids}"
@@ -111,9 +112,9 @@ impl Summary {
     }
 }
 
-/// Returns the name of `key` for messages: escaped, and truncated to `NAME_BYTES_MAX`.
-pub(super) fn name_of(key: &KeyValue) -> String {
-    let shown = key.key.get(..NAME_BYTES_MAX).unwrap_or(&key.key);
+/// Returns the name of `key` for messages: escaped, and truncated to `SHOWN_KEY_BYTES_MAX`.
+pub(super) fn truncated_key_name(key: &KeyValue) -> String {
+    let shown = key.key.get(..SHOWN_KEY_BYTES_MAX).unwrap_or(&key.key);
     let more = if shown.len() < key.key.len() { "..." } else { "" };
     format!("{}{more}", String::from_utf8_lossy(shown).escape_debug())
 }
@@ -140,8 +141,8 @@ mod tests {
             3 keys had another value or lease, which was replaced\n\
             4 keys with another value or lease stayed; see --overwrite\n\
             2 leases with the full time; without a renewal, the keys end with it: 7, ff";
-        assert_eq!(summary.text(false), expected);
+        assert_eq!(summary.to_text(false), expected);
         let empty = Summary { revision: 1, ..Summary::default() };
-        assert_eq!(empty.text(true), "would import 0 keys with 0 KiB, from revision 1");
+        assert_eq!(empty.to_text(true), "would import 0 keys with 0 KiB, from revision 1");
     }
 }
