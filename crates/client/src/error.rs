@@ -147,9 +147,9 @@ impl Error {
         self.0.idempotency_key.as_deref()
     }
 
-    /// If the call was refused because a different transaction had already used its idempotency
-    /// key, returns whether the conditions of that first transaction held. Retry the same work
-    /// under a new key only after `Some(false)`.
+    /// Applies to a call that was refused because a different transaction had already used its
+    /// idempotency key. Returns whether the conditions of that first transaction held, or `None`
+    /// for any other error. Retry the same work under a new key only after `Some(false)`.
     #[must_use]
     pub fn first_succeeded(&self) -> Option<bool> {
         Some(self.problem()?.first?.succeeded)

@@ -16,11 +16,11 @@ use crate::{Client, Error, ErrorKind, Granted, LeaseStatus, Response, Result, Wr
 /// long timer could fire far too late.
 const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The holder of a lock must stop working when only `ttl / RESERVE` of its lease is left.
+/// The holder of a lock must stop working when only its lease's TTL divided by this number is left.
 const SAFETY_MARGIN_DIVISOR: u32 = 5;
 
-/// One attempt to renew a lock's lease may take `ttl / ATTEMPTS`. After that, the next attempt goes
-/// to another node first.
+/// One attempt to renew a lock's lease may take the lease's TTL divided by this number. After that,
+/// the next attempt goes to another node first.
 const RENEWAL_TIMEOUT_DIVISOR: u32 = 8;
 
 impl Client {

@@ -24,8 +24,8 @@ const PAGE_BYTES_MAX: usize = 16 << 20;
 const FIRST_PAGE_VALUES: u64 = 128;
 const PAGE_VALUES_MAX: u64 = 1000;
 
-/// The number of values per request changes by at most this factor when it grows, and shrinks by
-/// this factor after a page was too large.
+/// The number of values per request grows by at most this factor at a time, and is divided by this
+/// factor after a page was too large.
 const PAGE_SIZE_FACTOR: u64 = 8;
 
 /// How long a reader that does not follow the list keeps retrying when no node responds.

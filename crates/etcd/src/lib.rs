@@ -5,7 +5,7 @@
 //! - `messages` defines the messages, and `auth` those about users and roles. The macros in
 //!   `schema` generate both the protobuf and the JSON encoding from one definition, with the field
 //!   types in `field`.
-//! - `requests` converts etcd's requests into requests to the store, and `answers` converts the
+//! - `requests` converts etcd's requests into requests to the store, and `responses` converts the
 //!   results into etcd's responses. `weight` rejects requests that would take too much memory to
 //!   decode.
 //! - [`ranges`] encodes long range responses incrementally, and [`events`] does the same for watch

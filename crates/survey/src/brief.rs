@@ -80,8 +80,8 @@ pub struct Brief {
     pub is_removed: Option<bool>,
     /// A proposer's round-trip time to each acceptor that it reaches, by the acceptor's name.
     pub round_trips_us: BTreeMap<String, u64>,
-    /// How long the node's writes in flight take. Only set if other writes have to wait long for
-    /// them, or have just failed.
+    /// How long the node's writes in flight take, in milliseconds. Only set if further writes have
+    /// to wait a long time behind them, or have just failed.
     pub backlog_ms: Option<u64>,
     /// The hosts whose DNS lookups take seconds on this node.
     pub slow_names: Vec<String>,

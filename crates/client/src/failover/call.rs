@@ -75,7 +75,7 @@ impl Call {
     }
 
     /// Marks a request that only the leader serves. A follower's refusal is then reported as
-    /// `NotLeader`, which any other node's error overrides.
+    /// `NotLeader`, unless another node returns a different error.
     pub fn for_leader(self) -> Self {
         Self { is_for_leader: true, ..self }
     }

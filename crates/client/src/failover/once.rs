@@ -119,8 +119,9 @@ impl Client {
         }
         let mut nodes = self.nodes_in_order();
         if !is_supported && nodes.len() > 1 {
-            // Start at a node that passes a probe. If the cluster turns out to be too old, no retry
-            // could settle the outcome of an attempt on a hanging node.
+            // Start at a node that passes a probe. If the cluster turns out to be too old for
+            // idempotency keys, the client could never find out whether a hanging node has applied
+            // the write.
             let chosen = self.find_healthy_node(nodes.clone(), left()).await;
             let node = chosen.map_err(|probes| RoundError::Temporary(probes.into_error()))?;
             nodes.rotate_left(nodes.iter().take_while(|slower| **slower != node).count());

@@ -45,18 +45,20 @@ pub struct Problem {
     /// The name of the node that sent the response.
     #[serde(skip)]
     pub node: Option<String>,
-    /// The status that the problem document repeats. `None` if the body is not a node's problem
-    /// document.
+    /// The HTTP status as given inside the problem document. `None` if the body is not a node's
+    /// problem document.
     pub status: Option<u16>,
     pub detail: Option<String>,
     pub hint: Option<String>,
-    /// After a read of deleted values: the next index of the list that still exists.
+    /// The first index of the list that still exists. Only set if the request tried to read deleted
+    /// values.
     pub(crate) oldest_index: Option<u64>,
     /// The id of the list's history on the responding node.
     pub(crate) history: Option<String>,
     /// The range of skipped indices that contains the requested index.
     pub(crate) skipped: Option<Skipped>,
-    /// Whether the request's cursor has passed values that the list no longer has.
+    /// Whether a restore has removed values that the reader had already read, according to the
+    /// request's cursor.
     replaced: bool,
     /// Present if the cluster has stored this outcome under the request's idempotency key.
     pub(crate) repeated: Option<bool>,

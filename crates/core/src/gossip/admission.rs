@@ -95,9 +95,9 @@ impl Gossip {
         Admitted { has_only_listed: nodes.iter().all(is_listed), nodes: Some(nodes) }
     }
 
-    /// Returns the members of the newest epoch that a listed node publishes. Dead nodes are
-    /// ignored, because the other nodes may still need the old members to find out that a dead
-    /// node's epoch has begun.
+    /// Returns the members of the newest epoch that a node of the configuration file publishes.
+    /// Epochs that dead nodes publish are ignored: the live nodes may need the old members in order
+    /// to learn that such an epoch has begun.
     ///
     /// Returns `None` if every node is admitted. That includes a cluster in which no listed node
     /// knows an epoch, because the cluster may be running on unlisted machines.

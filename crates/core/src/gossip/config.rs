@@ -28,10 +28,10 @@ pub struct GossipConfig {
     /// How long a node must be silent before it is forgotten, if the configuration does not list
     /// it.
     pub forget_after: Duration,
-    /// The phi at which a node is suspected. A live node is silent for that long only once in
-    /// 10^phi gaps.
+    /// The value of phi, the failure detector's suspicion level, at which a node is suspected. Only
+    /// one in 10^phi gaps between the heartbeats of a live node is that long.
     pub suspect_phi: f64,
-    /// The phi at which a node counts as dead.
+    /// The value of phi, the failure detector's suspicion level, at which a node counts as dead.
     pub dead_phi: f64,
     /// Maximum number of nodes in the table, including this one. There are at most 99 ids.
     pub members_max: usize,

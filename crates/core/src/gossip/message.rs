@@ -42,8 +42,8 @@ pub struct GossipMessage {
     /// The node that seems to be the leader, with its ballot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<LeaderHint>,
-    /// The number that identifies the sender's process on the links between nodes. The host sets
-    /// and checks it, to detect a duplicate process.
+    /// The number that identifies the sender's process on the links between nodes. The I/O layer
+    /// sets and checks it, to detect a duplicate process.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub process: Option<u64>,
 }
@@ -92,7 +92,8 @@ pub struct NodeRecord {
     /// The node's heartbeat. It increases in each round.
     #[serde(default)]
     pub version: u64,
-    /// Changes at each start of the node. A larger one replaces everything known from before.
+    /// A number that changes at each start of the node. A record with a larger incarnation replaces
+    /// everything that was known about the node.
     #[serde(default)]
     pub incarnation: u64,
     /// The version at which each metadata key was written. A key that is missing here has

@@ -80,8 +80,9 @@ pub struct Gossip {
     seeds: BTreeSet<Address>,
     /// The other nodes of this process.
     neighbours: BTreeSet<NodeId>,
-    /// Rate-limits the rounds in which this node bypasses its speaker because news is late. Each
-    /// such round adds `HURRY_COST`, and each calm round subtracts one.
+    /// Limits how often this node gossips for itself because heartbeats are late, instead of
+    /// leaving that to the one node that gossips for the whole process. Each such round adds
+    /// `HURRY_COST`, and each round without late heartbeats subtracts one.
     hurry_debt: u32,
     /// Whether the configuration must list all machines.
     is_closed: bool,
@@ -165,7 +166,8 @@ impl Gossip {
         let jitter = self.rng.random_range(900..=1100);
         self.next_round = now + self.config.interval * jitter / 1000;
         self.table.increment_heartbeat();
-        // The speaker deliberately skips rounds, and those gaps say nothing about the network.
+        // In a process with several nodes, the one node that gossips for all (the speaker)
+        // deliberately skips rounds. Those gaps say nothing about the network.
         let deliberate_gap = self.config.interval
             * if self.neighbours.is_empty() { 0 } else { speaker::QUIET_ROUNDS };
         let mut events = self.table.update_states(now, &self.config, deliberate_gap);
@@ -305,8 +307,8 @@ impl Gossip {
             }
         }
         if self.neighbours.contains(&sender) {
-            // The speaker may ask twice between two rounds of this node. Raise the version, so that
-            // each request gets news.
+            // The node that gossips for this process may send two requests between two rounds of
+            // this node. Raise the version, so that each request sees a new heartbeat.
             self.table.increment_heartbeat();
         }
         let updates = self.merge(now, message.digest.as_ref(), &message.nodes, out);

@@ -7,7 +7,7 @@ use super::member::{Address, Member};
 use super::message::{GossipMessage, GossipReply, LeaderHint, Refusal};
 use super::table::{Fault, State};
 
-/// Identifies a request that waits for its reply. The host chooses the number.
+/// Identifies a request that waits for its reply. The I/O layer chooses the number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
@@ -37,7 +37,7 @@ pub enum Input {
     LeaderSeen(LeaderHint),
 }
 
-/// What the host must do.
+/// An action that gossip asks the I/O layer to perform.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Effect {
     /// Send `POST /gossip`. Report the result as `Answered` or `Failed`.

@@ -22,18 +22,19 @@ use super::{Address, Gossip, State};
 use crate::types::planted::{Bug, planted};
 use crate::types::{Instant, NodeId};
 
-/// On average once in this many rounds, a node gossips for itself even if all is calm. Only its own
-/// request reveals that an address leads to another cluster.
+/// On average once in this many rounds, a node sends its own gossip requests even if no heartbeat
+/// is late. Only a node's own request reveals that an address leads to another cluster.
 const OWN_ROUND_PERIOD: u32 = 120;
 
 /// When news is late, a node gossips for itself in at most this many rounds in a row.
 const HURRIED_ROUNDS_MAX: u32 = 3;
 
-/// It takes this many calm rounds to earn back one round in which a node may gossip for itself
-/// because of late news.
+/// It takes this many rounds without late heartbeats to earn back one round in which a node may
+/// gossip for itself because of a late heartbeat.
 const HURRY_COST: u32 = 20;
 
-/// The metadata key under which a node publishes the id of its speaker.
+/// The metadata key under which a node publishes the id of its speaker, the node that gossips for
+/// its whole process.
 const SPEAKER_KEY: &str = "speaker";
 
 /// The speaker skips a process from which it has had news within this many rounds.

@@ -50,7 +50,8 @@ pub(super) struct Entry {
     pub(super) member: Member,
     /// Whether the configuration lists the node. This does not mean that it votes.
     pub(super) configured: bool,
-    /// Whether any news has arrived. Configured nodes are in the table before that.
+    /// Whether a heartbeat of the node has ever arrived. Configured nodes are in the table even
+    /// before that.
     pub(super) heard: bool,
     pub(super) state: State,
     pub(super) incarnation: u64,
@@ -373,8 +374,8 @@ impl NodeTable {
             }
             return (false, Vec::new());
         }
-        // A line cannot introduce a node or a new incarnation, because it has no address. The full
-        // record follows in a delta.
+        // A digest line cannot introduce a node or a new incarnation, because it has no address.
+        // The full record follows in a delta.
         let Some(entry) = self.entries.get_mut(&id) else { return (false, Vec::new()) };
         if !entry.heard || entry.incarnation != line.incarnation || entry.version >= line.version {
             return (false, Vec::new());

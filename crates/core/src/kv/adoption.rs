@@ -10,8 +10,8 @@ use super::{hash_into, versions};
 use crate::types::Revision;
 use crate::types::xxh3::Hash128;
 
-/// The highest revision that an imported store may have. The revision jumps of a restored cluster
-/// must fit above it.
+/// The highest revision that an imported store may have. It leaves space above for the revisions
+/// that later restores skip.
 const REVISION_MAX: u64 = SKIP_REVISION_MAX / 2;
 
 /// If the configuration sets no quota, the computed quota is rounded up to a multiple of this many
@@ -113,7 +113,8 @@ impl Adoption {
         Ok(())
     }
 
-    /// Adds a version that a later version replaces. Version number 0 stands for a deletion.
+    /// Adds an old version of a key, which a later version has superseded. A `head.version` of 0
+    /// stands for a deletion.
     ///
     /// # Errors
     /// As [`Self::add`].

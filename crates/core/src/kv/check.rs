@@ -17,9 +17,9 @@ impl TxnLimits {
     /// The limits of [`Request::Txn`].
     pub const USUAL: Self = Self::new(128, 4 << 20);
 
-    /// `operations` limits the number of compares, and the number of operations in each branch. A
-    /// nested transaction gets what its parent leaves of that limit. `answer_bytes` limits the keys
-    /// and values in the result.
+    /// Creates limits for a transaction. `operations` limits the number of compares, and the number
+    /// of operations in each branch. For a nested transaction, the size of its parent is subtracted
+    /// from that limit. `answer_bytes` limits the bytes of keys and values in the result.
     #[must_use]
     pub const fn new(operations: u64, answer_bytes: u64) -> Self {
         Self { operations, answer_bytes }

@@ -15,9 +15,9 @@ pub struct Extras {
     pub then: Vec<Bytes>,
     /// The values to append if a condition fails.
     pub or_else: Vec<Bytes>,
-    /// An additional condition: the last index of the list must be this one.
+    /// An additional condition of the transaction: the list's last index must equal this index.
     pub last_index: Option<Index>,
-    /// Of all transactions with this key, only the first one is applied.
+    /// The idempotency key. Of all transactions with the same key, only the first is applied.
     pub once: Option<Once>,
 }
 

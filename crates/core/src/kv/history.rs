@@ -16,7 +16,7 @@ pub(super) const CHANGE_OVERHEAD_BYTES: u64 = 128;
 pub(super) struct RevisionChanges {
     pub(super) revision: Revision,
     pub(super) entries: Arc<[Entry]>,
-    /// [`History::added_bytes`] before this revision.
+    /// The value that [`History::added_bytes`] had before this revision.
     bytes_before: u64,
     /// The memory of the versions that this revision replaced, in bytes. Only reads of earlier
     /// revisions need those versions.

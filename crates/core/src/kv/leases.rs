@@ -21,8 +21,8 @@ use crate::types::planted::{Bug, planted};
 /// cluster from expiring every lease at once.
 const TICK_US_MAX: u64 = 1_000_000;
 
-/// How much longer a lease lasts than its holder may believe, in microseconds. Some clients notice
-/// the expiry a second late.
+/// How much longer a lease lasts than the TTL that its holder was told, in microseconds. The margin
+/// exists because some clients notice the expiry a second late.
 const GRACE_US: u64 = 1_300_000;
 
 /// The rates of two clocks are assumed to differ by less than one part in this many. Each lease is
@@ -45,7 +45,8 @@ pub struct Tick {
     pub reading_us: u64,
 }
 
-/// The next thing that is due for a lease. Every `Tick` sorts before every `Time`.
+/// A lease's next deadline: the start of its countdown, or its expiry. Every `Tick` sorts before
+/// every `Time`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Due {
     /// The lease's countdown has not started yet. It starts at the tick with this number.

@@ -18,19 +18,21 @@ pub enum Lookup {
     Range(Range),
     /// Evaluates a read-only transaction.
     Txn(Txn),
-    /// The state of a lease.
+    /// Reads the state of a lease.
     Lease(LeaseId),
-    /// The ids of all leases.
+    /// Lists the ids of all leases.
     Leases,
-    /// How much memory the keys take.
+    /// Reports how much memory the keys take.
     Size,
-    /// A checksum of all keys at this revision, or as they are now.
+    /// Computes a checksum of all keys at this revision, or at the newest revision if it is `None`.
     Hash(Option<Revision>),
-    /// The user table, unless it still has this digest, and the logins for these tokens.
+    /// Fetches the user table, and the logins for these tokens. The table is omitted if it still
+    /// has the given digest.
     Users(Option<u64>, Vec<TokenHash>),
-    /// Runs the inner lookup only if this pass is valid. Needs format version 8.
+    /// Runs the inner lookup only if the caller's permissions, which the [`Pass`] identifies, are
+    /// still valid. Needs format version 8.
     WithPass(Pass, Box<Lookup>),
-    /// [`Lookup::Txn`] with limits of its own. It needs format version 8.
+    /// Evaluates a read-only transaction with the given size limits. Needs format version 8.
     LargeTxn(TxnLimits, Txn),
 }
 

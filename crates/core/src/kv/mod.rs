@@ -6,7 +6,7 @@
 //! clock and no local setting: the time of leases and the size limits arrive through the log too
 //! (ADR 0025).
 //!
-//! - `request`, `answer`: the requests, their results and their refusals.
+//! - `request`, `result`: the requests, their results and their refusals.
 //! - `check`: rejects requests that are invalid whatever the store contains.
 //! - `evaluation`: computes the result and the writes of a transaction.
 //! - `versions`, `history`: the versions of all keys, and the changes of each revision.
@@ -103,7 +103,7 @@ pub(super) const REVISIONS_SKIPPED: u64 = 1_000_000_000;
 #[doc(hidden)]
 pub const LEASE_BYTES: u64 = 256;
 
-/// Each applied request frees compacted versions for this many steps, plus one step for each
+/// Each applied request runs this many steps of freeing compacted versions, plus one step for each
 /// [`FREE_STEP_BYTES`] that the request adds. Two steps free at least 128 bytes, so freeing keeps
 /// up with the writes.
 const FREE_STEPS: u64 = 4;
@@ -318,7 +318,8 @@ impl Store {
                 RequestResult::Done
             }
             Request::Expire(to) => {
-                // Age alone never compacts the reserved part of the history.
+                // However old it is, the newest history that fits into the space reserved for
+                // history is kept.
                 self.versions.compact(self.reserved_from().min(*to));
                 RequestResult::Done
             }

@@ -9,10 +9,11 @@ use super::{Limits, Store};
 use crate::types::Revision;
 use crate::types::planted::{Bug, planted};
 
-/// The maximum size of the history's reserve, in bytes.
+/// The maximum part of the quota that is reserved for the history, in bytes.
 const RESERVE_BYTES_MAX: u64 = 64 << 20;
 
-/// The reserve is the quota divided by this number, up to [`RESERVE_BYTES_MAX`].
+/// The part of the quota that is reserved for the history is the quota divided by this number, up
+/// to [`RESERVE_BYTES_MAX`].
 const RESERVE_DIVISOR: u64 = 8;
 
 /// The store counts as full when fewer bytes than this are free, because the largest values no
@@ -28,7 +29,8 @@ const FULL_DIVISOR: u64 = 20;
 pub struct Quota {
     /// The maximum bytes of keys, values, leases and history together.
     pub max_bytes: u64,
-    /// How long the history beyond the reserve is kept, in milliseconds.
+    /// How long old revisions are kept, in milliseconds. The newest revisions that fit into the
+    /// space reserved for history are kept regardless of their age.
     pub history_ms: u64,
 }
 

@@ -39,8 +39,9 @@ pub enum Request {
         /// The new quota.
         to: Quota,
     },
-    /// Compacts the history before this revision because of its age, except for the part within the
-    /// reserve. Learners propose this. Needs format version 7.
+    /// Compacts the history before this revision because it is too old, but keeps the newest
+    /// revisions that fit into the space reserved for history. Learners propose this. Needs format
+    /// version 7.
     Expire(Revision),
     /// A transaction, renewal or revocation from a caller that may write only these ranges. The
     /// request is refused if it uses a lease that has keys outside them. Needs format version 7.

@@ -12,8 +12,9 @@ pub enum RequestResult {
     Txn(TxnResult),
     /// The lease's time to live from now on, in seconds. 0 if the lease no longer exists.
     Lease(u64),
-    /// The result of a transaction with extras. The results of its operations are `None` if the
-    /// history no longer has them, or if they are too long for a message.
+    /// The result of a transaction that uses the list or has an idempotency key. The results of its
+    /// operations are `None` if the history no longer has them, or if they are too long for a
+    /// message.
     #[doc(hidden)]
     WithReceipt(Box<Receipt>, Option<TxnResult>),
 }
@@ -72,7 +73,7 @@ pub enum Refusal {
     /// Two operations would write the same key.
     #[error("the transaction changes a key twice")]
     DuplicateKey,
-    /// The write keeps the value or lease of a key that does not exist.
+    /// A put asks to keep the current value or lease, but the key does not exist.
     #[error("the key does not exist, so it has no value or lease to keep")]
     KeyNotFound,
     /// The revision has been compacted.
@@ -102,7 +103,8 @@ pub enum Refusal {
     /// The lease has keys that the caller may not write.
     #[error("the lease has keys outside of the caller's prefixes")]
     SharedLease,
-    /// The request has no valid pass.
+    /// The request does not prove the caller's current permissions: its pass is missing or was
+    /// revoked.
     #[error("the caller's rights have changed, or its node lacks `api.users`")]
     NotAdmitted,
     /// A user needs a name.

@@ -22,7 +22,7 @@ const PIECE_LEASES: usize = 4096;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Piece {
     Beginning(Beginning),
-    /// From format version 7 on.
+    /// The store's quota. Snapshots have this piece from format version 7 on.
     Quota(Quota),
     /// Marks a store that has its own cluster id. This variant, `Users` and `Logins` exist from
     /// format version 8 on.
@@ -30,8 +30,8 @@ pub(crate) enum Piece {
     Users(Arc<Table>),
     Logins(Vec<Login>),
     Leases(Vec<LeaseState>),
-    /// First the versions from before the compacted revision, one for each key. Then the changes of
-    /// each later revision.
+    /// The next versions of keys. These pieces hold first the versions from before the compacted
+    /// revision, one for each key, and then the changes of each later revision.
     Entries(Vec<Entry>),
 }
 

@@ -25,11 +25,9 @@ pub enum Need {
     Bytes(usize),
 }
 
-/// The progress of one long response.
-///
-/// The host reads from the learner whatever [`Cursor::need`] asks for, and reports it with
-/// [`Cursor::on_length`] or [`Cursor::on_chunk`]. If the learner fails, the host calls
-/// [`Cursor::on_failure`], requests the returned range from another learner, and checks that
+/// The code that performs the I/O reads from the learner whatever [`Cursor::need`] asks for, and
+/// reports it with [`Cursor::on_length`] or [`Cursor::on_chunk`]. If the learner fails, that code
+/// calls [`Cursor::on_failure`], requests the returned range from another learner, and checks that
 /// learner's response with [`Cursor::on_resumed`].
 #[derive(Debug)]
 pub struct Cursor {
@@ -83,7 +81,7 @@ impl Cursor {
         self.length - self.passed_bytes
     }
 
-    /// Returns what the host must read from the learner next.
+    /// Returns what must be read from the learner next.
     #[must_use]
     pub const fn need(&self) -> Need {
         match self.received_bytes {

@@ -47,7 +47,8 @@ pub struct Read {
     pub floor: Revision,
     /// A learner that was slow or has failed. It is tried last among the reachable learners.
     pub slow: Option<LearnerId>,
-    /// Whether the host treats the node as cut off only after a long outage.
+    /// Whether the read tolerates a short loss of the leader: the node then counts as cut off only
+    /// after a long outage.
     pub is_patient: bool,
 }
 
@@ -137,7 +138,7 @@ pub enum Reply {
     Failed,
 }
 
-/// What the host of a search does next.
+/// The next action for the code that drives a search.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
     /// Begin this attempt. Only HTTP attempts run concurrently.
@@ -151,7 +152,7 @@ pub enum Step {
     Wait(Option<Instant>),
     /// Give up: no learner responds.
     Unanswered,
-    /// Give up: every learner that responds is below the read's floor.
+    /// Give up: every learner that responds is behind the read's minimum revision.
     Lagging,
     /// Give up: there is no quorum.
     CutOff,
@@ -185,7 +186,7 @@ pub struct Search {
     next_at: Option<Instant>,
     /// An attempt to repeat before any other, because its learner was lagging.
     retry: Option<Attempt>,
-    /// How many responses were below the floor.
+    /// How many responses were below the read's minimum revision.
     lagging_responses: usize,
     probe: Probe,
 }
@@ -212,11 +213,11 @@ impl Search {
         self.read.slow
     }
 
-    /// Returns what the host must do next. `is_cut_off` says whether this node has lost contact
+    /// Returns the next action to perform. `is_cut_off` says whether this node has lost contact
     /// with the leader. Call this again after carrying out each step.
     pub fn step(&mut self, now: Instant, is_cut_off: bool) -> Step {
-        // The learners within reach of a node that is cut off may never get to the floor, so start
-        // again without a floor.
+        // The learners that a cut-off node can reach may never advance to the read's minimum
+        // revision (`floor`), so start again without that minimum.
         if is_cut_off && self.read.floor > Revision::ZERO && self.next_at.is_some() {
             self.read.floor = Revision::ZERO;
             self.begin_round(now);

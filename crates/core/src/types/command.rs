@@ -75,8 +75,8 @@ impl SessionId {
         Self(Uuid::from_u128(self.0.as_u128() + 1))
     }
 
-    /// Returns an id that no real command has. A proposer puts it into `Abandoned` to address the
-    /// gateway of this session itself, and not one of the gateway's commands.
+    /// Returns a command id that no real command has. A proposer sends it in an `Abandoned` message
+    /// that is meant for this session's gateway as a whole, rather than for one of its commands.
     pub(crate) fn probe(self) -> CommandId {
         CommandId { session: self.life(), sequence: Sequence(u64::MAX) }
     }
@@ -191,8 +191,8 @@ pub enum Operation {
         /// The encoded request.
         request: Bytes,
     },
-    /// Records a configuration file that changes no member. A file that does change members is
-    /// recorded by the seal.
+    /// Records in the log that a configuration file was applied which changes no member. A file
+    /// that does change members is recorded by [`Operation::Seal`] instead.
     RecordFile {
         /// Learners ignore the record unless its number follows that of the log's last record.
         record: FileRecord,

@@ -46,13 +46,13 @@ pub struct Succession {
     /// The digest of the first epoch. In the first epoch of a restored cluster, the digest of what
     /// was restored.
     pub founded: EpochDigest,
-    /// The slot of the seal, or the last slot that was restored. The new epoch begins with the next
-    /// slot.
+    /// The slot of the seal, which is the command that ended the old epoch, or else the last slot
+    /// that was restored. The new epoch begins with the next slot.
     pub seal: Slot,
-    /// The ballot at which that slot was first proposed.
+    /// The ballot at which the slot `seal` was first proposed.
     pub ballot: Ballot,
-    /// The configuration file that the seal applied. `None` if an administrator's command, and not
-    /// an edited file, caused the seal.
+    /// The configuration file that caused the change of epoch. `None` if an administrator's command
+    /// caused it.
     pub file: Option<Listing>,
 }
 
@@ -198,19 +198,20 @@ impl Epoch {
         EpochId { founded, number: self.number(), digest }
     }
 
-    /// The slot of the seal before this epoch. Zero for the first epoch.
+    /// Returns the slot that ended the previous epoch, or zero for the first epoch.
     #[must_use]
     pub fn seal(&self) -> Slot {
         self.succession.map_or(Slot::ZERO, |it| it.seal)
     }
 
-    /// Returns the configuration file that the seal before this epoch applied, if there was one.
+    /// Returns the configuration file that caused the change to this epoch, if a file caused it.
     #[must_use]
     pub const fn file(&self) -> Option<Listing> {
         if let Some(succession) = self.succession { succession.file } else { None }
     }
 
-    /// Returns the lowest format version that can encode the seal that begins this epoch.
+    /// Returns the lowest format version that can encode the `Seal` command that introduces this
+    /// epoch.
     pub(crate) const fn format(&self) -> FormatVersion {
         if self.machines.is_some() {
             FormatVersion::MACHINES

@@ -40,7 +40,8 @@ impl FormatVersion {
     /// The version in which a request can be limited to the keys of its caller.
     pub const SCOPES: Self = Self(7);
 
-    /// The version in which learners serve watches from a hub, and decline long lookups on links.
+    /// The version in which learners push watch events to client nodes, and decline long lookups
+    /// that arrive over the links between nodes.
     pub const HUBS: Self = Self(7);
 
     /// The version in which old values of the list move into value files.

@@ -67,11 +67,12 @@ pub enum FromHub {
     /// A quorum has confirmed that the learner is up to date. Also implies [`FromHub::Announced`]
     /// for this revision.
     Confirmed(Revision),
-    /// All events of current watches through this revision were sent.
+    /// The hub has sent all events up to and including this revision, for the watches that are not
+    /// catching up.
     Announced(Revision),
     /// The hub created the watch while it was at this revision. The watch is not current yet.
     Created(WatchId, Revision),
-    /// The watch is current, and continues at this revision.
+    /// The watch has caught up, and continues at this revision.
     Current(WatchId, Revision),
     /// The watch is not current any more. It will catch up from this revision.
     Behind(WatchId, Revision),

@@ -17,7 +17,7 @@ pub enum Piece {
         /// follow.
         encoded_len: u64,
     },
-    /// Whole events.
+    /// Complete events, with their values.
     Events(Vec<Event>),
     /// The header of an event that is larger than a piece. Its values follow in `Value` pieces.
     Outline(Outline),

@@ -107,8 +107,8 @@ impl<I: Iterator<Item = Pair>> Tree<I> {
         Self { pairs, open: Vec::new(), written: VecDeque::new(), next_page, root: None }
     }
 
-    /// Adds an element to a level. A full page is only written once enough further elements have
-    /// arrived to give the next page its minimum.
+    /// Adds an element to a level of the tree. A full page is written only once enough further
+    /// elements have arrived that the next page will have the minimum number of elements.
     fn add(&mut self, level: usize, element: Element) {
         if self.open.len() == level {
             self.open.push(Vec::new());

@@ -87,8 +87,8 @@ impl ClusterView<'_> {
         let (silent, answering): (Vec<&AskedNode>, Vec<&AskedNode>) =
             self.with_role(Role::Learner).partition(|node| node.state().is_none());
         let states = || answering.iter().filter_map(|node| node.state());
-        // Start with all lost ranges, and intersect them with the ranges that each learner does not
-        // have.
+        // Start with the ranges that any learner has lost, and keep only the parts that every
+        // learner is missing.
         let mut gone: Vec<[u64; 2]> = states().flat_map(|it| it.files.missing.clone()).collect();
         for state in states() {
             let deleted = [0, state.oldest_index.unwrap_or(1).saturating_sub(1)];

@@ -180,8 +180,8 @@ kinds! {
     FilesRepaired = "files_repaired", Info;
     /// A change of members in the configuration file is not in force yet.
     EditWaits = "edit_waits", Warning;
-    /// Running nodes have no link to each other. Only of severity `Info` if it is just a command
-    /// that cannot reach a port.
+    /// Running nodes have no link to each other. The severity is only `Info` if the nodes reach
+    /// each other, and just the command-line tool cannot reach a port.
     LinkDown = "link_down", Warning;
     /// The cluster would not survive the loss of one machine.
     NoSpareMachine = "no_spare_machine", Warning;

@@ -16,8 +16,8 @@ const DAMAGE_RECENT_S: u64 = 600;
 const LEADER_FAR: &str = "leader_far";
 const WRITES_WAIT: &str = "writes_wait";
 
-/// The least improvement, beyond halving the round trip to a quorum, for which a change of leader
-/// is suggested.
+/// A change of leader is suggested only if it would halve the round trip to a quorum, and save at
+/// least this many milliseconds beyond that.
 const GAIN_MS_MIN: u64 = 5;
 
 impl ClusterView<'_> {

@@ -9,8 +9,8 @@ use super::{Role, Table, User};
 
 /// The user table during one edit. The edit must end with `commit` or `undo`.
 pub(super) struct Draft<'a> {
-    /// Change users and roles only through `users_for_edit` and `roles_for_edit`, which record how
-    /// to undo the change.
+    /// The table that is being edited. Change users and roles only through `users_for_edit` and
+    /// `roles_for_edit`, which record how to undo the change.
     pub(super) table: &'a mut Table,
     /// The index of the table before the edit.
     pub(super) index: &'a mut Index,

@@ -18,8 +18,8 @@ const LOGINS_MAX: usize = 100_000;
 /// allowed message size.
 const PROLONGED_MAX: usize = 1024;
 
-/// The maximum margin, in milliseconds. A login in use is prolonged at least this often, so a flood
-/// of new logins evicts idle logins first.
+/// The maximum margin that is added to a login's lifetime, in milliseconds. A login in use is
+/// prolonged at least this often, so a flood of new logins evicts idle logins first.
 const MARGIN_MS_MAX: u64 = 30_000;
 
 /// How long a login lasts.

@@ -40,8 +40,9 @@ impl Replica {
         self.table().map_or(planted(Bug::NoTableIsOpen), |table| !table.is_enabled)
     }
 
-    /// Returns the pass for a node, or for a caller from the token file. Older binaries cannot read
-    /// passes, so this is `None` until the table proves that format version 8 is in force.
+    /// Returns the pass (the proof of permissions) for a node, or for a caller from the token file.
+    /// Older binaries cannot read passes, so this is `None` until the table proves that format
+    /// version 8 is in force.
     #[must_use]
     pub fn file_pass(&self) -> Option<Pass> {
         self.table().is_some_and(Table::is_used).then_some(Pass::File)

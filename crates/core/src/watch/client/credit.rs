@@ -14,15 +14,15 @@ use crate::watch::Settings;
 /// The credit of one stream, in bytes.
 #[derive(Debug, Default)]
 pub(super) struct Credit {
-    /// Borrowed from the node's budget.
+    /// The bytes borrowed from the budget that all streams of the node share.
     borrowed: u64,
-    /// Granted to the hub, and not charged yet.
+    /// The bytes that the hub was allowed to send, and has not used yet.
     granted: u64,
-    /// Queued for the caller, and not read yet.
+    /// The bytes that are queued for the caller, and that it has not read yet.
     unread: u64,
     /// Whether the hub has run out of credit since the stream last borrowed.
     has_run_out: bool,
-    /// Whether the hub has charged anything since the last check for idleness.
+    /// Whether the hub has used any credit since the last check for idleness.
     is_used: bool,
 }
 

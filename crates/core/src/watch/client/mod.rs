@@ -52,8 +52,8 @@ pub enum Input {
     /// that this node has returned to any caller. Requests that wait at the same time may share one
     /// notice.
     AskProgress(StreamId, Revision),
-    /// The caller has taken notices with this many [`Notice::bytes`], and the host has freed its
-    /// copies.
+    /// The caller has read notices with this many [`Notice::bytes`] in total, and the I/O layer has
+    /// freed its copies of them.
     Read(StreamId, u64),
     /// The learners that have a hub, in order of preference.
     Learners(Vec<LearnerId>),
@@ -63,7 +63,7 @@ pub enum Input {
     Disconnected(ChannelId),
 }
 
-/// What the client's host must do.
+/// An action that the client asks the I/O layer to perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
     /// Open a channel to the hub of this learner.
@@ -72,9 +72,9 @@ pub enum Effect {
     Disconnect(ChannelId),
     /// Send this message. If that fails, close the channel: it must not lose a message.
     Send(ChannelId, ToHub),
-    /// Queue this notice for the caller. Credit limits the events in that queue. The host limits
-    /// the rest: while the queue is long, it takes no requests of the caller, and drops
-    /// [`Notice::Quiet`].
+    /// Queue this notice for the caller. Credit limits the events in that queue, and the I/O layer
+    /// must limit the other notices: while the queue is long, it accepts no requests from the
+    /// caller, and drops [`Notice::Quiet`].
     Tell(StreamId, Notice),
 }
 
@@ -91,7 +91,8 @@ pub struct Client {
     settings: Settings,
     failover: Failover,
     streams: BTreeMap<StreamId, Stream>,
-    /// The hub has sent all events of current watches through this revision.
+    /// The hub has sent all events up to and including this revision, for the watches that are not
+    /// catching up.
     announced: Revision,
     /// The highest revision that this node has returned to a caller, or that any of its hubs has
     /// reported. A hub that is cut off may be behind this revision.

@@ -4,7 +4,7 @@ use crate::kv::Event;
 use crate::types::Revision;
 use crate::watch::{Piece, WatchId, bytes};
 
-/// A notice for the caller of a stream. The host must deliver notices in order.
+/// A notice for the caller of a stream. Notices must be delivered in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Notice {
     /// The watch was created at this revision, which is not below any revision that this node has
@@ -32,8 +32,9 @@ pub enum Notice {
         /// The first revision that can be watched.
         oldest: Revision,
     },
-    /// The stream has ended with all its watches. The host must drop the unread notices, because
-    /// they no longer count against the budget. The caller can resume on a new stream.
+    /// The stream has ended with all its watches. The I/O layer must drop the unread notices,
+    /// because they no longer count against the memory budget. The caller can resume on a new
+    /// stream.
     Ended(Reason),
 }
 

@@ -275,8 +275,8 @@ impl Stream {
         }
     }
 
-    /// Fixes the position of each watch after the hub is lost, so that the next hub can resume
-    /// there. `announced` is the lost hub's last announcement.
+    /// Updates the position of each watch after the connection to the hub is lost, so that the next
+    /// hub can resume there. `announced` is the lost hub's last announcement.
     pub(super) fn on_channel_lost(&mut self, announced: Revision) {
         for watcher in self.watchers.values_mut() {
             watcher.next = watcher.position(announced);

@@ -43,7 +43,7 @@ pub enum Input {
     Confirmed,
 }
 
-/// What the hub's host must do.
+/// An action that the hub asks the I/O layer to perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
     /// Send this message. If that fails, close the channel: it must not lose a message.
@@ -67,7 +67,7 @@ pub struct Hub {
     revision: Revision,
     channels: BTreeMap<ChannelId, Channel>,
     streams: BTreeMap<StreamKey, Stream>,
-    /// The current watches.
+    /// The watches that have caught up, and so receive each new revision as it is applied.
     current: Index<WatchKey>,
     /// The streams that the next flush must visit. A stream that only waits for credit is not
     /// included.
@@ -81,8 +81,8 @@ pub struct Hub {
 /// What the hub has reported to one client node.
 #[derive(Debug)]
 struct Channel {
-    /// The next round to confirm to this client node. A round that began before the node connected
-    /// does not count.
+    /// The next quorum round whose completion is reported to this client node. A round that began
+    /// before the node connected does not count.
     round: Round,
     /// The last revision that was announced.
     announced: Revision,

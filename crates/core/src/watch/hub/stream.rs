@@ -118,7 +118,8 @@ impl Stream {
             let id = key.watch(transfer.number()).id();
             let is_last = transfer.is_sent();
             let piece = transfer.next_piece(settings.piece_bytes);
-            // Keys are never split, so an outline can be larger than a piece.
+            // Keys are never split, so the header (`Outline`) of an event with a long key can be
+            // larger than a piece.
             let charge = piece.bytes().min(settings.piece_bytes);
             self.credit -= charge;
             out.push(key.send(FromHub::Piece { id, piece, charge }));

@@ -17,7 +17,8 @@ pub(super) struct Transfer {
     changes: Arc<Changes>,
     /// The position in `changes` of the next event that the watch wants.
     next: usize,
-    /// The unsent parts of the value and the previous value of the outlined event.
+    /// The unsent bytes of the value and of the previous value, for an event that is too large for
+    /// one piece.
     values: VecDeque<Bytes>,
 }
 
