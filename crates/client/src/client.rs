@@ -9,7 +9,7 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
-use crate::failover::{Call, Preferred};
+use crate::failover::{Call, PreferredNode};
 use crate::transport::Transport;
 use crate::{Entry, Error, ErrorKind, Result};
 
@@ -19,7 +19,7 @@ pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// Stands for "no timeout". Adding a much longer duration to an `Instant` would overflow.
 pub(crate) const FOREVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
-type Listener = Arc<dyn Fn(Notice<'_>) + Send + Sync>;
+type NoticeListener = Arc<dyn Fn(Notice<'_>) + Send + Sync>;
 
 /// A client for one cluster. Each call goes to the node that responded last, and fails over to the
 /// other nodes. See the [crate documentation](crate) for retries, errors and cancellation.
@@ -29,15 +29,15 @@ type Listener = Arc<dyn Fn(Notice<'_>) + Send + Sync>;
 pub struct Client {
     pub(crate) nodes: Arc<[Box<dyn Transport>]>,
     /// Which node to try first. Shared by clones.
-    pub(crate) preferred: Arc<Preferred>,
+    pub(crate) preferred: Arc<PreferredNode>,
     /// The time limit of one call, including its retries on other nodes.
     pub(crate) timeout: Duration,
     /// Whether reads may return stale data. See [`Client::with_stale_reads`].
-    pub(crate) is_stale: bool,
+    pub(crate) allows_stale_reads: bool,
     /// Whether the nodes are proposers or learners rather than gateways. Those roles serve the list
     /// under different HTTP paths.
     pub(crate) skips_gateways: bool,
-    pub(crate) listener: Option<Listener>,
+    pub(crate) notice_listener: Option<NoticeListener>,
 }
 
 /// Reports why a call is taking a long time. See [`Client::on_notice`].
@@ -66,9 +66,9 @@ impl Client {
             nodes,
             preferred: Arc::default(),
             timeout: Duration::from_secs(10),
-            is_stale: false,
+            allows_stale_reads: false,
             skips_gateways: false,
-            listener: None,
+            notice_listener: None,
         })
     }
 
@@ -87,14 +87,14 @@ impl Client {
     /// setting.
     #[must_use]
     pub fn with_stale_reads(&self, is_stale: bool) -> Self {
-        Self { is_stale, ..self.clone() }
+        Self { allows_stale_reads: is_stale, ..self.clone() }
     }
 
     /// Returns a clone that calls `listener` when a call is delayed, so that you can log the
     /// reason.
     #[must_use]
     pub fn on_notice(&self, listener: impl Fn(Notice<'_>) + Send + Sync + 'static) -> Self {
-        Self { listener: Some(Arc::new(listener)), ..self.clone() }
+        Self { notice_listener: Some(Arc::new(listener)), ..self.clone() }
     }
 
     /// Sets whether the nodes are proposers or learners, which serve the list under different HTTP
@@ -106,12 +106,12 @@ impl Client {
     }
 
     /// Builds a `GET` request that allows a stale result if this client does.
-    pub(crate) fn get_call(&self, path: impl Into<String>) -> Call {
-        Call::get(path).stale(self.is_stale)
+    pub(crate) fn get_request_with_consistency(&self, path: impl Into<String>) -> Call {
+        Call::get(path).with_stale_consistency(self.allows_stale_reads)
     }
 
     pub(crate) fn notify(&self, notice: Notice<'_>) {
-        if let Some(listener) = &self.listener {
+        if let Some(listener) = &self.notice_listener {
             listener(notice);
         }
     }

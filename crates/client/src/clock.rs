@@ -11,13 +11,13 @@ pub fn uptime() -> Duration {
     if let Some(time) = crate::tests::virtual_uptime() {
         return time;
     }
-    read()
+    read_system_uptime()
 }
 
 /// Uses the raw monotonic clock, because NTP cannot change its rate. That clock stops during a
 /// suspend, so this adds the suspended time, which is `Boottime` minus `Monotonic`.
 #[cfg(target_os = "linux")]
-fn read() -> Duration {
+fn read_system_uptime() -> Duration {
     use rustix::time::{ClockId, clock_gettime};
 
     let now = |clock| Duration::try_from(clock_gettime(clock)).unwrap_or_default();
@@ -27,12 +27,12 @@ fn read() -> Duration {
 /// Returns the time since the first call. The monotonic clock may miss a suspend, and the wall
 /// clock may jump back, so each call adds the larger of the two clocks' advances.
 #[cfg(not(target_os = "linux"))]
-fn read() -> Duration {
+fn read_system_uptime() -> Duration {
     use std::sync::{Mutex, PoisonError};
     use std::time::{Instant, SystemTime};
 
-    static LAST: Mutex<Option<(Instant, SystemTime, Duration)>> = Mutex::new(None);
-    let mut last = LAST.lock().unwrap_or_else(PoisonError::into_inner);
+    static PREVIOUS_READING: Mutex<Option<(Instant, SystemTime, Duration)>> = Mutex::new(None);
+    let mut last = PREVIOUS_READING.lock().unwrap_or_else(PoisonError::into_inner);
     let steady = Instant::now();
     let wall = SystemTime::now();
     let total = last.map_or(Duration::ZERO, |(steady_before, wall_before, total)| {

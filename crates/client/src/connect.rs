@@ -17,7 +17,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long an idle connection is kept. Shorter than the nodes' own idle timeout, so that a write
 /// is never sent on a connection that the node is just closing.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
+const IDLE_CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The longest URL that the `http` crate accepts.
 const URL_BYTES_MAX: usize = 65_534;
@@ -37,7 +37,7 @@ impl Client {
     pub fn builder(urls: impl IntoIterator<Item = impl AsRef<str>>) -> Builder {
         let urls = urls.into_iter().map(|url| url.as_ref().trim().to_owned());
         let urls = urls.filter(|url| !url.is_empty()).collect();
-        Builder { urls, ca: None, identity: None, token: None }
+        Builder { urls, ca_pem: None, client_identity_pem: None, token: None }
     }
 }
 
@@ -46,20 +46,20 @@ impl Client {
 #[must_use]
 pub struct Builder {
     urls: Vec<String>,
-    ca: Option<Vec<u8>>,
-    identity: Option<Vec<u8>>,
+    ca_pem: Option<Vec<u8>>,
+    client_identity_pem: Option<Vec<u8>>,
     token: Option<String>,
 }
 
 impl Builder {
     /// Trusts only the CAs in this PEM text, and not those of the system.
     pub fn ca(self, pem: impl Into<Vec<u8>>) -> Self {
-        Self { ca: Some(pem.into()), ..self }
+        Self { ca_pem: Some(pem.into()), ..self }
     }
 
     /// Presents this client certificate to the nodes. Both `chain` and `key` are PEM texts.
     pub fn certificate(self, chain: impl AsRef<[u8]>, key: impl AsRef<[u8]>) -> Self {
-        Self { identity: Some([chain.as_ref(), key.as_ref()].join(&b'\n')), ..self }
+        Self { client_identity_pem: Some([chain.as_ref(), key.as_ref()].join(&b'\n')), ..self }
     }
 
     /// Sends this bearer token with each request. White space around the token is ignored.
@@ -81,43 +81,51 @@ impl Builder {
             .redirect(redirect::Policy::none())
             .retry(retry::never())
             .connect_timeout(CONNECT_TIMEOUT)
-            .pool_idle_timeout(IDLE_TIMEOUT);
-        if let Some(pem) = &self.ca {
+            .pool_idle_timeout(IDLE_CONNECTION_TIMEOUT);
+        if let Some(pem) = &self.ca_pem {
             let pem = pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(pem);
             let all = Certificate::from_pem_bundle(pem).ok().filter(|all| !all.is_empty());
-            let wrong = || invalid("the CA is no PEM certificate; give the content of ca.crt");
+            let wrong =
+                || invalid_input_error("the CA is no PEM certificate; give the content of ca.crt");
             http = http.tls_certs_only(all.ok_or_else(wrong)?);
         } else if urls.iter().all(|url| url.starts_with("http:")) {
             // No URL uses TLS, so skip loading the system's CAs: the system may have none.
             http = http.tls_certs_only([]);
         }
-        if let Some(pem) = &self.identity {
-            let wrong = |_| invalid("the certificate and its key must be PEM texts");
+        if let Some(pem) = &self.client_identity_pem {
+            let wrong = |_| invalid_input_error("the certificate and its key must be PEM texts");
             http = http.identity(Identity::from_pem(pem).map_err(wrong)?);
         }
         if let Some(token) = &self.token {
-            let wrong = |_| invalid("the token has characters that are not allowed");
+            let wrong = |_| invalid_input_error("the token has characters that are not allowed");
             let mut bearer = HeaderValue::try_from(format!("Bearer {token}")).map_err(wrong)?;
             bearer.set_sensitive(true);
             http = http.default_headers(HeaderMap::from_iter([(AUTHORIZATION, bearer)]));
         }
-        let http = http
-            .build()
-            .map_err(|error| invalid(format!("cannot set up TLS: {}", cause(&error))))?;
-        Client::with_transports(urls.into_iter().map(|url| Node { http: http.clone(), url }))
+        let http = http.build().map_err(|error| {
+            invalid_input_error(format!("cannot set up TLS: {}", root_cause(&error)))
+        })?;
+        Client::with_transports(
+            urls.into_iter().map(|url| ReqwestTransport { http: http.clone(), url }),
+        )
     }
 
     /// Validates a node's URL, and returns it normalized, without a trailing slash.
     fn validate_url(&self, text: &str) -> Result<String> {
         if text.contains('@') {
-            return Err(invalid("a URL cannot have a user or a password; give a token"));
+            return Err(invalid_input_error(
+                "a URL cannot have a user or a password; give a token",
+            ));
         }
         let is_usable =
             |url: &Url| matches!(url.scheme(), "http" | "https") && !text.contains(['?', '#']);
         let url = Url::parse(text).ok().filter(is_usable);
-        let url = url.ok_or_else(|| invalid(format!("`{text}` is not like http://host:port")))?;
-        if url.scheme() == "http" && (self.ca.is_some() || self.identity.is_some()) {
-            return Err(invalid(format!("`{text}` must begin with https to use certificates")));
+        let url = url
+            .ok_or_else(|| invalid_input_error(format!("`{text}` is not like http://host:port")))?;
+        if url.scheme() == "http" && (self.ca_pem.is_some() || self.client_identity_pem.is_some()) {
+            return Err(invalid_input_error(format!(
+                "`{text}` must begin with https to use certificates"
+            )));
         }
         Ok(url.as_str().trim_end_matches('/').to_owned())
     }
@@ -130,12 +138,12 @@ impl fmt::Debug for Builder {
 }
 
 /// The default transport to one node.
-struct Node {
+struct ReqwestTransport {
     http: reqwest::Client,
     url: String,
 }
 
-impl Transport for Node {
+impl Transport for ReqwestTransport {
     fn url(&self) -> &str {
         &self.url
     }
@@ -154,12 +162,14 @@ impl Transport for Node {
             // key.
             let url =
                 Url::parse(&url).ok().filter(|parsed| parsed.path().ends_with(head.uri.path()));
-            let url = url.ok_or_else(|| invalid("use a transaction for the keys `.` and `..`"))?;
+            let url = url.ok_or_else(|| {
+                invalid_input_error("use a transaction for the keys `.` and `..`")
+            })?;
             let sent = self.http.request(head.method, url).headers(head.headers).body(body).send();
             let mut received = sent.await.map_err(|error| self.classify_error(&error))?;
             let status = received.status();
             let headers = std::mem::take(received.headers_mut());
-            let broken = |error| Error::maybe_sent(ErrorKind::NoResponse, cause(&error));
+            let broken = |error| Error::maybe_sent(ErrorKind::NoResponse, root_cause(&error));
             let mut response = Response::new(received.bytes_stream().map_err(broken).boxed());
             *response.status_mut() = status;
             *response.headers_mut() = headers;
@@ -168,11 +178,11 @@ impl Transport for Node {
     }
 }
 
-impl Node {
+impl ReqwestTransport {
     /// Converts an error of reqwest. Only a failure to connect proves that nothing was sent.
     fn classify_error(&self, error: &reqwest::Error) -> Error {
         let node = describe_node(self);
-        let cause = cause(error);
+        let cause = root_cause(error);
         let is_certificate_rejected = matches!(
             cause.downcast_ref(),
             Some(rustls::Error::InvalidCertificate(_) | rustls::Error::AlertReceived(_))
@@ -190,7 +200,7 @@ impl Node {
 }
 
 /// Returns the innermost source of `error`, which has the most specific message.
-fn cause(error: &reqwest::Error) -> &(dyn StdError + 'static) {
+fn root_cause(error: &reqwest::Error) -> &(dyn StdError + 'static) {
     let first: &(dyn StdError + 'static) = error;
     let causes = iter::successors(Some(first), |&error| {
         // `io::Error::source` skips the error that it wraps, so unwrap that error explicitly.
@@ -202,6 +212,6 @@ fn cause(error: &reqwest::Error) -> &(dyn StdError + 'static) {
     causes.last().unwrap_or(first)
 }
 
-fn invalid(message: impl fmt::Display) -> Error {
+fn invalid_input_error(message: impl fmt::Display) -> Error {
     Error::not_sent(ErrorKind::InvalidInput, message)
 }

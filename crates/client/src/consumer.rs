@@ -14,9 +14,9 @@ const BATCH_EVENTS_MAX: usize = 100;
 
 /// A consumer that sees only values with other names still stores its position after skipping this
 /// many values. Otherwise retention could delete the values at the stored position.
-const STORE_POSITION_AFTER_VALUES: u64 = 100;
+const STORE_POSITION_AFTER_SKIPPED_VALUES: u64 = 100;
 /// A consumer that has skipped fewer values stores its position after this time.
-const STORE_POSITION_AFTER: Duration = Duration::from_secs(10);
+const STORE_POSITION_AFTER_TIME: Duration = Duration::from_secs(10);
 
 impl Client {
     /// Returns a consumer of the events whose names begin with `prefix`. The consumer stores its
@@ -35,7 +35,7 @@ impl Client {
     /// ```
     pub fn consume(&self, name: impl AsRef<[u8]>, prefix: impl AsRef<[u8]>) -> Consumer {
         let [name, prefix] = [name.as_ref(), prefix.as_ref()].map(Bytes::copy_from_slice);
-        Consumer { client: self.with_stale_reads(false), name, prefix, reader: None }
+        Consumer { client: self.with_stale_reads(false), position_key: name, prefix, reader: None }
     }
 }
 
@@ -48,21 +48,21 @@ impl Client {
 #[must_use = "it reads nothing until you call `next`"]
 pub struct Consumer {
     client: Client,
-    name: Bytes,
+    position_key: Bytes,
     prefix: Bytes,
     /// The reader of a `next` call that has not found an event yet. `None` makes the next call load
     /// the stored position again.
-    reader: Option<Reader>,
+    reader: Option<PositionedReader>,
 }
 
 /// Reads events, starting at the position that was loaded from the consumer's key.
 #[derive(Debug)]
-struct Reader {
+struct PositionedReader {
     events: Events,
     /// The revision of the consumer's key when it was loaded, or 0 if the key did not exist.
-    revision: u64,
+    position_key_revision: u64,
     /// The list index of the stored position.
-    index: u64,
+    stored_index: u64,
     /// When the stored position was loaded.
     loaded_at: Instant,
 }
@@ -74,9 +74,9 @@ pub struct EventBatch {
     /// Between 1 and 100 events, in the order of the list.
     pub events: Vec<Event>,
     /// The revision of the consumer's key that a commit requires.
-    revision: u64,
+    position_key_revision: u64,
     /// The position after the events, which a commit writes into the consumer's key.
-    cursor: String,
+    next_cursor: String,
 }
 
 impl Consumer {
@@ -92,9 +92,14 @@ impl Consumer {
             let is_freshly_loaded = self.reader.is_none();
             let reader = match &mut self.reader {
                 Some(reader) => reader,
-                None => self.reader.insert(self.load().await?),
+                None => self.reader.insert(self.open_reader_at_stored_position().await?),
             };
-            let Reader { revision, index, loaded_at, .. } = *reader;
+            let PositionedReader {
+                position_key_revision: revision,
+                stored_index: index,
+                loaded_at,
+                ..
+            } = *reader;
             let page = match reader.events.next_page().await {
                 Ok(Some(page)) => page.into_inner(),
                 Err(error) if is_freshly_loaded => return Err(error),
@@ -105,14 +110,18 @@ impl Consumer {
                     continue;
                 }
             };
-            let batch = EventBatch { events: page.events, revision, cursor: page.cursor };
+            let batch = EventBatch {
+                events: page.events,
+                position_key_revision: revision,
+                next_cursor: page.cursor,
+            };
             if !batch.events.is_empty() {
                 self.reader = None;
                 return Ok(batch);
             }
             let skipped_values = page.next_index.saturating_sub(index);
-            if skipped_values >= STORE_POSITION_AFTER_VALUES
-                || skipped_values > 0 && loaded_at.elapsed() >= STORE_POSITION_AFTER
+            if skipped_values >= STORE_POSITION_AFTER_SKIPPED_VALUES
+                || skipped_values > 0 && loaded_at.elapsed() >= STORE_POSITION_AFTER_TIME
             {
                 self.commit(&batch, Txn::new()).await?;
             }
@@ -131,23 +140,32 @@ impl Consumer {
             return Err(Error::new(ErrorKind::InvalidInput, "a commit cannot have `or_else`"));
         }
         self.reader = None;
-        let txn = txn.when(Condition::revision(&self.name, batch.revision));
-        Ok(self.client.txn(&txn.then(Op::put(&self.name, &batch.cursor))).await?.succeeded)
+        let txn = txn.when(Condition::revision(&self.position_key, batch.position_key_revision));
+        Ok(self
+            .client
+            .txn(&txn.then(Op::put(&self.position_key, &batch.next_cursor)))
+            .await?
+            .succeeded)
     }
 
     /// Reads the stored position, and creates a reader that starts there.
-    async fn load(&self) -> Result<Reader> {
-        let events = self.client.events(&self.prefix).page_limit(BATCH_EVENTS_MAX).follow();
-        let Some(key) = self.client.get(&self.name).await? else {
-            return Ok(Reader { events, revision: 0, index: 0, loaded_at: Instant::now() });
+    async fn open_reader_at_stored_position(&self) -> Result<PositionedReader> {
+        let events = self.client.events(&self.prefix).with_page_limit(BATCH_EVENTS_MAX).follow();
+        let Some(key) = self.client.get(&self.position_key).await? else {
+            return Ok(PositionedReader {
+                events,
+                position_key_revision: 0,
+                stored_index: 0,
+                loaded_at: Instant::now(),
+            });
         };
         let cursor = key.text().unwrap_or_default();
         let index = cursor.split_once('-').and_then(|(index, _)| index.parse().ok());
         let wrong = || Error::new(ErrorKind::InvalidInput, "the consumer's key has no cursor");
-        Ok(Reader {
+        Ok(PositionedReader {
             events: events.after(cursor),
-            revision: key.revision,
-            index: index.ok_or_else(wrong)?,
+            position_key_revision: key.revision,
+            stored_index: index.ok_or_else(wrong)?,
             loaded_at: Instant::now(),
         })
     }

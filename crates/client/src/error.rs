@@ -11,10 +11,10 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 /// A failed call. Base decisions on its [kind](Self::kind) and [outcome](Self::outcome). The
 /// message is meant for people, and can change between versions.
 #[derive(Clone)]
-pub struct Error(pub(crate) Box<Details>);
+pub struct Error(pub(crate) Box<ErrorDetails>);
 
 #[derive(Clone)]
-pub(crate) struct Details {
+pub(crate) struct ErrorDetails {
     pub(crate) kind: ErrorKind,
     pub(crate) outcome: Outcome,
     pub(crate) message: String,
@@ -178,7 +178,13 @@ impl Error {
     pub(crate) fn new(kind: ErrorKind, message: impl fmt::Display) -> Self {
         let outcome = Outcome::NotApplied;
         let message = message.to_string();
-        Self(Box::new(Details { kind, outcome, message, problem: None, idempotency_key: None }))
+        Self(Box::new(ErrorDetails {
+            kind,
+            outcome,
+            message,
+            problem: None,
+            idempotency_key: None,
+        }))
     }
 
     pub(crate) fn invalid_response(why: impl fmt::Display) -> Self {

@@ -4,7 +4,7 @@ use tokio::time::sleep;
 
 use crate::client::{Outage, RETRY_PAUSE};
 use crate::failover::Call;
-use crate::values::{POLL_MAX, POLL_MIN};
+use crate::values::{LONG_POLL_TIMEOUT_MAX, LONG_POLL_TIMEOUT_MIN};
 use crate::wire::url_encode;
 use crate::{Client, EventsPage, Response, Result};
 
@@ -29,12 +29,12 @@ impl Client {
 pub struct Events {
     client: Client,
     /// The request for a page, without the position.
-    call: Call,
-    from: Option<u64>,
+    page_request: Call,
+    start_index: Option<u64>,
     cursor: Option<String>,
-    follows: bool,
+    follows_list_end: bool,
     /// The highest index that was delivered when the reader began.
-    newest: Option<u64>,
+    last_index_at_start: Option<u64>,
     has_ended: bool,
     /// Whether the previous `next_page` call completed, so that the next request may be a long
     /// poll.
@@ -45,14 +45,16 @@ pub struct Events {
 impl Events {
     /// `option` is the query parameter that selects the events: `prefix` or `key`.
     fn new(client: &Client, option: &str, name: &[u8]) -> Self {
-        let call = client.get_call("/events").option(option, Some(url_encode(name)));
+        let call = client
+            .get_request_with_consistency("/events")
+            .with_query_parameter(option, Some(url_encode(name)));
         Self {
             client: client.clone(),
-            call,
-            from: None,
+            page_request: call,
+            start_index: None,
             cursor: None,
-            follows: false,
-            newest: None,
+            follows_list_end: false,
+            last_index_at_start: None,
             has_ended: false,
             may_long_poll: false,
             outage: Outage::default(),
@@ -61,25 +63,30 @@ impl Events {
 
     /// Starts at this index of the list.
     pub fn from(self, index: u64) -> Self {
-        Self { from: Some(index), cursor: None, ..self }
+        Self { start_index: Some(index), cursor: None, ..self }
     }
 
     /// Continues after the page that had this [`EventsPage::cursor`].
     pub fn after(self, cursor: &str) -> Self {
-        Self { from: None, cursor: Some(cursor.to_owned()), ..self }
+        Self { start_index: None, cursor: Some(cursor.to_owned()), ..self }
     }
 
     /// Makes the reader wait for new events instead of ending at the newest one. It also keeps
     /// waiting while no node responds.
     pub fn follow(self) -> Self {
-        let client = self.client.with_timeout(self.client.timeout.clamp(POLL_MIN, POLL_MAX));
+        let client = self
+            .client
+            .with_timeout(self.client.timeout.clamp(LONG_POLL_TIMEOUT_MIN, LONG_POLL_TIMEOUT_MAX));
         // A long poll looks like a hanging node, and must not make the client's other calls switch
         // nodes.
-        Self { client: client.with_separate_preferred_node(), follows: true, ..self }
+        Self { client: client.with_separate_preferred_node(), follows_list_end: true, ..self }
     }
 
-    pub(crate) fn page_limit(self, events_max: usize) -> Self {
-        Self { call: self.call.option("limit", Some(events_max)), ..self }
+    pub(crate) fn with_page_limit(self, events_max: usize) -> Self {
+        Self {
+            page_request: self.page_request.with_query_parameter("limit", Some(events_max)),
+            ..self
+        }
     }
 
     /// Returns the next page, which may be empty, or `None` at the end. After an error, or if you
@@ -89,19 +96,25 @@ impl Events {
     /// [`ListReplaced`](crate::ErrorKind::ListReplaced) if a restore has lost values that the
     /// reader had already passed.
     pub async fn next_page(&mut self) -> Result<Option<Response<EventsPage>>> {
-        if self.has_ended && !self.follows {
+        if self.has_ended && !self.follows_list_end {
             return Ok(None);
         }
         // After a dropped call, request a page without waiting. Otherwise a caller that always
         // drops the long poll would never advance the cursor.
-        let waits = self.follows && std::mem::take(&mut self.may_long_poll);
+        let waits = self.follows_list_end && std::mem::take(&mut self.may_long_poll);
         let wait_ms = waits.then_some(self.client.timeout.as_millis() / 2);
-        let call = self.call.clone().option("from", self.from).option("wait_ms", wait_ms);
-        let call =
-            call.option("cursor", self.cursor.as_ref().map(|cursor| url_encode(cursor.as_bytes())));
+        let call = self
+            .page_request
+            .clone()
+            .with_query_parameter("from", self.start_index)
+            .with_query_parameter("wait_ms", wait_ms);
+        let call = call.with_query_parameter(
+            "cursor",
+            self.cursor.as_ref().map(|cursor| url_encode(cursor.as_bytes())),
+        );
         let page: Response<EventsPage> = loop {
             match self.client.call(call.clone()).await {
-                Err(error) if self.follows && self.client.should_retry_after(&error) => {
+                Err(error) if self.follows_list_end && self.client.should_retry_after(&error) => {
                     self.outage.record_failure(&self.client, &error)
                 }
                 page => break page?,
@@ -109,10 +122,11 @@ impl Events {
             sleep(RETRY_PAUSE).await;
         };
         self.outage.end(&self.client);
-        self.from = None;
+        self.start_index = None;
         self.cursor = Some(page.cursor.clone());
         self.may_long_poll = true;
-        self.has_ended = page.next_index > *self.newest.get_or_insert(page.delivered_index);
+        self.has_ended =
+            page.next_index > *self.last_index_at_start.get_or_insert(page.delivered_index);
         Ok(Some(page))
     }
 }

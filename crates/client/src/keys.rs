@@ -25,14 +25,17 @@ impl Client {
     /// Writes a key when you await the returned [`Put`]. The write is applied at most once, even if
     /// the client retries it on other nodes.
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Put<'_> {
-        let call = Call::new(Effect::Write, Method::PUT, path(key.as_ref()));
+        let call = Call::new(Effect::Write, Method::PUT, key_url_path(key.as_ref()));
         Put { client: self, call: call.body(Bytes::copy_from_slice(value.as_ref())), lease: None }
     }
 
     /// Deletes a key when you await the returned [`Delete`]. The deletion is applied at most once,
     /// even if the client retries it. Fails with [`ErrorKind::NotFound`] if the key does not exist.
     pub fn delete(&self, key: impl AsRef<[u8]>) -> Delete<'_> {
-        Delete { client: self, call: Call::new(Effect::Write, Method::DELETE, path(key.as_ref())) }
+        Delete {
+            client: self,
+            call: Call::new(Effect::Write, Method::DELETE, key_url_path(key.as_ref())),
+        }
     }
 
     /// Reads up to `limit` versions of a key, newest first. With `before`, reads only versions
@@ -46,8 +49,9 @@ impl Client {
     ) -> Result<Response<History>> {
         let key = url_encode(key.as_ref());
         let limit = limit.min(PAGE_ITEMS_MAX);
-        let call = self.get_call(format!("/store/history?key={key}&limit={limit}"));
-        self.call(call.option("before", before)).await
+        let call =
+            self.get_request_with_consistency(format!("/store/history?key={key}&limit={limit}"));
+        self.call(call.with_query_parameter("before", before)).await
     }
 
     /// Discards the history of all keys before `revision`. Reads and watches of earlier revisions
@@ -62,7 +66,11 @@ impl Client {
         if key.is_empty() {
             return Err(Error::new(ErrorKind::InvalidInput, "a key cannot be empty"));
         }
-        self.call(self.get_call(path(key)).option("revision", revision)).await
+        self.call(
+            self.get_request_with_consistency(key_url_path(key))
+                .with_query_parameter("revision", revision),
+        )
+        .await
     }
 }
 
@@ -98,7 +106,12 @@ impl<'c> IntoFuture for Put<'c> {
     type IntoFuture = BoxFuture<'c, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.client.write(self.call.option("lease", self.lease), None))
+        Box::pin(
+            self.client.write_with_idempotency_key(
+                self.call.with_query_parameter("lease", self.lease),
+                None,
+            ),
+        )
     }
 }
 
@@ -122,7 +135,7 @@ impl<'c> IntoFuture for Delete<'c> {
     type IntoFuture = BoxFuture<'c, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.client.write(self.call, None))
+        Box::pin(self.client.write_with_idempotency_key(self.call, None))
     }
 }
 
@@ -134,7 +147,7 @@ fn none_if_not_found(found: Result<Response<Entry>>) -> Result<Option<Entry>> {
 }
 
 /// Returns the URL path of `key`.
-fn path(key: &[u8]) -> String {
+fn key_url_path(key: &[u8]) -> String {
     let key = url_encode(key);
     // HTTP clients and proxies would turn `a/../b` into `b`.
     let has_dots = key.split('/').any(|part| matches!(part, "." | ".."));
@@ -147,8 +160,8 @@ mod tests {
 
     #[test]
     fn a_key_keeps_its_slashes_in_a_path() {
-        assert_eq!(path(b"config/my db?"), "/keys/config/my%20db%3F");
-        assert_eq!(path("größe".as_bytes()), "/keys/gr%C3%B6%C3%9Fe");
-        assert_eq!(path(b"a/../b"), "/keys/a%2F..%2Fb");
+        assert_eq!(key_url_path(b"config/my db?"), "/keys/config/my%20db%3F");
+        assert_eq!(key_url_path("größe".as_bytes()), "/keys/gr%C3%B6%C3%9Fe");
+        assert_eq!(key_url_path(b"a/../b"), "/keys/a%2F..%2Fb");
     }
 }

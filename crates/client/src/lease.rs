@@ -33,17 +33,17 @@ impl Client {
     /// Renews the lease with this `id`, and returns a [`Lease`] for it. Fails with
     /// [`ErrorKind::NotFound`] if the lease has expired or was revoked.
     pub async fn renew(&self, id: i64) -> Result<Response<Lease>> {
-        self.request_lease(renewal(id), 0).await
+        self.request_lease(renewal_request(id), 0).await
     }
 
     /// Revokes a lease, which deletes all keys that are attached to it.
     pub async fn revoke(&self, id: i64) -> Result<Response<Written>> {
-        self.call(Call::new(Effect::Write, Method::DELETE, path(id))).await
+        self.call(Call::new(Effect::Write, Method::DELETE, lease_url_path(id))).await
     }
 
     /// Reads the remaining time of a lease, and the keys that are attached to it.
     pub async fn lease_status(&self, id: i64) -> Result<Response<LeaseStatus>> {
-        self.call(Call::get(path(id))).await
+        self.call(Call::get(lease_url_path(id))).await
     }
 
     /// Creates a lease, and retries as `effect` allows. Locks pass `Effect::None`, which retries
@@ -60,13 +60,13 @@ impl Client {
     async fn request_lease(&self, call: Call, seconds: u64) -> Result<Response<Lease>> {
         let sent = uptime();
         let Response { content: Granted { id, ttl }, json } = self.call(call).await?;
-        let term = Term { ttl: Duration::from_secs(seconds), ends: sent };
+        let term = LeaseLifetime { ttl: Duration::from_secs(seconds), earliest_expiry: sent };
         let lease = Lease {
             client: self.with_separate_preferred_node(),
             id,
-            term: Arc::new(Mutex::new(term)),
+            lifetime: Arc::new(Mutex::new(term)),
         };
-        lease.term().extend(sent, ttl);
+        lease.lock_lifetime().record_renewal(sent, ttl);
         Ok(Response { content: lease, json })
     }
 }
@@ -77,24 +77,24 @@ impl Client {
 pub struct Lease {
     client: Client,
     id: i64,
-    term: Arc<Mutex<Term>>,
+    lifetime: Arc<Mutex<LeaseLifetime>>,
 }
 
 /// The local, conservative view of a lease's lifetime.
 #[derive(Debug)]
-struct Term {
+struct LeaseLifetime {
     ttl: Duration,
     /// The earliest time at which the lease can expire, on the clock of [`uptime`].
-    ends: Duration,
+    earliest_expiry: Duration,
 }
 
-impl Term {
+impl LeaseLifetime {
     /// Records a grant or renewal of `seconds`. The time counts from when the request was `sent`,
     /// because the cluster may have applied the request long before its response arrived.
-    fn extend(&mut self, sent: Duration, seconds: u64) {
+    fn record_renewal(&mut self, sent: Duration, seconds: u64) {
         let ttl = Duration::from_secs(seconds);
         self.ttl = self.ttl.max(ttl);
-        self.ends = self.ends.max(sent.saturating_add(ttl));
+        self.earliest_expiry = self.earliest_expiry.max(sent.saturating_add(ttl));
     }
 }
 
@@ -108,7 +108,7 @@ impl Lease {
     /// Returns how long the lease lasts after a renewal.
     #[must_use]
     pub fn ttl(&self) -> Duration {
-        self.term().ttl
+        self.lock_lifetime().ttl
     }
 
     /// Returns how much longer the lease is guaranteed to last, unless it is revoked. Time in which
@@ -122,8 +122,8 @@ impl Lease {
     /// revoked.
     pub async fn renew(&self) -> Result<Response<Granted>> {
         let sent = uptime();
-        let granted: Response<Granted> = self.client.call(renewal(self.id)).await?;
-        self.term().extend(sent, granted.ttl);
+        let granted: Response<Granted> = self.client.call(renewal_request(self.id)).await?;
+        self.lock_lifetime().record_renewal(sent, granted.ttl);
         Ok(granted)
     }
 
@@ -143,12 +143,12 @@ impl Lease {
         }
     }
 
-    fn term(&self) -> MutexGuard<'_, Term> {
-        self.term.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_lifetime(&self) -> MutexGuard<'_, LeaseLifetime> {
+        self.lifetime.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns whether a third of the TTL has passed since the last renewal.
-    fn is_due(&self) -> bool {
+    fn is_renewal_due(&self) -> bool {
         self.time_left() <= self.ttl() / 3 * 2
     }
 }
@@ -158,7 +158,7 @@ impl Lease {
     /// Returns the earliest time at which the lease can expire, as an uptime of this machine.
     #[must_use]
     pub fn expires(&self) -> Duration {
-        self.term().ends
+        self.lock_lifetime().earliest_expiry
     }
 
     /// Waits until a renewal is due, and renews the lease once. Retries after temporary errors.
@@ -166,7 +166,7 @@ impl Lease {
         let mut outage = Outage::default();
         loop {
             sleep(RENEWAL_CHECK_INTERVAL).await;
-            if !self.is_due() {
+            if !self.is_renewal_due() {
                 continue;
             }
             match self.renew().await {
@@ -185,7 +185,7 @@ impl Lease {
         let mut why = "it was not renewed in time".to_owned();
         let safe_time_left = || self.time_left().saturating_sub(self.ttl() / SAFETY_MARGIN_DIVISOR);
         while !safe_time_left().is_zero() {
-            if self.is_due() {
+            if self.is_renewal_due() {
                 let preferred = self.client.preferred_node();
                 match timeout(
                     safe_time_left().min(self.ttl() / RENEWAL_TIMEOUT_DIVISOR),
@@ -198,7 +198,7 @@ impl Lease {
                         return Err(Error::new(ErrorKind::LockLost, error));
                     }
                     Ok(Err(error)) => why = error.to_string(),
-                    Err(_) => self.client.avoid(preferred),
+                    Err(_) => self.client.stop_preferring_node(preferred),
                 }
             }
             sleep(RENEWAL_CHECK_INTERVAL.min(safe_time_left())).await;
@@ -213,17 +213,17 @@ impl Lease {
         if client.timeout.is_zero() {
             return Ok(());
         }
-        match client.ask(&Call::new(Effect::None, Method::DELETE, path(self.id))).await {
+        match client.ask(&Call::new(Effect::None, Method::DELETE, lease_url_path(self.id))).await {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
             Ok(_) | Err(_) => Ok(()),
         }
     }
 }
 
-fn renewal(id: i64) -> Call {
-    Call::new(Effect::None, Method::POST, path(id))
+fn renewal_request(id: i64) -> Call {
+    Call::new(Effect::None, Method::POST, lease_url_path(id))
 }
 
-fn path(id: i64) -> String {
+fn lease_url_path(id: i64) -> String {
     format!("/leases/{id}")
 }

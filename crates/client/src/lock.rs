@@ -31,7 +31,7 @@ impl Client {
             name: name.into(),
             holder: String::new(),
             ttl: Duration::from_secs(15),
-            wait: FOREVER,
+            wait_timeout: FOREVER,
         }
     }
 }
@@ -45,7 +45,7 @@ pub struct LockRequest {
     name: String,
     holder: String,
     ttl: Duration,
-    wait: Duration,
+    wait_timeout: Duration,
 }
 
 impl LockRequest {
@@ -58,7 +58,7 @@ impl LockRequest {
     /// Sets how long to wait for the lock before failing with [`ErrorKind::LockTaken`]. By default,
     /// the request waits forever.
     pub fn wait(self, wait: Duration) -> Self {
-        Self { wait: wait.min(FOREVER), ..self }
+        Self { wait_timeout: wait.min(FOREVER), ..self }
     }
 
     /// Sets a description of the holder, which `paxosd locks` and other waiters can see.
@@ -83,8 +83,10 @@ impl LockRequest {
         let mut revoke_guard = RevokeOnDrop(Some(lease.clone()));
         let output = match Box::pin(self.acquire(&lease)).await {
             Ok(lock) => {
-                let held = Box::pin(lock.hold(async { work(lock.clone()).await })).await;
-                held.map_err(|why| self.lost_error(why.kind(), &why).with_outcome(Outcome::Unknown))
+                let held = Box::pin(lock.run_while_held(async { work(lock.clone()).await })).await;
+                held.map_err(|why| {
+                    self.lock_lost_error(why.kind(), &why).with_outcome(Outcome::Unknown)
+                })
             }
             Err(error) => Err(error),
         };
@@ -102,7 +104,7 @@ impl LockRequest {
     /// Waits for the lock, and keeps `lease` alive meanwhile.
     #[doc(hidden)]
     pub async fn acquire(&self, lease: &Lease) -> Result<Lock> {
-        let lost_error = |why| self.lost_error(ErrorKind::LockLost, &why);
+        let lost_error = |why| self.lock_lost_error(ErrorKind::LockLost, &why);
         let lock = tokio::select! {
             biased;
             lock = self.wait_in_queue(lease) => lock?,
@@ -116,17 +118,17 @@ impl LockRequest {
         }
     }
 
-    fn lost_error(&self, kind: ErrorKind, why: &Error) -> Error {
+    fn lock_lost_error(&self, kind: ErrorKind, why: &Error) -> Error {
         Error::new(kind, format!("the lock {} may be lost: {why}", self.name))
     }
 
     /// Joins the lock's queue, and waits until no older key is left in it.
     async fn wait_in_queue(&self, lease: &Lease) -> Result<Lock> {
-        let deadline = Instant::now() + self.wait;
-        let lock = self.enqueue(lease).await?;
+        let deadline = Instant::now() + self.wait_timeout;
+        let lock = self.create_queue_key(lease).await?;
         let mut has_notified = false;
         loop {
-            let found = lock.predecessor(&self.name).await;
+            let found = lock.find_predecessor_in_queue(&self.name).await;
             let is_past_deadline = deadline <= Instant::now();
             match found {
                 Ok(None) => return Ok(lock),
@@ -153,7 +155,7 @@ impl LockRequest {
     }
 
     /// Creates this caller's key in the lock's queue.
-    async fn enqueue(&self, lease: &Lease) -> Result<Lock> {
+    async fn create_queue_key(&self, lease: &Lease) -> Result<Lock> {
         let key = format!("{}/{:x}", self.name, lease.id());
         // The transaction is safe to retry: if the response to the first attempt is lost, the
         // second attempt finds the key and reads it.
@@ -167,7 +169,12 @@ impl LockRequest {
             Some(found) => found.created_revision,
             None => return Err(Error::invalid_response("it names no key")),
         };
-        Ok(Lock { client: self.client.clone(), key, created, lease: lease.clone() })
+        Ok(Lock {
+            client: self.client.clone(),
+            key,
+            created_revision: created,
+            lease: lease.clone(),
+        })
     }
 }
 
@@ -189,7 +196,7 @@ pub struct Lock {
     client: Client,
     key: String,
     /// The revision that created `key`, which is its position in the queue.
-    created: u64,
+    created_revision: u64,
     lease: Lease,
 }
 
@@ -205,12 +212,12 @@ impl Lock {
     /// seen.
     #[must_use]
     pub const fn fencing_token(&self) -> u64 {
-        self.created
+        self.created_revision
     }
 
     /// Returns a condition that lets a transaction succeed only while the holder's key exists.
     pub fn is_held(&self) -> Condition {
-        Condition::created_revision(&self.key, self.created)
+        Condition::created_revision(&self.key, self.created_revision)
     }
 
     /// Waits until the holder's key is deleted, replaced or detached from its lease, and returns a
@@ -231,14 +238,14 @@ impl Lock {
             if !page.keys.iter().any(|entry| self.is_own_key(entry))
                 || change.await == Some(ChangeKind::Delete)
             {
-                return self.removal_error();
+                return self.key_removed_error();
             }
         }
     }
 
     /// Runs `work` while renewing the lease and watching the key. Drops `work` and fails as soon as
     /// the lock may be lost.
-    async fn hold<F: Future>(&self, work: F) -> Result<F::Output> {
+    async fn run_while_held<F: Future>(&self, work: F) -> Result<F::Output> {
         let mut work = pin!(work);
         let has_expired = || self.lease.time_left().is_zero();
         // Check the lease before every poll: after a suspend, the work can be woken before any
@@ -265,19 +272,20 @@ impl Lock {
 
     /// Returns the key directly before ours in the queue, and the revision at which it was read.
     /// `None` means that we hold the lock. Fails if our own key is gone.
-    async fn predecessor(&self, name: &str) -> Result<Option<(Entry, u64)>> {
+    async fn find_predecessor_in_queue(&self, name: &str) -> Result<Option<(Entry, u64)>> {
         let mut pages = self.client.keys(format!("{name}/"));
         let mut before = None;
         let mut has_own_key = false;
         while let Some(page) = pages.next_page().await? {
             has_own_key |= page.keys.iter().any(|entry| self.is_own_key(entry));
             // A key without a lease is not in the queue.
-            let is_older =
-                |entry: &Entry| entry.lease.is_some() && entry.created_revision < self.created;
+            let is_older = |entry: &Entry| {
+                entry.lease.is_some() && entry.created_revision < self.created_revision
+            };
             let older = page.keys.into_iter().filter(is_older).map(|entry| (entry, page.revision));
             before = older.chain(before).max_by_key(|(entry, _)| entry.created_revision);
         }
-        has_own_key.then_some(before).ok_or_else(|| self.removal_error())
+        has_own_key.then_some(before).ok_or_else(|| self.key_removed_error())
     }
 
     /// Waits for the first change of `key` after `revision`. Returns `None` if the watch failed, so
@@ -293,10 +301,10 @@ impl Lock {
     /// Returns whether `found` is the holder's key. The lease must match too, because other callers
     /// skip a key that has lost its lease.
     fn is_own_key(&self, found: &Entry) -> bool {
-        found.created_revision == self.created && found.lease == Some(self.lease.id())
+        found.created_revision == self.created_revision && found.lease == Some(self.lease.id())
     }
 
-    fn removal_error(&self) -> Error {
+    fn key_removed_error(&self) -> Error {
         let message = format!("somebody deleted or replaced {}, or ended its lease", self.key);
         Error::new(ErrorKind::LockLost, message)
     }

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::failover::{Call, Effect};
 use crate::wire::store::{LockStatus, Raised, Usage};
-use crate::wire::{AFTER_BYTES_MAX, PAGE_ITEMS_MAX, url_encode};
+use crate::wire::{AFTER_PARAMETER_BYTES_MAX, PAGE_ITEMS_MAX, url_encode};
 use crate::{Client, ErrorKind, LeaseStatus, Response, Result};
 
 /// The maximum number of leases in one prune request.
@@ -42,7 +42,7 @@ impl Client {
             match self.call::<Raised>(call.clone()).await {
                 // A node of an older version does not know the call, but the next one may.
                 Err(error) if error.kind() == ErrorKind::NotFound => {
-                    self.avoid(self.preferred_node());
+                    self.stop_preferring_node(self.preferred_node());
                 }
                 Err(error)
                     if error.problem().is_some_and(|problem| problem.status == Some(409)) =>
@@ -99,12 +99,12 @@ pub struct Overview {
 impl Overview {
     /// Reads the sizes of the largest folders and keys.
     pub async fn usage(&self) -> Result<Response<Usage>> {
-        self.client.call(self.call("/store/usage", self.limit)).await
+        self.client.call(self.page_request("/store/usage", self.limit)).await
     }
 
     /// Reads the first page without decoding it, for callers that only need its JSON.
     pub async fn first_page<T: Item>(&self) -> Result<Response<IgnoredAny>> {
-        self.client.call(self.call(T::PATH, self.limit)).await
+        self.client.call(self.page_request(T::PATH, self.limit)).await
     }
 
     /// Passes up to `limit` items to `visit`, and returns whether the store has more. This can take
@@ -113,14 +113,14 @@ impl Overview {
         let mut left = self.limit;
         let mut after = None;
         loop {
-            let call = self.call(T::PATH, left).option("after", after);
+            let call = self.page_request(T::PATH, left).with_query_parameter("after", after);
             let Page { items, has_more } = self.client.call::<Page<T>>(call).await?.into_inner();
             // Stop at a cursor that is too long for a URL, or empty, which would request the first
             // page again.
             after = items
                 .last()
                 .map(T::cursor)
-                .filter(|cursor| (1..=AFTER_BYTES_MAX).contains(&cursor.len()));
+                .filter(|cursor| (1..=AFTER_PARAMETER_BYTES_MAX).contains(&cursor.len()));
             for item in items {
                 visit(item);
                 left = left.saturating_sub(1);
@@ -131,8 +131,9 @@ impl Overview {
         }
     }
 
-    fn call(&self, path: &str, limit: u64) -> Call {
+    fn page_request(&self, path: &str, limit: u64) -> Call {
         let limit = limit.min(PAGE_ITEMS_MAX);
-        self.client.get_call(format!("{path}?limit={limit}&prefix={}", self.prefix))
+        self.client
+            .get_request_with_consistency(format!("{path}?limit={limit}&prefix={}", self.prefix))
     }
 }

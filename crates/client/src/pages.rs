@@ -4,12 +4,12 @@ use bytes::Bytes;
 
 use crate::failover::{Call, Effect};
 use crate::wire::range::{KeyValue, RangeRequest, RangeResponse};
-use crate::wire::{AFTER_BYTES_MAX, PAGE_ITEMS_MAX, url_encode};
+use crate::wire::{AFTER_PARAMETER_BYTES_MAX, PAGE_ITEMS_MAX, url_encode};
 use crate::{Client, ErrorKind, KeysPage, Response, Result};
 
 /// The maximum number of keys in a page that is read through etcd's API. It is small, because that
 /// API does not limit the bytes of a page.
-const RANGE_KEYS_MAX: u64 = 8;
+const ETCD_RANGE_PAGE_KEYS_MAX: u64 = 8;
 
 impl Client {
     /// Returns a reader of the keys that begin with `prefix`.
@@ -19,8 +19,8 @@ impl Client {
             prefix: prefix.as_ref().to_vec(),
             with_values: true,
             revision: None,
-            left: u64::MAX,
-            after: Some(Bytes::new()),
+            remaining_key_limit: u64::MAX,
+            last_returned_key: Some(Bytes::new()),
         }
     }
 }
@@ -36,9 +36,9 @@ pub struct Keys {
     with_values: bool,
     revision: Option<u64>,
     /// How many more keys the caller's limit allows.
-    left: u64,
+    remaining_key_limit: u64,
     /// The last key returned so far. Empty before the first page, and `None` after the last page.
-    after: Option<Bytes>,
+    last_returned_key: Option<Bytes>,
 }
 
 impl Keys {
@@ -54,30 +54,32 @@ impl Keys {
 
     /// Reads at most `keys_max` keys in total. Nodes refuse a limit of 0.
     pub fn limit(self, keys_max: u64) -> Self {
-        Self { left: keys_max, ..self }
+        Self { remaining_key_limit: keys_max, ..self }
     }
 
     /// Returns the next page, or `None` at the end. The first page may be empty. After an error,
     /// the next call requests the same page again.
     pub async fn next_page(&mut self) -> Result<Option<KeysPage>> {
-        let Some(after) = self.after.clone() else { return Ok(None) };
-        let mut page = match self.page_after(&after).await {
+        let Some(after) = self.last_returned_key.clone() else { return Ok(None) };
+        let mut page = match self.read_page_after(&after).await {
             // A stale read may have reached a learner that does not have the first page's revision
             // yet. Continue with linearizable reads.
             Err(error)
                 if error.kind() == ErrorKind::Refused
-                    && self.client.is_stale
+                    && self.client.allows_stale_reads
                     && !after.is_empty() =>
             {
-                self.client.is_stale = false;
-                self.page_after(&after).await?
+                self.client.allows_stale_reads = false;
+                self.read_page_after(&after).await?
             }
             page => page?,
         };
         page.revision = *self.revision.get_or_insert(page.revision);
-        self.left = self.left.saturating_sub(u64::try_from(page.keys.len()).unwrap_or(u64::MAX));
-        let last = page.keys.last().filter(|_| page.has_more && self.left > 0);
-        self.after = last.map(|it| it.key.clone());
+        self.remaining_key_limit = self
+            .remaining_key_limit
+            .saturating_sub(u64::try_from(page.keys.len()).unwrap_or(u64::MAX));
+        let last = page.keys.last().filter(|_| page.has_more && self.remaining_key_limit > 0);
+        self.last_returned_key = last.map(|it| it.key.clone());
         Ok(Some(page))
     }
 
@@ -95,40 +97,42 @@ impl Keys {
     /// Reads one page with a single request that asks for the entire limit.
     #[doc(hidden)]
     pub async fn first_page(&self) -> Result<Response<KeysPage>> {
-        self.client.call(self.call(b"", self.left)).await
+        self.client.call(self.page_request(b"", self.remaining_key_limit)).await
     }
 
-    async fn page_after(&self, after: &[u8]) -> Result<KeysPage> {
-        let call = self.call(after, self.left.min(PAGE_ITEMS_MAX));
-        if after.is_empty() || call.path.len() <= AFTER_BYTES_MAX {
+    async fn read_page_after(&self, after: &[u8]) -> Result<KeysPage> {
+        let call = self.page_request(after, self.remaining_key_limit.min(PAGE_ITEMS_MAX));
+        if after.is_empty() || call.path.len() <= AFTER_PARAMETER_BYTES_MAX {
             return Ok(self.client.call::<KeysPage>(call).await?.into_inner());
         }
-        Box::pin(self.range_after(after)).await
+        Box::pin(self.read_page_through_etcd_api(after)).await
     }
 
-    fn call(&self, after: &[u8], limit: u64) -> Call {
+    fn page_request(&self, after: &[u8], limit: u64) -> Call {
         let prefix = url_encode(&self.prefix);
         let after = url_encode(after);
         let values = self.with_values;
         let path = format!("/keys?values={values}&limit={limit}&prefix={prefix}&after={after}");
-        self.client.get_call(path).option("revision", self.revision)
+        self.client
+            .get_request_with_consistency(path)
+            .with_query_parameter("revision", self.revision)
     }
 
     /// Reads the page after a key that is too long for a URL. Uses etcd's API, which takes the key
     /// in the request body.
-    async fn range_after(&self, after: &[u8]) -> Result<KeysPage> {
-        let wanted = self.left.min(RANGE_KEYS_MAX);
+    async fn read_page_through_etcd_api(&self, after: &[u8]) -> Result<KeysPage> {
+        let wanted = self.remaining_key_limit.min(ETCD_RANGE_PAGE_KEYS_MAX);
         let revision = self.revision.unwrap_or(0);
         let mut range = RangeRequest {
             prefix: &self.prefix,
             after,
             limit: wanted,
             revision,
-            is_stale: self.client.is_stale,
+            allows_stale_reads: self.client.allows_stale_reads,
             with_values: self.with_values,
         };
         loop {
-            let call = Call::post(Effect::None, "/v3/kv/range", &range.body())?;
+            let call = Call::post(Effect::None, "/v3/kv/range", &range.to_json())?;
             let found = self.client.call::<RangeResponse>(call).await;
             // A stored key can be too long even for a range request. In that case, start after the
             // first half of the key.
@@ -141,7 +145,7 @@ impl Keys {
             }
             let RangeResponse { kvs, more } = found?.into_inner();
             let is_last = !more || kvs.is_empty();
-            let mut keys = kvs.into_iter().map(KeyValue::entry).collect::<Result<Vec<_>>>()?;
+            let mut keys = kvs.into_iter().map(KeyValue::into_entry).collect::<Result<Vec<_>>>()?;
             // A range that starts at a shortened key also returns `after`, and possibly earlier
             // keys.
             keys.retain(|entry| entry.key > after);

@@ -7,23 +7,23 @@ use crate::{Client, Error, ErrorKind, Response, Result, ValuesPage};
 
 /// Identifies the last value that a reader has read, by its index and its unique request id.
 #[derive(Debug, Clone)]
-pub(crate) struct Position {
+pub(crate) struct LastReadValue {
     index: u64,
     request_id: String,
     /// The id of the most recent history that is known to contain the value.
-    history: Option<String>,
+    verified_history: Option<String>,
 }
 
-impl Position {
+impl LastReadValue {
     pub(crate) const fn new(index: u64, request_id: String) -> Self {
-        Self { index, request_id, history: None }
+        Self { index, request_id, verified_history: None }
     }
 
     /// Returns the position of the page's last value. `None` if the page is empty, or comes from a
     /// node of an older version.
     pub(crate) fn after(page: &ValuesPage) -> Option<Self> {
         let last = Self::new(page.next_index().saturating_sub(1), page.last_request_id.clone()?);
-        Some(Self { history: page.history.clone(), ..last })
+        Some(Self { verified_history: page.history.clone(), ..last })
     }
 
     /// Returns whether this value is directly before `index`.
@@ -33,18 +33,19 @@ impl Position {
 
     /// Checks that `history` also contains this value, and fails with `ListReplaced` if it does
     /// not. If the history has changed, returns the index after the value.
-    pub(crate) async fn check(
+    pub(crate) async fn verify_in_history(
         &mut self,
         client: &Client,
         history: Option<&String>,
     ) -> Result<Option<u64>> {
-        if history.is_none_or(|history| self.history.as_ref() == Some(history)) {
+        if history.is_none_or(|history| self.verified_history.as_ref() == Some(history)) {
             return Ok(None);
         }
         let mut index = self.index;
         let page = loop {
-            let call = client.read_call(Some(index)).option("limit", Some(1));
-            let page: Result<Response<ValuesPage>> = client.call(call.stale(client.is_stale)).await;
+            let call = client.list_read_call(Some(index)).with_query_parameter("limit", Some(1));
+            let page: Result<Response<ValuesPage>> =
+                client.call(call.with_stale_consistency(client.allows_stale_reads)).await;
             // A restore leaves a gap of skipped indices. If the position is in such a gap, look for
             // the value just before the gap.
             match page.as_ref().err().and_then(Error::skipped) {
@@ -63,7 +64,9 @@ impl Position {
             Err(error) if error.kind() != ErrorKind::Gone => return Err(error),
             // Retention has deleted the value, and there is no evidence of a restore.
             Err(error)
-                if self.history.is_none() && index == self.index && error.skipped().is_none() => {}
+                if self.verified_history.is_none()
+                    && index == self.index
+                    && error.skipped().is_none() => {}
             Ok(_) | Err(_) => {
                 let message =
                     format!("the list lacks the value that was read at index {}", self.index);
@@ -71,6 +74,6 @@ impl Position {
             }
         }
         self.index = index;
-        Ok(std::mem::replace(&mut self.history, history.cloned()).map(|_| index + 1))
+        Ok(std::mem::replace(&mut self.verified_history, history.cloned()).map(|_| index + 1))
     }
 }

@@ -4,7 +4,7 @@ use serde::Serialize;
 use serde_json::value::to_raw_value;
 
 use crate::failover::{Call, Effect};
-use crate::wire::to_fields;
+use crate::wire::to_text_or_base64;
 use crate::wire::txn::{Action, AppendBody, ConditionBody, PutBody, Selection, TxnBody};
 use crate::{Client, Error, ErrorKind, Outcome, Response, Result, TxnResult};
 
@@ -15,7 +15,7 @@ impl Client {
     /// If a retry finds that the transaction was applied, but its results are no longer available,
     /// the call fails with [`ErrorKind::Gone`] and [`Outcome::Applied`].
     pub async fn txn(&self, txn: &Txn) -> Result<Response<TxnResult>> {
-        let result = self.transact(txn, None).await?;
+        let result = self.send_txn(txn, None).await?;
         if result.results.iter().any(|it| it.omitted) {
             let why = format!("revision {} was applied, but its results are lost", result.revision);
             return Err(Error::new(ErrorKind::Gone, why).with_outcome(Outcome::Applied));
@@ -27,16 +27,16 @@ impl Client {
     /// repeat the call with the same key, even from another process. A late repetition may return
     /// [omitted](crate::OpResult::omitted) results. The cluster must use format version 9 or later.
     pub async fn txn_once(&self, key: &str, txn: &Txn) -> Result<Response<TxnResult>> {
-        self.transact(txn, Some(key)).await
+        self.send_txn(txn, Some(key)).await
     }
 
-    async fn transact(&self, txn: &Txn, key: Option<&str>) -> Result<Response<TxnResult>> {
+    async fn send_txn(&self, txn: &Txn, key: Option<&str>) -> Result<Response<TxnResult>> {
         let mut actions = txn.0.then.iter().chain(&txn.0.or_else);
         // A read-only transaction is safe to retry, so it needs no idempotency key.
         if actions.all(|action| matches!(action, Action::Get(_))) {
             return self.txn_body(Effect::None, &txn.0).await;
         }
-        self.write(Call::post(Effect::Write, "/txn", &txn.0)?, key).await
+        self.write_with_idempotency_key(Call::post(Effect::Write, "/txn", &txn.0)?, key).await
     }
 
     /// Sends a transaction without an idempotency key, and retries as `effect` allows.
@@ -114,7 +114,7 @@ impl Condition {
 
     /// Holds if `key` has this value.
     pub fn value(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Self {
-        let (value, value_base64) = to_fields(value.as_ref());
+        let (value, value_base64) = to_text_or_base64(value.as_ref());
         Self(ConditionBody { value, value_base64, ..condition_on(key.as_ref()) })
     }
 
@@ -157,12 +157,12 @@ impl Op {
 
     /// Writes a key.
     pub fn put(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Self {
-        Self::write(key.as_ref(), value.as_ref(), None)
+        Self::put_with_optional_lease(key.as_ref(), value.as_ref(), None)
     }
 
     /// Writes a key that expires with a lease.
     pub fn put_leased(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, lease: i64) -> Self {
-        Self::write(key.as_ref(), value.as_ref(), Some(lease))
+        Self::put_with_optional_lease(key.as_ref(), value.as_ref(), Some(lease))
     }
 
     /// Deletes a key, if it exists.
@@ -177,17 +177,17 @@ impl Op {
 
     /// Appends `value` to the list, as JSON. Fails if it cannot be encoded.
     pub fn append(value: &(impl Serialize + ?Sized)) -> Result<Self> {
-        Self::append_as(None, None, value)
+        Self::append_with_optional_name(None, None, value)
     }
 
     /// Like [`Op::append`], but gives the value a name, by which [`Client::events`] finds it. The
     /// caller needs the permission to write the key `name`, but no key is created.
     pub fn event(name: impl AsRef<[u8]>, value: &(impl Serialize + ?Sized)) -> Result<Self> {
-        let (key, key_base64) = to_fields(name.as_ref());
-        Self::append_as(key, key_base64, value)
+        let (key, key_base64) = to_text_or_base64(name.as_ref());
+        Self::append_with_optional_name(key, key_base64, value)
     }
 
-    fn append_as(
+    fn append_with_optional_name(
         key: Option<String>,
         key_base64: Option<String>,
         value: &(impl Serialize + ?Sized),
@@ -198,19 +198,19 @@ impl Op {
         Ok(Self(Action::Append(AppendBody { key, key_base64, value })))
     }
 
-    fn write(key: &[u8], value: &[u8], lease: Option<i64>) -> Self {
-        let (key, key_base64) = to_fields(key);
-        let (value, value_base64) = to_fields(value);
+    fn put_with_optional_lease(key: &[u8], value: &[u8], lease: Option<i64>) -> Self {
+        let (key, key_base64) = to_text_or_base64(key);
+        let (value, value_base64) = to_text_or_base64(value);
         Self(Action::Put(PutBody { key, key_base64, value, value_base64, lease }))
     }
 }
 
 fn condition_on(key: &[u8]) -> ConditionBody {
-    let (key, key_base64) = to_fields(key);
+    let (key, key_base64) = to_text_or_base64(key);
     ConditionBody { key, key_base64, ..ConditionBody::default() }
 }
 
 fn select_key(key: &[u8]) -> Selection {
-    let (key, key_base64) = to_fields(key);
+    let (key, key_base64) = to_text_or_base64(key);
     Selection { key, key_base64, prefix: None }
 }

@@ -10,11 +10,11 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::client::{Outage, RETRY_PAUSE};
 use crate::failover::Call;
-use crate::position::Position;
+use crate::position::LastReadValue;
 use crate::{Client, Error, ErrorKind, Response, Result, ValuesPage};
 
 /// The target size of a page. The reader adapts the number of values per request to it.
-const PAGE_BYTES: u64 = 1 << 20;
+const TARGET_PAGE_BYTES: u64 = 1 << 20;
 
 /// The size limit of a page with several values. After a larger response, the reader requests fewer
 /// values.
@@ -29,12 +29,12 @@ const PAGE_VALUES_MAX: u64 = 1000;
 const PAGE_SIZE_FACTOR: u64 = 8;
 
 /// How long a reader that does not follow the list keeps retrying when no node responds.
-const OUTAGE_MAX: Duration = Duration::from_secs(30);
+const RETRY_DURING_OUTAGE_MAX: Duration = Duration::from_secs(30);
 
 /// The bounds for the timeout of a long poll, whatever the client's timeout is. Shorter polls would
 /// load the nodes, and longer ones would wait too long for a node that has vanished.
-pub(crate) const POLL_MIN: Duration = Duration::from_secs(1);
-pub(crate) const POLL_MAX: Duration = Duration::from_secs(10);
+pub(crate) const LONG_POLL_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+pub(crate) const LONG_POLL_TIMEOUT_MAX: Duration = Duration::from_secs(10);
 
 impl Client {
     /// Returns a reader of the list that starts at the index `from`. The first value has the index
@@ -42,13 +42,13 @@ impl Client {
     pub fn values(&self, from: u64) -> Values {
         Values {
             client: self.clone(),
-            next: from.max(1),
-            end: u64::MAX,
-            follows: false,
-            count: FIRST_PAGE_VALUES,
-            count_max: PAGE_VALUES_MAX,
-            newest: None,
-            position: None,
+            next_index: from.max(1),
+            end_index: u64::MAX,
+            follows_list_end: false,
+            next_page_length: FIRST_PAGE_VALUES,
+            page_length_max: PAGE_VALUES_MAX,
+            last_index_at_start: None,
+            last_read_value: None,
             outage: Outage::default(),
         }
     }
@@ -67,8 +67,8 @@ impl Client {
         limit: Option<u64>,
     ) -> Result<Response<ValuesPage>> {
         loop {
-            let call = self.read_call(from).option("limit", limit);
-            let page = self.call(call.stale(self.is_stale)).await;
+            let call = self.list_read_call(from).with_query_parameter("limit", limit);
+            let page = self.call(call.with_stale_consistency(self.allows_stale_reads)).await;
             match page.as_ref().err().and_then(Error::skipped) {
                 Some(gap) if Some(gap.start) == from => from = Some(gap.end),
                 Some(_) | None => return page,
@@ -76,9 +76,9 @@ impl Client {
         }
     }
 
-    pub(crate) fn read_call(&self, from: Option<u64>) -> Call {
+    pub(crate) fn list_read_call(&self, from: Option<u64>) -> Call {
         let path = if self.skips_gateways { "/get-values" } else { "/read" };
-        Call::get(path).option("from", from)
+        Call::get(path).with_query_parameter("from", from)
     }
 }
 
@@ -89,48 +89,54 @@ impl Client {
 pub struct Values {
     client: Client,
     /// The index of the next value to read.
-    next: u64,
+    next_index: u64,
     /// The index at which to stop, exclusive.
-    end: u64,
-    follows: bool,
+    end_index: u64,
+    follows_list_end: bool,
     /// How many values to ask for next.
-    count: u64,
-    /// The upper bound for `count`. Lowered when the nodes refuse a page with more values.
-    count_max: u64,
+    next_page_length: u64,
+    /// The upper bound for `next_page_length`. Lowered when the nodes refuse a page with more
+    /// values.
+    page_length_max: u64,
     /// The highest index that was delivered when the reader began.
-    newest: Option<u64>,
+    last_index_at_start: Option<u64>,
     /// The last value read, for detecting a restore that has removed it.
-    position: Option<Position>,
+    last_read_value: Option<LastReadValue>,
     outage: Outage,
 }
 
 impl Values {
     /// Reads at most `values_max` values in total.
     pub fn limit(self, values_max: u64) -> Self {
-        Self { end: self.next.saturating_add(values_max), ..self }
+        Self { end_index: self.next_index.saturating_add(values_max), ..self }
     }
 
     /// Makes the reader wait for new values instead of ending at the newest one. It also keeps
     /// waiting while no node responds. Reading fails with [`ErrorKind::ListReplaced`] if the list
     /// does not have the value before the next index.
     pub fn follow(self) -> Self {
-        let client = self.client.with_timeout(self.client.timeout.clamp(POLL_MIN, POLL_MAX));
+        let client = self
+            .client
+            .with_timeout(self.client.timeout.clamp(LONG_POLL_TIMEOUT_MIN, LONG_POLL_TIMEOUT_MAX));
         // A long poll looks like a hanging node, and must not make the client's other calls switch
         // nodes.
-        Self { client: client.with_separate_preferred_node(), follows: true, ..self }
+        Self { client: client.with_separate_preferred_node(), follows_list_end: true, ..self }
     }
 
     /// Continues an earlier reader, so that a restore between the two readers is detected too.
     /// `request_id` is the [`ValuesPage::last_request_id`] of the earlier reader's last page, which
     /// must have ended directly before this reader's next index.
     pub fn after_request(self, request_id: &str) -> Self {
-        Self { position: Some(Position::new(self.next - 1, request_id.to_owned())), ..self }
+        Self {
+            last_read_value: Some(LastReadValue::new(self.next_index - 1, request_id.to_owned())),
+            ..self
+        }
     }
 
     /// Returns the index at which the next page begins.
     #[must_use]
     pub const fn next_index(&self) -> u64 {
-        self.next
+        self.next_index
     }
 
     /// Returns the next page, or `None` at the end. The first page may be empty. After an error, or
@@ -140,24 +146,28 @@ impl Values {
     /// After a restore, fails with [`ErrorKind::ListReplaced`] if the list no longer has a value
     /// that was read. Otherwise the reader continues, possibly at a much higher index.
     pub async fn next_page(&mut self) -> Result<Option<Response<ValuesPage>>> {
-        if self.follows && self.position.is_none() && self.newest.is_none() && self.next > 1 {
+        if self.follows_list_end
+            && self.last_read_value.is_none()
+            && self.last_index_at_start.is_none()
+            && self.next_index > 1
+        {
             // Record the position now, to detect a restore that happens before the first value
             // arrives. Errors can be ignored here, because the request below meets them again.
             self.last_index().await.ok();
         }
         let Some(page) = self.fetch_page().await? else { return Ok(None) };
-        if page.first_index != self.next {
-            let message = format!("the answer does not begin at index {}", self.next);
+        if page.first_index != self.next_index {
+            let message = format!("the answer does not begin at index {}", self.next_index);
             return Err(Error::new(ErrorKind::InvalidResponse, message));
         }
-        self.newest.get_or_insert(page.delivered_index);
-        if page.values.is_empty() && !self.follows {
-            self.end = self.next;
+        self.last_index_at_start.get_or_insert(page.delivered_index);
+        if page.values.is_empty() && !self.follows_list_end {
+            self.end_index = self.next_index;
         }
-        self.adapt_page_size(page.next_index() - self.next, page.json().len());
-        self.next = page.next_index();
+        self.adapt_page_size(page.next_index() - self.next_index, page.json().len());
+        self.next_index = page.next_index();
         if !page.values.is_empty() {
-            self.position = Position::after(&page);
+            self.last_read_value = LastReadValue::after(&page);
         }
         Ok(Some(page))
     }
@@ -165,12 +175,13 @@ impl Values {
     /// If `error` reports that the next values were deleted, moves the reader past them and returns
     /// their indices. Returns `None` for any other error.
     pub fn skip_gap(&mut self, error: &Error) -> Option<Range<u64>> {
-        let gap = self.next..error.problem()?.oldest_index.filter(|oldest| *oldest > self.next)?;
+        let gap = self.next_index
+            ..error.problem()?.oldest_index.filter(|oldest| *oldest > self.next_index)?;
         // Before the first page, shift the limit, so that it counts from the oldest existing value.
-        if self.newest.is_none() {
-            self.end = self.end.saturating_add(gap.end - gap.start);
+        if self.last_index_at_start.is_none() {
+            self.end_index = self.end_index.saturating_add(gap.end - gap.start);
         }
-        self.next = gap.end;
+        self.next_index = gap.end;
         Some(gap)
     }
 
@@ -179,7 +190,7 @@ impl Values {
     pub async fn skip_to_last(&mut self, count: u64) -> Result<()> {
         let page = loop {
             match self.client.read(None, Some(1)).await {
-                Err(error) if self.follows && error.is_temporary() => {
+                Err(error) if self.follows_list_end && error.is_temporary() => {
                     self.outage.record_failure(&self.client, &error)
                 }
                 page => break page?,
@@ -188,54 +199,58 @@ impl Values {
         };
         self.outage.end(&self.client);
         let newest = page.delivered_index;
-        self.newest = Some(newest);
-        self.next = newest.saturating_sub(count) + 1;
-        self.position = Position::after(&page).filter(|position| position.precedes(self.next));
+        self.last_index_at_start = Some(newest);
+        self.next_index = newest.saturating_sub(count) + 1;
+        self.last_read_value =
+            LastReadValue::after(&page).filter(|position| position.precedes(self.next_index));
         // Indices that a restore has skipped hold no values, so move the start back past them.
-        while (2..=newest).contains(&self.next) {
-            let page: Result<Response<ValuesPage>> = self.client.call(self.call(1)).await;
-            let gap = page.err().and_then(|it| it.skipped()).filter(|gap| gap.contains(&self.next));
+        while (2..=newest).contains(&self.next_index) {
+            let page: Result<Response<ValuesPage>> = self.client.call(self.page_request(1)).await;
+            let gap =
+                page.err().and_then(|it| it.skipped()).filter(|gap| gap.contains(&self.next_index));
             let Some(gap) = gap else { break };
-            self.next = gap.start.saturating_sub(gap.end - self.next).max(1);
+            self.next_index = gap.start.saturating_sub(gap.end - self.next_index).max(1);
         }
         Ok(())
     }
 
-    /// Chooses the next number of values so that a page has about [`PAGE_BYTES`]. The last page had
-    /// `count` values and `bytes` bytes.
+    /// Chooses the next number of values so that a page has about [`TARGET_PAGE_BYTES`]. The last
+    /// page had `count` values and `bytes` bytes.
     fn adapt_page_size(&mut self, count: u64, bytes: usize) {
         let bytes = u64::try_from(bytes).unwrap_or(u64::MAX).max(1);
-        let fitting = PAGE_BYTES.saturating_mul(count.max(1)) / bytes;
-        self.count = fitting.min(self.count * PAGE_SIZE_FACTOR).clamp(1, self.count_max);
+        let fitting = TARGET_PAGE_BYTES.saturating_mul(count.max(1)) / bytes;
+        self.next_page_length =
+            fitting.min(self.next_page_length * PAGE_SIZE_FACTOR).clamp(1, self.page_length_max);
     }
 
     /// Requests the next page, with retries. Returns `None` at the end.
     async fn fetch_page(&mut self) -> Result<Option<Response<ValuesPage>>> {
         loop {
-            let last = self.newest.filter(|_| !self.follows).unwrap_or(u64::MAX);
-            let left = self.end.min(last.saturating_add(1)).saturating_sub(self.next);
+            let last =
+                self.last_index_at_start.filter(|_| !self.follows_list_end).unwrap_or(u64::MAX);
+            let left = self.end_index.min(last.saturating_add(1)).saturating_sub(self.next_index);
             if left == 0 {
                 return Ok(None);
             }
             let began = Instant::now();
-            let count = self.count.min(left);
-            let page = self.client.call(self.call(count)).await;
+            let count = self.next_page_length.min(left);
+            let page = self.client.call(self.page_request(count)).await;
             let page = self.verify_history(page).await;
             let Err(error) = page else {
                 self.outage.end(&self.client);
                 return page.map(Some);
             };
-            if let Some(gap) = error.skipped().filter(|gap| self.can_step_over(gap)) {
-                self.end = self.end.saturating_add(gap.end - self.next);
-                self.next = gap.end;
+            if let Some(gap) = error.skipped().filter(|gap| self.can_skip_gap(gap)) {
+                self.end_index = self.end_index.saturating_add(gap.end - self.next_index);
+                self.next_index = gap.end;
                 continue;
             }
             // The cluster may be configured to return fewer values at once.
             let is_refused = error.kind() == ErrorKind::Refused;
             if count > 1 && (is_refused || error.kind() == ErrorKind::ResponseTooLarge) {
-                self.count = (count / PAGE_SIZE_FACTOR).max(1);
+                self.next_page_length = (count / PAGE_SIZE_FACTOR).max(1);
                 if is_refused {
-                    self.count_max = self.count;
+                    self.page_length_max = self.next_page_length;
                 }
             } else {
                 self.check_retryable(error).await?;
@@ -247,10 +262,10 @@ impl Values {
     /// Returns whether the reader may skip `gap`: it has read all values before the gap, and none
     /// after them. The reader can be inside the gap, because a second restore widens a gap that the
     /// reader had already skipped.
-    fn can_step_over(&self, gap: &Range<u64>) -> bool {
+    fn can_skip_gap(&self, gap: &Range<u64>) -> bool {
         let has_stepped_in =
-            self.position.as_ref().is_some_and(|position| position.precedes(gap.start));
-        gap.contains(&self.next) && (gap.start == self.next || has_stepped_in)
+            self.last_read_value.as_ref().is_some_and(|position| position.precedes(gap.start));
+        gap.contains(&self.next_index) && (gap.start == self.next_index || has_stepped_in)
     }
 
     /// Returns `page` only if the history that it comes from contains the values read so far.
@@ -262,14 +277,14 @@ impl Values {
             Ok(page) => page.history.as_ref(),
             Err(error) => error.problem().and_then(|it| it.history.as_ref()),
         };
-        if let Some(position) = &mut self.position
-            && let Some(next) = position.check(&self.client, history).await?
-            && next < self.next
+        if let Some(position) = &mut self.last_read_value
+            && let Some(next) = position.verify_in_history(&self.client, history).await?
+            && next < self.next_index
         {
             // The reader has skipped a gap, but the new history may have values there. Go back, and
             // fail with a temporary error so that the page is requested again.
-            self.end -= self.next - next;
-            self.next = next;
+            self.end_index -= self.next_index - next;
+            self.next_index = next;
             return Err(Error::new(ErrorKind::Unavailable, "the list has another history"));
         }
         page
@@ -280,19 +295,22 @@ impl Values {
     async fn last_index(&mut self) -> Result<u64> {
         let page = self.client.read(None, Some(1)).await;
         let page = self.verify_history(page).await?;
-        if self.position.is_none() && page.next_index() == self.next {
-            self.position = Position::after(&page);
+        if self.last_read_value.is_none() && page.next_index() == self.next_index {
+            self.last_read_value = LastReadValue::after(&page);
         }
         Ok(page.delivered_index)
     }
 
-    fn call(&self, count: u64) -> Call {
+    fn page_request(&self, count: u64) -> Call {
         // The next value is delivered or will be, and never changes. So any learner may return it
         // as soon as it has the value, without a quorum round.
-        let after = (self.follows || self.newest.is_some()).then_some(self.next);
-        let call = self.client.read_call(Some(self.next)).option("after", after);
-        let mut call =
-            call.stale(self.client.is_stale || after.is_some()).option("limit", Some(count));
+        let after = (self.follows_list_end || self.last_index_at_start.is_some())
+            .then_some(self.next_index);
+        let call =
+            self.client.list_read_call(Some(self.next_index)).with_query_parameter("after", after);
+        let mut call = call
+            .with_stale_consistency(self.client.allows_stale_reads || after.is_some())
+            .with_query_parameter("limit", Some(count));
         if count > 1 {
             call.response_bytes_max = PAGE_BYTES_MAX;
         }
@@ -304,16 +322,16 @@ impl Values {
         if !self.client.should_retry_after(&error) {
             return Err(error);
         }
-        if !self.follows {
-            let keeps_waiting = self.newest.is_some()
-                && self.outage.record_failure(&self.client, &error) <= OUTAGE_MAX;
+        if !self.follows_list_end {
+            let keeps_waiting = self.last_index_at_start.is_some()
+                && self.outage.record_failure(&self.client, &error) <= RETRY_DURING_OUTAGE_MAX;
             return if keeps_waiting { Ok(()) } else { Err(error) };
         }
         // Usually the long poll has only timed out because there is no new value. Read the newest
         // index to tell that from an outage or a replaced list.
         match self.last_index().await {
-            Ok(newest) if newest + 1 < self.next && !self.client.is_stale => {
-                let seen = self.next - 1;
+            Ok(newest) if newest + 1 < self.next_index && !self.client.allows_stale_reads => {
+                let seen = self.next_index - 1;
                 let message = format!(
                     "the newest value has index {newest}, but index {seen} was read already"
                 );

@@ -13,7 +13,7 @@ use crate::{Changes, Client, Error, ErrorKind, Response, Result};
 
 /// Asks the node for a progress event after this many milliseconds without a change. The node sends
 /// one when its learner confirms the revision, which is about once a second.
-const PROGRESS_MS: u64 = 500;
+const PROGRESS_EVENT_INTERVAL_MS: u64 = 500;
 
 /// A node sets this response header to promise that it will send progress events.
 const PROGRESS_HEADER: &str = "paxos-progress-ms";
@@ -23,11 +23,11 @@ const SILENCE_WITH_PROGRESS_MAX: Duration = Duration::from_millis(2500);
 
 /// How long a stream without progress events may be silent. Nodes of older versions send a
 /// heartbeat every 15 s, so this allows for three missed heartbeats.
-const SILENCE_MAX: Duration = Duration::from_secs(45);
+const SILENCE_WITHOUT_PROGRESS_MAX: Duration = Duration::from_secs(45);
 
-/// While the watch waits for up to `SILENCE_MAX`, it probes the node at this interval, to notice a
-/// failure sooner.
-const PROBE_PAUSE: Duration = Duration::from_secs(1);
+/// While the watch waits for up to `SILENCE_WITHOUT_PROGRESS_MAX`, it probes the node at this
+/// interval, to notice a failure sooner.
+const NODE_PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
 
 impl Client {
@@ -35,10 +35,13 @@ impl Client {
     /// this call has returned.
     pub async fn watch(&self, prefix: impl AsRef<[u8]>) -> Result<Watch> {
         let seen = self.revision(prefix.as_ref()).await?;
-        let mut cursor = Cursor { seen, ..Cursor::new(self, "prefix", prefix.as_ref(), seen + 1) };
+        let mut cursor = Cursor {
+            highest_revision_seen: seen,
+            ..Cursor::new(self, "prefix", prefix.as_ref(), seen + 1)
+        };
         // Open the stream now, because an open stream survives a compaction before the first call
         // of `next`. If opening fails, `next` retries.
-        cursor.events = Box::pin(cursor.connect()).await.ok();
+        cursor.event_stream = Box::pin(cursor.connect()).await.ok();
         Ok(Watch::from_cursor(cursor))
     }
 
@@ -100,45 +103,48 @@ struct Cursor {
     client: Client,
     path: String,
     /// The first revision that the caller has not seen.
-    next: u64,
+    next_revision: u64,
     /// A revision that the cluster is known to have reached, or 0. A lower revision after
     /// reconnecting reveals a wiped or restored cluster.
-    seen: u64,
+    highest_revision_seen: u64,
     /// The watched key or prefix.
-    keys: Vec<u8>,
-    events: Option<EventStream>,
+    watched_key_or_prefix: Vec<u8>,
+    event_stream: Option<EventStream>,
     outage: Outage,
 }
 
 impl Cursor {
     fn new(client: &Client, option: &str, keys: &[u8], from: u64) -> Self {
-        let path = format!("/watch/keys?{option}={}&progress_ms={PROGRESS_MS}", url_encode(keys));
+        let path = format!(
+            "/watch/keys?{option}={}&progress_ms={PROGRESS_EVENT_INTERVAL_MS}",
+            url_encode(keys)
+        );
         Self {
             client: client.clone(),
             path,
-            next: from,
-            seen: 0,
-            keys: keys.to_vec(),
-            events: None,
+            next_revision: from,
+            highest_revision_seen: 0,
+            watched_key_or_prefix: keys.to_vec(),
+            event_stream: None,
             outage: Outage::default(),
         }
     }
 
     async fn next(&mut self) -> Result<Response<Changes>> {
         loop {
-            let mut events = match self.events.take() {
+            let mut events = match self.event_stream.take() {
                 Some(events) => events,
-                None => Box::pin(self.open()).await?,
+                None => Box::pin(self.open_stream_with_retries()).await?,
             };
             let Some(event) = events.next(&self.client).await else {
-                self.client.avoid(events.response.node);
+                self.client.stop_preferring_node(events.response.node);
                 sleep(RETRY_PAUSE).await;
                 continue;
             };
             let changes = Response::<Changes>::decode(event)?;
-            self.events = Some(events);
-            self.seen = changes.revision;
-            self.next = self.next.max(changes.revision.saturating_add(1));
+            self.event_stream = Some(events);
+            self.highest_revision_seen = changes.revision;
+            self.next_revision = self.next_revision.max(changes.revision.saturating_add(1));
             // An event without changes only reports progress.
             if !changes.changes.is_empty() {
                 return Ok(changes);
@@ -147,9 +153,9 @@ impl Cursor {
     }
 
     /// Opens a stream, and retries after temporary errors.
-    async fn open(&mut self) -> Result<EventStream> {
+    async fn open_stream_with_retries(&mut self) -> Result<EventStream> {
         loop {
-            match self.reconnect().await {
+            match self.check_revision_and_connect().await {
                 Err(error) if self.client.should_retry_after(&error) => {
                     self.outage.record_failure(&self.client, &error)
                 }
@@ -161,9 +167,9 @@ impl Cursor {
 
     /// Connects after checking that the cluster has not lost revisions. A wiped cluster would
     /// otherwise send nothing until it reached the old revision again.
-    async fn reconnect(&self) -> Result<EventStream> {
-        let seen = self.seen;
-        if seen > 0 && self.client.revision(&self.keys).await? < seen {
+    async fn check_revision_and_connect(&self) -> Result<EventStream> {
+        let seen = self.highest_revision_seen;
+        if seen > 0 && self.client.revision(&self.watched_key_or_prefix).await? < seen {
             let message = format!("the cluster has lost revision {seen}; it was wiped or restored");
             return Err(Error::new(ErrorKind::Gone, message));
         }
@@ -171,47 +177,51 @@ impl Cursor {
     }
 
     async fn connect(&self) -> Result<EventStream> {
-        let response =
-            self.client.ask(&Call::get(&self.path).option("from", Some(self.next))).await?;
+        let response = self
+            .client
+            .ask(&Call::get(&self.path).with_query_parameter("from", Some(self.next_revision)))
+            .await?;
         if !response.is_stream() {
             return Err(Error::invalid_response("it is not a stream of events"));
         }
-        Ok(EventStream { response, unread: BytesMut::new(), has_begun: false })
+        Ok(EventStream { response, unparsed_bytes: BytesMut::new(), has_received_data: false })
     }
 }
 
 /// The server-sent events of one node. Each has one line of data, of any length.
 struct EventStream {
     response: RawResponse,
-    unread: BytesMut,
+    unparsed_bytes: BytesMut,
     /// Whether any data has arrived. The first event gets a longer timeout, because it may be a
     /// very large event on which the previous node timed out.
-    has_begun: bool,
+    has_received_data: bool,
 }
 
 impl EventStream {
     /// Returns the data of the next event. `None` if the watch should continue on another node.
     async fn next(&mut self, client: &Client) -> Option<Bytes> {
-        const DATA: &[u8] = b"data:";
+        const DATA_LINE_PREFIX: &[u8] = b"data:";
         let mut searched = 0;
         loop {
-            let Some(end) = self.unread.iter().skip(searched).position(|byte| *byte == b'\n')
+            let Some(end) =
+                self.unparsed_bytes.iter().skip(searched).position(|byte| *byte == b'\n')
             else {
-                searched = self.unread.len();
-                let chunk = self.chunk(client).await?;
-                self.unread.extend_from_slice(&chunk);
+                searched = self.unparsed_bytes.len();
+                let chunk = self.next_chunk(client).await?;
+                self.unparsed_bytes.extend_from_slice(&chunk);
                 continue;
             };
-            let line = self.unread.split_to(std::mem::take(&mut searched) + end + 1).freeze();
-            if let Some(data) = line.strip_prefix(DATA) {
+            let line =
+                self.unparsed_bytes.split_to(std::mem::take(&mut searched) + end + 1).freeze();
+            if let Some(data) = line.strip_prefix(DATA_LINE_PREFIX) {
                 return Some(line.slice_ref(data.trim_ascii()));
             }
         }
     }
 
     /// Returns the next bytes of the stream. `None` if the stream has ended, failed or timed out.
-    async fn chunk(&mut self, client: &Client) -> Option<Bytes> {
-        if std::mem::replace(&mut self.has_begun, true)
+    async fn next_chunk(&mut self, client: &Client) -> Option<Bytes> {
+        if std::mem::replace(&mut self.has_received_data, true)
             && self.response.headers.contains_key(PROGRESS_HEADER)
         {
             return self.response.chunk(SILENCE_WITH_PROGRESS_MAX).await.ok()?;
@@ -219,7 +229,7 @@ impl EventStream {
         let has_failed = Box::pin(until_probe_fails(client, self.response.node));
         tokio::select! {
             biased;
-            chunk = self.response.chunk(SILENCE_MAX) => chunk.ok()?,
+            chunk = self.response.chunk(SILENCE_WITHOUT_PROGRESS_MAX) => chunk.ok()?,
             () = has_failed => None,
         }
     }
@@ -227,7 +237,7 @@ impl EventStream {
 
 async fn until_probe_fails(client: &Client, node: usize) {
     loop {
-        sleep(PROBE_PAUSE).await;
+        sleep(NODE_PROBE_INTERVAL).await;
         if timeout(PROBE_TIMEOUT, client.probe(node, PROBE_TIMEOUT)).await != Ok(true) {
             return;
         }

@@ -85,7 +85,7 @@ pub struct Error {
 
 /// An error as JSON. Older clients read `error`, and newer ones `message`.
 #[derive(Serialize)]
-struct Body<'a> {
+struct JsonErrorBody<'a> {
     error: &'a str,
     message: &'a str,
     code: u16,
@@ -137,7 +137,7 @@ impl Error {
     /// Returns the body of the error for the JSON API.
     #[must_use]
     pub fn to_json(&self) -> impl Serialize {
-        Body { error: &self.text, message: &self.text, code: self.code.number() }
+        JsonErrorBody { error: &self.text, message: &self.text, code: self.code.number() }
     }
 }
 

@@ -13,7 +13,8 @@ use prost::encoding::{WireType, encode_key, encode_varint};
 use super::error::{Code, Error};
 use super::messages::{KeyValue, WatchResponse};
 use super::ranges::{
-    KEY_TAG, VALUE_TAG, entry_bytes, field_bytes, numeric_fields, put_number, to_u64, write_json,
+    KEY_TAG, VALUE_TAG, entry_encoded_len, field_encoded_len, numeric_fields, put_nonzero_varint,
+    to_u64, write_json,
 };
 use super::responses::{self, FRAGMENT_BYTES_MAX, fragments};
 
@@ -27,7 +28,8 @@ const PREV_KV_TAG: u32 = 3;
 #[must_use]
 pub fn encoded_len(event: &Event) -> usize {
     let (value_len, previous_len) = value_lengths(event);
-    usize::try_from(field_bytes(event_bytes(event, value_len, previous_len))).unwrap_or(usize::MAX)
+    usize::try_from(field_encoded_len(event_encoded_len(event, value_len, previous_len)))
+        .unwrap_or(usize::MAX)
 }
 
 /// Encodes the messages of one watch stream, as gRPC messages or as lines of JSON.
@@ -41,16 +43,16 @@ pub struct WatchWriter {
     is_json: bool,
     out: Vec<u8>,
     /// Whether the next event is the first of its message, and so needs no comma in JSON.
-    is_first: bool,
-    unfinished: Option<PartialRevision>,
-    value: Option<PartialValue>,
+    is_first_event_in_message: bool,
+    partial_revision: Option<PartialRevision>,
+    partial_value: Option<PartialValue>,
 }
 
 /// A revision that has been written only in part.
 #[derive(Debug)]
 struct PartialRevision {
     /// If the revision is sent in fragments, the fields with which each fragment begins.
-    fragment: Option<WatchResponse>,
+    fragment_header: Option<WatchResponse>,
     /// The total [`encoded_len`] of the events that have not been started yet.
     bytes_left: u64,
 }
@@ -61,14 +63,20 @@ struct PartialValue {
     bytes_left: u64,
     base64: Base64Writer,
     /// The key's previous version, if it must be written next, and the length of its value.
-    previous: Option<(Entry, u64)>,
+    previous_version_to_write: Option<(Entry, u64)>,
 }
 
 impl WatchWriter {
     /// Creates a writer of JSON lines if `is_json` is true, and otherwise of gRPC messages.
     #[must_use]
     pub const fn new(is_json: bool) -> Self {
-        Self { is_json, out: Vec::new(), is_first: true, unfinished: None, value: None }
+        Self {
+            is_json,
+            out: Vec::new(),
+            is_first_event_in_message: true,
+            partial_revision: None,
+            partial_value: None,
+        }
     }
 
     /// Removes and returns the bytes that were written so far.
@@ -85,7 +93,7 @@ impl WatchWriter {
     /// during that time.
     #[must_use]
     pub const fn is_inside_revision(&self) -> bool {
-        self.unfinished.is_some()
+        self.partial_revision.is_some()
     }
 
     /// Writes a complete message.
@@ -95,7 +103,7 @@ impl WatchWriter {
             write_json(message, &mut self.out);
             self.out.extend_from_slice(b"}\n");
         } else {
-            self.start(message, 0);
+            self.start_message(message, 0);
         }
     }
 
@@ -110,11 +118,11 @@ impl WatchWriter {
             }
             return;
         }
-        self.start(&head, to_u64(bytes));
+        self.start_message(&head, to_u64(bytes));
         for event in events {
-            self.event(event);
+            self.write_event(event);
         }
-        self.finish();
+        self.finish_message();
     }
 
     /// Begins a revision whose pieces will follow. `bytes` is the total [`encoded_len`] of its
@@ -129,10 +137,10 @@ impl WatchWriter {
                 let text = "a revision is longer than the 4 GiB of a gRPC message; allow fragments";
                 return Err(Error::new(Code::ResourceExhausted, text));
             }
-            self.start(&head, bytes);
+            self.start_message(&head, bytes);
         }
-        self.unfinished =
-            Some(PartialRevision { fragment: is_split.then_some(head), bytes_left: bytes });
+        self.partial_revision =
+            Some(PartialRevision { fragment_header: is_split.then_some(head), bytes_left: bytes });
         Ok(())
     }
 
@@ -143,24 +151,28 @@ impl WatchWriter {
             Piece::Events(events) => {
                 self.start_fragment(to_u64(events.iter().map(encoded_len).sum()));
                 for event in &events {
-                    self.event(event);
+                    self.write_event(event);
                 }
                 self.finish_fragment();
             }
             Piece::Outline(Outline { event, value_len, previous_len, .. }) => {
-                self.start_fragment(field_bytes(event_bytes(&event, value_len, previous_len)));
+                self.start_fragment(field_encoded_len(event_encoded_len(
+                    &event,
+                    value_len,
+                    previous_len,
+                )));
                 self.start_event(&event, value_len, previous_len);
-                self.open_value(
+                self.start_streamed_value(
                     KV_TAG,
                     &event.entry,
                     value_len,
                     event.previous.zip(Some(previous_len)),
                 );
             }
-            Piece::Value(bytes) => self.continue_value(&bytes),
+            Piece::Value(bytes) => self.continue_streamed_value(&bytes),
             Piece::End => {
-                if self.unfinished.take().is_some_and(|it| it.fragment.is_none()) {
-                    self.finish();
+                if self.partial_revision.take().is_some_and(|it| it.fragment_header.is_none()) {
+                    self.finish_message();
                 }
             }
         }
@@ -168,8 +180,8 @@ impl WatchWriter {
 
     /// Begins a message with the fields of `head`. Events with a total length of `events_bytes`
     /// must follow.
-    fn start(&mut self, head: &WatchResponse, events_bytes: u64) {
-        self.is_first = true;
+    fn start_message(&mut self, head: &WatchResponse, events_bytes: u64) {
+        self.is_first_event_in_message = true;
         if self.is_json {
             self.out.extend_from_slice(b"{\"result\":");
             write_json(head, &mut self.out);
@@ -184,26 +196,26 @@ impl WatchWriter {
         }
     }
 
-    fn finish(&mut self) {
+    fn finish_message(&mut self) {
         self.write_if_json(b"]}}\n");
     }
 
     fn start_fragment(&mut self, bytes: u64) {
-        let Some(unfinished) = &mut self.unfinished else { return };
+        let Some(unfinished) = &mut self.partial_revision else { return };
         unfinished.bytes_left = unfinished.bytes_left.saturating_sub(bytes);
         let fragment = unfinished.bytes_left > 0;
-        if let Some(head) = unfinished.fragment.clone() {
-            self.start(&WatchResponse { fragment, ..head }, bytes);
+        if let Some(head) = unfinished.fragment_header.clone() {
+            self.start_message(&WatchResponse { fragment, ..head }, bytes);
         }
     }
 
     fn finish_fragment(&mut self) {
-        if self.unfinished.as_ref().is_some_and(|it| it.fragment.is_some()) {
-            self.finish();
+        if self.partial_revision.as_ref().is_some_and(|it| it.fragment_header.is_some()) {
+            self.finish_message();
         }
     }
 
-    fn event(&mut self, event: &Event) {
+    fn write_event(&mut self, event: &Event) {
         let (value_len, previous_len) = value_lengths(event);
         self.start_event(event, value_len, previous_len);
         for (tag, entry) in [(KV_TAG, Some(&event.entry)), (PREV_KV_TAG, event.previous.as_ref())] {
@@ -211,7 +223,7 @@ impl WatchWriter {
             let value = entry.value();
             let mut base64 = Base64Writer::default();
             self.start_entry(tag, entry, to_u64(value.len()));
-            self.value_bytes(value, &mut base64);
+            self.write_value_bytes(value, &mut base64);
             self.finish_entry(!value.is_empty(), base64);
         }
         self.write_if_json(b"}");
@@ -220,12 +232,13 @@ impl WatchWriter {
     fn start_event(&mut self, event: &Event, value_len: u64, previous_len: u64) {
         let is_deletion = event.entry.is_deletion();
         if self.is_json {
-            let comma: &[u8] = if mem::take(&mut self.is_first) { b"" } else { b"," };
+            let comma: &[u8] =
+                if mem::take(&mut self.is_first_event_in_message) { b"" } else { b"," };
             self.write_if_json(comma);
             self.write_if_json(if is_deletion { b"{\"type\":\"DELETE\"," } else { b"{" });
         } else {
-            self.start_field(EVENTS_TAG, event_bytes(event, value_len, previous_len));
-            put_number(TYPE_TAG, is_deletion.into(), &mut self.out);
+            self.write_field_header(EVENTS_TAG, event_encoded_len(event, value_len, previous_len));
+            put_nonzero_varint(TYPE_TAG, is_deletion.into(), &mut self.out);
         }
     }
 
@@ -239,19 +252,19 @@ impl WatchWriter {
             self.write_if_json(if value_len > 0 { b",\"value\":\"" } else { b"" });
             return;
         }
-        self.start_field(tag, kv_bytes(entry, value_len));
+        self.write_field_header(tag, key_value_encoded_len(entry, value_len));
         let key = entry.key().as_bytes();
-        self.start_field(KEY_TAG, to_u64(key.len()));
+        self.write_field_header(KEY_TAG, to_u64(key.len()));
         self.out.extend_from_slice(key);
         for (tag, number) in numeric_fields(entry) {
-            put_number(tag, number, &mut self.out);
+            put_nonzero_varint(tag, number, &mut self.out);
         }
         if value_len > 0 {
-            self.start_field(VALUE_TAG, value_len);
+            self.write_field_header(VALUE_TAG, value_len);
         }
     }
 
-    fn value_bytes(&mut self, bytes: &[u8], base64: &mut Base64Writer) {
+    fn write_value_bytes(&mut self, bytes: &[u8], base64: &mut Base64Writer) {
         if self.is_json {
             base64.write(bytes, &mut self.out);
         } else {
@@ -265,41 +278,51 @@ impl WatchWriter {
     }
 
     /// Begins a `KeyValue` of an event whose values arrive in later pieces.
-    fn open_value(&mut self, tag: u32, entry: &Entry, length: u64, previous: Option<(Entry, u64)>) {
+    fn start_streamed_value(
+        &mut self,
+        tag: u32,
+        entry: &Entry,
+        length: u64,
+        previous: Option<(Entry, u64)>,
+    ) {
         self.start_entry(tag, entry, length);
-        let value = PartialValue { bytes_left: length, base64: Base64Writer::default(), previous };
+        let value = PartialValue {
+            bytes_left: length,
+            base64: Base64Writer::default(),
+            previous_version_to_write: previous,
+        };
         if length == 0 {
-            self.close_value(value, false);
+            self.finish_streamed_value(value, false);
         } else {
-            self.value = Some(value);
+            self.partial_value = Some(value);
         }
     }
 
-    fn continue_value(&mut self, bytes: &[u8]) {
-        let Some(mut value) = self.value.take() else { return };
-        self.value_bytes(bytes, &mut value.base64);
+    fn continue_streamed_value(&mut self, bytes: &[u8]) {
+        let Some(mut value) = self.partial_value.take() else { return };
+        self.write_value_bytes(bytes, &mut value.base64);
         value.bytes_left = value.bytes_left.saturating_sub(to_u64(bytes.len()));
         if value.bytes_left == 0 {
-            self.close_value(value, true);
+            self.finish_streamed_value(value, true);
         } else {
-            self.value = Some(value);
+            self.partial_value = Some(value);
         }
     }
 
-    fn close_value(
+    fn finish_streamed_value(
         &mut self,
-        PartialValue { base64, previous, .. }: PartialValue,
+        PartialValue { base64, previous_version_to_write: previous, .. }: PartialValue,
         has_value: bool,
     ) {
         self.finish_entry(has_value, base64);
         if let Some((previous, length)) = previous {
-            return self.open_value(PREV_KV_TAG, &previous, length, None);
+            return self.start_streamed_value(PREV_KV_TAG, &previous, length, None);
         }
         self.write_if_json(b"}");
         self.finish_fragment();
     }
 
-    fn start_field(&mut self, tag: u32, length: u64) {
+    fn write_field_header(&mut self, tag: u32, length: u64) {
         encode_key(tag, WireType::LengthDelimited, &mut self.out);
         encode_varint(length, &mut self.out);
     }
@@ -316,21 +339,25 @@ impl WatchWriter {
 #[derive(Debug, Default)]
 pub struct Base64Writer {
     /// Up to two bytes that are not encoded yet, because base64 encodes groups of three.
-    rest: Vec<u8>,
+    unencoded_tail: Vec<u8>,
 }
 
 impl Base64Writer {
     /// Encodes the next `bytes`, and appends all complete groups to `out`.
     pub fn write(&mut self, bytes: &[u8], out: &mut Vec<u8>) {
-        self.rest.extend_from_slice(bytes);
-        let rest = self.rest.split_off(self.rest.len() - self.rest.len() % 3);
-        out.extend_from_slice(STANDARD.encode(mem::replace(&mut self.rest, rest)).as_bytes());
+        self.unencoded_tail.extend_from_slice(bytes);
+        let rest = self
+            .unencoded_tail
+            .split_off(self.unencoded_tail.len() - self.unencoded_tail.len() % 3);
+        out.extend_from_slice(
+            STANDARD.encode(mem::replace(&mut self.unencoded_tail, rest)).as_bytes(),
+        );
     }
 
     /// Appends the last, padded group to `out`.
     pub fn finish(self, out: &mut Vec<u8>) {
-        if !self.rest.is_empty() {
-            out.extend_from_slice(STANDARD.encode(self.rest).as_bytes());
+        if !self.unencoded_tail.is_empty() {
+            out.extend_from_slice(STANDARD.encode(self.unencoded_tail).as_bytes());
         }
     }
 }
@@ -344,14 +371,17 @@ fn value_lengths(Event { entry, previous }: &Event) -> (u64, u64) {
 }
 
 /// Returns the protobuf length of an `Event` whose values have these lengths.
-fn event_bytes(event: &Event, value_len: u64, previous_len: u64) -> u64 {
-    let previous = event.previous.as_ref().map(|entry| field_bytes(kv_bytes(entry, previous_len)));
+fn event_encoded_len(event: &Event, value_len: u64, previous_len: u64) -> u64 {
+    let previous = event
+        .previous
+        .as_ref()
+        .map(|entry| field_encoded_len(key_value_encoded_len(entry, previous_len)));
     let kind = if event.entry.is_deletion() { 2 } else { 0 };
-    kind + field_bytes(kv_bytes(&event.entry, value_len)) + previous.unwrap_or(0)
+    kind + field_encoded_len(key_value_encoded_len(&event.entry, value_len)) + previous.unwrap_or(0)
 }
 
-fn kv_bytes(entry: &Entry, value_len: u64) -> u64 {
-    entry_bytes(entry, false) + if value_len > 0 { field_bytes(value_len) } else { 0 }
+fn key_value_encoded_len(entry: &Entry, value_len: u64) -> u64 {
+    entry_encoded_len(entry, false) + if value_len > 0 { field_encoded_len(value_len) } else { 0 }
 }
 
 #[cfg(test)]

@@ -19,10 +19,10 @@ use serde_json::value::RawValue;
 /// The maximum number of elements of a list in a request. It is higher than any allowed value of
 /// `txn.operations`. The limit is needed because an empty operation takes two bytes on the wire,
 /// but hundreds in memory.
-const ELEMENTS_MAX: usize = 16_385;
+const LIST_ELEMENTS_MAX: usize = 16_385;
 
 /// How many characters of an invalid value an error message quotes.
-const SHOWN_CHARS_MAX: usize = 40;
+const QUOTED_VALUE_CHARS_MAX: usize = 40;
 
 /// A lenient base64 decoder. Some clients omit the padding, and etcd also ignores trailing bits.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
@@ -40,7 +40,7 @@ pub(super) trait Field: Default + PartialEq {
     }
 
     /// Returns the field's length in protobuf, including the tag.
-    fn size(&self, tag: u32) -> usize;
+    fn protobuf_len(&self, tag: u32) -> usize;
 
     fn write(&self, tag: u32, to: &mut impl BufMut);
 
@@ -59,7 +59,7 @@ pub(super) trait Field: Default + PartialEq {
         from: &mut impl Buf,
         context: DecodeContext,
     ) -> Result<(), DecodeError> {
-        if list.len() == ELEMENTS_MAX {
+        if list.len() == LIST_ELEMENTS_MAX {
             // Skip the remaining elements. The request already has too many operations, and will be
             // refused.
             return encoding::skip_field(wire, 1, from, context);
@@ -103,14 +103,14 @@ pub(super) fn matches_field_name(written: &str, field: &str) -> bool {
 }
 
 /// Returns the wire name of a field, without the `r#` of a raw identifier such as `r#type`.
-pub(super) fn name(field: &'static str) -> &'static str {
+pub(super) fn wire_name(field: &'static str) -> &'static str {
     field.strip_prefix("r#").unwrap_or(field)
 }
 
 /// Implements the protobuf methods of [`Field`] with one of prost's encoding modules.
 macro_rules! protobuf {
     ($module:ident) => {
-        fn size(&self, tag: u32) -> usize {
+        fn protobuf_len(&self, tag: u32) -> usize {
             encoding::$module::encoded_len(tag, self)
         }
 
@@ -139,7 +139,7 @@ macro_rules! int64_fields {
             }
 
             fn from_json<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-                number(from)
+                deserialize_integer(from)
             }
         }
     )*};
@@ -173,7 +173,7 @@ impl Field for u32 {
     }
 
     fn from_json<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        number(from)
+        deserialize_integer(from)
     }
 }
 
@@ -198,8 +198,8 @@ impl Field for Bytes {
 
 /// An optional field. `Some` is encoded even if it holds the default value.
 impl<T: Field> Field for Option<T> {
-    fn size(&self, tag: u32) -> usize {
-        self.as_ref().map_or(0, |it| it.size(tag))
+    fn protobuf_len(&self, tag: u32) -> usize {
+        self.as_ref().map_or(0, |it| it.protobuf_len(tag))
     }
 
     fn write(&self, tag: u32, to: &mut impl BufMut) {
@@ -228,8 +228,8 @@ impl<T: Field> Field for Option<T> {
 }
 
 impl<T: Field> Field for Vec<T> {
-    fn size(&self, tag: u32) -> usize {
-        self.iter().map(|item| item.size(tag)).sum()
+    fn protobuf_len(&self, tag: u32) -> usize {
+        self.iter().map(|item| item.protobuf_len(tag)).sum()
     }
 
     fn write(&self, tag: u32, to: &mut impl BufMut) {
@@ -256,7 +256,7 @@ impl<T: Field> Field for Vec<T> {
     }
 }
 
-/// The serde visitor for a repeated field. It enforces `ELEMENTS_MAX`.
+/// The serde visitor for a repeated field. It enforces `LIST_ELEMENTS_MAX`.
 struct ListVisitor<T>(PhantomData<T>);
 
 impl<'de, T: Field> Visitor<'de> for ListVisitor<T> {
@@ -269,9 +269,9 @@ impl<'de, T: Field> Visitor<'de> for ListVisitor<T> {
     fn visit_seq<A: SeqAccess<'de>>(self, mut from: A) -> Result<Vec<T>, A::Error> {
         let mut list = Vec::new();
         while let Some(FromJson(element)) = from.next_element()? {
-            if list.len() == ELEMENTS_MAX {
+            if list.len() == LIST_ELEMENTS_MAX {
                 return Err(A::Error::custom(format!(
-                    "a list has more than {ELEMENTS_MAX} elements"
+                    "a list has more than {LIST_ELEMENTS_MAX} elements"
                 )));
             }
             list.push(element);
@@ -304,7 +304,9 @@ impl<T: NestedMessage> Field for T {
 
 /// Reads an integer, which may be written as a string. Parses the raw JSON text, because going
 /// through a float would round large numbers such as lease ids.
-fn number<'de, D: Deserializer<'de>, T: TryFrom<i128> + Default>(from: D) -> Result<T, D::Error> {
+fn deserialize_integer<'de, D: Deserializer<'de>, T: TryFrom<i128> + Default>(
+    from: D,
+) -> Result<T, D::Error> {
     let written = Box::<RawValue>::deserialize(from)?;
     let number = match written.get() {
         "null" => Some(T::default()),
@@ -314,7 +316,7 @@ fn number<'de, D: Deserializer<'de>, T: TryFrom<i128> + Default>(from: D) -> Res
         text => parse_integer(text),
     };
     number.ok_or_else(|| {
-        let shown: String = written.get().chars().take(SHOWN_CHARS_MAX).collect();
+        let shown: String = written.get().chars().take(QUOTED_VALUE_CHARS_MAX).collect();
         D::Error::invalid_value(Unexpected::Other(&shown), &"a whole number")
     })
 }

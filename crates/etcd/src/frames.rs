@@ -14,9 +14,9 @@ const MESSAGE_BYTES_MAX: usize = 2 << 20;
 
 /// The longest message that is decompressed without reserving memory from a budget. Only writes
 /// have such a budget.
-const UNPACKED_BYTES_MAX: usize = 32 << 10;
+const UNBUDGETED_DECOMPRESSED_BYTES_MAX: usize = 32 << 10;
 
-const HEADER_BYTES: usize = 5;
+const FRAME_HEADER_BYTES: usize = 5;
 
 /// Buffers the bytes of a gRPC stream, and splits them into messages.
 #[derive(Debug, Default)]
@@ -31,7 +31,7 @@ impl Frames {
     /// Returns the length of the next message, once its header has arrived.
     #[must_use]
     pub fn next_length(&self) -> Option<usize> {
-        let &[_, a, b, c, d] = self.0.first_chunk::<HEADER_BYTES>()?;
+        let &[_, a, b, c, d] = self.0.first_chunk::<FRAME_HEADER_BYTES>()?;
         usize::try_from(u32::from_be_bytes([a, b, c, d])).ok()
     }
 
@@ -43,7 +43,7 @@ impl Frames {
         let Some(length) = first_message_length(&self.0, MESSAGE_BYTES_MAX)? else {
             return Ok(None);
         };
-        unframe(self.0.split_to(HEADER_BYTES + length).freeze()).map(Some)
+        unframe(self.0.split_to(FRAME_HEADER_BYTES + length).freeze()).map(Some)
     }
 }
 
@@ -65,7 +65,7 @@ impl Packed {
     pub fn first_in(mut bytes: Bytes, bytes_max: usize) -> Result<Self, Error> {
         let length = first_message_length(&bytes, bytes_max)?;
         let length = length.ok_or_else(|| Error::invalid("the message is not complete"))?;
-        let flags = bytes.split_to(HEADER_BYTES).get_u8();
+        let flags = bytes.split_to(FRAME_HEADER_BYTES).get_u8();
         bytes.truncate(length);
         let unpacked_bytes = match (flags, &*bytes) {
             (0, _) => None,
@@ -83,7 +83,7 @@ impl Packed {
     /// # Errors
     /// If the message is damaged, or too long when unpacked.
     pub fn unpack_short(self) -> Result<Bytes, Error> {
-        if self.unpacked_bytes > Some(UNPACKED_BYTES_MAX) {
+        if self.unpacked_bytes > Some(UNBUDGETED_DECOMPRESSED_BYTES_MAX) {
             let text = "with gzip, only a write may have more than 32 KiB; do not compress this";
             return Err(Error::new(Code::ResourceExhausted, text));
         }
@@ -109,7 +109,7 @@ impl Packed {
 
 /// Returns the length of the first message in `bytes`, or `None` if that message is incomplete.
 fn first_message_length(bytes: &[u8], bytes_max: usize) -> Result<Option<usize>, Error> {
-    let Some((&[_, a, b, c, d], rest)) = bytes.split_first_chunk::<HEADER_BYTES>() else {
+    let Some((&[_, a, b, c, d], rest)) = bytes.split_first_chunk::<FRAME_HEADER_BYTES>() else {
         return Ok(None);
     };
     let length = check_length(u32::from_be_bytes([a, b, c, d]), bytes_max)?;
@@ -146,7 +146,7 @@ pub fn message_in(bytes: Bytes) -> Result<Bytes, Error> {
 #[must_use]
 pub fn frame(message: &impl Message) -> Bytes {
     let length = message.encoded_len();
-    let mut bytes = BytesMut::with_capacity(HEADER_BYTES + length);
+    let mut bytes = BytesMut::with_capacity(FRAME_HEADER_BYTES + length);
     bytes.put_u8(0);
     bytes.put_u32(u32::try_from(length).expect("answers are far below 4 GiB"));
     message.encode(&mut bytes).expect("there is room for the message");

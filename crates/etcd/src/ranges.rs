@@ -23,39 +23,41 @@ pub(super) const VALUE_TAG: u32 = 5;
 const RANGE_RESPONSE_TAG: u32 = 1;
 
 /// Keys and values up to this length are copied into a part. Longer ones share the store's memory.
-const COPIED_BYTES_MAX: usize = 16 << 10;
+const COPIED_FIELD_BYTES_MAX: usize = 16 << 10;
 
 /// Returns how many bytes `entry` takes in a part.
 #[must_use]
 pub fn part_bytes(entry: &Entry, with_value: bool) -> u64 {
-    field_bytes(entry_bytes(entry, with_value))
+    field_encoded_len(entry_encoded_len(entry, with_value))
 }
 
 /// Encodes a part as a list of chunks. Long keys and values become chunks of their own that share
 /// the store's memory, so a slow reader holds little extra memory, however long they are.
 #[must_use]
 pub fn part(entries: &[Entry], with_values: bool) -> Vec<Bytes> {
-    let is_copied = |bytes: &u64| *bytes <= to_u64(COPIED_BYTES_MAX);
+    let is_copied = |bytes: &u64| *bytes <= to_u64(COPIED_FIELD_BYTES_MAX);
     let copied: u64 =
         entries.iter().map(|entry| part_bytes(entry, with_values)).filter(is_copied).sum();
-    let mut to =
-        Chunks { done: Vec::new(), open: Vec::with_capacity(usize::try_from(copied).unwrap_or(0)) };
+    let mut to = Chunks {
+        finished_chunks: Vec::new(),
+        current_chunk: Vec::with_capacity(usize::try_from(copied).unwrap_or(0)),
+    };
     for entry in entries {
-        encode_key(KVS_TAG, WireType::LengthDelimited, &mut to.open);
-        encode_varint(entry_bytes(entry, with_values), &mut to.open);
+        encode_key(KVS_TAG, WireType::LengthDelimited, &mut to.current_chunk);
+        encode_varint(entry_encoded_len(entry, with_values), &mut to.current_chunk);
         let [created, modified, version, lease] = numeric_fields(entry);
         to.put_bytes(KEY_TAG, entry, |entry| entry.key().as_bytes());
         for (tag, number) in [created, modified, version] {
-            put_number(tag, number, &mut to.open);
+            put_nonzero_varint(tag, number, &mut to.current_chunk);
         }
         if with_values {
             to.put_bytes(VALUE_TAG, entry, Entry::value);
         }
         let (tag, number) = lease;
-        put_number(tag, number, &mut to.open);
+        put_nonzero_varint(tag, number, &mut to.current_chunk);
     }
-    to.close();
-    to.done
+    to.finish_current_chunk();
+    to.finished_chunks
 }
 
 /// Returns the prefix that turns a part of `bytes` bytes into one gRPC message of `RangeStream`.
@@ -64,7 +66,8 @@ pub fn part(entries: &[Entry], with_values: bool) -> Vec<Bytes> {
 /// If the part is 4 GiB or longer, which no part is.
 #[must_use]
 pub fn before_streamed_part(bytes: usize) -> Bytes {
-    let length = u32::try_from(field_bytes(to_u64(bytes))).expect("a part is far below 4 GiB");
+    let length =
+        u32::try_from(field_encoded_len(to_u64(bytes))).expect("a part is far below 4 GiB");
     let mut head = [&[0], &length.to_be_bytes()[..]].concat();
     encode_key(RANGE_RESPONSE_TAG, WireType::LengthDelimited, &mut head);
     encode_varint(to_u64(bytes), &mut head);
@@ -108,7 +111,7 @@ pub fn around_grpc(
 #[must_use]
 pub fn around_json(header: Option<ResponseHeader>, extent: &Extent) -> (Bytes, Bytes) {
     let fields = |message: &RangeResponse| {
-        let object = json(message);
+        let object = to_json_string(message);
         object.get(1..object.len() - 1).unwrap_or_default().to_owned()
     };
     let header = fields(&RangeResponse { header, ..RangeResponse::default() });
@@ -134,7 +137,7 @@ pub fn part_in_json(part: Bytes, is_first: bool) -> Result<Bytes, Error> {
     Ok(text.into())
 }
 
-fn json(message: &impl Serialize) -> String {
+fn to_json_string(message: &impl Serialize) -> String {
     serde_json::to_string(message).expect("messages have only texts and numbers")
 }
 
@@ -144,16 +147,17 @@ pub(super) fn write_json(message: &impl Serialize, to: &mut Vec<u8>) {
 
 /// Returns the protobuf length of a `KeyValue`. Each tag takes one byte, and empty fields are
 /// omitted.
-pub(super) fn entry_bytes(entry: &Entry, with_value: bool) -> u64 {
-    let texts = [entry.key().as_bytes(), value(entry, with_value)].into_iter();
-    let texts = texts.filter(|text| !text.is_empty()).map(|text| field_bytes(to_u64(text.len())));
+pub(super) fn entry_encoded_len(entry: &Entry, with_value: bool) -> u64 {
+    let texts = [entry.key().as_bytes(), value_if_requested(entry, with_value)].into_iter();
+    let texts =
+        texts.filter(|text| !text.is_empty()).map(|text| field_encoded_len(to_u64(text.len())));
     let numeric_fields = numeric_fields(entry).into_iter().filter(|(_, number)| *number != 0);
     texts.chain(numeric_fields.map(|(_, number)| 1 + to_u64(encoded_len_varint(number)))).sum()
 }
 
 /// Returns the protobuf length of a length-delimited field with a one-byte tag and `length` bytes
 /// of content.
-pub(super) fn field_bytes(length: u64) -> u64 {
+pub(super) fn field_encoded_len(length: u64) -> u64 {
     1 + to_u64(encoded_len_varint(length)) + length
 }
 
@@ -164,14 +168,14 @@ pub(super) fn numeric_fields(entry: &Entry) -> [(u32, u64); 4] {
     [(2, created.get()), (3, modified.get()), (4, version), (6, lease)]
 }
 
-fn value(entry: &Entry, with_value: bool) -> &[u8] {
+fn value_if_requested(entry: &Entry, with_value: bool) -> &[u8] {
     if with_value { entry.value() } else { &[] }
 }
 
 /// The chunks of a part that is being encoded.
 struct Chunks {
-    done: Vec<Bytes>,
-    open: Vec<u8>,
+    finished_chunks: Vec<Bytes>,
+    current_chunk: Vec<u8>,
 }
 
 /// Owns an entry, and exposes its key or its value, so that `Bytes` can share the entry's memory.
@@ -183,18 +187,18 @@ impl Chunks {
         if bytes.is_empty() {
             return;
         }
-        encode_key(tag, WireType::LengthDelimited, &mut self.open);
-        encode_varint(to_u64(bytes.len()), &mut self.open);
-        if bytes.len() <= COPIED_BYTES_MAX {
-            return self.open.put_slice(bytes);
+        encode_key(tag, WireType::LengthDelimited, &mut self.current_chunk);
+        encode_varint(to_u64(bytes.len()), &mut self.current_chunk);
+        if bytes.len() <= COPIED_FIELD_BYTES_MAX {
+            return self.current_chunk.put_slice(bytes);
         }
-        self.close();
-        self.done.push(Bytes::from_owner(EntryField(entry.clone(), field)));
+        self.finish_current_chunk();
+        self.finished_chunks.push(Bytes::from_owner(EntryField(entry.clone(), field)));
     }
 
-    fn close(&mut self) {
-        if !self.open.is_empty() {
-            self.done.push(std::mem::take(&mut self.open).into());
+    fn finish_current_chunk(&mut self) {
+        if !self.current_chunk.is_empty() {
+            self.finished_chunks.push(std::mem::take(&mut self.current_chunk).into());
         }
     }
 }
@@ -206,7 +210,7 @@ impl AsRef<[u8]> for EntryField {
 }
 
 /// Writes a varint field, unless it is zero.
-pub(super) fn put_number(tag: u32, number: u64, to: &mut Vec<u8>) {
+pub(super) fn put_nonzero_varint(tag: u32, number: u64, to: &mut Vec<u8>) {
     if number != 0 {
         encode_key(tag, WireType::Varint, to);
         encode_varint(number, to);
@@ -258,7 +262,7 @@ mod tests {
             let (before, after) = around_json(header, &extent);
             let texts = (0..).zip(parts).map(|(at, it)| part_in_json(it, at == 0).unwrap());
             let text = [before, texts.collect::<Vec<_>>().concat().into(), after].concat();
-            prop_assert_eq!(String::from_utf8(text).unwrap(), json(&whole) + "\n");
+            prop_assert_eq!(String::from_utf8(text).unwrap(), to_json_string(&whole) + "\n");
         }
     }
 
@@ -270,7 +274,8 @@ mod tests {
     }
 
     fn any_entry() -> impl Strategy<Value = Entry> {
-        let long = (COPIED_BYTES_MAX - 1..COPIED_BYTES_MAX + 3).prop_map(|length| vec![7; length]);
+        let long = (COPIED_FIELD_BYTES_MAX - 1..COPIED_FIELD_BYTES_MAX + 3)
+            .prop_map(|length| vec![7; length]);
         let short = |least| prop::collection::vec(any::<u8>(), least..200);
         let bytes = |least| prop_oneof![9 => short(least), 1 => long.clone()];
         let lease = prop_oneof![Just(0), any::<i64>()];

@@ -17,7 +17,7 @@ impl TryFrom<RangeRequest> for Range {
     type Error = Error;
 
     fn try_from(request: RangeRequest) -> Result<Self, Error> {
-        let bound = |number: i64| (number != 0).then(|| revision(number));
+        let bound = |number: i64| (number != 0).then(|| revision_or_zero(number));
         let content = match (request.count_only, request.keys_only) {
             (true, _) => Content::Count,
             (false, true) => Content::Keys,
@@ -25,9 +25,9 @@ impl TryFrom<RangeRequest> for Range {
         };
         Ok(Self {
             keys: KeyRange::new(request.key, request.range_end),
-            at: (request.revision > 0).then(|| revision(request.revision)),
+            at: (request.revision > 0).then(|| revision_or_zero(request.revision)),
             limit: u64::try_from(request.limit).ok().filter(|limit| *limit > 0),
-            sort: sort(request.sort_order, request.sort_target)?,
+            sort: convert_sort_options(request.sort_order, request.sort_target)?,
             modified: Window {
                 first: bound(request.min_mod_revision),
                 last: bound(request.max_mod_revision),
@@ -43,7 +43,7 @@ impl TryFrom<RangeRequest> for Range {
 
 /// Converts etcd's sort options. `None` means the natural order of keys. As in etcd, any other
 /// target without an order sorts in ascending order.
-fn sort(order: SortOrder, target: SortTarget) -> Result<Option<Sort>, Error> {
+fn convert_sort_options(order: SortOrder, target: SortTarget) -> Result<Option<Sort>, Error> {
     let unknown = || Error::invalid("etcdserver: invalid sort option");
     let by = match target {
         SortTarget::Key => SortBy::Key,
@@ -178,6 +178,6 @@ pub(crate) fn range_end(keys: &KeyRange) -> Bytes {
 }
 
 /// Converts a revision. A negative number becomes 0, which is before all revisions.
-fn revision(number: i64) -> Revision {
+fn revision_or_zero(number: i64) -> Revision {
     Revision::new(u64::try_from(number).unwrap_or(0))
 }

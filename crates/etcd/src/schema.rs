@@ -38,7 +38,7 @@ macro_rules! messages {
             }
 
             fn encoded_len(&self) -> usize {
-                0 $(+ if self.$field.is_default() { 0 } else { self.$field.size($tag) })*
+                0 $(+ if self.$field.is_default() { 0 } else { self.$field.protobuf_len($tag) })*
             }
 
             fn clear(&mut self) {
@@ -51,7 +51,8 @@ macro_rules! messages {
                 #[allow(unused_mut, reason = "some messages have no fields")]
                 let mut fields = to.serialize_map(None)?;
                 $(if !self.$field.is_default() {
-                    fields.serialize_entry(field::name(stringify!($field)), &Json(&self.$field))?;
+                    let name = field::wire_name(stringify!($field));
+                    fields.serialize_entry(name, &Json(&self.$field))?;
                 })*
                 fields.end()
             }
@@ -59,9 +60,9 @@ macro_rules! messages {
 
         impl<'de> Deserialize<'de> for $name {
             fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-                struct Fields;
+                struct MessageVisitor;
 
-                impl<'de> Visitor<'de> for Fields {
+                impl<'de> Visitor<'de> for MessageVisitor {
                     type Value = $name;
 
                     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -72,7 +73,10 @@ macro_rules! messages {
                     fn visit_map<A: MapAccess<'de>>(self, mut from: A) -> Result<$name, A::Error> {
                         let mut message = $name::default();
                         while let Some(name) = from.next_key::<String>()? {
-                            $(if field::matches_field_name(&name, field::name(stringify!($field))) {
+                            $(if field::matches_field_name(
+                                &name,
+                                field::wire_name(stringify!($field)),
+                            ) {
                                 message.$field = from.next_value::<FromJson<$type>>()?.0;
                                 continue;
                             })*
@@ -82,7 +86,7 @@ macro_rules! messages {
                     }
                 }
 
-                from.deserialize_map(Fields)
+                from.deserialize_map(MessageVisitor)
             }
         }
     )*};
@@ -125,7 +129,7 @@ macro_rules! enumerations {
         }
 
         impl Field for $name {
-            fn size(&self, tag: u32) -> usize {
+            fn protobuf_len(&self, tag: u32) -> usize {
                 int32::encoded_len(tag, &self.number())
             }
 
@@ -166,9 +170,9 @@ macro_rules! enumerations {
             }
 
             fn from_json<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-                struct Choice;
+                struct EnumVisitor;
 
-                impl Visitor<'_> for Choice {
+                impl Visitor<'_> for EnumVisitor {
                     type Value = $name;
 
                     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -204,7 +208,7 @@ macro_rules! enumerations {
                     }
                 }
 
-                from.deserialize_any(Choice)
+                from.deserialize_any(EnumVisitor)
             }
         }
     )*};

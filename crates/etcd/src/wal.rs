@@ -9,11 +9,11 @@ use prost::Message;
 use serde::Deserialize;
 
 // The kinds of records.
-const METADATA: u64 = 1;
-const ENTRY: u64 = 2;
-const STATE: u64 = 3;
-const CHECKSUM: u64 = 4;
-const SNAPSHOT: u64 = 5;
+const METADATA_RECORD: u64 = 1;
+const ENTRY_RECORD: u64 = 2;
+const STATE_RECORD: u64 = 3;
+const CHECKSUM_RECORD: u64 = 4;
+const SNAPSHOT_RECORD: u64 = 5;
 
 /// A member of the cluster that was given to the restore.
 #[derive(Debug, Deserialize)]
@@ -51,19 +51,19 @@ struct RecordPayload {
 pub fn restored_members(log: Bytes) -> Option<Vec<RestoredMember>> {
     let records = records_in(log)?;
     let [
-        (CHECKSUM, _),
-        (METADATA, own),
-        (SNAPSHOT, _),
+        (CHECKSUM_RECORD, _),
+        (METADATA_RECORD, own),
+        (SNAPSHOT_RECORD, _),
         entries @ ..,
-        (STATE, state),
-        (SNAPSHOT, _),
+        (STATE_RECORD, state),
+        (SNAPSHOT_RECORD, _),
     ] = &records[..]
     else {
         return None;
     };
     let inner = |data: &Bytes| RecordPayload::decode(data.clone()).ok();
     let member = |(kind, entry): &(u64, Bytes)| {
-        let change = inner(&inner(entry).filter(|_| *kind == ENTRY)?.content)?;
+        let change = inner(&inner(entry).filter(|_| *kind == ENTRY_RECORD)?.content)?;
         let member: RestoredMember = serde_json::from_slice(&change.content).ok()?;
         Some(RestoredMember { is_own: member.id == inner(own)?.number, ..member })
     };

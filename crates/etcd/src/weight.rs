@@ -8,7 +8,7 @@ use super::error::Error;
 
 /// The maximum number of objects in a request. With the default limits, the largest valid
 /// transaction with two levels of nesting has fewer.
-const OBJECTS_MAX: usize = 50_000;
+const REQUEST_OBJECTS_MAX: usize = 50_000;
 
 /// The tags of `TxnRequest.success` and `TxnRequest.failure`.
 const BRANCH_TAGS: [u32; 2] = [2, 3];
@@ -21,8 +21,8 @@ const NESTED_TXN_TAG: u32 = 4;
 /// # Errors
 /// If the request has too many objects.
 pub fn weigh_json(request: &[u8]) -> Result<(), Error> {
-    if request.len() > OBJECTS_MAX
-        && request.split(|byte| *byte == b'{').nth(OBJECTS_MAX + 1).is_some()
+    if request.len() > REQUEST_OBJECTS_MAX
+        && request.split(|byte| *byte == b'{').nth(REQUEST_OBJECTS_MAX + 1).is_some()
     {
         return Err(Refusal::TooManyOperations.into());
     }
@@ -35,7 +35,7 @@ pub fn weigh_json(request: &[u8]) -> Result<(), Error> {
 /// # Errors
 /// If the transaction has too many operations and conditions, or is invalid.
 pub fn weigh_txn(txn: &[u8]) -> Result<(), Error> {
-    if txn.len() <= OBJECTS_MAX {
+    if txn.len() <= REQUEST_OBJECTS_MAX {
         return Ok(());
     }
     // The messages still to scan, each with `true` for a transaction and `false` for an operation.
@@ -48,7 +48,7 @@ pub fn weigh_txn(txn: &[u8]) -> Result<(), Error> {
                 unread.push((content, !is_txn));
             }
             objects += 1;
-            if objects > OBJECTS_MAX {
+            if objects > REQUEST_OBJECTS_MAX {
                 return Err(Refusal::TooManyOperations.into());
             }
         }
@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     fn long_values_do_not_count_and_a_cut_request_is_invalid() {
-        let long = puts(128, OBJECTS_MAX).encode_to_vec();
+        let long = puts(128, REQUEST_OBJECTS_MAX).encode_to_vec();
         assert_eq!(weigh_txn(&long), Ok(()));
         let cut = weigh_txn(long.split_last().unwrap().1);
         assert_eq!(cut, Err(Error::invalid("the message is not complete")));

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::cluster::{Node, Value};
 use super::findings::Credentials;
 use super::measured::Measured;
-use super::{Brief, LONG_TIMEOUT, TIMEOUT, Target};
+use super::{Brief, NODE_RESPONSE_TIMEOUT, SLOW_NETWORK_TIMEOUT, Target};
 
 /// The health check that fails until a node knows the epoch.
 pub(super) const EPOCH_CHECK: &str = "epoch";
@@ -35,9 +35,9 @@ pub(super) const ADDRESS_CHECK: &str = "address";
 
 /// A node and the result of querying it.
 #[derive(Debug, Clone)]
-pub(super) struct AskedNode {
+pub(super) struct QueriedNode {
     pub(super) target: Target,
-    pub(super) result: Result<Report, QueryFailure>,
+    pub(super) result: Result<NodeReport, QueryFailure>,
 }
 
 /// Why a node returned no usable report.
@@ -56,38 +56,38 @@ pub(super) enum QueryFailure {
 
 /// What a node reports about itself.
 #[derive(Debug, Clone)]
-pub(super) struct Report {
+pub(super) struct NodeReport {
     /// The health checks that failed. A healthy node has none.
-    pub(super) failed: Vec<Check>,
+    pub(super) failed_checks: Vec<HealthCheck>,
     /// The epoch of the node's cluster. Nodes send it only to callers that name the cluster in
     /// their request.
     pub(super) epoch: Option<String>,
-    pub(super) state: State,
+    pub(super) state: NodeState,
     pub(super) measured: Measured,
     /// When the report arrived.
-    pub(super) at: Instant,
+    pub(super) received_at: Instant,
 }
 
 /// The fields of `/view-logs` that a survey uses, for all roles.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct State {
+pub(super) struct NodeState {
     #[serde(skip)]
     brief: Brief,
     /// The names of the learners that count as copies. Only set for older proposers, which do not
     /// send `counted_learners` and need a separate request.
     pub(super) learner_names: Option<Vec<String>>,
-    pub(super) recent_learned_values: Vec<Learned>,
+    pub(super) recent_learned_values: Vec<LearnedValue>,
     pub(super) credentials: Credentials,
     /// The results of the health checks. Older nodes only serve them at `/health`.
-    checks: Option<Vec<Check>>,
+    checks: Option<Vec<HealthCheck>>,
     /// The metrics. Older nodes send `metrics` instead, or only serve them at `/metrics`.
     measured: Option<Measured>,
     /// The metrics in Prometheus' text format, as older releases send them.
     metrics: Option<String>,
 }
 
-impl Deref for State {
+impl Deref for NodeState {
     type Target = Brief;
 
     fn deref(&self) -> &Brief {
@@ -95,7 +95,7 @@ impl Deref for State {
     }
 }
 
-impl DerefMut for State {
+impl DerefMut for NodeState {
     fn deref_mut(&mut self) -> &mut Brief {
         &mut self.brief
     }
@@ -104,7 +104,7 @@ impl DerefMut for State {
 /// A recent value of the list, as a learner reports it. Current learners send a shortened `text`,
 /// and older learners the entire `value`.
 #[derive(Debug, Clone, Deserialize)]
-pub(super) struct Learned {
+pub(super) struct LearnedValue {
     value: Option<Box<RawValue>>,
     text: Option<String>,
     #[serde(default)]
@@ -122,12 +122,12 @@ pub(super) struct Learned {
 /// The fields of `/health` that a survey uses.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Health {
-    checks: Vec<Check>,
+struct HealthResponse {
+    checks: Vec<HealthCheck>,
     format_version_max: Option<u32>,
 }
 
-impl Health {
+impl HealthResponse {
     fn of(reply: &Reply) -> Self {
         serde_json::from_slice(&reply.body).unwrap_or_default()
     }
@@ -135,13 +135,13 @@ impl Health {
 
 /// A health check.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-pub(super) struct Check {
+pub(super) struct HealthCheck {
     pub(super) name: String,
     ok: bool,
     pub(super) detail: Option<String>,
 }
 
-impl Check {
+impl HealthCheck {
     pub(super) fn failed(name: &str, detail: &str) -> Self {
         Self { name: name.to_owned(), ok: false, detail: Some(detail.to_owned()) }
     }
@@ -150,11 +150,11 @@ impl Check {
 /// Returns why a node is unhealthy, given its response to `/health`. `None` if it is healthy.
 #[must_use]
 pub fn health_problem(reply: &Reply) -> Option<String> {
-    reason(&failed_checks(reply))
+    describe_failed_checks(&failed_checks(reply))
 }
 
-fn reason(failed: &[Check]) -> Option<String> {
-    let line = |check: &Check| match (check.name.as_str(), &check.detail) {
+fn describe_failed_checks(failed: &[HealthCheck]) -> Option<String> {
+    let line = |check: &HealthCheck| match (check.name.as_str(), &check.detail) {
         ("", detail) => detail.clone().unwrap_or_default(),
         (name, detail) => format!("{name}: {}", detail.as_deref().unwrap_or("failed")),
     };
@@ -162,42 +162,51 @@ fn reason(failed: &[Check]) -> Option<String> {
     (!lines.is_empty()).then(|| lines.join(", "))
 }
 
-fn failed_checks(reply: &Reply) -> Vec<Check> {
+fn failed_checks(reply: &Reply) -> Vec<HealthCheck> {
     if reply.status.is_success() {
         return Vec::new();
     }
-    let mut failed = Health::of(reply).checks;
+    let mut failed = HealthResponse::of(reply).checks;
     failed.retain(|check| !check.ok);
     if failed.is_empty() {
         let detail = format!("/health answers {}", reply.status.as_u16());
-        failed.push(Check::failed("", &detail));
+        failed.push(HealthCheck::failed("", &detail));
     }
     failed
 }
 
 /// Queries `target` for its state, its health and its metrics.
-pub(super) async fn ask(client: &HttpClient, target: Target, timeout: Duration) -> AskedNode {
-    let result = match view_logs(client, &target, timeout).await {
+pub(super) async fn query_node(
+    client: &HttpClient,
+    target: Target,
+    timeout: Duration,
+) -> QueriedNode {
+    let result = match request_view_logs(client, &target, timeout).await {
         Ok(reply) if matches!(reply.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {
             let detail = "it refuses the key or the token of the one who asks";
-            Ok(Report::new(
-                vec![Check::failed(ACCESS_CHECK, detail)],
+            Ok(NodeReport::new(
+                vec![HealthCheck::failed(ACCESS_CHECK, detail)],
                 None,
-                State::default(),
+                NodeState::default(),
                 Measured::default(),
             ))
         }
         Ok(reply) if is_unavailable_because(&reply, "starting") => Err(QueryFailure::Unresponsive),
         Ok(reply) if is_unavailable_because(&reply, "joining") => Err(QueryFailure::Joining),
         Ok(reply) => {
-            let mut state = State::of(&reply);
+            let mut state = NodeState::of(&reply);
             // A removed machine may still be running at the address of the machine that replaced
             // it.
             if state.node_id.is_some_and(|id| id != target.id.get()) {
-                let failed = Check::failed(ADDRESS_CHECK, &format!("{} answers there", state.name));
-                let result =
-                    Ok(Report::new(vec![failed], None, State::default(), Measured::default()));
-                return AskedNode { target, result };
+                let failed =
+                    HealthCheck::failed(ADDRESS_CHECK, &format!("{} answers there", state.name));
+                let result = Ok(NodeReport::new(
+                    vec![failed],
+                    None,
+                    NodeState::default(),
+                    Measured::default(),
+                ));
+                return QueriedNode { target, result };
             }
             if !state.voters.is_empty() && state.counted_learners.is_none() {
                 state.learner_names = ask_learner_names(client, &target.api).await;
@@ -206,7 +215,7 @@ pub(super) async fn ask(client: &HttpClient, target: Target, timeout: Duration) 
             match (state.checks.take(), state.measured.take().or(of_text)) {
                 (Some(mut checks), Some(measured)) => {
                     checks.retain(|check| !check.ok);
-                    Ok(Report::new(checks, epoch_of(&reply.headers), state, measured))
+                    Ok(NodeReport::new(checks, epoch_of(&reply.headers), state, measured))
                 }
                 (_, _) => ask_health_and_metrics(client, &target, state).await,
             }
@@ -216,15 +225,15 @@ pub(super) async fn ask(client: &HttpClient, target: Target, timeout: Duration) 
         Err(Fault {
             error: ClientError::NotSent { cause, .. } | ClientError::Broken { cause, .. },
             is_certificate: true,
-        }) => Ok(Report::new(
-            vec![Check::failed(ACCESS_CHECK, &cause)],
+        }) => Ok(NodeReport::new(
+            vec![HealthCheck::failed(ACCESS_CHECK, &cause)],
             None,
-            State::default(),
+            NodeState::default(),
             Measured::default(),
         )),
         Err(fault) => Err(QueryFailure::of(fault.error)),
     };
-    AskedNode { target, result }
+    QueriedNode { target, result }
 }
 
 /// Requests the node's state from `/view-logs`, with the timeout `after`.
@@ -232,14 +241,17 @@ pub(super) async fn ask(client: &HttpClient, target: Target, timeout: Duration) 
 /// A request that times out continues in the background, so that the next survey can reuse its
 /// connection. On a slow link, each survey would otherwise restart the handshakes, and none would
 /// ever finish them.
-async fn view_logs(client: &HttpClient, target: &Target, after: Duration) -> Result<Reply, Fault> {
+async fn request_view_logs(
+    client: &HttpClient,
+    target: &Target,
+    after: Duration,
+) -> Result<Reply, Fault> {
     let path = target.path("/view-logs?limit=0&brief=true&typed=true");
     let client = client.clone();
     let to = target.ask_at.clone();
-    let mut exchange =
-        Box::pin(
-            async move { client.exchange(&to, &path, Request::default(), LONG_TIMEOUT).await },
-        );
+    let mut exchange = Box::pin(async move {
+        client.exchange(&to, &path, Request::default(), SLOW_NETWORK_TIMEOUT).await
+    });
     tokio::time::timeout(after, &mut exchange).await.unwrap_or_else(|_| {
         tokio::spawn(exchange);
         Err(ClientError::Timeout { to: target.ask_at.clone(), after }.into())
@@ -260,7 +272,7 @@ async fn ask_learner_names(client: &HttpClient, api: &Address) -> Option<Vec<Str
         learners: Vec<String>,
     }
 
-    let reply = client.get(api, "/members", TIMEOUT).await.ok()?;
+    let reply = client.get(api, "/members", NODE_RESPONSE_TIMEOUT).await.ok()?;
     serde_json::from_slice(&reply.body).ok().map(|members: Members| members.learners)
 }
 
@@ -269,15 +281,15 @@ async fn ask_learner_names(client: &HttpClient, api: &Address) -> Option<Vec<Str
 async fn ask_health_and_metrics(
     client: &HttpClient,
     node: &Target,
-    mut state: State,
-) -> Result<Report, QueryFailure> {
-    let get = async |path| client.get(&node.ask_at, &node.path(path), TIMEOUT).await;
+    mut state: NodeState,
+) -> Result<NodeReport, QueryFailure> {
+    let get = async |path| client.get(&node.ask_at, &node.path(path), NODE_RESPONSE_TIMEOUT).await;
     let (health, metrics) = tokio::join!(get("/health"), get("/metrics"));
     let health = health.map_err(QueryFailure::of)?;
-    state.format_version_max = Health::of(&health).format_version_max;
+    state.format_version_max = HealthResponse::of(&health).format_version_max;
     let metrics = metrics.map(|metrics| metrics.body).unwrap_or_default();
     let measured = Measured::read(&String::from_utf8_lossy(&metrics));
-    Ok(Report::new(failed_checks(&health), epoch_of(&health.headers), state, measured))
+    Ok(NodeReport::new(failed_checks(&health), epoch_of(&health.headers), state, measured))
 }
 
 impl QueryFailure {
@@ -292,23 +304,25 @@ impl QueryFailure {
     }
 }
 
-impl Report {
+impl NodeReport {
     fn new(
-        mut failed: Vec<Check>,
+        mut failed: Vec<HealthCheck>,
         epoch: Option<String>,
-        state: State,
+        state: NodeState,
         measured: Measured,
     ) -> Self {
         // An older acceptor reports itself as healthy while its directory is empty.
         if failed.is_empty() && state.voting == Some(false) {
-            failed
-                .push(Check::failed(EPOCH_CHECK, "its directory is empty, and it knows no epoch"));
+            failed.push(HealthCheck::failed(
+                EPOCH_CHECK,
+                "its directory is empty, and it knows no epoch",
+            ));
         }
-        Self { failed, epoch, state, measured, at: Instant::now() }
+        Self { failed_checks: failed, epoch, state, measured, received_at: Instant::now() }
     }
 }
 
-impl State {
+impl NodeState {
     /// Parses the state in `reply`. Returns an empty state after an error response.
     fn of(reply: &Reply) -> Self {
         let body = if reply.status == StatusCode::OK { &reply.body[..] } else { b"{}" };
@@ -330,13 +344,13 @@ impl State {
     }
 
     /// Returns the newest values that a learner reports.
-    pub(super) fn values(&self) -> Vec<Value> {
-        self.recent_learned_values.iter().map(Learned::shown).collect()
+    pub(super) fn recent_values(&self) -> Vec<Value> {
+        self.recent_learned_values.iter().map(LearnedValue::to_display_value).collect()
     }
 }
 
-impl Learned {
-    fn shown(&self) -> Value {
+impl LearnedValue {
+    fn to_display_value(&self) -> Value {
         let (text, bytes) = match (&self.text, &self.value) {
             (Some(text), _) => (text.clone(), self.bytes),
             (None, Some(value)) => Value::cut(value.get()),
@@ -354,31 +368,32 @@ impl Learned {
     }
 }
 
-impl AskedNode {
-    pub(super) fn report(&self) -> Option<&Report> {
+impl QueriedNode {
+    pub(super) fn report(&self) -> Option<&NodeReport> {
         self.result.as_ref().ok()
     }
 
-    pub(super) fn state(&self) -> Option<&State> {
+    pub(super) fn state(&self) -> Option<&NodeState> {
         self.report().map(|report| &report.state)
     }
 
     /// Returns whether this is an acceptor that votes in the current epoch.
-    pub(super) fn is_member(&self) -> bool {
+    pub(super) fn is_voting_acceptor(&self) -> bool {
         self.target.role == Role::Acceptor && self.target.votes
     }
 
     pub(super) fn is_healthy(&self) -> bool {
-        self.report().is_some_and(|report| report.failed.is_empty())
+        self.report().is_some_and(|report| report.failed_checks.is_empty())
     }
 
     /// Returns whether the node has responded, and its health check `name` has failed.
-    pub(super) fn fails(&self, name: &str) -> bool {
-        self.report().is_some_and(|report| report.failed.iter().any(|check| check.name == name))
+    pub(super) fn fails_health_check(&self, name: &str) -> bool {
+        self.report()
+            .is_some_and(|report| report.failed_checks.iter().any(|check| check.name == name))
     }
 
     /// Returns whether no node has responded at the address, not even one of another cluster.
-    pub(super) fn is_silent(&self) -> bool {
+    pub(super) fn is_unreachable(&self) -> bool {
         matches!(
             self.result,
             Err(QueryFailure::Down | QueryFailure::Unresponsive | QueryFailure::Joining)
@@ -395,7 +410,7 @@ impl AskedNode {
             Err(QueryFailure::Foreign(_)) => return "other cluster",
         };
         match self.target.role {
-            _ if !report.failed.is_empty() => "unhealthy",
+            _ if !report.failed_checks.is_empty() => "unhealthy",
             Role::Proposer if report.state.is_leader => "leader",
             Role::Proposer if report.state.in_election => "electing",
             Role::Proposer => "follower",
@@ -406,9 +421,9 @@ impl AskedNode {
     }
 
     /// Returns why the node is unhealthy, if that is known.
-    pub(super) fn reason(&self) -> Option<String> {
+    pub(super) fn unhealthy_reason(&self) -> Option<String> {
         match &self.result {
-            Ok(report) => reason(&report.failed),
+            Ok(report) => describe_failed_checks(&report.failed_checks),
             Err(QueryFailure::Foreign(other)) => Some(format!("the node there {other}")),
             Err(QueryFailure::Joining) => Some("its machine waits to join the cluster".to_owned()),
             Err(QueryFailure::Down | QueryFailure::Unresponsive) => (!self.target.has_address())
@@ -430,10 +445,10 @@ impl AskedNode {
             monitor: target.monitor.as_ref().map(url),
             healthy: self.is_healthy(),
             state: self.state_label().to_owned(),
-            reason: self.reason(),
+            reason: self.unhealthy_reason(),
             version: self.report().and_then(|report| report.measured.version.clone()),
             current_leader: state.and_then(|state| state.current_leader),
-            slot: state.and_then(State::slot),
+            slot: state.and_then(NodeState::slot),
             trimmed_slot: state.and_then(|state| state.trimmed_slot),
             delivered_index: state.and_then(|state| state.delivered_index),
             oldest_index: state.and_then(|state| state.oldest_index),
@@ -476,7 +491,7 @@ mod tests {
             serde_json::to_string(&text).unwrap()
         );
         let state = format!(r#"{{"recent_learned_values":[{whole},{cut}]}}"#);
-        let values = serde_json::from_str::<State>(&state).unwrap().values();
+        let values = serde_json::from_str::<NodeState>(&state).unwrap().recent_values();
         assert_eq!(values[0], values[1]);
         assert_eq!((values[0].index, values[0].client_id, values[0].bytes), (3, 9, (1 << 20) + 2));
     }

@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize};
 use super::Kind;
 
 /// The store or a disk counts as nearly full at this percentage or above.
-const WARNING_PERCENT: u64 = 80;
+const NEARLY_FULL_PERCENT: u64 = 80;
 
 /// If leases take at least this percentage of the store, the warning about a full store points at
 /// the leases.
-const LEASES_PERCENT: u64 = 10;
+const BLAME_LEASES_FROM_PERCENT: u64 = 10;
 
 const FREE_KEYS_ADVICE: &str = "Delete keys, or raise `keys.max_bytes` if the learners have the \
     memory. `paxosd keys usage` shows what fills the store.";
@@ -19,12 +19,12 @@ const FREE_LEASES_ADVICE: &str = "A program may leak leases. `paxosd leases prun
     without keys, and `paxosd keys usage` shows what else fills the store.";
 
 /// The memory that a learner needs in addition to its store; see docs/operate/sizing.md.
-const OTHER_MEMORY_BYTES: u64 = 200 << 20;
+const MEMORY_BESIDES_STORE_BYTES: u64 = 200 << 20;
 
 /// The memory that a learner needs for its store, as a percentage of `keys.max_bytes`.
-const MEMORY_PERCENT: u64 = 140;
+const MEMORY_NEEDED_PERCENT_OF_QUOTA: u64 = 140;
 /// The disk space that a learner needs, as a percentage of `keys.max_bytes`.
-const DISK_PERCENT: u64 = 500;
+const DISK_NEEDED_PERCENT_OF_QUOTA: u64 = 500;
 
 /// The size of a node's store, disk and memory. Older nodes report none of these.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -106,7 +106,12 @@ impl Capacity {
             too_small(Kind::MemoryTooSmall, "memory", has, memory_needed(bytes_max))
         });
         let disk = self.disk.zip(bytes_max).and_then(|(disk, bytes_max)| {
-            too_small(Kind::DiskTooSmall, "disk", disk.size_bytes, bytes_max / 100 * DISK_PERCENT)
+            too_small(
+                Kind::DiskTooSmall,
+                "disk",
+                disk.size_bytes,
+                bytes_max / 100 * DISK_NEEDED_PERCENT_OF_QUOTA,
+            )
         });
         [filling, memory, disk].into_iter().flatten()
     }
@@ -120,7 +125,7 @@ impl KeyStore {
         let lease_bytes = self.leases.saturating_mul(LEASE_BYTES).min(self.bytes);
         let [all, keys, leases, most] =
             [self.bytes, self.bytes - lease_bytes, lease_bytes, self.bytes_max].map(size);
-        let (taken, advice) = if percent(lease_bytes, self.bytes) < LEASES_PERCENT {
+        let (taken, advice) = if percent(lease_bytes, self.bytes) < BLAME_LEASES_FROM_PERCENT {
             (format!("the keys take {all} of {most}"), FREE_KEYS_ADVICE)
         } else {
             (
@@ -136,14 +141,14 @@ impl KeyStore {
         } else {
             (Kind::StoreFilling, format!("The store is {value}% full: {taken}."))
         };
-        (value >= WARNING_PERCENT).then_some(Shortage { kind, text, advice, value })
+        (value >= NEARLY_FULL_PERCENT).then_some(Shortage { kind, text, advice, value })
     }
 }
 
 impl Disk {
     fn shortage(self, name: &str) -> Option<Shortage> {
         let value = percent(self.size_bytes.saturating_sub(self.free_bytes), self.size_bytes);
-        (value >= WARNING_PERCENT).then(|| Shortage {
+        (value >= NEARLY_FULL_PERCENT).then(|| Shortage {
             kind: Kind::DiskFilling,
             text: format!(
                 "The disk of {name} is {value}% full: {} are free.",
@@ -159,7 +164,7 @@ impl Disk {
 #[doc(hidden)]
 #[must_use]
 pub const fn memory_needed(bytes_max: u64) -> u64 {
-    bytes_max / 100 * MEMORY_PERCENT + OTHER_MEMORY_BYTES
+    bytes_max / 100 * MEMORY_NEEDED_PERCENT_OF_QUOTA + MEMORY_BESIDES_STORE_BYTES
 }
 
 fn percent(part: u64, whole: u64) -> u64 {

@@ -6,7 +6,7 @@ use paxosd_http::{ClientError, HttpClient};
 use tokio::task::JoinSet;
 
 use super::cluster::{Finding, Severity};
-use super::{Kind, LONG_TIMEOUT, Plan, TIMEOUT};
+use super::{Kind, NODE_RESPONSE_TIMEOUT, Plan, SLOW_NETWORK_TIMEOUT};
 
 /// Returns a finding about the first machine whose API port cannot be reached from this process.
 pub async fn unreachable_api_port(client: &HttpClient, plan: &Plan) -> Option<Finding> {
@@ -19,7 +19,7 @@ pub async fn unreachable_api_port(client: &HttpClient, plan: &Plan) -> Option<Fi
         trying.spawn(async move {
             // Retry with a longer timeout, so that a lost packet or a slow handshake is not
             // mistaken for a firewall.
-            for timeout in [TIMEOUT, LONG_TIMEOUT] {
+            for timeout in [NODE_RESPONSE_TIMEOUT, SLOW_NETWORK_TIMEOUT] {
                 let result = client.get(&target.api, &target.path("/health"), timeout).await;
                 if !matches!(result, Err(ClientError::NotSent { .. } | ClientError::Timeout { .. }))
                 {

@@ -11,10 +11,10 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::feed::{EventText, Feed};
-use super::live::Snapshot;
-use super::sample::{Rule, Sampler};
-use super::{TIMEOUT, Target};
+use super::feed::{EventFeed, FormattedEvent};
+use super::live::SurveySnapshot;
+use super::sample::{SamplingRule, SlotSampler};
+use super::{NODE_RESPONSE_TIMEOUT, Target};
 
 /// How often to poll the nodes and publish their new events.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -25,20 +25,20 @@ const POLL_INTERVAL_BUSY: Duration = Duration::from_secs(2);
 
 /// After the first node has sent events, how long to wait for the events of the other nodes. Only
 /// events that are published together can be sorted.
-const GATHER_WINDOW: Duration = Duration::from_millis(100);
+const WAIT_FOR_OTHER_NODES_EVENTS: Duration = Duration::from_millis(100);
 
 /// How long a node holds a long poll open before it responds that it has no new event.
 const LONG_POLL_WAIT: Duration = Duration::from_secs(1);
 
 /// The maximum number of events in one response of a node.
-const EVENTS_MAX: usize = 200;
+const EVENTS_PER_RESPONSE_MAX: usize = 200;
 
 /// A new stream starts with the events of this many recent slots.
-const INITIAL_SLOTS: usize = 16;
+const SLOTS_SHOWN_AT_START: usize = 16;
 
 /// The kinds of events that a slot goes through, in order. A busy cluster has too many of these
 /// events, so they are only shown for a sample of the slots.
-const SLOT_STEPS: [&str; 6] = ["propose", "accept", "chosen", "learn", "deliver", "answer"];
+const SLOT_EVENT_KINDS: [&str; 6] = ["propose", "accept", "chosen", "learn", "deliver", "answer"];
 
 /// An event, as `/view-logs` sends it.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -92,38 +92,38 @@ struct NodeEvents {
 
 impl EventLine {
     /// Returns the event's slot, if the event is one of the steps that a slot goes through.
-    fn step_slot(&self) -> Option<u64> {
-        self.slot.filter(|_| SLOT_STEPS.contains(&self.kind.as_str()))
+    fn slot_if_slot_event(&self) -> Option<u64> {
+        self.slot.filter(|_| SLOT_EVENT_KINDS.contains(&self.kind.as_str()))
     }
 
     /// Returns the sort key. Events of the same millisecond are sorted by slot and step.
     fn sort_key(&self) -> (&str, Option<u64>, Option<usize>) {
-        let step = SLOT_STEPS.iter().position(|kind| *kind == self.kind);
+        let step = SLOT_EVENT_KINDS.iter().position(|kind| *kind == self.kind);
         (&self.at, step.and(self.slot), step)
     }
 }
 
 /// Polls all nodes for their events.
 #[derive(Debug)]
-pub(super) struct Collector {
+pub(super) struct EventCollector {
     client: HttpClient,
     /// The polls in flight.
     polls: JoinSet<NodeEvents>,
     /// The nodes that have a poll in flight.
-    polled: BTreeSet<NodeId>,
+    nodes_being_polled: BTreeSet<NodeId>,
     /// For each node, the sequence number of the last event received.
-    last_seqs: BTreeMap<NodeId, u64>,
-    merger: Merger,
+    last_sequence_by_node: BTreeMap<NodeId, u64>,
+    merger: EventMerger,
 }
 
-impl Collector {
+impl EventCollector {
     pub(super) fn new(client: HttpClient) -> Self {
         Self {
             client,
             polls: JoinSet::new(),
-            polled: BTreeSet::new(),
-            last_seqs: BTreeMap::new(),
-            merger: Merger::default(),
+            nodes_being_polled: BTreeSet::new(),
+            last_sequence_by_node: BTreeMap::new(),
+            merger: EventMerger::default(),
         }
     }
 
@@ -131,8 +131,8 @@ impl Collector {
     /// survey determines which nodes are polled.
     pub(super) async fn run(
         mut self,
-        feed: &Feed,
-        mut surveys: watch::Receiver<Option<Arc<Snapshot>>>,
+        feed: &EventFeed,
+        mut surveys: watch::Receiver<Option<Arc<SurveySnapshot>>>,
     ) {
         loop {
             let is_new = surveys.has_changed().unwrap_or(false);
@@ -145,13 +145,13 @@ impl Collector {
             };
             if is_new {
                 let slots = survey.cluster.nodes.iter().filter_map(|node| node.slot);
-                self.merger.end_second(slots.max().unwrap_or(0));
+                self.merger.on_second_elapsed(slots.max().unwrap_or(0));
             }
             let begun = Instant::now();
             self.start_polls(&survey.targets);
             let responses = self.wait_for_responses().await;
             feed.push(&self.merger.merge(&responses));
-            let is_busy = self.merger.rule().every > 1;
+            let is_busy = self.merger.sampling_rule().every > 1;
             let interval = if is_busy { POLL_INTERVAL_BUSY } else { POLL_INTERVAL };
             sleep_until(begun + interval).await;
         }
@@ -159,12 +159,12 @@ impl Collector {
 
     /// Starts a poll of each target that has none in flight.
     fn start_polls(&mut self, targets: &[Target]) {
-        let Rule { from_slot, every } = self.merger.rule();
+        let SamplingRule { from_slot, every } = self.merger.sampling_rule();
         for target in targets {
-            if !self.polled.insert(target.id) {
+            if !self.nodes_being_polled.insert(target.id) {
                 continue;
             }
-            let newest = match self.last_seqs.get(&target.id) {
+            let newest = match self.last_sequence_by_node.get(&target.id) {
                 Some(seq) if every == 1 => {
                     format!("&since={seq}&wait_ms={}", LONG_POLL_WAIT.as_millis())
                 }
@@ -172,12 +172,14 @@ impl Collector {
                 Some(seq) => format!("&since={seq}"),
                 None => String::new(),
             };
-            let sample = format!("limit={EVENTS_MAX}&every={every}&from_slot={from_slot}");
+            let sample =
+                format!("limit={EVENTS_PER_RESPONSE_MAX}&every={every}&from_slot={from_slot}");
             let path = target.path(&format!("/view-logs?state=false&{sample}{newest}"));
             let client = self.client.clone();
             let from = target.clone();
             self.polls.spawn(async move {
-                let reply = client.get(&from.ask_at, &path, LONG_POLL_WAIT + TIMEOUT).await;
+                let reply =
+                    client.get(&from.ask_at, &path, LONG_POLL_WAIT + NODE_RESPONSE_TIMEOUT).await;
                 let page = reply
                     .ok()
                     .and_then(|reply| serde_json::from_slice::<EventsPage>(&reply.body).ok());
@@ -190,15 +192,15 @@ impl Collector {
     /// calls return shortly after the first response with events.
     async fn wait_for_responses(&mut self) -> Vec<NodeEvents> {
         let mut responses = Vec::new();
-        let mut deadline = Instant::now() + TIMEOUT;
+        let mut deadline = Instant::now() + NODE_RESPONSE_TIMEOUT;
         while let Ok(Some(Ok(response))) = timeout_at(deadline, self.polls.join_next()).await {
-            self.polled.remove(&response.from.id);
+            self.nodes_being_polled.remove(&response.from.id);
             if let Some(events) = &response.events {
                 let last = events.last().map(|event| event.seq);
-                let known = self.last_seqs.get(&response.from.id).copied();
-                self.last_seqs.insert(response.from.id, last.or(known).unwrap_or(0));
-                if self.merger.has_begun() && !events.is_empty() {
-                    deadline = deadline.min(Instant::now() + GATHER_WINDOW);
+                let known = self.last_sequence_by_node.get(&response.from.id).copied();
+                self.last_sequence_by_node.insert(response.from.id, last.or(known).unwrap_or(0));
+                if self.merger.has_received_events() && !events.is_empty() {
+                    deadline = deadline.min(Instant::now() + WAIT_FOR_OTHER_NODES_EVENTS);
                 }
             }
             responses.push(response);
@@ -209,54 +211,57 @@ impl Collector {
 
 /// Merges the events of all nodes.
 #[derive(Debug, Default)]
-struct Merger {
+struct EventMerger {
     /// `None` until the first events arrive.
-    sampler: Option<Sampler>,
+    sampler: Option<SlotSampler>,
     /// The steps of slots below this slot are not shown.
-    first_slot: u64,
+    first_shown_slot: u64,
     /// The highest slot of the cluster before the first events arrived.
-    initial_slot: u64,
+    highest_slot_at_start: u64,
     /// The id of the last event that was published.
-    last_id: u64,
+    last_event_id: u64,
 }
 
-impl Merger {
-    fn has_begun(&self) -> bool {
+impl EventMerger {
+    fn has_received_events(&self) -> bool {
         self.sampler.is_some()
     }
 
     /// Returns the current sampling rule, which selects the slots whose events the nodes should
     /// send.
-    fn rule(&self) -> Rule {
-        self.sampler.as_ref().map_or(Rule::ALL, Sampler::newest)
+    fn sampling_rule(&self) -> SamplingRule {
+        self.sampler.as_ref().map_or(SamplingRule::ALL, SlotSampler::newest_rule)
     }
 
     /// Must be called about once a second, with the highest slot of the cluster.
-    fn end_second(&mut self, slot: u64) {
+    fn on_second_elapsed(&mut self, slot: u64) {
         match &mut self.sampler {
-            Some(sampler) => sampler.end_second(slot),
-            None => self.initial_slot = slot,
+            Some(sampler) => sampler.on_second_elapsed(slot),
+            None => self.highest_slot_at_start = slot,
         }
     }
 
     /// Samples, sorts and formats the events in the responses of several nodes.
-    fn merge(&mut self, responses: &[NodeEvents]) -> Vec<EventText> {
+    fn merge(&mut self, responses: &[NodeEvents]) -> Vec<FormattedEvent> {
         let step_slots = |response: &NodeEvents| {
             let events = response.events.as_deref().unwrap_or_default().iter();
-            events.filter_map(EventLine::step_slot).collect::<Vec<_>>()
+            events.filter_map(EventLine::slot_if_slot_event).collect::<Vec<_>>()
         };
         if responses.iter().all(|response| response.events.is_none()) {
             return Vec::new();
         }
         let newest = responses.iter().flat_map(step_slots).max().unwrap_or(0);
-        let initial_slot = self.initial_slot;
-        let first_slot = &mut self.first_slot;
+        let initial_slot = self.highest_slot_at_start;
+        let first_slot = &mut self.first_shown_slot;
         let sampler = &mut self.sampler;
         let sampler = sampler.get_or_insert_with(|| {
-            // If a node's response hit `EVENTS_MAX`, the events of its lowest slot may be
-            // incomplete.
+            // If a node's response hit `EVENTS_PER_RESPONSE_MAX`, the events of its lowest slot may
+            // be incomplete.
             let is_cut = |response: &&NodeEvents| {
-                response.events.as_ref().is_some_and(|events| events.len() >= EVENTS_MAX)
+                response
+                    .events
+                    .as_ref()
+                    .is_some_and(|events| events.len() >= EVENTS_PER_RESPONSE_MAX)
             };
             let cut = responses
                 .iter()
@@ -265,16 +270,18 @@ impl Merger {
             let first_complete_slot = cut.max().map_or(0, |slot| slot + 1);
             // Count only slots with events. Slots that merely advance the lease clock have none.
             let slots: BTreeSet<u64> = responses.iter().flat_map(step_slots).collect();
-            let too_old = slots.into_iter().nth_back(INITIAL_SLOTS).unwrap_or(0);
+            let too_old = slots.into_iter().nth_back(SLOTS_SHOWN_AT_START).unwrap_or(0);
             *first_slot = first_complete_slot.max(too_old + 1);
-            Sampler::new(newest.max(initial_slot))
+            SlotSampler::new(newest.max(initial_slot))
         });
         sampler.observe_slot(newest);
         let mut published: Vec<(&Target, &EventLine)> = Vec::new();
         for response in responses {
             let events = response.events.as_deref().unwrap_or_default().iter();
             let is_shown = |event: &&EventLine| {
-                event.step_slot().is_none_or(|slot| slot >= *first_slot && sampler.shows(slot))
+                event
+                    .slot_if_slot_event()
+                    .is_none_or(|slot| slot >= *first_slot && sampler.is_slot_shown(slot))
             };
             published.extend(events.filter(is_shown).map(|event| (&response.from, event)));
         }
@@ -284,8 +291,8 @@ impl Merger {
 
     /// Formats an event as a server-sent event. Its id is its time in microseconds, so that a
     /// reader can reconnect to another node and continue from the same id.
-    fn format_event(&mut self, from: &Target, event: &EventLine) -> EventText {
-        self.last_id = unix_us(&event.at).unwrap_or(0).max(self.last_id + 1);
+    fn format_event(&mut self, from: &Target, event: &EventLine) -> FormattedEvent {
+        self.last_event_id = parse_unix_us(&event.at).unwrap_or(0).max(self.last_event_id + 1);
         let published = PublishedEvent {
             node: &from.name,
             node_id: from.id.get(),
@@ -302,13 +309,13 @@ impl Merger {
             text: &event.text,
         };
         let data = serde_json::to_string(&published).unwrap_or_default();
-        let text = format!("id: {}\ndata: {data}\n\n", self.last_id);
-        EventText { id: self.last_id, slot: event.step_slot(), text }
+        let text = format!("id: {}\ndata: {data}\n\n", self.last_event_id);
+        FormattedEvent { id: self.last_event_id, slot: event.slot_if_slot_event(), text }
     }
 }
 
 /// Converts a time such as `2026-12-18T16:47:51.592Z` to microseconds since 1970.
-fn unix_us(at: &str) -> Option<u64> {
+fn parse_unix_us(at: &str) -> Option<u64> {
     let number = |from: usize, length: usize| at.get(from..from + length)?.parse::<u64>().ok();
     let (year, month, day) = (number(0, 4)?, number(5, 2)?, number(8, 2)?);
     let (hour, minute, second, ms) =
@@ -345,7 +352,7 @@ mod tests {
         NodeEvents { from, events: Some(events.collect()) }
     }
 
-    fn shown(events: &[EventText]) -> Vec<(u64, String)> {
+    fn shown(events: &[FormattedEvent]) -> Vec<(u64, String)> {
         let kind = |text: &str| {
             let data = text.lines().find_map(|line| line.strip_prefix("data: ")).unwrap();
             let published: serde_json::Value = serde_json::from_str(data).unwrap();
@@ -360,7 +367,7 @@ mod tests {
 
     #[test]
     fn the_steps_of_a_slot_are_published_in_order() {
-        let mut merger = Merger::default();
+        let mut merger = EventMerger::default();
         let published = merger.merge(&[
             response("client1", 7..=7, &["answer"]),
             response("learner1", 7..=7, &["learn", "deliver"]),
@@ -382,7 +389,7 @@ mod tests {
 
     #[test]
     fn a_new_stream_begins_with_complete_slots() {
-        let mut merger = Merger::default();
+        let mut merger = EventMerger::default();
         // The proposer has two events per slot, so a response of the same size covers fewer slots.
         let published = merger.merge(&[
             response("acceptor1", 801..=900, &["accept"]),
@@ -390,7 +397,7 @@ mod tests {
         ]);
         let slots: Vec<u64> = shown(&published).into_iter().map(|(slot, _)| slot).collect();
         assert_eq!((slots.len(), slots[0], slots[47]), (48, 885, 900));
-        let mut merger = Merger::default();
+        let mut merger = EventMerger::default();
         let published = merger.merge(&[
             response("acceptor1", 990..=1000, &["accept"]),
             response("proposer1", 999..=1000, &["propose"; 100]),
@@ -400,7 +407,7 @@ mod tests {
 
     #[test]
     fn under_load_the_same_slots_are_sampled_on_all_nodes() {
-        let mut merger = Merger::default();
+        let mut merger = EventMerger::default();
         merger.merge(&[response("acceptor1", 1..=5, &["accept"])]);
         let mut published = Vec::new();
         for from in [6, 506, 1006] {
@@ -421,9 +428,9 @@ mod tests {
 
     #[test]
     fn a_time_is_read_as_it_is_written() {
-        assert_eq!(unix_us("1970-01-01T00:00:00.001Z"), Some(1000));
-        assert_eq!(unix_us("2026-12-18T16:47:51.592Z"), Some(1_797_612_471_592_000));
-        assert_eq!(unix_us("2024-02-29T23:59:59.000Z"), Some(1_709_251_199_000_000));
-        assert_eq!(unix_us("yesterday"), None);
+        assert_eq!(parse_unix_us("1970-01-01T00:00:00.001Z"), Some(1000));
+        assert_eq!(parse_unix_us("2026-12-18T16:47:51.592Z"), Some(1_797_612_471_592_000));
+        assert_eq!(parse_unix_us("2024-02-29T23:59:59.000Z"), Some(1_709_251_199_000_000));
+        assert_eq!(parse_unix_us("yesterday"), None);
     }
 }

@@ -9,11 +9,11 @@ use paxosd_core::types::locks::Mutex;
 use tokio::sync::watch;
 
 /// How many events are kept for new and slow readers.
-const EVENTS_MAX: usize = 1000;
+const BUFFERED_EVENTS_MAX: usize = 1000;
 
 /// An event, formatted as a server-sent event.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct EventText {
+pub(super) struct FormattedEvent {
     /// The event's id. Ids increase.
     pub(super) id: u64,
     /// The event's slot, if the event is one of the steps that a slot goes through.
@@ -33,32 +33,32 @@ struct Batch {
 struct Buffer {
     batches: VecDeque<Batch>,
     /// The total number of events in `batches`.
-    events: usize,
+    event_count: usize,
     /// The highest id among the evicted events.
-    dropped_id: u64,
+    highest_evicted_id: u64,
     /// The highest slot among the evicted events.
-    dropped_slot: u64,
+    highest_evicted_slot: u64,
 }
 
 /// The newest events.
 #[derive(Debug)]
-pub(super) struct Feed {
-    log: Mutex<Buffer>,
+pub(super) struct EventFeed {
+    buffer: Mutex<Buffer>,
     /// The id of the newest event.
-    newest: watch::Sender<u64>,
+    newest_event_id: watch::Sender<u64>,
 }
 
-impl Feed {
+impl EventFeed {
     pub(super) fn new() -> Self {
-        Self { log: Mutex::default(), newest: watch::Sender::new(0) }
+        Self { buffer: Mutex::default(), newest_event_id: watch::Sender::new(0) }
     }
 
     /// Returns a receiver that is notified of new events, with the id of the newest event.
-    pub(super) fn changes(&self) -> watch::Receiver<u64> {
-        self.newest.subscribe()
+    pub(super) fn subscribe(&self) -> watch::Receiver<u64> {
+        self.newest_event_id.subscribe()
     }
 
-    pub(super) fn push(&self, events: &[EventText]) {
+    pub(super) fn push(&self, events: &[FormattedEvent]) {
         let Some(last) = events.last() else { return };
         let mut text = String::new();
         let index = events.iter().map(|event| {
@@ -67,28 +67,29 @@ impl Feed {
             (event.id, event.slot, start..text.len())
         });
         let index = index.collect();
-        let mut log = self.log.lock();
+        let mut log = self.buffer.lock();
         log.batches.push_back(Batch { text: text.into(), events: index });
-        log.events += events.len();
-        while log.events > EVENTS_MAX
+        log.event_count += events.len();
+        while log.event_count > BUFFERED_EVENTS_MAX
             && log.batches.len() > 1
             && let Some(oldest) = log.batches.pop_front()
         {
-            log.events -= oldest.events.len();
+            log.event_count -= oldest.events.len();
             for (id, slot, _) in oldest.events {
-                log.dropped_id = id;
-                log.dropped_slot = log.dropped_slot.max(slot.unwrap_or(0));
+                log.highest_evicted_id = id;
+                log.highest_evicted_slot = log.highest_evicted_slot.max(slot.unwrap_or(0));
             }
         }
         drop(log);
-        self.newest.send_replace(last.id);
+        self.newest_event_id.send_replace(last.id);
     }
 
     /// Returns the text of all events after the id `seen`. If the reader has missed evicted events,
     /// the remaining events of their slots are omitted too, so that no slot is shown incompletely.
-    pub(super) fn after(&self, seen: u64) -> Vec<Bytes> {
-        let log = self.log.lock();
-        let first_complete_slot = if seen < log.dropped_id { log.dropped_slot + 1 } else { 0 };
+    pub(super) fn events_after(&self, seen: u64) -> Vec<Bytes> {
+        let log = self.buffer.lock();
+        let first_complete_slot =
+            if seen < log.highest_evicted_id { log.highest_evicted_slot + 1 } else { 0 };
         let is_wanted = |(id, slot, _): &&(u64, Option<u64>, Range<usize>)| {
             *id > seen && slot.is_none_or(|slot| slot >= first_complete_slot)
         };
@@ -114,8 +115,8 @@ impl Feed {
 mod tests {
     use super::*;
 
-    fn event(id: u64, slot: Option<u64>) -> EventText {
-        EventText { id, slot, text: format!("{id} ") }
+    fn event(id: u64, slot: Option<u64>) -> FormattedEvent {
+        FormattedEvent { id, slot, text: format!("{id} ") }
     }
 
     fn text(pieces: &[Bytes]) -> String {
@@ -124,32 +125,36 @@ mod tests {
 
     #[test]
     fn a_reader_resumes_after_its_last_event() {
-        let feed = Feed::new();
-        let changes = feed.changes();
+        let feed = EventFeed::new();
+        let changes = feed.subscribe();
         feed.push(&[event(3, None), event(4, Some(1))]);
         feed.push(&[]);
         feed.push(&[event(7, Some(1))]);
         assert_eq!(*changes.borrow(), 7);
-        let after = |seen| text(&feed.after(seen));
+        let after = |seen| text(&feed.events_after(seen));
         assert_eq!([after(0), after(3), after(4), after(7)], ["3 4 7 ", "4 7 ", "7 ", ""]);
     }
 
     #[test]
     fn a_reader_that_missed_events_gets_only_complete_slots() {
-        let feed = Feed::new();
-        let event = |id, slot| EventText { id, slot: Some(slot), text: format!("{slot} ") };
+        let feed = EventFeed::new();
+        let event = |id, slot| FormattedEvent { id, slot: Some(slot), text: format!("{slot} ") };
         for slot in 1..=2000 {
             // Each slot has two events, and its second event is pushed with the first event of the
             // next slot.
             feed.push(&[event(2 * slot, slot), event(2 * slot + 1, slot + 1)]);
         }
-        let slots = text(&feed.after(0));
+        let slots = text(&feed.events_after(0));
         let slots: Vec<&str> = slots.split_whitespace().collect();
-        assert!((EVENTS_MAX - 2..=EVENTS_MAX).contains(&slots.len()), "{}", slots.len());
+        assert!(
+            (BUFFERED_EVENTS_MAX - 2..=BUFFERED_EVENTS_MAX).contains(&slots.len()),
+            "{}",
+            slots.len()
+        );
         let (newest, whole) = slots.split_last().unwrap();
         assert_eq!(*newest, "2001");
         assert!(whole.chunks(2).all(|both| both[0] == both[1]), "{slots:?}");
         // A reader that has missed nothing also gets the second event of a slot.
-        assert_eq!(text(&feed.after(2 * 2000 - 1)), "2000 2001 ");
+        assert_eq!(text(&feed.events_after(2 * 2000 - 1)), "2000 2001 ");
     }
 }

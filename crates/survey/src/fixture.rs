@@ -7,7 +7,7 @@ use paxosd_http::{ClientLimits, HttpClient};
 use tokio::time::Instant;
 
 use super::Plan;
-use super::ask::{AskedNode, Check, QueryFailure, Report, State};
+use super::ask::{HealthCheck, NodeReport, NodeState, QueriedNode, QueryFailure};
 use super::measured::Measured;
 
 /// The ten nodes of the shipped configuration, on one machine.
@@ -19,24 +19,30 @@ pub(super) fn plan() -> Plan {
 
 /// Returns the nodes of [`plan`] with these states, given as name and JSON. All other nodes are
 /// down.
-pub(super) fn nodes_with_states(states: &[(&str, &str)]) -> Vec<AskedNode> {
+pub(super) fn nodes_with_states(states: &[(&str, &str)]) -> Vec<QueriedNode> {
     let result = |name: &str| {
         let (_, state) =
             states.iter().find(|(named, _)| *named == name).ok_or(QueryFailure::Down)?;
         Ok(report(state))
     };
     let nodes = plan().nodes.into_iter();
-    nodes.map(|target| AskedNode { result: result(&target.name), target }).collect()
+    nodes.map(|target| QueriedNode { result: result(&target.name), target }).collect()
 }
 
-pub(super) fn report(state: &str) -> Report {
-    let state = State::parse(state.as_bytes()).unwrap();
+pub(super) fn report(state: &str) -> NodeReport {
+    let state = NodeState::parse(state.as_bytes()).unwrap();
     let measured = Measured::default();
-    Report { failed: Vec::new(), epoch: None, state, measured, at: Instant::now() }
+    NodeReport {
+        failed_checks: Vec::new(),
+        epoch: None,
+        state,
+        measured,
+        received_at: Instant::now(),
+    }
 }
 
 /// Returns all nodes of a healthy cluster.
-pub(super) fn healthy() -> Vec<AskedNode> {
+pub(super) fn healthy() -> Vec<QueriedNode> {
     let acceptor = r#"{"current_leader":1,"voting":true,"highest_promised_number":501,
         "durable_slot":12,"trimmed_slot":3,"journal_bytes":16777216}"#;
     let learner = r#"{"current_leader":1,"chosen_slot":12,"delivered_index":17}"#;
@@ -57,23 +63,23 @@ pub(super) fn healthy() -> Vec<AskedNode> {
 
 /// Applies `change` to the node `name`.
 pub(super) fn with(
-    mut nodes: Vec<AskedNode>,
+    mut nodes: Vec<QueriedNode>,
     name: &str,
-    change: impl FnOnce(&mut AskedNode),
-) -> Vec<AskedNode> {
+    change: impl FnOnce(&mut QueriedNode),
+) -> Vec<QueriedNode> {
     change(nodes.iter_mut().find(|node| node.target.name == name).unwrap());
     nodes
 }
 
 /// Makes the node `name` fail a health check.
 pub(super) fn with_failed_check(
-    nodes: Vec<AskedNode>,
+    nodes: Vec<QueriedNode>,
     name: &str,
     check: &str,
     detail: &str,
-) -> Vec<AskedNode> {
+) -> Vec<QueriedNode> {
     with(nodes, name, |node| {
-        node.result.as_mut().unwrap().failed.push(Check::failed(check, detail));
+        node.result.as_mut().unwrap().failed_checks.push(HealthCheck::failed(check, detail));
     })
 }
 

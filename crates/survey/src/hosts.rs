@@ -7,29 +7,30 @@ use paxosd_http::resolver::{LOOKUP_TIMEOUT, RESOLVER};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::ask::{AskedNode, QueryFailure};
+use super::ask::{QueriedNode, QueryFailure};
 use super::cluster::{Finding, Severity};
-use super::{Kind, TIMEOUT};
+use super::{Kind, NODE_RESPONSE_TIMEOUT};
 
 /// The results of resolving the hosts of the nodes that did not respond.
 #[derive(Debug, Default)]
-pub(super) struct Lookups {
+pub(super) struct DnsLookups {
     /// The hosts that do not resolve.
-    failed: BTreeSet<String>,
+    unresolved_hosts: BTreeSet<String>,
     /// The hosts whose lookups timed out.
-    hanging: BTreeSet<String>,
+    timed_out_hosts: BTreeSet<String>,
     /// The hosts that resolve now, but took too long for the survey's request.
-    late: BTreeSet<String>,
+    hosts_resolved_too_late: BTreeSet<String>,
 }
 
-impl Lookups {
+impl DnsLookups {
     /// Resolves the hosts of those `nodes` that did not respond.
-    pub(super) async fn resolve_silent_hosts(nodes: &[AskedNode]) -> Self {
-        let silent = nodes.iter().filter(|node| node.is_silent() && node.target.has_address());
+    pub(super) async fn resolve_silent_hosts(nodes: &[QueriedNode]) -> Self {
+        let silent = nodes.iter().filter(|node| node.is_unreachable() && node.target.has_address());
         let mut lookups = JoinSet::new();
         let known_slow = RESOLVER.slow_names();
         for host in silent.map(|it| it.target.ask_at.host.clone()).collect::<BTreeSet<_>>() {
-            let wait = if known_slow.contains(&host) { TIMEOUT } else { LOOKUP_TIMEOUT };
+            let wait =
+                if known_slow.contains(&host) { NODE_RESPONSE_TIMEOUT } else { LOOKUP_TIMEOUT };
             lookups.spawn(async move { (timeout(wait, RESOLVER.resolve(&host, 0)).await, host) });
         }
         let results = lookups.join_all().await;
@@ -37,10 +38,10 @@ impl Lookups {
         let slow_hosts = RESOLVER.slow_names();
         for (result, host) in results {
             match result {
-                Err(_) => found.hanging.insert(host),
-                Ok(Err(_)) => found.failed.insert(host),
+                Err(_) => found.timed_out_hosts.insert(host),
+                Ok(Err(_)) => found.unresolved_hosts.insert(host),
                 Ok(Ok(_)) if slow_hosts.contains(&host) && !known_slow.contains(&host) => {
-                    found.late.insert(host)
+                    found.hosts_resolved_too_late.insert(host)
                 }
                 Ok(Ok(_)) => continue,
             };
@@ -50,13 +51,13 @@ impl Lookups {
 
     /// Returns whether a host resolved too late, in which case the nodes should be queried again.
     pub(super) fn has_late_lookups(&self) -> bool {
-        !self.late.is_empty()
+        !self.hosts_resolved_too_late.is_empty()
     }
 
     /// Marks nodes whose host did not resolve as down instead of hanging: the request never reached
     /// them.
-    pub(super) fn mark_unresolved_as_down(&self, mut nodes: Vec<AskedNode>) -> Vec<AskedNode> {
-        let unresolved = &self.failed | &self.hanging;
+    pub(super) fn mark_unresolved_as_down(&self, mut nodes: Vec<QueriedNode>) -> Vec<QueriedNode> {
+        let unresolved = &self.unresolved_hosts | &self.timed_out_hosts;
         for node in nodes.iter_mut().filter(|node| unresolved.contains(&node.target.ask_at.host)) {
             if matches!(node.result, Err(QueryFailure::Unresponsive)) {
                 node.result = Err(QueryFailure::Down);
@@ -67,8 +68,8 @@ impl Lookups {
 
     /// If no node's host resolves, nothing is known about the cluster. Returns a finding that says
     /// so, and that should replace all other findings.
-    pub(super) fn all_unresolved_finding(&self, nodes: &[AskedNode]) -> Option<Finding> {
-        let unresolved = &self.failed | &self.hanging;
+    pub(super) fn all_unresolved_finding(&self, nodes: &[QueriedNode]) -> Option<Finding> {
+        let unresolved = &self.unresolved_hosts | &self.timed_out_hosts;
         let are_all_unresolved =
             nodes.iter().all(|node| unresolved.contains(&node.target.ask_at.host));
         let mut finding = self.finding(nodes).filter(|_| are_all_unresolved)?;
@@ -77,15 +78,20 @@ impl Lookups {
     }
 
     /// Returns the finding about hosts that do not resolve, or else about slow lookups.
-    pub(super) fn finding(&self, nodes: &[AskedNode]) -> Option<Finding> {
-        let text = match self.failed.len() {
-            0 => return slow_lookups_finding(&(&self.late | &self.hanging), nodes),
-            1 => format!("The host {} does not resolve.", joined(&self.failed)),
-            _ => format!("The hosts {} do not resolve.", joined(&self.failed)),
+    pub(super) fn finding(&self, nodes: &[QueriedNode]) -> Option<Finding> {
+        let text = match self.unresolved_hosts.len() {
+            0 => {
+                return slow_lookups_finding(
+                    &(&self.hosts_resolved_too_late | &self.timed_out_hosts),
+                    nodes,
+                );
+            }
+            1 => format!("The host {} does not resolve.", join_with_commas(&self.unresolved_hosts)),
+            _ => format!("The hosts {} do not resolve.", join_with_commas(&self.unresolved_hosts)),
         };
         let advice = "Check `host` in the configuration, and the DNS. On Kubernetes, a host needs \
                       its Service and the right cluster domain. In Docker, its container must run.";
-        Some(host_finding(&self.failed, nodes, text, advice))
+        Some(host_finding(&self.unresolved_hosts, nodes, text, advice))
     }
 }
 
@@ -98,9 +104,9 @@ pub fn own_slow_lookups() -> Option<Finding> {
 /// Returns the finding about `hosts` whose lookups are slow. `None` if `hosts` is empty.
 pub(super) fn slow_lookups_finding(
     hosts: &BTreeSet<String>,
-    nodes: &[AskedNode],
+    nodes: &[QueriedNode],
 ) -> Option<Finding> {
-    let text = format!("The DNS needs seconds for {}.", joined(hosts));
+    let text = format!("The DNS needs seconds for {}.", join_with_commas(hosts));
     let advice = "Check the name servers in /etc/resolv.conf. Let the nodes run meanwhile: they \
                   remember the addresses.";
     (!hosts.is_empty()).then(|| host_finding(hosts, nodes, text, advice))
@@ -108,7 +114,7 @@ pub(super) fn slow_lookups_finding(
 
 fn host_finding(
     hosts: &BTreeSet<String>,
-    nodes: &[AskedNode],
+    nodes: &[QueriedNode],
     text: String,
     advice: &str,
 ) -> Finding {
@@ -123,6 +129,6 @@ fn host_finding(
     }
 }
 
-fn joined(hosts: &BTreeSet<String>) -> String {
+fn join_with_commas(hosts: &BTreeSet<String>) -> String {
     hosts.iter().map(String::as_str).collect::<Vec<_>>().join(", ")
 }

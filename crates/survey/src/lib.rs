@@ -74,10 +74,11 @@ pub use table::{MachineStage, TableMachine, TableReport};
 use self::cluster::Machine;
 
 /// How long a node may take to respond to a survey.
-const TIMEOUT: Duration = Duration::from_secs(1);
+const NODE_RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The timeout that replaces `TIMEOUT` when the network, rather than the node, may be slow.
-const LONG_TIMEOUT: Duration = Duration::from_secs(5);
+/// The timeout that replaces `NODE_RESPONSE_TIMEOUT` when the network, rather than the node, may be
+/// slow.
+const SLOW_NETWORK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The input of a survey: the nodes to query, and facts that the nodes do not report themselves.
 #[derive(Debug, Clone, Default)]

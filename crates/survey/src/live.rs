@@ -13,19 +13,19 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::events::Collector;
-use super::feed::Feed;
+use super::events::EventCollector;
+use super::feed::EventFeed;
 use super::{Cluster, Plan, Surveyor, Target};
 
 /// The shortest time between two surveys.
-const PERIOD: Duration = Duration::from_secs(1);
+const SURVEY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long events are still collected after the last reader has left, in case the reader is just
 /// reloading the page.
-const LINGER: Duration = Duration::from_secs(5);
+const COLLECT_AFTER_LAST_READER_FOR: Duration = Duration::from_secs(5);
 
 /// How many chunks of the stream may be queued for one reader.
-const PIECES_MAX: usize = 4;
+const QUEUED_CHUNKS_PER_READER_MAX: usize = 4;
 
 /// Supplies the list of nodes for each survey.
 pub trait Source: Send + Sync + 'static {
@@ -35,35 +35,35 @@ pub trait Source: Send + Sync + 'static {
 
 /// The result of a survey, with its JSON already serialized.
 #[derive(Debug)]
-pub(super) struct Snapshot {
+pub(super) struct SurveySnapshot {
     pub(super) cluster: Cluster,
     pub(super) targets: Vec<Target>,
     /// The JSON up to, and excluding, the value of the last field `send`, which differs between
     /// ports.
-    json: String,
+    json_without_send_field: String,
 }
 
 /// The end of the JSON if `send` is null, as it is on a port that accepts no values.
 const NULL_SEND_SUFFIX: &str = "null}";
 
-impl Snapshot {
+impl SurveySnapshot {
     fn new(cluster: Cluster, targets: Vec<Target>) -> Self {
         let json = String::from_utf8(with_ok(true, &cluster)).unwrap_or_default();
         let json = json.strip_suffix(NULL_SEND_SUFFIX).unwrap_or(&json).to_owned();
-        Self { cluster, targets, json }
+        Self { cluster, targets, json_without_send_field: json }
     }
 
     /// Returns the complete JSON for a port that accepts values at the path `send`.
-    fn json(&self, send: Option<&str>) -> String {
+    fn json_with_send_path(&self, send: Option<&str>) -> String {
         match send {
-            Some(path) => format!("{}\"{path}\"}}", self.json),
-            None => format!("{}{NULL_SEND_SUFFIX}", self.json),
+            Some(path) => format!("{}\"{path}\"}}", self.json_without_send_field),
+            None => format!("{}{NULL_SEND_SUFFIX}", self.json_without_send_field),
         }
     }
 }
 
 /// The last survey and its start time.
-type LastSurvey = Option<(Instant, Arc<Snapshot>)>;
+type LastSurvey = Option<(Instant, Arc<SurveySnapshot>)>;
 
 /// Serves `GET /cluster` and `GET /cluster/events`. All callers share at most one survey per
 /// second, so the load on the nodes does not grow with the number of callers. Without callers, it
@@ -73,16 +73,16 @@ pub struct Live<S> {
     source: S,
     client: HttpClient,
     surveys: Arc<tokio::sync::Mutex<(Surveyor, LastSurvey)>>,
-    stream: Mutex<Weak<Stream>>,
+    stream: Mutex<Weak<SharedEventStream>>,
     closing: CancellationToken,
     tracker: TaskTracker,
 }
 
 /// A stream of events that all readers share.
 #[derive(Debug)]
-struct Stream {
-    feed: Feed,
-    surveys: watch::Sender<Option<Arc<Snapshot>>>,
+struct SharedEventStream {
+    feed: EventFeed,
+    surveys: watch::Sender<Option<Arc<SurveySnapshot>>>,
 }
 
 impl<S: Source> Live<S> {
@@ -101,9 +101,9 @@ impl<S: Source> Live<S> {
     /// Returns the response to `GET /cluster`. With `fresh`, the survey started no earlier than
     /// this call. `send` is the path at which this port accepts values.
     pub async fn cluster(self: &Arc<Self>, fresh: bool, send: Option<&str>) -> Response<Body> {
-        match self.survey(fresh.then(Instant::now)).await {
-            Some(survey) => json_bytes(StatusCode::OK, survey.json(send).into()),
-            None => closing(),
+        match self.cached_or_new_survey(fresh.then(Instant::now)).await {
+            Some(survey) => json_bytes(StatusCode::OK, survey.json_with_send_path(send).into()),
+            None => shutting_down_response(),
         }
     }
 
@@ -114,8 +114,8 @@ impl<S: Source> Live<S> {
         last: Option<u64>,
         send: Option<&'static str>,
     ) -> Response<Body> {
-        let (to, gone, body) = Body::channel(PIECES_MAX);
-        let stream = self.stream();
+        let (to, gone, body) = Body::channel(QUEUED_CHUNKS_PER_READER_MAX);
+        let stream = self.get_or_start_stream();
         let closing = self.closing.clone();
         self.tracker.spawn(async move {
             let reading = stream.serve(to, last.unwrap_or(0), send);
@@ -127,11 +127,14 @@ impl<S: Source> Live<S> {
     /// Returns the last survey if it is less than a second old, or else runs a new one. If `since`
     /// is given, a survey that started earlier is not accepted, and this waits until the next
     /// survey is due. Returns `None` during shutdown.
-    async fn survey(self: &Arc<Self>, since: Option<Instant>) -> Option<Arc<Snapshot>> {
+    async fn cached_or_new_survey(
+        self: &Arc<Self>,
+        since: Option<Instant>,
+    ) -> Option<Arc<SurveySnapshot>> {
         let mut surveys = loop {
             let surveys = Arc::clone(&self.surveys).lock_owned().await;
             let Some((begun, survey)) = &surveys.1 else { break surveys };
-            let next = *begun + PERIOD;
+            let next = *begun + SURVEY_INTERVAL;
             if next <= Instant::now() {
                 break surveys;
             }
@@ -149,7 +152,7 @@ impl<S: Source> Live<S> {
             let plan = live.source.plan().await;
             let (surveyor, last) = &mut *surveys;
             let cluster = surveyor.look(&plan).await;
-            let survey = Arc::new(Snapshot::new(cluster, plan.nodes));
+            let survey = Arc::new(SurveySnapshot::new(cluster, plan.nodes));
             *last = Some((begun, Arc::clone(&survey)));
             survey
         });
@@ -157,20 +160,23 @@ impl<S: Source> Live<S> {
     }
 
     /// Returns the running stream, or starts one.
-    fn stream(self: &Arc<Self>) -> Arc<Stream> {
+    fn get_or_start_stream(self: &Arc<Self>) -> Arc<SharedEventStream> {
         let mut running = self.stream.lock();
         if let Some(stream) = running.upgrade() {
             return stream;
         }
-        let stream = Arc::new(Stream { feed: Feed::new(), surveys: watch::Sender::new(None) });
+        let stream = Arc::new(SharedEventStream {
+            feed: EventFeed::new(),
+            surveys: watch::Sender::new(None),
+        });
         *running = Arc::downgrade(&stream);
         let live = Arc::clone(self);
         let task_stream = Arc::clone(&stream);
         self.tracker.spawn(async move {
-            let collector = Collector::new(live.client.clone());
+            let collector = EventCollector::new(live.client.clone());
             tokio::select! {
                 () = live.closing.cancelled() => {}
-                () = live.publish(&task_stream) => {}
+                () = live.publish_surveys_while_read(&task_stream) => {}
                 () = collector.run(&task_stream.feed, task_stream.surveys.subscribe()) => {}
             }
         });
@@ -178,8 +184,8 @@ impl<S: Source> Live<S> {
     }
 
     /// Publishes a survey to `stream` every second. Returns when there has been no reader for
-    /// `LINGER`.
-    async fn publish(self: &Arc<Self>, stream: &Arc<Stream>) {
+    /// `COLLECT_AFTER_LAST_READER_FOR`.
+    async fn publish_surveys_while_read(self: &Arc<Self>, stream: &Arc<SharedEventStream>) {
         let mut last_read = Instant::now();
         loop {
             let begun = Instant::now();
@@ -189,25 +195,25 @@ impl<S: Source> Live<S> {
                 // This task has one reference, and each reader has one.
                 if Arc::strong_count(stream) > 1 {
                     last_read = begun;
-                } else if last_read.elapsed() >= LINGER {
+                } else if last_read.elapsed() >= COLLECT_AFTER_LAST_READER_FOR {
                     *running = Weak::new();
                     return;
                 }
             }
             if last_read == begun {
-                let Some(survey) = self.survey(None).await else { return };
+                let Some(survey) = self.cached_or_new_survey(None).await else { return };
                 stream.surveys.send_replace(Some(survey));
             }
-            sleep_until(begun + PERIOD).await;
+            sleep_until(begun + SURVEY_INTERVAL).await;
         }
     }
 }
 
-impl Stream {
+impl SharedEventStream {
     /// Sends surveys and events to one reader until its connection closes. `seen` is the id of the
     /// last event that the reader has. A slow reader misses events and surveys.
     async fn serve(&self, mut to: BodySender, mut seen: u64, send: Option<&'static str>) {
-        let mut events = self.feed.changes();
+        let mut events = self.feed.subscribe();
         let mut surveys = self.surveys.subscribe();
         // Start by sending the survey and the events that already exist.
         events.mark_changed();
@@ -221,7 +227,7 @@ impl Stream {
                 }
                 Ok(()) = events.changed() => {
                     let newest = *events.borrow_and_update();
-                    let pieces = self.feed.after(seen);
+                    let pieces = self.feed.events_after(seen);
                     seen = seen.max(newest);
                     pieces
                 }
@@ -237,12 +243,12 @@ impl Stream {
 }
 
 /// Formats a survey as a server-sent event.
-fn survey_event(survey: &Snapshot, send: Option<&str>) -> Bytes {
-    format!("event: cluster\ndata: {}\n\n", survey.json(send)).into()
+fn survey_event(survey: &SurveySnapshot, send: Option<&str>) -> Bytes {
+    format!("event: cluster\ndata: {}\n\n", survey.json_with_send_path(send)).into()
 }
 
-fn closing() -> Response<Body> {
-    paxosd_http::Problem::unavailable("The node is stopping", PERIOD).into_response()
+fn shutting_down_response() -> Response<Body> {
+    paxosd_http::Problem::unavailable("The node is stopping", SURVEY_INTERVAL).into_response()
 }
 
 #[cfg(test)]

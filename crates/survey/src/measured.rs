@@ -36,16 +36,18 @@ impl Measured {
             let Some((series, value)) = line.rsplit_once(' ') else { continue };
             let (name, labels) = series.split_once('{').unwrap_or((series, ""));
             match name {
-                "build_info" => found.version = label(labels, "version"),
-                "config_info" => found.config = label(labels, "digest"),
+                "build_info" => found.version = label_value(labels, "version"),
+                "config_info" => found.config = label_value(labels, "digest"),
                 "config_pending_restart" => found.config_waits = value.parse().unwrap_or(0),
                 "certificate_expiry_timestamp_seconds" => {
                     found.certificate_ends_s = value.parse().unwrap_or(0);
                 }
                 "config_refused" => found.config_refused = value == "1",
-                "commit_duration_seconds_bucket" => found.writes.push(labels, value),
-                "read_duration_seconds_bucket" => found.reads.push(labels, value),
-                "disk_sync_duration_seconds_bucket" => found.syncs.push(labels, value),
+                "commit_duration_seconds_bucket" => found.writes.push_parsed_bucket(labels, value),
+                "read_duration_seconds_bucket" => found.reads.push_parsed_bucket(labels, value),
+                "disk_sync_duration_seconds_bucket" => {
+                    found.syncs.push_parsed_bucket(labels, value);
+                }
                 _ => {}
             }
         }
@@ -55,7 +57,7 @@ impl Measured {
 
 /// Returns the value of the label `name`. The value must not contain quotes or commas, which is
 /// true of all of paxosd's labels.
-fn label(labels: &str, name: &str) -> Option<String> {
+fn label_value(labels: &str, name: &str) -> Option<String> {
     let value = |label: &str| {
         let value = label.strip_prefix(name)?.strip_prefix("=\"")?.strip_suffix('"')?;
         Some(value.to_owned())
@@ -78,8 +80,8 @@ impl From<Vec<(Option<f64>, u64)>> for Histogram {
 }
 
 impl Histogram {
-    fn push(&mut self, labels: &str, count: &str) {
-        let bound = label(labels, "le");
+    fn push_parsed_bucket(&mut self, labels: &str, count: &str) {
+        let bound = label_value(labels, "le");
         let bound = bound.and_then(|bound| match bound.as_str() {
             "+Inf" => Some(None),
             bound => bound.parse().ok().map(Some),

@@ -5,28 +5,28 @@ use paxosd_core::types::{NodeId, Role};
 use paxosd_http::Address;
 
 use super::Target;
-use super::ask::{AskedNode, QueryFailure, State};
+use super::ask::{NodeState, QueriedNode, QueryFailure};
 use super::cluster::Votes;
 
 /// Sets `votes` according to the newest epoch that any node reports. Members that are not in
 /// `nodes` are added as nodes that are down. If no node reports the members, all configured nodes
 /// remain members.
-pub(super) fn mark_members(nodes: &mut Vec<AskedNode>) {
+pub(super) fn mark_members(nodes: &mut Vec<QueriedNode>) {
     let knowing =
-        nodes.iter().filter_map(AskedNode::state).filter(|state| !state.voters.is_empty());
+        nodes.iter().filter_map(QueriedNode::state).filter(|state| !state.voters.is_empty());
     let newest = knowing.max_by_key(|state| (state.epoch_number, state.counted_learners.is_some()));
     let Some(newest) = newest else { return };
     let acceptors = newest.voters.clone();
-    let learners = learners(newest, nodes);
-    mark(nodes, Role::Acceptor, &acceptors);
+    let learners = member_learner_ids(newest, nodes);
+    mark_members_of_role(nodes, Role::Acceptor, &acceptors);
     if let Some(learners) = learners {
-        mark(nodes, Role::Learner, &learners);
+        mark_members_of_role(nodes, Role::Learner, &learners);
     }
     nodes.sort_by_key(|node| node.target.id);
 }
 
 /// Returns the ids of the learners that count as copies. Older proposers report only their names.
-fn learners(state: &State, nodes: &[AskedNode]) -> Option<Vec<u64>> {
+fn member_learner_ids(state: &NodeState, nodes: &[QueriedNode]) -> Option<Vec<u64>> {
     let id = |name: &String| {
         let named = nodes.iter().find(|node| node.target.name == *name);
         named.map(|node| node.target.id.get().into()).or_else(|| id_in(name))
@@ -37,24 +37,24 @@ fn learners(state: &State, nodes: &[AskedNode]) -> Option<Vec<u64>> {
         .or_else(|| state.learner_names.as_ref()?.iter().map(id).collect())
 }
 
-fn mark(nodes: &mut Vec<AskedNode>, role: Role, members: &[u64]) {
+fn mark_members_of_role(nodes: &mut Vec<QueriedNode>, role: Role, members: &[u64]) {
     for node in nodes.iter_mut().filter(|node| node.target.role == role) {
         node.target.votes = members.contains(&node.target.id.get().into());
     }
     for id in members.iter().filter_map(|id| NodeId::new(*id).ok()) {
         if !nodes.iter().any(|node| (node.target.id, node.target.role) == (id, role)) {
-            nodes.push(unlisted(id, role, nodes));
+            nodes.push(placeholder_for_unlisted_member(id, role, nodes));
         }
     }
 }
 
 /// Creates an entry for a member that neither the configuration nor gossip knows. Uses its real
 /// name if one of the `nodes` has reported it.
-fn unlisted(id: NodeId, role: Role, nodes: &[AskedNode]) -> AskedNode {
+fn placeholder_for_unlisted_member(id: NodeId, role: Role, nodes: &[QueriedNode]) -> QueriedNode {
     let is_free = |name: &String| nodes.iter().all(|node| node.target.name != *name);
     let mut reported = nodes
         .iter()
-        .filter_map(AskedNode::state)
+        .filter_map(QueriedNode::state)
         .flat_map(|state| state.unlisted.iter().chain(&state.member_names));
     let known = reported.find(|(name, reported_id)| {
         **reported_id == u64::from(id.get()) && id_in(name).is_none() && is_free(name)
@@ -72,7 +72,7 @@ fn unlisted(id: NodeId, role: Role, nodes: &[AskedNode]) -> AskedNode {
         votes: true,
         is_paused: false,
     };
-    AskedNode { target, result: Err(QueryFailure::Down) }
+    QueriedNode { target, result: Err(QueryFailure::Down) }
 }
 
 /// Extracts the id from the placeholder name of an unlisted node, such as `acceptor 11` or
@@ -83,9 +83,9 @@ pub fn id_in(name: &str) -> Option<u64> {
 }
 
 /// Counts how many members of `role` are healthy, and how many are needed for a majority.
-pub(super) fn count_members(nodes: &[AskedNode], role: Role) -> Votes {
+pub(super) fn count_members(nodes: &[QueriedNode], role: Role) -> Votes {
     let members = nodes.iter().filter(|node| node.target.role == role && node.target.votes);
-    let (healthy, missing): (Vec<&AskedNode>, Vec<&AskedNode>) =
+    let (healthy, missing): (Vec<&QueriedNode>, Vec<&QueriedNode>) =
         members.partition(|node| node.is_healthy());
     let all = healthy.len() + missing.len();
     Votes {
@@ -100,7 +100,7 @@ mod tests {
     use super::*;
     use crate::fixture::{healthy, report, with};
 
-    fn marked(states: &[(&str, &str)]) -> Vec<AskedNode> {
+    fn marked(states: &[(&str, &str)]) -> Vec<QueriedNode> {
         let tell = |nodes, (name, state): &(&str, &str)| {
             with(nodes, name, |node| node.result = Ok(report(state)))
         };

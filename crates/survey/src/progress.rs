@@ -5,59 +5,60 @@ use std::time::Duration;
 
 use paxosd_core::types::{NodeId, Role};
 
-use super::ask::{AskedNode, Report};
+use super::ask::{NodeReport, QueriedNode};
 use super::cluster::Rates;
 use super::measured::{Histogram, count_as_f64};
 
 /// Surveys that are further apart yield no rates, because their average would say little about the
 /// present.
-const PERIOD_MAX: Duration = Duration::from_secs(10);
+const TIME_BETWEEN_SURVEYS_MAX: Duration = Duration::from_secs(10);
 
 /// What a node did between two surveys.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Progress {
-    seconds: f64,
+pub(super) struct NodeActivity {
+    elapsed_seconds: f64,
     writes: Histogram,
     reads: Histogram,
     /// The durations of the node's disk syncs.
     pub(super) syncs: Histogram,
     /// How many values the node delivered.
-    values: u64,
+    delivered_values: u64,
 }
 
-impl Progress {
+impl NodeActivity {
     /// Compares two reports of a node. `None` if they are too far apart or too close together.
-    pub(super) fn between(before: &Report, now: &Report) -> Option<Self> {
-        let period = now.at.saturating_duration_since(before.at);
-        if period.is_zero() || period > PERIOD_MAX {
+    pub(super) fn between(before: &NodeReport, now: &NodeReport) -> Option<Self> {
+        let period = now.received_at.saturating_duration_since(before.received_at);
+        if period.is_zero() || period > TIME_BETWEEN_SURVEYS_MAX {
             return None;
         }
-        let index = |report: &Report| report.state.delivered_index.unwrap_or(0);
+        let index = |report: &NodeReport| report.state.delivered_index.unwrap_or(0);
         Some(Self {
-            seconds: period.as_secs_f64(),
+            elapsed_seconds: period.as_secs_f64(),
             writes: now.measured.writes.since(&before.measured.writes),
             reads: now.measured.reads.since(&before.measured.reads),
             syncs: now.measured.syncs.since(&before.measured.syncs),
-            values: index(now).saturating_sub(index(before)),
+            delivered_values: index(now).saturating_sub(index(before)),
         })
     }
 
     /// Returns how many values the node delivered per second.
     pub(super) fn values_per_s(&self) -> f64 {
-        count_as_f64(self.values) / self.seconds
+        count_as_f64(self.delivered_values) / self.elapsed_seconds
     }
 }
 
 /// Computes the throughput and the latency of the whole cluster.
-pub(super) fn rates(nodes: &[AskedNode], progress: &BTreeMap<NodeId, Progress>) -> Rates {
-    let aggregate = |includes_role: fn(Role) -> bool, histogram_of: fn(&Progress) -> &Histogram| {
+pub(super) fn rates(nodes: &[QueriedNode], progress: &BTreeMap<NodeId, NodeActivity>) -> Rates {
+    let aggregate = |includes_role: fn(Role) -> bool,
+                     histogram_of: fn(&NodeActivity) -> &Histogram| {
         let mut all = Histogram::default();
         let mut per_s = None;
         for node in nodes.iter().filter(|node| includes_role(node.target.role)) {
             let Some(progress) = progress.get(&node.target.id) else { continue };
             let histogram = histogram_of(progress);
             all.add(histogram);
-            *per_s.get_or_insert(0.0) += count_as_f64(histogram.count()) / progress.seconds;
+            *per_s.get_or_insert(0.0) += count_as_f64(histogram.count()) / progress.elapsed_seconds;
         }
         (per_s.map(|rate: f64| (rate * 10.0).round() / 10.0), all.latency())
     };

@@ -10,17 +10,17 @@ const UNSAMPLED_SLOTS_PER_S_MAX: u64 = 16;
 const SAMPLED_SLOTS_PER_S_MAX: u64 = 8;
 
 /// How many sampling rules are kept. Older rules are still needed for events that arrive late.
-const RULES_MAX: usize = 8;
+const KEPT_RULES_MAX: usize = 8;
 
 /// From the slot `from_slot` on, only every `every`th slot is shown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Rule {
+pub(super) struct SamplingRule {
     pub(super) from_slot: u64,
     /// A power of two.
     pub(super) every: u64,
 }
 
-impl Rule {
+impl SamplingRule {
     /// Shows all slots.
     pub(super) const ALL: Self = Self { from_slot: 0, every: 1 };
 }
@@ -29,72 +29,72 @@ impl Rule {
 /// all of its events are shown or none, on all nodes. A new rule applies only to slots that no node
 /// has reported yet.
 #[derive(Debug)]
-pub(super) struct Sampler {
+pub(super) struct SlotSampler {
     /// Sorted by `from_slot`.
-    rules: VecDeque<Rule>,
+    rules: VecDeque<SamplingRule>,
     /// The highest slot that a node has reported.
-    highest: u64,
+    highest_slot: u64,
     /// The highest slot when the current second began.
     second_start_slot: u64,
 }
 
-impl Sampler {
+impl SlotSampler {
     /// Creates a sampler that shows all slots. `highest` is the cluster's highest slot.
     pub(super) fn new(highest: u64) -> Self {
-        let rules = VecDeque::from([Rule::ALL]);
-        Self { rules, highest, second_start_slot: highest }
+        let rules = VecDeque::from([SamplingRule::ALL]);
+        Self { rules, highest_slot: highest, second_start_slot: highest }
     }
 
     /// Returns the rule for the newest slots.
-    pub(super) fn newest(&self) -> Rule {
-        self.rules.back().copied().unwrap_or(Rule::ALL)
+    pub(super) fn newest_rule(&self) -> SamplingRule {
+        self.rules.back().copied().unwrap_or(SamplingRule::ALL)
     }
 
-    pub(super) fn shows(&self, slot: u64) -> bool {
+    pub(super) fn is_slot_shown(&self, slot: u64) -> bool {
         let rule = self.rules.iter().rev().find(|rule| rule.from_slot <= slot);
         slot.is_multiple_of(rule.or(self.rules.front()).map_or(1, |rule| rule.every))
     }
 
-    /// Records the highest of some new slots. Must be called before [`Sampler::shows`] is called
-    /// for them. If this second has too many slots already, switches to a sparser rule.
+    /// Records the highest of some new slots. Must be called before [`SlotSampler::is_slot_shown`]
+    /// is called for them. If this second has too many slots already, switches to a sparser rule.
     pub(super) fn observe_slot(&mut self, slot: u64) {
-        if slot <= self.highest {
+        if slot <= self.highest_slot {
             return;
         }
-        let every = every_for(slot - self.second_start_slot);
-        if every > self.newest().every {
-            self.add(Rule { from_slot: self.highest + 1, every });
+        let every = sampling_interval_for(slot - self.second_start_slot);
+        if every > self.newest_rule().every {
+            self.add_rule(SamplingRule { from_slot: self.highest_slot + 1, every });
         }
-        self.highest = slot;
+        self.highest_slot = slot;
     }
 
     /// Switches to a denser rule if the load has fallen. Must be called about once a second, with
     /// the cluster's highest slot.
-    pub(super) fn end_second(&mut self, slot: u64) {
+    pub(super) fn on_second_elapsed(&mut self, slot: u64) {
         self.observe_slot(slot);
-        let slots = self.highest - self.second_start_slot;
-        let every = every_for(slots);
-        if every < self.newest().every {
+        let slots = self.highest_slot - self.second_start_slot;
+        let every = sampling_interval_for(slots);
+        if every < self.newest_rule().every {
             // Requests with the previous, sparser rule may still be in flight. Their responses omit
             // events of the next slots, so start the new rule about a second's worth of slots
             // later.
-            self.add(Rule { from_slot: self.highest + slots + 1, every });
+            self.add_rule(SamplingRule { from_slot: self.highest_slot + slots + 1, every });
         }
-        self.second_start_slot = self.highest;
+        self.second_start_slot = self.highest_slot;
     }
 
-    fn add(&mut self, rule: Rule) {
+    fn add_rule(&mut self, rule: SamplingRule) {
         // This also drops rules that have not taken effect yet.
         self.rules.retain(|known| known.from_slot < rule.from_slot);
-        if self.rules.len() == RULES_MAX {
+        if self.rules.len() == KEPT_RULES_MAX {
             self.rules.pop_front();
         }
         self.rules.push_back(rule);
     }
 }
 
-/// Returns the sampling interval, `Rule::every`, for this many slots per second.
-fn every_for(slots: u64) -> u64 {
+/// Returns the sampling interval, `SamplingRule::every`, for this many slots per second.
+fn sampling_interval_for(slots: u64) -> u64 {
     if slots <= UNSAMPLED_SLOTS_PER_S_MAX {
         1
     } else {
@@ -106,18 +106,18 @@ fn every_for(slots: u64) -> u64 {
 mod tests {
     use super::*;
 
-    fn shown(sampler: &Sampler, slots: std::ops::RangeInclusive<u64>) -> usize {
-        slots.filter(|slot| sampler.shows(*slot)).count()
+    fn shown(sampler: &SlotSampler, slots: std::ops::RangeInclusive<u64>) -> usize {
+        slots.filter(|slot| sampler.is_slot_shown(*slot)).count()
     }
 
     #[test]
     fn a_quiet_cluster_is_shown_whole_and_a_busy_one_is_not() {
-        let mut sampler = Sampler::new(100);
+        let mut sampler = SlotSampler::new(100);
         sampler.observe_slot(110);
-        sampler.end_second(110);
+        sampler.on_second_elapsed(110);
         assert_eq!(shown(&sampler, 101..=110), 10);
         sampler.observe_slot(1134);
-        assert_eq!(sampler.newest(), Rule { from_slot: 111, every: 128 });
+        assert_eq!(sampler.newest_rule(), SamplingRule { from_slot: 111, every: 128 });
         assert_eq!(shown(&sampler, 111..=1134), 8);
         // The new rule does not apply to earlier slots.
         assert_eq!(shown(&sampler, 101..=110), 10);
@@ -125,28 +125,30 @@ mod tests {
 
     #[test]
     fn the_sampling_decision_for_a_slot_never_changes() {
-        let mut sampler = Sampler::new(0);
+        let mut sampler = SlotSampler::new(0);
         let (mut slot, mut judged) = (0, Vec::new());
         for rate in [5, 3000, 40, 0, 0, 7, 7, 900, 900, 1, 0, 2, 2] {
             for _ in 0..4 {
                 let first = slot + 1;
                 slot += rate / 4 + 1;
                 sampler.observe_slot(slot);
-                judged.extend((first..=slot).map(|slot| (slot, sampler.shows(slot))));
+                judged.extend((first..=slot).map(|slot| (slot, sampler.is_slot_shown(slot))));
             }
-            sampler.end_second(slot);
+            sampler.on_second_elapsed(slot);
             let recent = judged.iter().rev().take(4000);
-            assert!(recent.clone().all(|(slot, was_shown)| sampler.shows(*slot) == *was_shown));
+            assert!(
+                recent.clone().all(|(slot, was_shown)| sampler.is_slot_shown(*slot) == *was_shown)
+            );
         }
     }
 
     #[test]
     fn every_slot_is_shown_again_when_the_load_falls() {
-        let mut sampler = Sampler::new(0);
+        let mut sampler = SlotSampler::new(0);
         sampler.observe_slot(5000);
-        sampler.end_second(5000);
-        sampler.end_second(5000);
-        assert_eq!(sampler.newest(), Rule { from_slot: 5001, every: 1 });
+        sampler.on_second_elapsed(5000);
+        sampler.on_second_elapsed(5000);
+        assert_eq!(sampler.newest_rule(), SamplingRule { from_slot: 5001, every: 1 });
         assert_eq!(shown(&sampler, 5001..=5010), 10);
     }
 }

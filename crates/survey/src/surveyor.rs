@@ -8,12 +8,12 @@ use paxosd_http::{HttpClient, OtherCluster};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::ask::{AskedNode, QueryFailure, Report, State, ask};
+use super::ask::{NodeReport, NodeState, QueriedNode, QueryFailure, query_node};
 use super::cluster::{Cluster, Finding, Leader, Node, Value, Votes};
 use super::findings::{ClusterView, Findings, Kind};
 use super::members::{count_members, mark_members};
-use super::progress::{Progress, rates};
-use super::{LONG_TIMEOUT, Plan, hosts};
+use super::progress::{NodeActivity, rates};
+use super::{Plan, SLOW_NETWORK_TIMEOUT, hosts};
 
 /// How long to wait before the second survey that confirms a finding.
 const CONFIRMATION_DELAY: Duration = Duration::from_millis(300);
@@ -24,10 +24,10 @@ const CONFIRMATION_DELAY: Duration = Duration::from_millis(300);
 pub struct Surveyor {
     client: HttpClient,
     /// The last report of each node.
-    before: BTreeMap<NodeId, Report>,
+    previous_reports: BTreeMap<NodeId, NodeReport>,
     /// The possibly transient findings of the last survey. They are reported only if the next
     /// survey finds them again.
-    tentative: Vec<Finding>,
+    previous_tentative_findings: Vec<Finding>,
     /// Whether the last survey found lost or mixed directories.
     had_directory_finding: bool,
 }
@@ -39,8 +39,8 @@ impl Surveyor {
     pub fn new(client: HttpClient) -> Self {
         Self {
             client,
-            before: BTreeMap::new(),
-            tentative: Vec::new(),
+            previous_reports: BTreeMap::new(),
+            previous_tentative_findings: Vec::new(),
             had_directory_finding: false,
         }
     }
@@ -48,10 +48,10 @@ impl Surveyor {
     /// Queries all nodes of `plan` concurrently, and returns the report. May query them more than
     /// once, if the DNS or the network is slow, or to confirm a finding.
     pub async fn look(&mut self, plan: &Plan) -> Cluster {
-        let mut nodes = self.ask_within(plan, super::TIMEOUT).await;
-        let lookups = hosts::Lookups::resolve_silent_hosts(&nodes).await;
+        let mut nodes = self.query_all_nodes(plan, super::NODE_RESPONSE_TIMEOUT).await;
+        let lookups = hosts::DnsLookups::resolve_silent_hosts(&nodes).await;
         if lookups.has_late_lookups() {
-            nodes = self.ask_within(plan, super::TIMEOUT).await;
+            nodes = self.query_all_nodes(plan, super::NODE_RESPONSE_TIMEOUT).await;
         }
         let sole_finding = lookups.all_unresolved_finding(&nodes);
         let unresolved = lookups.finding(&nodes);
@@ -61,8 +61,9 @@ impl Surveyor {
         if needs_confirmation {
             // Survey again, so that a node that was only busy for a moment is not reported.
             sleep(CONFIRMATION_DELAY).await;
-            let nodes =
-                lookups.mark_unresolved_as_down(self.ask_within(plan, super::TIMEOUT).await);
+            let nodes = lookups.mark_unresolved_as_down(
+                self.query_all_nodes(plan, super::NODE_RESPONSE_TIMEOUT).await,
+            );
             let nodes = self.retry_if_network_is_slow(plan, nodes).await;
             cluster = self.build_report(plan, nodes).0;
         }
@@ -78,15 +79,23 @@ impl Surveyor {
 
     /// Queries all nodes again with a longer timeout if a slow network may explain the missing
     /// responses. Otherwise returns `nodes` unchanged.
-    async fn retry_if_network_is_slow(&self, plan: &Plan, nodes: Vec<AskedNode>) -> Vec<AskedNode> {
-        if may_network_be_slow(&nodes) { self.ask_within(plan, LONG_TIMEOUT).await } else { nodes }
+    async fn retry_if_network_is_slow(
+        &self,
+        plan: &Plan,
+        nodes: Vec<QueriedNode>,
+    ) -> Vec<QueriedNode> {
+        if may_network_be_slow(&nodes) {
+            self.query_all_nodes(plan, SLOW_NETWORK_TIMEOUT).await
+        } else {
+            nodes
+        }
     }
 
-    async fn ask_within(&self, plan: &Plan, timeout: Duration) -> Vec<AskedNode> {
+    async fn query_all_nodes(&self, plan: &Plan, timeout: Duration) -> Vec<QueriedNode> {
         let mut asking = JoinSet::new();
         for target in plan.nodes.clone() {
             let client = self.client.clone();
-            asking.spawn(async move { ask(&client, target, timeout).await });
+            asking.spawn(async move { query_node(&client, target, timeout).await });
         }
         let mut nodes = asking.join_all().await;
         nodes.sort_by_key(|node| node.target.id);
@@ -95,16 +104,16 @@ impl Surveyor {
     }
 
     /// Builds the report. Also returns whether another survey is needed to confirm findings.
-    fn build_report(&mut self, plan: &Plan, mut nodes: Vec<AskedNode>) -> (Cluster, bool) {
+    fn build_report(&mut self, plan: &Plan, mut nodes: Vec<QueriedNode>) -> (Cluster, bool) {
         mark_members(&mut nodes);
         let mut progress = BTreeMap::new();
         for node in &nodes {
-            let reports = self.before.get(&node.target.id).zip(node.report());
-            let between = reports.and_then(|(before, now)| Progress::between(before, now));
+            let reports = self.previous_reports.get(&node.target.id).zip(node.report());
+            let between = reports.and_then(|(before, now)| NodeActivity::between(before, now));
             progress.extend(between.map(|between| (node.target.id, between)));
         }
-        let leader = leader(&nodes);
-        let quorum = votes(&nodes);
+        let leader = find_leader(&nodes);
+        let quorum = count_acceptor_votes(&nodes);
         let view =
             ClusterView { plan, nodes: &nodes, leader, quorum: &quorum, progress: &progress };
         let Findings { mut confirmed, tentative } = view.findings();
@@ -119,8 +128,9 @@ impl Surveyor {
         let needs_confirmation =
             progress.is_empty() && !tentative.is_empty() || is_new_directory_finding;
         if !progress.is_empty() {
-            let is_known =
-                |finding: &&Finding| self.tentative.iter().any(|known| is_alike(known, finding));
+            let is_known = |finding: &&Finding| {
+                self.previous_tentative_findings.iter().any(|known| is_same_problem(known, finding))
+            };
             confirmed.extend(tentative.iter().filter(is_known).cloned());
         }
         confirmed.sort_by_key(|finding| finding.severity);
@@ -135,20 +145,20 @@ impl Surveyor {
             values: newest_values(&nodes),
             nodes: nodes.iter().map(|node| node_entry(node, &progress)).collect(),
             machines: plan.machines.clone(),
-            machines_in_log: view.table().is_some(),
+            machines_in_log: view.newest_machine_table().is_some(),
             learners: Some(count_members(&nodes, Role::Learner)),
-            keys: view.key_store(),
+            keys: view.newest_key_store_size(),
             archive: view.newest_archive_report(),
-            archives: view.destinations(),
+            archives: view.newest_report_per_archive(),
             findings: confirmed,
             controls: plan.controls,
             send: None,
             quorum,
         };
-        self.tentative = tentative;
+        self.previous_tentative_findings = tentative;
         let answered =
             nodes.into_iter().filter_map(|node| Some((node.target.id, node.result.ok()?)));
-        self.before = answered.collect();
+        self.previous_reports = answered.collect();
         (cluster, needs_confirmation)
     }
 }
@@ -157,24 +167,24 @@ impl Surveyor {
 /// restart them would be wrong. That is the case if all nodes are silent, since it is unlikely that
 /// all of them hang, or if round trips are long: the first request over TLS takes three round
 /// trips.
-fn may_network_be_slow(nodes: &[AskedNode]) -> bool {
-    let round_trips = nodes.iter().filter_map(AskedNode::state).map(|it| &it.round_trips_us);
-    let is_far = |us: &u64| Duration::from_micros(*us) >= super::TIMEOUT / 4;
+fn may_network_be_slow(nodes: &[QueriedNode]) -> bool {
+    let round_trips = nodes.iter().filter_map(QueriedNode::state).map(|it| &it.round_trips_us);
+    let is_far = |us: &u64| Duration::from_micros(*us) >= super::NODE_RESPONSE_TIMEOUT / 4;
     nodes.iter().any(|node| matches!(node.result, Err(QueryFailure::Unresponsive)))
-        && (nodes.iter().all(AskedNode::is_silent)
+        && (nodes.iter().all(QueriedNode::is_unreachable)
             || round_trips.flat_map(BTreeMap::values).any(is_far))
 }
 
 /// Returns whether two findings are about the same problem.
-fn is_alike(one: &Finding, other: &Finding) -> bool {
+fn is_same_problem(one: &Finding, other: &Finding) -> bool {
     one.kind == other.kind && one.nodes == other.nodes
 }
 
 /// Marks nodes of another cluster with the same name as foreign. The right epoch is the one that
 /// most acceptors report, with the number of all nodes as a tie-breaker.
-fn mark_foreign_epochs(nodes: &mut [AskedNode], cluster: &str) {
+fn mark_foreign_epochs(nodes: &mut [QueriedNode], cluster: &str) {
     let mut counts = BTreeMap::<String, (usize, usize)>::new();
-    let epoch_of = |node: &AskedNode| node.report()?.epoch.clone();
+    let epoch_of = |node: &QueriedNode| node.report()?.epoch.clone();
     for node in nodes.iter() {
         let Some(epoch) = epoch_of(node) else { continue };
         let (acceptors, all) = counts.entry(epoch).or_default();
@@ -193,10 +203,10 @@ fn mark_foreign_epochs(nodes: &mut [AskedNode], cluster: &str) {
 
 /// Finds the leader. An old leader may not know yet that it was replaced, so if two proposers claim
 /// to lead, the one with more followers wins.
-pub(super) fn leader(nodes: &[AskedNode]) -> Option<NodeId> {
+pub(super) fn find_leader(nodes: &[QueriedNode]) -> Option<NodeId> {
     let followers = |leader: NodeId| {
         let id = Some(u64::from(leader.get()));
-        let states = nodes.iter().filter_map(AskedNode::state);
+        let states = nodes.iter().filter_map(QueriedNode::state);
         states.filter(|state| state.current_leader == id).count()
     };
     let proposers = nodes.iter().filter(|node| node.target.role == Role::Proposer);
@@ -208,7 +218,7 @@ pub(super) fn leader(nodes: &[AskedNode]) -> Option<NodeId> {
 
 /// Builds the report's entry for the leader `id`. Its ballot comes from the acceptors' promises:
 /// the last two digits of a ballot number are the proposer's id.
-fn leader_entry(nodes: &[AskedNode], id: NodeId) -> Option<Leader> {
+fn leader_entry(nodes: &[QueriedNode], id: NodeId) -> Option<Leader> {
     let node = nodes.iter().find(|node| node.target.id == id)?;
     let promised = nodes.iter().filter_map(|node| node.state()?.highest_promised_number);
     let own_ballots = promised.filter(|number| number % 100 == u64::from(id.get()));
@@ -220,18 +230,18 @@ fn leader_entry(nodes: &[AskedNode], id: NodeId) -> Option<Leader> {
 }
 
 /// Counts how many acceptors can vote, and how many are needed.
-pub(super) fn votes(nodes: &[AskedNode]) -> Votes {
+pub(super) fn count_acceptor_votes(nodes: &[QueriedNode]) -> Votes {
     count_members(nodes, Role::Acceptor)
 }
 
 /// Returns the newest values of the learner that is furthest ahead.
-fn newest_values(nodes: &[AskedNode]) -> Vec<Value> {
+fn newest_values(nodes: &[QueriedNode]) -> Vec<Value> {
     let learners = nodes.iter().filter(|node| node.target.role == Role::Learner);
-    let ahead = learners.filter_map(AskedNode::state).max_by_key(|state| state.delivered_index);
-    ahead.map(State::values).unwrap_or_default()
+    let ahead = learners.filter_map(QueriedNode::state).max_by_key(|state| state.delivered_index);
+    ahead.map(NodeState::recent_values).unwrap_or_default()
 }
 
-fn node_entry(node: &AskedNode, progress: &BTreeMap<NodeId, Progress>) -> Node {
+fn node_entry(node: &QueriedNode, progress: &BTreeMap<NodeId, NodeActivity>) -> Node {
     let progress = progress.get(&node.target.id).filter(|_| node.target.role == Role::Acceptor);
     let sync_ms = progress.and_then(|progress| progress.syncs.quantile_ms(0.5));
     Node { sync_ms, ..node.to_report_entry() }
@@ -311,7 +321,7 @@ mod tests {
     #[tokio::test]
     async fn a_cluster_whose_responses_are_all_slow_is_not_reported_as_down() {
         let plan = nodes_with_handshakes_of(&[1200]).await;
-        assert!(!surveyor().ask_all(&plan).await[0].is_silent());
+        assert!(!surveyor().ask_all(&plan).await[0].is_unreachable());
     }
 
     #[tokio::test]
@@ -319,12 +329,16 @@ mod tests {
         let (plan, surveyor) = (nodes_with_handshakes_of(&[0, 1500]).await, surveyor());
         surveyor.ask_all(&plan).await;
         sleep(Duration::from_secs(1)).await;
-        assert!(!surveyor.ask_all(&plan).await[1].is_silent());
+        assert!(!surveyor.ask_all(&plan).await[1].is_unreachable());
     }
 
     impl Surveyor {
-        async fn ask_all(&self, plan: &Plan) -> Vec<AskedNode> {
-            self.retry_if_network_is_slow(plan, self.ask_within(plan, crate::TIMEOUT).await).await
+        async fn ask_all(&self, plan: &Plan) -> Vec<QueriedNode> {
+            self.retry_if_network_is_slow(
+                plan,
+                self.query_all_nodes(plan, crate::NODE_RESPONSE_TIMEOUT).await,
+            )
+            .await
         }
     }
 

@@ -35,7 +35,7 @@ pub struct Call {
     headers: HeaderMap,
     body: Bytes,
     /// Whether to add `timeout_ms` to the query, which tells the node how much time is left.
-    sends_timeout: bool,
+    adds_timeout_parameter: bool,
     pub(crate) is_for_leader: bool,
     pub(crate) response_bytes_max: usize,
 }
@@ -49,7 +49,7 @@ impl Call {
             path: path.into(),
             headers: HeaderMap::new(),
             body: Bytes::new(),
-            sends_timeout: true,
+            adds_timeout_parameter: true,
             is_for_leader: false,
             response_bytes_max: RESPONSE_BYTES_MAX,
         }
@@ -71,7 +71,7 @@ impl Call {
 
     /// Sends the path as it is, without `timeout_ms`.
     pub fn untimed(self) -> Self {
-        Self { sends_timeout: false, ..self }
+        Self { adds_timeout_parameter: false, ..self }
     }
 
     /// Marks a request that only the leader serves. A follower's refusal is then reported as
@@ -82,7 +82,7 @@ impl Call {
 
     /// Adds the query parameter `name`, unless `value` is `None`. The value must already be
     /// URL-encoded.
-    pub(crate) fn option(mut self, name: &str, value: Option<impl Display>) -> Self {
+    pub(crate) fn with_query_parameter(mut self, name: &str, value: Option<impl Display>) -> Self {
         if let Some(value) = value {
             let mark = if self.path.contains('?') { '&' } else { '?' };
             self.path = format!("{}{mark}{name}={value}", self.path);
@@ -90,8 +90,8 @@ impl Call {
         self
     }
 
-    pub(crate) fn stale(self, is_stale: bool) -> Self {
-        self.option("consistency", is_stale.then_some("stale"))
+    pub(crate) fn with_stale_consistency(self, is_stale: bool) -> Self {
+        self.with_query_parameter("consistency", is_stale.then_some("stale"))
     }
 
     pub(crate) fn header(mut self, name: HeaderName, value: HeaderValue) -> Self {
@@ -111,7 +111,7 @@ impl Call {
 
     /// Adds the idempotency `key` to a write of keys, and moves its path below `/once`. A node that
     /// would ignore the header does not have that path, so it cannot apply the write.
-    pub(super) fn once(self, key: &str) -> Result<Self> {
+    pub(super) fn with_once_path_and_key(self, key: &str) -> Result<Self> {
         Self { path: format!("/once{}", self.path), ..self }.with_idempotency_key(key)
     }
 
@@ -124,10 +124,10 @@ impl Call {
     }
 
     /// Builds the HTTP request for one attempt, which has the time `left`.
-    pub(super) fn request(&self, left: Duration) -> Result<Request<Bytes>> {
-        let timeout_ms = self.sends_timeout.then_some(left.as_millis().max(1));
+    pub(super) fn to_http_request(&self, left: Duration) -> Result<Request<Bytes>> {
+        let timeout_ms = self.adds_timeout_parameter.then_some(left.as_millis().max(1));
         let Self { method, path, headers, body, .. } =
-            self.clone().option("timeout_ms", timeout_ms);
+            self.clone().with_query_parameter("timeout_ms", timeout_ms);
         let mut request = Request::new(body);
         // All parts of the path are URL-encoded, so parsing can only fail because of its length.
         let too_long = |_| Error::new(ErrorKind::KeyTooLong, "the key is too long for a URL");

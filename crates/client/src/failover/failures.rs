@@ -4,14 +4,14 @@ use crate::{Error, ErrorKind, Outcome};
 
 /// The errors of the attempts of one call.
 #[derive(Debug, Default)]
-pub(super) struct Failures {
+pub(super) struct AttemptErrors {
     /// The most informative error response so far.
-    refusal: Option<Error>,
+    best_error_response: Option<Error>,
     /// The errors of attempts that received no usable response.
     transport_errors: Vec<Error>,
 }
 
-impl Failures {
+impl AttemptErrors {
     /// Records the error of an attempt. Returns whether it is worth trying another node.
     pub(super) fn add(&mut self, error: Error) -> bool {
         let may_try_next = error.is_temporary() || error.kind() == ErrorKind::OtherCluster;
@@ -26,23 +26,26 @@ impl Failures {
         };
         if error.problem().is_none() {
             self.transport_errors.push(error);
-        } else if self.refusal.as_ref().is_none_or(|earlier| priority(earlier) <= priority(&error))
+        } else if self
+            .best_error_response
+            .as_ref()
+            .is_none_or(|earlier| priority(earlier) <= priority(&error))
         {
-            self.refusal = Some(error);
+            self.best_error_response = Some(error);
         }
         may_try_next
     }
 
     /// Adds the errors of failed `probes`, which explain why the write was not sent to another
     /// node.
-    pub(super) fn add_probes(&mut self, probes: Self) {
+    pub(super) fn add_probe_errors(&mut self, probes: Self) {
         self.transport_errors.extend(probes.transport_errors);
-        self.refusal = self.refusal.take().or(probes.refusal);
+        self.best_error_response = self.best_error_response.take().or(probes.best_error_response);
     }
 
     /// Combines the errors into one. Its outcome is unknown if any attempt may have been applied.
     pub(super) fn into_error(self) -> Error {
-        let Self { refusal, transport_errors } = self;
+        let Self { best_error_response: refusal, transport_errors } = self;
         let find = |kinds: &[ErrorKind]| {
             kinds
                 .iter()

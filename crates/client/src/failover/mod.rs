@@ -25,38 +25,38 @@ use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 pub use self::call::{Call, Effect};
-use self::failures::Failures;
+use self::failures::AttemptErrors;
 pub use self::raw_response::RawResponse;
 pub use self::turns::HedgedAttempts;
 use crate::{Client, Error, ErrorKind, Outcome, Response, Result};
 
 /// The path of a cheap read that tests whether a node reaches a quorum. It reads a lease, which is
 /// also allowed to callers whose permissions cover only some prefixes.
-const PROBE_PATH: &str = "/leases/1";
+const QUORUM_PROBE_PATH: &str = "/leases/1";
 
 /// For this long after a node has applied a write, the next write needs no probe.
-const PROBE_SKIP_WINDOW: Duration = Duration::from_millis(100);
+const SKIP_PROBE_AFTER_WRITE_FOR: Duration = Duration::from_millis(100);
 
 /// The node to try first, which is the node that responded last. Shared by the clones of a client.
 #[derive(Debug, Default)]
-pub(crate) struct Preferred(Mutex<PreferredState>);
+pub(crate) struct PreferredNode(Mutex<PreferredNodeState>);
 
 #[derive(Debug, Default, Clone, Copy)]
-struct PreferredState {
+struct PreferredNodeState {
     /// The index of the preferred node in `Client::nodes`.
     node: usize,
     /// When the preferred node last applied an `Effect::Write` request.
-    wrote_at: Option<Instant>,
+    last_write_at: Option<Instant>,
     /// Whether any node has ever responded successfully.
     has_any_response: bool,
-    support: once::IdempotencySupport,
+    idempotency_support: once::IdempotencySupport,
     /// The total time that cancelled calls have waited since the last response. See
     /// `CancellationGuard` in `turns.rs`.
     cancelled_wait: Duration,
 }
 
-impl Preferred {
-    fn state(&self) -> MutexGuard<'_, PreferredState> {
+impl PreferredNode {
+    fn state(&self) -> MutexGuard<'_, PreferredNodeState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -66,9 +66,9 @@ impl Preferred {
         state.has_any_response = true;
         state.cancelled_wait = Duration::ZERO;
         if state.node != node || effect == Effect::Write {
-            *state = PreferredState {
+            *state = PreferredNodeState {
                 node,
-                wrote_at: (effect == Effect::Write).then(Instant::now),
+                last_write_at: (effect == Effect::Write).then(Instant::now),
                 ..*state
             };
         }
@@ -76,8 +76,8 @@ impl Preferred {
 
     /// Returns the preferred node if it has applied a write so recently that it needs no probe.
     fn recently_proven_node(&self) -> Option<usize> {
-        let PreferredState { node, wrote_at, .. } = *self.state();
-        wrote_at.filter(|at| at.elapsed() < PROBE_SKIP_WINDOW).map(|_| node)
+        let PreferredNodeState { node, last_write_at: wrote_at, .. } = *self.state();
+        wrote_at.filter(|at| at.elapsed() < SKIP_PROBE_AFTER_WRITE_FOR).map(|_| node)
     }
 }
 
@@ -94,8 +94,8 @@ impl Client {
     /// node if the call's [`Effect`] allows that. Any other refusal is final.
     pub async fn ask(&self, call: &Call) -> Result<RawResponse> {
         let response = match call.effect {
-            Effect::None | Effect::Idempotent => self.hedged(call).await,
-            Effect::Write => Box::pin(self.at_most_once(call)).await,
+            Effect::None | Effect::Idempotent => self.send_hedged(call).await,
+            Effect::Write => Box::pin(self.send_at_most_once(call)).await,
         };
         response.inspect(|response| self.preferred.on_response(response.node, call.effect))
     }
@@ -114,7 +114,7 @@ impl Client {
     /// Returns a clone with a separate preferred node, so that it and the other clones do not make
     /// each other switch nodes.
     pub(crate) fn with_separate_preferred_node(&self) -> Self {
-        let preferred = Preferred(Mutex::new(*self.preferred.state()));
+        let preferred = PreferredNode(Mutex::new(*self.preferred.state()));
         Self { preferred: preferred.into(), ..self.clone() }
     }
 
@@ -123,22 +123,26 @@ impl Client {
     /// A certificate error counts as permanent if no node has ever responded and there is no
     /// listener: the CA is probably wrong, and the reader would otherwise wait forever in silence.
     pub(crate) fn should_retry_after(&self, error: &Error) -> bool {
-        let is_unnoticed = self.listener.is_none() && !self.preferred.state().has_any_response;
+        let is_unnoticed =
+            self.notice_listener.is_none() && !self.preferred.state().has_any_response;
         error.is_temporary() && !(is_unnoticed && error.kind() == ErrorKind::Certificate)
     }
 
     /// If `node` is the preferred node, prefers the next node from now on.
-    pub(crate) fn avoid(&self, node: usize) {
+    pub(crate) fn stop_preferring_node(&self, node: usize) {
         let mut state = self.preferred.state();
         if state.node == node {
-            *state =
-                PreferredState { node: (node + 1) % self.nodes.len(), wrote_at: None, ..*state };
+            *state = PreferredNodeState {
+                node: (node + 1) % self.nodes.len(),
+                last_write_at: None,
+                ..*state
+            };
         }
     }
 
     /// Returns whether `node` responds within the time `left` and reaches a quorum.
     pub(crate) async fn probe(&self, node: usize, left: Duration) -> bool {
-        probe_failure(self.attempt(node, &Call::get(PROBE_PATH), left).await).is_none()
+        probe_failure(self.send_to_node(node, &Call::get(QUORUM_PROBE_PATH), left).await).is_none()
     }
 
     /// Returns the indices of all nodes in the order in which to try them.
@@ -147,15 +151,15 @@ impl Client {
         (first..self.nodes.len()).chain(0..first).collect()
     }
 
-    async fn attempt(&self, node: usize, call: &Call, left: Duration) -> Result<RawResponse> {
+    async fn send_to_node(&self, node: usize, call: &Call, left: Duration) -> Result<RawResponse> {
         let transport = self.nodes.get(node).expect("positions come from this list");
-        raw_response::attempt(node, transport.as_ref(), call, left).await
+        raw_response::send_with_timeout(node, transport.as_ref(), call, left).await
     }
 
     /// Sends a request that is safe to repeat, and returns the first successful response.
-    async fn hedged(&self, call: &Call) -> Result<RawResponse> {
+    async fn send_hedged(&self, call: &Call) -> Result<RawResponse> {
         let mut turns = self.turns();
-        let mut failures = Failures::default();
+        let mut failures = AttemptErrors::default();
         while let Some((_, response)) = turns.next(call).await {
             let Err(error) = response else { return response };
             if !failures.add(error) {
@@ -164,7 +168,7 @@ impl Client {
                 if call.effect == Effect::None {
                     break;
                 }
-                turns.stop();
+                turns.stop_new_attempts();
             }
         }
         Err(failures.into_error())
@@ -172,11 +176,11 @@ impl Client {
 
     /// Sends a write that is not safe to repeat. Tries the next node only if the previous node
     /// certainly did not apply the write.
-    async fn at_most_once(&self, call: &Call) -> Result<RawResponse> {
+    async fn send_at_most_once(&self, call: &Call) -> Result<RawResponse> {
         let deadline = Instant::now() + self.timeout;
         let left = || deadline.saturating_duration_since(Instant::now());
         let mut rest = self.nodes_in_order();
-        let mut failures = Failures::default();
+        let mut failures = AttemptErrors::default();
         let mut unprobed_choice =
             if rest.len() == 1 { Some(0) } else { self.preferred.recently_proven_node() };
         while !rest.is_empty() {
@@ -184,13 +188,15 @@ impl Client {
                 Some(node) => Ok(node),
                 None => self.find_healthy_node(rest.clone(), left()).await,
             };
-            let Ok(node) = chosen.map_err(|probes| failures.add_probes(probes)) else { break };
+            let Ok(node) = chosen.map_err(|probes| failures.add_probe_errors(probes)) else {
+                break;
+            };
             rest.rotate_left(rest.iter().take_while(|slower| **slower != node).count());
             rest.pop_front();
-            let response = self.attempt(node, call, left()).await;
+            let response = self.send_to_node(node, call, left()).await;
             let Err(error) = response else { return response };
             if error.is_temporary() {
-                self.avoid(node);
+                self.stop_preferring_node(node);
             }
             let may_be_applied = error.outcome() != Outcome::NotApplied;
             if !failures.add(error) || may_be_applied || left().is_zero() {
@@ -205,12 +211,12 @@ impl Client {
         &self,
         nodes: VecDeque<usize>,
         left: Duration,
-    ) -> Result<usize, Failures> {
+    ) -> Result<usize, AttemptErrors> {
         let mut turns = HedgedAttempts::new(self, nodes, left);
         let began = Instant::now();
-        let mut failures = Failures::default();
+        let mut failures = AttemptErrors::default();
         let mut first_responder = None;
-        while let Some((node, response)) = turns.next(&Call::get(PROBE_PATH)).await {
+        while let Some((node, response)) = turns.next(&Call::get(QUORUM_PROBE_PATH)).await {
             let Some(error) = probe_failure(response) else { return Ok(node) };
             first_responder = first_responder.or(error.problem().map(|_| node));
             failures.add(error);

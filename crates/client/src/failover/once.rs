@@ -12,19 +12,19 @@ use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
-use super::failures::Failures;
+use super::failures::AttemptErrors;
 use super::{Call, Effect, HedgedAttempts, RawResponse};
 use crate::client::RETRY_PAUSE;
 use crate::wire::problem::Problem;
 use crate::{Client, Error, ErrorKind, Outcome, Response, Result};
 
 /// For this long after a cluster has refused idempotency keys, writes do not try them.
-const UNSUPPORTED_BACKOFF: Duration = Duration::from_secs(10);
+const SKIP_UNSUPPORTED_IDEMPOTENCY_FOR: Duration = Duration::from_secs(10);
 
 /// The largest body that is sent below `/once` without first probing whether the cluster serves
 /// that path. An older node does not read the body, and may close the connection while a larger
 /// body is still being sent. The outcome of the write would then be unknown.
-const UNPROBED_BYTES_MAX: usize = 4 << 10;
+const UNPROBED_BODY_BYTES_MAX: usize = 4 << 10;
 
 /// Whether the cluster supports idempotency keys on writes of keys.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub(super) enum IdempotencySupport {
     #[default]
     Unknown,
     /// A write with an idempotency key has succeeded.
-    Seen,
+    Confirmed,
     RefusedAt(Instant),
 }
 
@@ -51,28 +51,28 @@ impl Client {
     /// Sends a put, a delete or a transaction under the idempotency key `own_key`, or under a
     /// random key if it is `None`. Only a write with a random key falls back to a plain write in an
     /// older cluster.
-    pub(crate) async fn write<T: DeserializeOwned>(
+    pub(crate) async fn write_with_idempotency_key<T: DeserializeOwned>(
         &self,
         call: Call,
         own_key: Option<&str>,
     ) -> Result<Response<T>> {
-        let support = self.preferred.state().support;
+        let support = self.preferred.state().idempotency_support;
         if own_key.is_none()
             && matches!(support, IdempotencySupport::RefusedAt(at)
-                if at.elapsed() < UNSUPPORTED_BACKOFF)
+                if at.elapsed() < SKIP_UNSUPPORTED_IDEMPOTENCY_FOR)
         {
             return self.call(call).await;
         }
         let began = Instant::now();
-        let key = own_key.map_or_else(random_key, str::to_owned);
-        let keyed_call = call.clone().once(&key)?;
+        let key = own_key.map_or_else(random_idempotency_key, str::to_owned);
+        let keyed_call = call.clone().with_once_path_and_key(&key)?;
         let error = match self
-            .retry_until_settled(&keyed_call, support == IdempotencySupport::Seen)
+            .retry_until_outcome_known(&keyed_call, support == IdempotencySupport::Confirmed)
             .await
         {
             Ok(response) => {
                 self.preferred.on_response(response.node, Effect::Idempotent);
-                self.preferred.state().support = IdempotencySupport::Seen;
+                self.preferred.state().idempotency_support = IdempotencySupport::Confirmed;
                 return Response::decode(response.body)
                     .map_err(|error| error.with_outcome(Outcome::Unknown));
             }
@@ -84,28 +84,29 @@ impl Client {
             }
         };
         if own_key.is_some() {
-            return Err(unsupported_error(error));
+            return Err(idempotency_unsupported_error(error));
         }
         let plain =
             self.with_timeout(self.timeout.saturating_sub(began.elapsed())).call(call).await;
         // If both forms of the write are denied, a proxy may be the cause. That does not show that
         // the cluster is too old.
         if !plain.as_ref().is_err_and(|error| error.kind() == ErrorKind::Denied) {
-            self.preferred.state().support = IdempotencySupport::RefusedAt(Instant::now());
+            self.preferred.state().idempotency_support =
+                IdempotencySupport::RefusedAt(Instant::now());
         }
         plain
     }
 
     /// Tries all nodes, and repeats that while the outcome is unknown and time is left.
     /// `is_supported` says whether the cluster is known to support idempotency keys.
-    async fn retry_until_settled(
+    async fn retry_until_outcome_known(
         &self,
         call: &Call,
         is_supported: bool,
     ) -> Result<RawResponse, RoundError> {
         let deadline = Instant::now() + self.timeout;
         let left = || deadline.saturating_duration_since(Instant::now());
-        if !is_supported && call.body_bytes() > UNPROBED_BYTES_MAX {
+        if !is_supported && call.body_bytes() > UNPROBED_BODY_BYTES_MAX {
             // The probe has no idempotency key, so a node that serves the path responds with 400
             // and writes nothing.
             let probe = Call::new(Effect::None, Method::PUT, "/once/keys/probe");
@@ -126,7 +127,7 @@ impl Client {
             let node = chosen.map_err(|probes| RoundError::Temporary(probes.into_error()))?;
             nodes.rotate_left(nodes.iter().take_while(|slower| **slower != node).count());
         }
-        let round = || round(HedgedAttempts::new(self, nodes.clone(), left()), call);
+        let round = || try_each_node_once(HedgedAttempts::new(self, nodes.clone(), left()), call);
         let doubt = match round().await {
             Err(RoundError::Temporary(error)) if error.outcome() == Outcome::Unknown => error,
             ended => return ended,
@@ -145,8 +146,11 @@ impl Client {
 
 /// Tries each node once. After a final refusal, starts no more attempts, but waits for those in
 /// flight.
-async fn round(mut turns: HedgedAttempts<'_>, call: &Call) -> Result<RawResponse, RoundError> {
-    let mut failures = Failures::default();
+async fn try_each_node_once(
+    mut turns: HedgedAttempts<'_>,
+    call: &Call,
+) -> Result<RawResponse, RoundError> {
+    let mut failures = AttemptErrors::default();
     let mut failed: fn(Error) -> RoundError = RoundError::Temporary;
     while let Some((_, response)) = turns.next(call).await {
         let error = match response {
@@ -159,7 +163,7 @@ async fn round(mut turns: HedgedAttempts<'_>, call: &Call) -> Result<RawResponse
         let is_unsupported = error.problem().is_some_and(Problem::is_once_path_unsupported);
         if !failures.add(error) || is_unsupported {
             failed = if is_unsupported { RoundError::Unsupported } else { RoundError::Refused };
-            turns.stop();
+            turns.stop_new_attempts();
         }
     }
     Err(failed(failures.into_error()))
@@ -175,13 +179,13 @@ impl RoundError {
     }
 }
 
-fn random_key() -> String {
+fn random_idempotency_key() -> String {
     Uuid::new_v4().to_string()
 }
 
 /// Converts the error of a cluster that does not support idempotency keys. An older node only
 /// reports that the path does not exist, which must not look like an absent key.
-fn unsupported_error(error: Error) -> Error {
+fn idempotency_unsupported_error(error: Error) -> Error {
     if error.is_temporary() || error.kind() == ErrorKind::Denied {
         return error;
     }

@@ -16,7 +16,7 @@ use crate::{Error, ErrorKind, Outcome, Result};
 
 /// How much longer the client waits than the timeout that it gives the node. A node that times out
 /// responds with the reason, and that response needs time to arrive.
-const TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
+const EXTRA_WAIT_AFTER_NODE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A successful response that has not been decoded yet.
 pub struct RawResponse {
@@ -54,15 +54,16 @@ impl fmt::Debug for RawResponse {
 
 /// Sends `call` to `node`, whose index among the client's nodes is `position`. The response must be
 /// complete within the time `left`; a streaming response only has to begin.
-pub(super) async fn attempt(
+pub(super) async fn send_with_timeout(
     position: usize,
     node: &dyn Transport,
     call: &Call,
     left: Duration,
 ) -> Result<RawResponse> {
-    let time_limit = left + TIMEOUT_MARGIN;
-    let response =
-        timeout(time_limit, exchange(position, node, call, left)).await.unwrap_or_else(|_| {
+    let time_limit = left + EXTRA_WAIT_AFTER_NODE_TIMEOUT;
+    let response = timeout(time_limit, send_and_read_response(position, node, call, left))
+        .await
+        .unwrap_or_else(|_| {
             let message = format!(
                 "{} did not answer within {} ms",
                 describe_node(node),
@@ -74,13 +75,13 @@ pub(super) async fn attempt(
     response.map_err(|error| if is_read { error.with_outcome(Outcome::NotApplied) } else { error })
 }
 
-async fn exchange(
+async fn send_and_read_response(
     position: usize,
     node: &dyn Transport,
     call: &Call,
     left: Duration,
 ) -> Result<RawResponse> {
-    let (head, mut stream) = node.send(call.request(left)?).await?.into_parts();
+    let (head, mut stream) = node.send(call.to_http_request(left)?).await?.into_parts();
     let status = head.status;
     let headers = head.headers;
     let kind = headers.get(CONTENT_TYPE).map_or(&b""[..], |value| value.as_bytes());

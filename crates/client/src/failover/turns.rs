@@ -21,12 +21,12 @@ const HEDGE_DELAY: Duration = Duration::from_secs(1);
 pub struct HedgedAttempts<'c> {
     client: &'c Client,
     /// The nodes that have not been tried yet.
-    untried: VecDeque<usize>,
+    untried_nodes: VecDeque<usize>,
     in_flight: FuturesUnordered<BoxFuture<'c, (usize, Result<RawResponse>)>>,
     timeout: Duration,
-    began: Option<Instant>,
+    first_attempt_at: Option<Instant>,
     /// The delay before the next node is tried as well. `None` disables hedging.
-    hedge: Option<Duration>,
+    hedge_delay: Option<Duration>,
 }
 
 impl<'c> HedgedAttempts<'c> {
@@ -34,35 +34,38 @@ impl<'c> HedgedAttempts<'c> {
         let share = timeout / u32::try_from(nodes.len()).unwrap_or(u32::MAX).max(1);
         Self {
             client,
-            untried: nodes,
+            untried_nodes: nodes,
             in_flight: FuturesUnordered::new(),
             timeout,
-            began: None,
-            hedge: Some(HEDGE_DELAY.min(share)),
+            first_attempt_at: None,
+            hedge_delay: Some(HEDGE_DELAY.min(share)),
         }
     }
 
     /// Shortens the delay before the next node is tried. `None` disables hedging: the nodes are
     /// tried one at a time, each with the full timeout.
     pub fn hedge(self, hedge: Option<Duration>) -> Self {
-        Self { hedge: hedge.min(self.hedge), ..self }
+        Self { hedge_delay: hedge.min(self.hedge_delay), ..self }
     }
 
     /// Returns the index and the result of the next attempt that finishes. `None` if there are no
     /// more attempts.
     pub async fn next(&mut self, call: &Call) -> Option<(usize, Result<RawResponse>)> {
         let first = self.client.preferred_node();
-        let mut waiting =
-            CancellationGuard { client: self.client, first, since: Some(Instant::now()) };
-        let ended = self.wait(call).await;
-        waiting.since.take();
+        let mut waiting = CancellationGuard {
+            client: self.client,
+            preferred_at_start: first,
+            waiting_since: Some(Instant::now()),
+        };
+        let ended = self.wait_for_next_result(call).await;
+        waiting.waiting_since.take();
         ended
     }
 
-    async fn wait(&mut self, call: &Call) -> Option<(usize, Result<RawResponse>)> {
+    async fn wait_for_next_result(&mut self, call: &Call) -> Option<(usize, Result<RawResponse>)> {
         loop {
             self.start_next_attempt(call);
-            let Some(hedge) = self.hedge.filter(|_| !self.untried.is_empty()) else {
+            let Some(hedge) = self.hedge_delay.filter(|_| !self.untried_nodes.is_empty()) else {
                 return self.in_flight.next().await;
             };
             if let Ok(ended) = timeout(hedge, self.in_flight.next()).await {
@@ -72,22 +75,25 @@ impl<'c> HedgedAttempts<'c> {
     }
 
     /// Starts no further attempts. Those in flight continue.
-    pub(super) fn stop(&mut self) {
-        self.untried.clear();
+    pub(super) fn stop_new_attempts(&mut self) {
+        self.untried_nodes.clear();
     }
 
     fn start_next_attempt(&mut self, call: &Call) {
-        let spent = self.began.filter(|_| self.hedge.is_some()).map(|began| began.elapsed());
+        let spent = self
+            .first_attempt_at
+            .filter(|_| self.hedge_delay.is_some())
+            .map(|began| began.elapsed());
         if spent.is_some_and(|spent| spent >= self.timeout) {
-            self.stop();
+            self.stop_new_attempts();
         }
-        let Some(node) = self.untried.pop_front() else { return };
-        self.began.get_or_insert_with(Instant::now);
+        let Some(node) = self.untried_nodes.pop_front() else { return };
+        self.first_attempt_at.get_or_insert_with(Instant::now);
         let left = self.timeout.saturating_sub(spent.unwrap_or_default());
         let client = self.client;
         let call = call.clone();
         self.in_flight
-            .push(Box::pin(async move { (node, client.attempt(node, &call, left).await) }));
+            .push(Box::pin(async move { (node, client.send_to_node(node, &call, left).await) }));
     }
 }
 
@@ -97,20 +103,23 @@ impl<'c> HedgedAttempts<'c> {
 struct CancellationGuard<'c> {
     client: &'c Client,
     /// The node that was preferred when the wait began.
-    first: usize,
+    preferred_at_start: usize,
     /// When the wait began. `None` if it finished without being cancelled.
-    since: Option<Instant>,
+    waiting_since: Option<Instant>,
 }
 
 impl Drop for CancellationGuard<'_> {
     fn drop(&mut self) {
         let mut state = self.client.preferred.state();
-        let Some(since) = self.since.filter(|_| state.node == self.first) else { return };
+        let Some(since) = self.waiting_since.filter(|_| state.node == self.preferred_at_start)
+        else {
+            return;
+        };
         state.cancelled_wait += since.elapsed();
         if state.cancelled_wait >= HEDGE_DELAY {
             state.cancelled_wait = Duration::ZERO;
             drop(state);
-            self.client.avoid(self.first);
+            self.client.stop_preferring_node(self.preferred_at_start);
         }
     }
 }

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::from_fields;
+use super::from_text_or_base64;
 
 /// A value of the list that has a name.
 #[derive(Debug, Clone, Deserialize)]
@@ -37,7 +37,7 @@ impl TryFrom<EventFields> for Event {
 
     fn try_from(fields: EventFields) -> Result<Self, DecodeError> {
         let EventFields { index, key, key_base64, time, value } = fields;
-        Ok(Self { index, key: from_fields(key.map(Into::into), key_base64)?, time, value })
+        Ok(Self { index, key: from_text_or_base64(key.map(Into::into), key_base64)?, time, value })
     }
 }
 

@@ -6,7 +6,7 @@ use base64::DecodeError;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{from_fields, to_fields};
+use super::{from_text_or_base64, to_text_or_base64};
 
 /// A key with its value.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -58,8 +58,8 @@ impl<'a> KeyFields<'a> {
     /// Encodes a key and its value, and leaves the revisions and the version at 0.
     #[must_use]
     pub fn new(key: &'a [u8], value: Option<&'a [u8]>) -> Self {
-        let (key, key_base64) = to_fields(key);
-        let (value, value_base64) = value.map(to_fields).unwrap_or_default();
+        let (key, key_base64) = to_text_or_base64(key);
+        let (value, value_base64) = value.map(to_text_or_base64).unwrap_or_default();
         Self { key, key_base64, value, value_base64, ..Self::default() }
     }
 }
@@ -70,8 +70,8 @@ impl TryFrom<KeyFields<'_>> for Entry {
 
     fn try_from(fields: KeyFields<'_>) -> Result<Self, DecodeError> {
         let KeyFields { revision, created_revision, version, lease, .. } = fields;
-        let key = from_fields(fields.key, fields.key_base64)?;
-        let value = from_fields(fields.value, fields.value_base64)?;
+        let key = from_text_or_base64(fields.key, fields.key_base64)?;
+        let value = from_text_or_base64(fields.value, fields.value_base64)?;
         Ok(Self { key, value, revision, created_revision, version, lease })
     }
 }

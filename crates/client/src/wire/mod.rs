@@ -20,7 +20,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 pub(crate) const PAGE_ITEMS_MAX: u64 = 10_000;
 
 /// The longest key or name, after URL encoding, that can be the `after` parameter of the next page.
-pub(crate) const AFTER_BYTES_MAX: usize = 32 << 10;
+pub(crate) const AFTER_PARAMETER_BYTES_MAX: usize = 32 << 10;
 
 /// The characters that are percent-encoded in URLs.
 const ESCAPED_CHARS: &AsciiSet =
@@ -33,7 +33,9 @@ pub(crate) fn url_encode(bytes: &[u8]) -> String {
 
 /// Encodes `bytes` as the pair of JSON fields `NAME` and `NAME_base64`. The first is set for valid
 /// UTF-8, and the second otherwise.
-pub(crate) fn to_fields<'a, T: From<&'a str>>(bytes: &'a [u8]) -> (Option<T>, Option<String>) {
+pub(crate) fn to_text_or_base64<'a, T: From<&'a str>>(
+    bytes: &'a [u8],
+) -> (Option<T>, Option<String>) {
     match str::from_utf8(bytes) {
         Ok(text) => (Some(text.into()), None),
         Err(_) => (None, Some(STANDARD.encode(bytes))),
@@ -41,7 +43,10 @@ pub(crate) fn to_fields<'a, T: From<&'a str>>(bytes: &'a [u8]) -> (Option<T>, Op
 }
 
 /// Decodes the pair of JSON fields `NAME` and `NAME_base64`.
-fn from_fields(text: Option<Cow<'_, str>>, base64: Option<String>) -> Result<Bytes, DecodeError> {
+fn from_text_or_base64(
+    text: Option<Cow<'_, str>>,
+    base64: Option<String>,
+) -> Result<Bytes, DecodeError> {
     match text {
         Some(text) => Ok(text.into_owned().into()),
         None => STANDARD.decode(base64.unwrap_or_default()).map(Bytes::from),
@@ -54,8 +59,8 @@ mod tests {
 
     #[test]
     fn bytes_come_as_text_or_in_base64() {
-        assert_eq!(from_fields(Some("a".into()), None).unwrap(), "a");
-        assert_eq!(from_fields(None, Some("/w==".into())).unwrap(), &b"\xff"[..]);
-        assert!(from_fields(None, Some("?".into())).is_err());
+        assert_eq!(from_text_or_base64(Some("a".into()), None).unwrap(), "a");
+        assert_eq!(from_text_or_base64(None, Some("/w==".into())).unwrap(), &b"\xff"[..]);
+        assert!(from_text_or_base64(None, Some("?".into())).is_err());
     }
 }

@@ -17,11 +17,11 @@ const ETCD_ERRORS: [(&str, ErrorKind); 4] = [
 ];
 
 /// The format version that introduced idempotency keys for writes of keys.
-const ONCE_FORMAT: u32 = 9;
+const IDEMPOTENT_KEY_WRITES_FORMAT: u32 = 9;
 
 /// Indices that a restore has left without values.
 #[derive(Debug, Clone, Copy, Deserialize)]
-pub(crate) struct Skipped {
+pub(crate) struct SkippedIndices {
     pub(crate) first_index: u64,
     pub(crate) last_index: u64,
 }
@@ -56,7 +56,7 @@ pub struct Problem {
     /// The id of the list's history on the responding node.
     pub(crate) history: Option<String>,
     /// The range of skipped indices that contains the requested index.
-    pub(crate) skipped: Option<Skipped>,
+    pub(crate) skipped: Option<SkippedIndices>,
     /// Whether a restore has removed values that the reader had already read, according to the
     /// request's cursor.
     replaced: bool,
@@ -102,7 +102,7 @@ impl Problem {
     /// does not forward that path.
     pub(crate) fn is_once_path_unsupported(&self) -> bool {
         let is_of_proxy = self.status.is_none() && matches!(self.http_status.as_u16(), 403..=405);
-        self.needs_format == Some(ONCE_FORMAT)
+        self.needs_format == Some(IDEMPOTENT_KEY_WRITES_FORMAT)
             || matches!(self.status, Some(404 | 405))
             || is_of_proxy
     }

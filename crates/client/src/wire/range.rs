@@ -6,7 +6,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::from_fields;
+use super::from_text_or_base64;
 use crate::{Entry, Error, Result};
 
 /// A request for the keys with `prefix` that sort after the key `after`.
@@ -15,12 +15,12 @@ pub(crate) struct RangeRequest<'a> {
     pub(crate) after: &'a [u8],
     pub(crate) limit: u64,
     pub(crate) revision: u64,
-    pub(crate) is_stale: bool,
+    pub(crate) allows_stale_reads: bool,
     pub(crate) with_values: bool,
 }
 
 impl RangeRequest<'_> {
-    pub(crate) fn body(&self) -> Value {
+    pub(crate) fn to_json(&self) -> Value {
         let mut end = self.prefix.to_vec();
         while end.pop_if(|last| *last == u8::MAX).is_some() {}
         // In etcd's API, a `range_end` of a single zero byte means that there is no upper bound.
@@ -31,7 +31,7 @@ impl RangeRequest<'_> {
             "range_end": STANDARD.encode(end),
             "limit": self.limit.to_string(),
             "revision": self.revision.to_string(),
-            "serializable": self.is_stale,
+            "serializable": self.allows_stale_reads,
             "keys_only": !self.with_values,
         })
     }
@@ -55,8 +55,8 @@ pub(crate) struct KeyValue {
 }
 
 impl KeyValue {
-    pub(crate) fn entry(self) -> Result<Entry> {
-        let bytes = |coded| from_fields(None, coded).map_err(Error::invalid_response);
+    pub(crate) fn into_entry(self) -> Result<Entry> {
+        let bytes = |coded| from_text_or_base64(None, coded).map_err(Error::invalid_response);
         let number = |text: &str| text.parse().map_err(Error::invalid_response);
         let lease = self.lease.map(|it| it.parse()).transpose().map_err(Error::invalid_response)?;
         Ok(Entry {

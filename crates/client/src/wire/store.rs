@@ -4,7 +4,7 @@ use base64::DecodeError;
 use bytes::Bytes;
 use serde::Deserialize;
 
-use super::from_fields;
+use super::from_text_or_base64;
 use crate::Entry;
 
 /// The name of a lock or a folder.
@@ -23,7 +23,7 @@ impl TryFrom<NameFields> for Name {
     type Error = DecodeError;
 
     fn try_from(NameFields { name, name_base64 }: NameFields) -> Result<Self, DecodeError> {
-        from_fields(name.map(Into::into), name_base64).map(Self)
+        from_text_or_base64(name.map(Into::into), name_base64).map(Self)
     }
 }
 

@@ -14,14 +14,14 @@ use crate::types::planted::{Bug, planted};
 use crate::types::{Epoch, NodeId};
 
 /// The metadata key under which a node publishes the number and the members of its epoch.
-const MEMBERS_KEY: &str = "members";
+const EPOCH_MEMBERS_METADATA_KEY: &str = "members";
 
 /// The nodes that may take part in the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Admitted {
     /// The admitted nodes. `None` if every node is admitted.
     nodes: Option<BTreeSet<NodeId>>,
-    has_only_listed: bool,
+    are_all_in_configuration: bool,
 }
 
 impl Admitted {
@@ -34,15 +34,15 @@ impl Admitted {
     /// Whether the configuration file lists every admitted node.
     #[must_use]
     pub const fn has_only_listed(&self) -> bool {
-        self.has_only_listed
+        self.are_all_in_configuration
     }
 }
 
 /// The ids of an epoch's acceptors and learners, with one bit for each id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct MemberIds(u128);
+pub(super) struct EpochMemberIds(u128);
 
-impl MemberIds {
+impl EpochMemberIds {
     const fn contains(self, node: NodeId) -> bool {
         self.0 >> node.get() & 1 == 1
     }
@@ -69,7 +69,7 @@ impl MemberIds {
 impl Gossip {
     /// Sets whether the cluster is closed. Otherwise any node may join it.
     pub fn set_closed(&mut self, is_closed: bool) {
-        self.is_closed = is_closed;
+        self.admits_only_listed_nodes = is_closed;
     }
 
     /// Publishes the members of `epoch`, which this acceptor or learner is in.
@@ -81,18 +81,18 @@ impl Gossip {
         let members = acceptors.chain(epoch.learners.iter().map(|it| it.node()));
         let bits = members.fold(0_u128, |bits, node| bits | 1 << node.get());
         let text = format!("{} {bits:x}", epoch.number());
-        self.publish(MEMBERS_KEY, &text).expect("a node publishes few keys");
+        self.publish(EPOCH_MEMBERS_METADATA_KEY, &text).expect("a node publishes few keys");
     }
 
     /// The nodes that may take part now.
     #[must_use]
     pub fn admitted(&self) -> Admitted {
-        let Some(members) = self.member_ids() else { return Admitted::default() };
+        let Some(members) = self.newest_epoch_members() else { return Admitted::default() };
         let known = self.table.entries().filter(|entry| members.admits(&self.table, &entry.member));
         let nodes: BTreeSet<NodeId> =
             known.map(|entry| entry.member.id).chain(members.iter()).collect();
         let is_listed = |node: &NodeId| self.table.get(*node).is_some_and(|entry| entry.configured);
-        Admitted { has_only_listed: nodes.iter().all(is_listed), nodes: Some(nodes) }
+        Admitted { are_all_in_configuration: nodes.iter().all(is_listed), nodes: Some(nodes) }
     }
 
     /// Returns the members of the newest epoch that a node of the configuration file publishes.
@@ -101,13 +101,17 @@ impl Gossip {
     ///
     /// Returns `None` if every node is admitted. That includes a cluster in which no listed node
     /// knows an epoch, because the cluster may be running on unlisted machines.
-    pub(super) fn member_ids(&self) -> Option<MemberIds> {
-        if !self.is_closed || planted(Bug::AdmitRemoved) {
+    pub(super) fn newest_epoch_members(&self) -> Option<EpochMemberIds> {
+        if !self.admits_only_listed_nodes || planted(Bug::AdmitRemoved) {
             return None;
         }
         let published = |entry: &Entry| {
-            let (number, bits) = entry.metadata.get(MEMBERS_KEY)?.value.split_once(' ')?;
-            Some((number.parse::<u64>().ok()?, MemberIds(u128::from_str_radix(bits, 16).ok()?)))
+            let (number, bits) =
+                entry.metadata.get(EPOCH_MEMBERS_METADATA_KEY)?.value.split_once(' ')?;
+            Some((
+                number.parse::<u64>().ok()?,
+                EpochMemberIds(u128::from_str_radix(bits, 16).ok()?),
+            ))
         };
         let listed =
             self.table.entries().filter(|entry| entry.configured && entry.state != State::Dead);
@@ -115,12 +119,13 @@ impl Gossip {
     }
 
     /// Removes the nodes that are no longer admitted from the table.
-    pub(super) fn forget_unadmitted(&mut self, out: &mut Vec<Effect>) {
+    pub(super) fn forget_unadmitted_nodes(&mut self, out: &mut Vec<Effect>) {
         if self.table.entries().all(|entry| entry.configured) {
             return;
         }
-        let Some(members) = self.member_ids() else { return };
-        let events = self.table.forget(|table, entry| !members.admits(table, &entry.member));
-        self.report(events, out);
+        let Some(members) = self.newest_epoch_members() else { return };
+        let events =
+            self.table.forget_unconfigured_if(|table, entry| !members.admits(table, &entry.member));
+        self.emit_events(events, out);
     }
 }

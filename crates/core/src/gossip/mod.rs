@@ -79,20 +79,20 @@ pub struct Gossip {
     table: NodeTable,
     seeds: BTreeSet<Address>,
     /// The other nodes of this process.
-    neighbours: BTreeSet<NodeId>,
+    nodes_in_same_process: BTreeSet<NodeId>,
     /// Limits how often this node gossips for itself because heartbeats are late, instead of
     /// leaving that to the one node that gossips for the whole process. Each such round adds
-    /// `HURRY_COST`, and each round without late heartbeats subtracts one.
-    hurry_debt: u32,
+    /// `EXTRA_ROUND_COST`, and each round without late heartbeats subtracts one.
+    extra_round_debt: u32,
     /// Whether the configuration must list all machines.
-    is_closed: bool,
+    admits_only_listed_nodes: bool,
     leader: Option<LeaderHint>,
     /// The start time of each exchange that has no reply yet. There is at most one for each
     /// address, so that requests do not pile up at a slow node.
-    in_flight: BTreeMap<Address, Instant>,
+    exchanges_in_flight: BTreeMap<Address, Instant>,
     /// The faults that have been reported already, so that each is reported only once.
     reported_faults: BTreeSet<(NodeId, Fault)>,
-    next_round: Instant,
+    next_round_at: Instant,
     rng: ChaCha8Rng,
 }
 
@@ -124,19 +124,19 @@ impl Gossip {
             }) {
                 return Err(GossipError::Conflict(id));
             }
-            table.configure(member, now);
+            table.add_configured_node(member, now);
         }
         Ok(Self {
             config,
             seeds: other_seed_addresses(seeds, &table.me().member),
             table,
-            neighbours: BTreeSet::new(),
-            hurry_debt: 0,
-            is_closed: false,
+            nodes_in_same_process: BTreeSet::new(),
+            extra_round_debt: 0,
+            admits_only_listed_nodes: false,
             leader: None,
-            in_flight: BTreeMap::new(),
+            exchanges_in_flight: BTreeMap::new(),
             reported_faults: BTreeSet::new(),
-            next_round: now,
+            next_round_at: now,
             rng: ChaCha8Rng::from_seed(rng_seed),
         })
     }
@@ -150,33 +150,39 @@ impl Gossip {
             }
             Input::Answered { to, reply } => self.on_reply(now, to, &reply, out),
             Input::Failed { to } => {
-                self.in_flight.remove(&to);
+                self.exchanges_in_flight.remove(&to);
             }
-            Input::LeaderSeen(hint) => self.on_leader(hint, out),
+            Input::LeaderSeen(hint) => self.on_leader_hint(hint, out),
         }
     }
 
     /// Starts a round if one is due, and checks which nodes have become silent.
     pub fn tick(&mut self, now: Instant, out: &mut Vec<Effect>) {
-        if now < self.next_round {
+        if now < self.next_round_at {
             return;
         }
         // A random part of the interval prevents nodes that started together from always sending
         // together.
         let jitter = self.rng.random_range(900..=1100);
-        self.next_round = now + self.config.interval * jitter / 1000;
+        self.next_round_at = now + self.config.interval * jitter / 1000;
         self.table.increment_heartbeat();
         // In a process with several nodes, the one node that gossips for all (the speaker)
         // deliberately skips rounds. Those gaps say nothing about the network.
         let deliberate_gap = self.config.interval
-            * if self.neighbours.is_empty() { 0 } else { speaker::QUIET_ROUNDS };
+            * if self.nodes_in_same_process.is_empty() {
+                0
+            } else {
+                speaker::ROUNDS_SKIPPED_AFTER_HEARTBEAT
+            };
         let mut events = self.table.update_states(now, &self.config, deliberate_gap);
-        events.extend(self.table.forget(NodeTable::is_displaced));
-        self.report(events, out);
-        self.forget_unadmitted(out);
+        events.extend(self.table.forget_unconfigured_if(NodeTable::is_dead_with_reused_address));
+        self.emit_events(events, out);
+        self.forget_unadmitted_nodes(out);
         let timeout = self.config.exchange_timeout;
-        self.in_flight.retain(|_, since| now.since(*since) < timeout);
-        let targets = self.shared_targets(now).unwrap_or_else(|| self.targets());
+        self.exchanges_in_flight.retain(|_, since| now.since(*since) < timeout);
+        let targets = self
+            .choose_targets_for_shared_process(now)
+            .unwrap_or_else(|| self.choose_random_targets());
         if targets.is_empty() {
             return;
         }
@@ -185,7 +191,7 @@ impl Gossip {
         let own = self.table.own_record();
         request.nodes.insert(self.table.me().member.id.to_string(), own);
         for to in targets {
-            self.send(now, to, request.clone(), out);
+            self.start_exchange(now, to, request.clone(), out);
         }
     }
 
@@ -200,7 +206,7 @@ impl Gossip {
         seeds: &[Seed],
         out: &mut Vec<Effect>,
     ) {
-        self.next_round = self.next_round.min(now + config.interval);
+        self.next_round_at = self.next_round_at.min(now + config.interval);
         self.config = config;
         self.seeds = other_seed_addresses(seeds, &self.table.me().member);
         let configured: Vec<Member> = seeds.iter().filter_map(Seed::member).collect();
@@ -209,14 +215,15 @@ impl Gossip {
             // The earlier problem may be solved now, so report it again if it is not.
             self.reported_faults.retain(|(about, _)| *about != member.id);
         }
-        let forgotten = self.table.set_listed(|id| configured.iter().any(|member| member.id == id));
-        self.report(forgotten, out);
+        let forgotten =
+            self.table.set_configured_nodes(|id| configured.iter().any(|member| member.id == id));
+        self.emit_events(forgotten, out);
     }
 
     /// When to call `tick` next.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
-        Some(self.next_round)
+        Some(self.next_round_at)
     }
 
     /// Publishes metadata of this node, such as `delivered_index`. Without a change, this sends
@@ -270,7 +277,7 @@ impl Gossip {
             state: entry.state,
             incarnation: entry.incarnation,
             version: entry.version,
-            age: self.table.age(entry, now),
+            age: self.table.time_since_heartbeat(entry, now),
             metadata: entry
                 .metadata
                 .iter()
@@ -306,14 +313,15 @@ impl Gossip {
                 return Err(Refusal::Impostor(sender));
             }
         }
-        if self.neighbours.contains(&sender) {
+        if self.nodes_in_same_process.contains(&sender) {
             // The node that gossips for this process may send two requests between two rounds of
             // this node. Raise the version, so that each request sees a new heartbeat.
             self.table.increment_heartbeat();
         }
-        let updates = self.merge(now, message.digest.as_ref(), &message.nodes, out);
+        let updates =
+            self.merge_received_records(now, message.digest.as_ref(), &message.nodes, out);
         if let Some(hint) = message.leader {
-            self.on_leader(hint, out);
+            self.on_leader_hint(hint, out);
         }
         let mut reply = GossipReply {
             status: "ok".to_owned(),
@@ -325,7 +333,8 @@ impl Gossip {
         };
         if let Some(digest) = &message.digest {
             reply.digest = Some(self.table.digest(now, &self.config));
-            reply.delta = self.table.delta(digest, now, self.config.records_bytes_max);
+            reply.delta =
+                self.table.records_missing_from(digest, now, self.config.records_bytes_max);
         }
         Ok(reply)
     }
@@ -333,36 +342,36 @@ impl Gossip {
     /// Handles the reply to this node's request: merges its news, and sends what its digest is
     /// missing.
     fn on_reply(&mut self, now: Instant, to: Address, reply: &GossipReply, out: &mut Vec<Effect>) {
-        self.in_flight.remove(&to);
+        self.exchanges_in_flight.remove(&to);
         if reply.cluster.as_ref().is_some_and(|cluster| *cluster != self.config.cluster) {
             // The address now leads to another cluster, whose nodes must not enter the table.
             return;
         }
-        self.merge(now, reply.digest.as_ref(), &reply.delta, out);
+        self.merge_received_records(now, reply.digest.as_ref(), &reply.delta, out);
         if let Some(hint) = reply.leader {
-            self.on_leader(hint, out);
+            self.on_leader_hint(hint, out);
         }
         // The reply to the second request of an exchange has no digest, which ends the exchange.
         let Some(digest) = &reply.digest else { return };
-        let delta = self.table.delta(digest, now, self.config.records_bytes_max);
+        let delta = self.table.records_missing_from(digest, now, self.config.records_bytes_max);
         if !delta.is_empty() {
             let request = GossipMessage { nodes: delta, ..self.base_request() };
-            self.send(now, to, request, out);
+            self.start_exchange(now, to, request, out);
         }
     }
 
     /// Merges what another node has sent. Returns how many entries were new.
-    fn merge(
+    fn merge_received_records(
         &mut self,
         now: Instant,
         digest: Option<&Digest>,
         records: &BTreeMap<String, NodeRecord>,
         out: &mut Vec<Effect>,
     ) -> usize {
-        let members = if records.is_empty() { None } else { self.member_ids() };
+        let members = if records.is_empty() { None } else { self.newest_epoch_members() };
         let mut updates = 0;
         for (key, wire) in records.iter().take(usize::from(NodeId::MAX)) {
-            let record = match Record::check(key, wire) {
+            let record = match Record::validate(key, wire) {
                 Ok(record) => record,
                 Err(id) => {
                     if let Some(id) = id {
@@ -378,7 +387,7 @@ impl Gossip {
             match self.table.on_record(now, &self.config, record) {
                 Ok((is_news, events)) => {
                     updates += usize::from(is_news);
-                    self.report(events, out);
+                    self.emit_events(events, out);
                 }
                 Err(fault) => {
                     self.report_fault(member.id, fault, out);
@@ -395,16 +404,16 @@ impl Gossip {
         }
         for (id, line) in digest.into_iter().flatten() {
             if let Ok(id) = NodeId::new(u64::from(*id)) {
-                let (is_news, events) = self.table.on_line(now, &self.config, id, *line);
+                let (is_news, events) = self.table.on_digest_line(now, &self.config, id, *line);
                 updates += usize::from(is_news);
-                self.report(events, out);
+                self.emit_events(events, out);
             }
         }
         updates
     }
 
     /// Accepts a leader with a higher ballot, if it is a known proposer.
-    fn on_leader(&mut self, hint: LeaderHint, out: &mut Vec<Effect>) {
+    fn on_leader_hint(&mut self, hint: LeaderHint, out: &mut Vec<Effect>) {
         let is_proposer = hint
             .leader()
             .and_then(|id| self.table.get(id))
@@ -420,8 +429,8 @@ impl Gossip {
     /// Chooses the addresses to ask in this round. Most are live nodes. Sometimes one is a dead
     /// node, or a node that was never heard from, so that both sides notice when a network
     /// partition ends.
-    fn targets(&mut self) -> Vec<Address> {
-        let (mut live, mut lost) = self.live_and_unreachable();
+    fn choose_random_targets(&mut self) -> Vec<Address> {
+        let (mut live, mut lost) = self.live_and_unreachable_addresses();
         let mut targets = Vec::new();
         let lost_wanted = if live.is_empty() {
             self.config.fanout
@@ -438,11 +447,11 @@ impl Gossip {
 
     /// Returns the addresses without an exchange in flight: first those of live nodes, and second
     /// those of dead nodes and of nodes that were never heard from.
-    fn live_and_unreachable(&self) -> (Vec<Address>, Vec<Address>) {
+    fn live_and_unreachable_addresses(&self) -> (Vec<Address>, Vec<Address>) {
         let me = self.table.me().member.id;
-        let is_lost = |entry: &&table::Entry| entry.state == State::Dead || !entry.heard;
+        let is_lost = |entry: &&table::Entry| entry.state == State::Dead || !entry.was_ever_heard;
         let others = || self.table.entries().filter(|entry| entry.member.id != me);
-        let is_free = |address: &&Address| !self.in_flight.contains_key(*address);
+        let is_free = |address: &&Address| !self.exchanges_in_flight.contains_key(*address);
         let known: BTreeSet<&Address> = others().map(|entry| &entry.member.address).collect();
         let live = others()
             .filter(|entry| !is_lost(entry))
@@ -473,13 +482,19 @@ impl Gossip {
         }
     }
 
-    fn send(&mut self, now: Instant, to: Address, request: GossipMessage, out: &mut Vec<Effect>) {
-        self.in_flight.insert(to.clone(), now);
+    fn start_exchange(
+        &mut self,
+        now: Instant,
+        to: Address,
+        request: GossipMessage,
+        out: &mut Vec<Effect>,
+    ) {
+        self.exchanges_in_flight.insert(to.clone(), now);
         out.push(Effect::Exchange { to, request });
     }
 
     /// Emits `events`. A node that has joined or restarted may have its faults reported again.
-    fn report(&mut self, events: Vec<Event>, out: &mut Vec<Effect>) {
+    fn emit_events(&mut self, events: Vec<Event>, out: &mut Vec<Effect>) {
         for event in events {
             if let Event::Joined { member } | Event::Restarted { member, .. } = &event {
                 let id = member.id;

@@ -9,42 +9,46 @@ use std::time::Duration;
 use crate::types::Instant;
 
 /// How many gaps are remembered.
-const WINDOW_GAPS: usize = 64;
+const REMEMBERED_GAPS_MAX: usize = 64;
 /// The mean starts with this many imaginary gaps of the expected length, so that the first few real
 /// gaps cannot skew it.
-const PRIOR_GAPS: u32 = 8;
+const ASSUMED_INITIAL_GAPS: u32 = 8;
 
 /// The gaps between news from one node, by the local clock.
 #[derive(Debug, Clone)]
-pub(super) struct Detector {
-    last: Instant,
-    gaps: VecDeque<Duration>,
-    sum: Duration,
+pub(super) struct PhiAccrualDetector {
+    last_heartbeat_at: Instant,
+    heartbeat_gaps: VecDeque<Duration>,
+    gaps_sum: Duration,
 }
 
-impl Detector {
+impl PhiAccrualDetector {
     /// A detector whose last news arrived at `last`.
     pub(super) fn new(last: Instant) -> Self {
-        Self { last, gaps: VecDeque::with_capacity(WINDOW_GAPS), sum: Duration::ZERO }
+        Self {
+            last_heartbeat_at: last,
+            heartbeat_gaps: VecDeque::with_capacity(REMEMBERED_GAPS_MAX),
+            gaps_sum: Duration::ZERO,
+        }
     }
 
     /// Records news at `now`. The gap is capped at `cap`, so that one outage does not make the
     /// detector slow afterwards.
-    pub(super) fn observe(&mut self, now: Instant, cap: Duration) {
-        let gap = now.since(self.last).min(cap);
-        self.last = self.last.max(now);
-        if self.gaps.len() == WINDOW_GAPS
-            && let Some(oldest) = self.gaps.pop_front()
+    pub(super) fn record_heartbeat(&mut self, now: Instant, cap: Duration) {
+        let gap = now.since(self.last_heartbeat_at).min(cap);
+        self.last_heartbeat_at = self.last_heartbeat_at.max(now);
+        if self.heartbeat_gaps.len() == REMEMBERED_GAPS_MAX
+            && let Some(oldest) = self.heartbeat_gaps.pop_front()
         {
-            self.sum = self.sum.saturating_sub(oldest);
+            self.gaps_sum = self.gaps_sum.saturating_sub(oldest);
         }
-        self.gaps.push_back(gap);
-        self.sum += gap;
+        self.heartbeat_gaps.push_back(gap);
+        self.gaps_sum += gap;
     }
 
     /// The time since the last news.
     pub(super) fn silence(&self, now: Instant) -> Duration {
-        now.since(self.last)
+        now.since(self.last_heartbeat_at)
     }
 
     /// Returns phi: the negative decimal logarithm of the probability that a live node is silent
@@ -54,8 +58,9 @@ impl Detector {
     /// which the speaker skips rounds on purpose. It is subtracted from the mean gap, but does not
     /// lower the mean below `expected`.
     pub(super) fn phi(&self, now: Instant, expected: Duration, deliberate_gap: Duration) -> f64 {
-        let seen = u32::try_from(self.gaps.len()).expect("the window is small");
-        let mean = (self.sum + expected * PRIOR_GAPS) / (seen + PRIOR_GAPS);
+        let seen = u32::try_from(self.heartbeat_gaps.len()).expect("the window is small");
+        let mean =
+            (self.gaps_sum + expected * ASSUMED_INITIAL_GAPS) / (seen + ASSUMED_INITIAL_GAPS);
         let mean = mean.saturating_sub(deliberate_gap).max(mean.min(expected));
         LOG10_E * self.silence(now).as_secs_f64() / mean.as_secs_f64().max(f64::EPSILON)
     }
@@ -68,12 +73,12 @@ mod tests {
     const GAP: Duration = Duration::from_millis(200);
     const CAP: Duration = Duration::from_secs(1);
 
-    fn detector_after_gaps(gap: Duration) -> (Detector, Instant) {
+    fn detector_after_gaps(gap: Duration) -> (PhiAccrualDetector, Instant) {
         let mut now = Instant::default();
-        let mut detector = Detector::new(now);
-        for _ in 0..2 * WINDOW_GAPS {
+        let mut detector = PhiAccrualDetector::new(now);
+        for _ in 0..2 * REMEMBERED_GAPS_MAX {
             now = now + gap;
-            detector.observe(now, CAP);
+            detector.record_heartbeat(now, CAP);
         }
         (detector, now)
     }
@@ -99,7 +104,7 @@ mod tests {
     fn an_outage_counts_at_most_as_the_cap() {
         let (mut detector, now) = detector_after_gaps(GAP);
         let later = now + Duration::from_secs(3600);
-        detector.observe(later, CAP);
+        detector.record_heartbeat(later, CAP);
         assert!(detector.phi(later + CAP * 3, GAP, Duration::ZERO) > 6.0);
     }
 }

@@ -42,13 +42,13 @@ pub(super) fn is_valid_metadata(key: &str, value: &str) -> bool {
 impl Record {
     /// Validates the record `wire`, which the message lists under `key`. The error contains the id
     /// of the node that the record was about, or `None` if `key` is not an id.
-    pub(super) fn check(key: &str, wire: &NodeRecord) -> Result<Self, Option<NodeId>> {
+    pub(super) fn validate(key: &str, wire: &NodeRecord) -> Result<Self, Option<NodeId>> {
         let id = key.parse().ok().and_then(|number| NodeId::new(number).ok());
         let Some(id) = id else { return Err(None) };
-        Self::read(id, wire).ok_or(Some(id))
+        Self::from_wire(id, wire).ok_or(Some(id))
     }
 
-    fn read(id: NodeId, wire: &NodeRecord) -> Option<Self> {
+    fn from_wire(id: NodeId, wire: &NodeRecord) -> Option<Self> {
         let role = wire.role.parse().ok()?;
         let host = wire.address.parse().ok()?;
         let port = NonZeroU16::new(wire.port)?;
@@ -101,7 +101,7 @@ mod tests {
 
     #[test]
     fn a_valid_record_is_accepted() {
-        let record = Record::check("7", &valid_record()).unwrap();
+        let record = Record::validate("7", &valid_record()).unwrap();
         assert_eq!(record.metadata["state"], MetadataValue { value: "ready".into(), version: 3 });
     }
 
@@ -125,8 +125,12 @@ mod tests {
         for (index, fault) in faults.iter().enumerate() {
             let mut wire = valid_record();
             fault(&mut wire);
-            assert_eq!(Record::check("7", &wire).unwrap_err().unwrap().get(), 7, "fault {index}");
+            assert_eq!(
+                Record::validate("7", &wire).unwrap_err().unwrap().get(),
+                7,
+                "fault {index}"
+            );
         }
-        assert!(Record::check("100", &valid_record()).unwrap_err().is_none());
+        assert!(Record::validate("100", &valid_record()).unwrap_err().is_none());
     }
 }

@@ -24,58 +24,64 @@ use crate::types::{Instant, NodeId};
 
 /// On average once in this many rounds, a node sends its own gossip requests even if no heartbeat
 /// is late. Only a node's own request reveals that an address leads to another cluster.
-const OWN_ROUND_PERIOD: u32 = 120;
+const ROUNDS_BETWEEN_OWN_REQUESTS: u32 = 120;
 
 /// When news is late, a node gossips for itself in at most this many rounds in a row.
-const HURRIED_ROUNDS_MAX: u32 = 3;
+const CONSECUTIVE_EXTRA_ROUNDS_MAX: u32 = 3;
 
 /// It takes this many rounds without late heartbeats to earn back one round in which a node may
 /// gossip for itself because of a late heartbeat.
-const HURRY_COST: u32 = 20;
+const EXTRA_ROUND_COST: u32 = 20;
 
 /// The metadata key under which a node publishes the id of its speaker, the node that gossips for
 /// its whole process.
-const SPEAKER_KEY: &str = "speaker";
+const SPEAKER_METADATA_KEY: &str = "speaker";
 
 /// The speaker skips a process from which it has had news within this many rounds.
-pub(super) const QUIET_ROUNDS: u32 = 2;
+pub(super) const ROUNDS_SKIPPED_AFTER_HEARTBEAT: u32 = 2;
 
 impl Gossip {
     /// Sets the other nodes that run in this node's process.
     #[must_use]
     pub fn with_neighbours(mut self, neighbours: BTreeSet<NodeId>) -> Self {
         if let Some(speaker) = neighbours.first().filter(|id| **id < self.table.me().member.id) {
-            self.publish(SPEAKER_KEY, &speaker.to_string()).ok();
+            self.publish(SPEAKER_METADATA_KEY, &speaker.to_string()).ok();
         }
-        Self { neighbours, ..self }
+        Self { nodes_in_same_process: neighbours, ..self }
     }
 
     /// Returns the addresses to ask in this round if the process shares its gossip. That is usually
     /// empty for a node that is not the speaker. `None` means that the node must choose its own
     /// targets, as a node without neighbours does.
-    pub(super) fn shared_targets(&mut self, now: Instant) -> Option<Vec<Address>> {
-        if self.neighbours.is_empty() {
+    pub(super) fn choose_targets_for_shared_process(
+        &mut self,
+        now: Instant,
+    ) -> Option<Vec<Address>> {
+        if self.nodes_in_same_process.is_empty() {
             return None;
         }
-        let is_calm = self.is_calm(now);
+        let is_calm = self.are_all_heartbeats_recent(now);
         if is_calm {
-            self.hurry_debt = self.hurry_debt.saturating_sub(1);
-        } else if self.hurry_debt.div_ceil(HURRY_COST) < HURRIED_ROUNDS_MAX
+            self.extra_round_debt = self.extra_round_debt.saturating_sub(1);
+        } else if self.extra_round_debt.div_ceil(EXTRA_ROUND_COST) < CONSECUTIVE_EXTRA_ROUNDS_MAX
             || planted(Bug::GossipStorm)
         {
-            self.hurry_debt += HURRY_COST;
-            return self.late_targets(now);
+            self.extra_round_debt += EXTRA_ROUND_COST;
+            return self.choose_targets_with_late_heartbeat(now);
         }
-        if self.rng.random_ratio(1, OWN_ROUND_PERIOD) {
+        if self.rng.random_ratio(1, ROUNDS_BETWEEN_OWN_REQUESTS) {
             return None;
         }
-        let mut targets =
-            if self.is_speaker(now) { self.speakers_targets(now, is_calm) } else { Vec::new() };
+        let mut targets = if self.gossips_for_whole_process(now) {
+            self.choose_targets_as_speaker(now, is_calm)
+        } else {
+            Vec::new()
+        };
         // The nodes take turns to ask the dead and unknown addresses, so that each node finds out
         // if another cluster is there.
-        if !is_calm && self.rng.random_range(0..=self.neighbours.len()) == 0 {
+        if !is_calm && self.rng.random_range(0..=self.nodes_in_same_process.len()) == 0 {
             let lost = self
-                .live_and_unreachable()
+                .live_and_unreachable_addresses()
                 .1
                 .into_iter()
                 .filter(|address| !targets.contains(address));
@@ -86,31 +92,37 @@ impl Gossip {
     }
 
     /// Whether this node is the speaker: no neighbour with a lower id has recent news.
-    fn is_speaker(&self, now: Instant) -> bool {
-        let lower = self.neighbours.range(..self.table.me().member.id);
-        !lower.filter_map(|id| self.table.get(*id)).any(|entry| self.is_recent(entry, now))
+    fn gossips_for_whole_process(&self, now: Instant) -> bool {
+        let lower = self.nodes_in_same_process.range(..self.table.me().member.id);
+        !lower
+            .filter_map(|id| self.table.get(*id))
+            .any(|entry| self.has_recent_heartbeat(entry, now))
     }
 
     /// Returns the speaker's targets: its neighbours, the remote processes whose news is oldest but
     /// not yet late, and one remote process whose news is late.
-    fn speakers_targets(&mut self, now: Instant, is_calm: bool) -> Vec<Address> {
+    fn choose_targets_as_speaker(&mut self, now: Instant, is_calm: bool) -> Vec<Address> {
         let me = self.table.me().member.id;
-        let is_free = |entry: &Entry| !self.in_flight.contains_key(&entry.member.address);
+        let is_free = |entry: &Entry| !self.exchanges_in_flight.contains_key(&entry.member.address);
         let others = self.table.entries().filter(|entry| entry.member.id != me && is_free(entry));
         let (neighbours, mut remote): (Vec<_>, Vec<_>) =
-            others.partition(|entry| self.neighbours.contains(&entry.member.id));
-        let quiet_rounds = if is_calm { QUIET_ROUNDS } else { 1 };
-        let skip_below_age = (self.config.interval * quiet_rounds).min(self.late_after() * 3 / 5);
+            others.partition(|entry| self.nodes_in_same_process.contains(&entry.member.id));
+        let quiet_rounds = if is_calm { ROUNDS_SKIPPED_AFTER_HEARTBEAT } else { 1 };
+        let skip_below_age =
+            (self.config.interval * quiet_rounds).min(self.late_heartbeat_age() * 3 / 5);
         remote.retain(|entry| {
-            entry.state != State::Dead && self.table.age(entry, now) >= Some(skip_below_age)
+            entry.state != State::Dead
+                && self.table.time_since_heartbeat(entry, now) >= Some(skip_below_age)
         });
         // Skip a process whose speaker has not replied to the previous request yet.
         remote.retain(|entry| is_free(self.speaker_of(entry)));
-        remote.sort_by_key(|entry| (Reverse(self.table.age(entry, now)), entry.member.id));
+        remote.sort_by_key(|entry| {
+            (Reverse(self.table.time_since_heartbeat(entry, now)), entry.member.id)
+        });
         let (mut remote, late): (Vec<_>, Vec<_>) =
-            remote.into_iter().partition(|entry| self.is_recent(entry, now));
+            remote.into_iter().partition(|entry| self.has_recent_heartbeat(entry, now));
         // Another process probably has as many nodes as this one, and one reply covers them all.
-        remote.truncate(self.config.fanout.div_ceil(self.neighbours.len() + 1));
+        remote.truncate(self.config.fanout.div_ceil(self.nodes_in_same_process.len() + 1));
         remote.extend(late.into_iter().choose(&mut self.rng));
         let remote: BTreeSet<_> =
             remote.into_iter().map(|entry| &self.speaker_of(entry).member.address).collect();
@@ -119,12 +131,14 @@ impl Gossip {
 
     /// Returns a sample of the nodes that are about to be suspected, or `None` if there are none.
     /// They are asked directly, because perhaps only their speaker is silent.
-    fn late_targets(&mut self, now: Instant) -> Option<Vec<Address>> {
-        let late = self.late_after()..self.config.suspect_after;
-        let is_late =
-            |entry: &&Entry| self.table.age(entry, now).is_some_and(|age| late.contains(&age));
+    fn choose_targets_with_late_heartbeat(&mut self, now: Instant) -> Option<Vec<Address>> {
+        let late = self.late_heartbeat_age()..self.config.suspect_after;
+        let is_late = |entry: &&Entry| {
+            self.table.time_since_heartbeat(entry, now).is_some_and(|age| late.contains(&age))
+        };
         let addresses = self.table.entries().filter(is_late).map(|entry| &entry.member.address);
-        let free = addresses.filter(|address| !self.in_flight.contains_key(address)).cloned();
+        let free =
+            addresses.filter(|address| !self.exchanges_in_flight.contains_key(address)).cloned();
         Some(free.sample(&mut self.rng, self.config.fanout + 1))
             .filter(|targets| !targets.is_empty())
     }
@@ -132,30 +146,33 @@ impl Gossip {
     /// Returns the speaker of `node`, which has the newest news of that process. Returns `node`
     /// itself if it publishes no speaker, or if the speaker seems less alive than `node`.
     fn speaker_of<'a>(&'a self, node: &'a Entry) -> &'a Entry {
-        let id = || NodeId::new(node.metadata.get(SPEAKER_KEY)?.value.parse().ok()?).ok();
+        let id = || NodeId::new(node.metadata.get(SPEAKER_METADATA_KEY)?.value.parse().ok()?).ok();
         id().and_then(|id| self.table.get(id))
             .filter(|speaker| speaker.state <= node.state)
             .unwrap_or(node)
     }
 
     /// Whether `node` is alive, and its news is not late.
-    fn is_recent(&self, node: &Entry, now: Instant) -> bool {
+    fn has_recent_heartbeat(&self, node: &Entry, now: Instant) -> bool {
         node.state == State::Alive
-            && self.table.age(node, now).is_some_and(|age| age < self.late_after())
+            && self
+                .table
+                .time_since_heartbeat(node, now)
+                .is_some_and(|age| age < self.late_heartbeat_age())
     }
 
     /// The age at which news counts as late: just over one round before the node could be
     /// suspected.
-    fn late_after(&self) -> Duration {
+    fn late_heartbeat_age(&self) -> Duration {
         self.config.suspect_after.saturating_sub(self.config.interval * 5 / 4)
     }
 
     /// Whether there is recent news of every node, and every seed's address belongs to a known
     /// node.
-    fn is_calm(&self, now: Instant) -> bool {
+    fn are_all_heartbeats_recent(&self, now: Instant) -> bool {
         let is_known =
             |seed: &Address| self.table.entries().any(|entry| entry.member.address == *seed);
-        self.table.entries().all(|entry| self.is_recent(entry, now))
+        self.table.entries().all(|entry| self.has_recent_heartbeat(entry, now))
             && self.seeds.iter().all(is_known)
     }
 }

@@ -14,7 +14,7 @@ use super::Event;
 use super::config::{GossipConfig, METADATA_KEYS_MAX, NUMBER_MAX};
 use super::member::Member;
 use super::message::{Digest, DigestLine, NodeRecord};
-use super::phi::Detector;
+use super::phi::PhiAccrualDetector;
 use super::record::{MetadataValue, Record};
 
 /// Whether a node seems to be up, according to the news from it.
@@ -52,12 +52,12 @@ pub(super) struct Entry {
     pub(super) configured: bool,
     /// Whether a heartbeat of the node has ever arrived. Configured nodes are in the table even
     /// before that.
-    pub(super) heard: bool,
+    pub(super) was_ever_heard: bool,
     pub(super) state: State,
     pub(super) incarnation: u64,
     pub(super) version: u64,
     pub(super) metadata: BTreeMap<String, MetadataValue>,
-    detector: Detector,
+    detector: PhiAccrualDetector,
 }
 
 impl Entry {
@@ -65,12 +65,12 @@ impl Entry {
         Self {
             member,
             configured,
-            heard: false,
+            was_ever_heard: false,
             state: State::Suspect,
             incarnation: 0,
             version: 0,
             metadata: BTreeMap::new(),
-            detector: Detector::new(last),
+            detector: PhiAccrualDetector::new(last),
         }
     }
 
@@ -79,8 +79,8 @@ impl Entry {
     }
 
     /// Records news from the node. Returns an event if that revives a suspected or dead node.
-    fn on_news(&mut self, now: Instant, config: &GossipConfig) -> Option<Event> {
-        self.detector.observe(now, config.suspect_after);
+    fn on_heartbeat(&mut self, now: Instant, config: &GossipConfig) -> Option<Event> {
+        self.detector.record_heartbeat(now, config.suspect_after);
         if self.state == State::Alive {
             return None;
         }
@@ -103,7 +103,7 @@ impl Entry {
         }
     }
 
-    fn line(&self, age: Duration) -> DigestLine {
+    fn to_digest_line(&self, age: Duration) -> DigestLine {
         DigestLine {
             incarnation: self.incarnation,
             version: self.version,
@@ -114,7 +114,7 @@ impl Entry {
 
     /// Returns the node's record for a receiver that already has the metadata through version
     /// `above`. With `None`, the record has all metadata.
-    fn record(&self, above: Option<u64>, age: Duration) -> NodeRecord {
+    fn to_node_record(&self, above: Option<u64>, age: Duration) -> NodeRecord {
         let news = || {
             let is_news =
                 move |datum: &MetadataValue| above.is_none_or(|above| datum.version > above);
@@ -159,12 +159,12 @@ impl NodeTable {
         let mut own = Entry::new(me, true, Instant::default());
         own.incarnation = incarnation;
         own.state = State::Alive;
-        own.heard = true;
+        own.was_ever_heard = true;
         Self { me: id, entries: BTreeMap::from([(id, own)]), tombstones: BTreeMap::new() }
     }
 
     /// Adds a configured node, unless it is known already. Its silence is measured from `now`.
-    pub(super) fn configure(&mut self, member: Member, now: Instant) {
+    pub(super) fn add_configured_node(&mut self, member: Member, now: Instant) {
         self.entries.entry(member.id).or_insert_with(|| Entry::new(member, true, now));
     }
 
@@ -188,15 +188,16 @@ impl NodeTable {
 
     /// Marks only the `listed` nodes as configured. A node that is no longer configured is
     /// forgotten if it is dead or was never heard from.
-    pub(super) fn set_listed(&mut self, listed: impl Fn(NodeId) -> bool) -> Vec<Event> {
+    pub(super) fn set_configured_nodes(&mut self, listed: impl Fn(NodeId) -> bool) -> Vec<Event> {
         let mut events = Vec::new();
         let me = self.me;
         let tombstones = &mut self.tombstones;
         self.entries.retain(|id, entry| {
             let was_configured = entry.configured;
             entry.configured = *id == me || listed(*id);
-            let keep =
-                entry.configured || !was_configured || (entry.heard && entry.state != State::Dead);
+            let keep = entry.configured
+                || !was_configured
+                || (entry.was_ever_heard && entry.state != State::Dead);
             if !keep {
                 tombstones.insert(*id, (entry.incarnation, entry.version));
                 events.push(Event::Forgotten { id: *id });
@@ -207,7 +208,10 @@ impl NodeTable {
     }
 
     /// Forgets each node that is not configured, and for which `is_gone` returns true.
-    pub(super) fn forget(&mut self, is_gone: impl Fn(&Self, &Entry) -> bool) -> Vec<Event> {
+    pub(super) fn forget_unconfigured_if(
+        &mut self,
+        is_gone: impl Fn(&Self, &Entry) -> bool,
+    ) -> Vec<Event> {
         let gone = self.entries().filter(|entry| !entry.configured && is_gone(self, entry));
         let gone: Vec<_> =
             gone.map(|entry| (entry.member.id, (entry.incarnation, entry.version))).collect();
@@ -217,7 +221,7 @@ impl NodeTable {
     }
 
     /// Whether `entry` is dead, and a configured node has its address now.
-    pub(super) fn is_displaced(&self, entry: &Entry) -> bool {
+    pub(super) fn is_dead_with_reused_address(&self, entry: &Entry) -> bool {
         let has_address =
             |other: &Entry| other.configured && other.member.address == entry.member.address;
         entry.state == State::Dead
@@ -246,11 +250,11 @@ impl NodeTable {
     }
 
     /// The time since the last news from `entry`. `None` if there was none, and zero for this node.
-    pub(super) fn age(&self, entry: &Entry, now: Instant) -> Option<Duration> {
+    pub(super) fn time_since_heartbeat(&self, entry: &Entry, now: Instant) -> Option<Duration> {
         if entry.member.id == self.me {
             return Some(Duration::ZERO);
         }
-        entry.heard.then(|| entry.detector.silence(now))
+        entry.was_ever_heard.then(|| entry.detector.silence(now))
     }
 
     /// Increases the version of this node. This is its heartbeat.
@@ -301,21 +305,20 @@ impl NodeTable {
             let age_ms = millis(config.forget_after);
             (id.get(), DigestLine::from([*incarnation, *version, *version, age_ms]))
         });
-        let known = self
-            .entries
-            .iter()
-            .filter_map(|(id, entry)| self.age(entry, now).map(|age| (id.get(), entry.line(age))));
+        let known = self.entries.iter().filter_map(|(id, entry)| {
+            self.time_since_heartbeat(entry, now).map(|age| (id.get(), entry.to_digest_line(age)))
+        });
         forgotten.chain(known).collect()
     }
 
     /// The complete record of this node.
     pub(super) fn own_record(&self) -> NodeRecord {
-        self.me().record(None, Duration::ZERO)
+        self.me().to_node_record(None, Duration::ZERO)
     }
 
     /// Returns the records that a node with `digest` is missing, in at most `bytes_max` bytes. The
     /// records for which that node is furthest behind have priority.
-    pub(super) fn delta(
+    pub(super) fn records_missing_from(
         &self,
         digest: &Digest,
         now: Instant,
@@ -325,7 +328,7 @@ impl NodeTable {
             .entries
             .values()
             .filter_map(|entry| {
-                let age = self.age(entry, now)?;
+                let age = self.time_since_heartbeat(entry, now)?;
                 let (gap, above) = match digest.get(&entry.member.id.get()) {
                     Some(known) if known.incarnation > entry.incarnation => return None,
                     Some(known) if known.incarnation == entry.incarnation => {
@@ -341,7 +344,7 @@ impl NodeTable {
         let mut left = bytes_max;
         let mut delta = BTreeMap::new();
         for (_, entry, above, age) in missing {
-            let record = entry.record(above, age);
+            let record = entry.to_node_record(above, age);
             let bytes = serde_json::to_vec(&record).map_or(usize::MAX, |json| json.len() + 8);
             let Some(rest) = left.checked_sub(bytes) else { break };
             left = rest;
@@ -352,7 +355,7 @@ impl NodeTable {
 
     /// Handles one line of a digest. A higher version shows that the node is alive. Returns whether
     /// the line was news, and the resulting events.
-    pub(super) fn on_line(
+    pub(super) fn on_digest_line(
         &mut self,
         now: Instant,
         config: &GossipConfig,
@@ -363,7 +366,7 @@ impl NodeTable {
             return (false, Vec::new());
         }
         if id == self.me {
-            return (false, self.on_self(line.incarnation, line.version));
+            return (false, self.on_gossip_about_self(line.incarnation, line.version));
         }
         let age = Duration::from_millis(line.age_ms);
         if let Some(known) = self.tombstones.get(&id) {
@@ -377,12 +380,15 @@ impl NodeTable {
         // A digest line cannot introduce a node or a new incarnation, because it has no address.
         // The full record follows in a delta.
         let Some(entry) = self.entries.get_mut(&id) else { return (false, Vec::new()) };
-        if !entry.heard || entry.incarnation != line.incarnation || entry.version >= line.version {
+        if !entry.was_ever_heard
+            || entry.incarnation != line.incarnation
+            || entry.version >= line.version
+        {
             return (false, Vec::new());
         }
         entry.version = line.version;
         // If the news was already old when it was sent, it does not show that the node is alive.
-        let event = if age < config.dead_after { entry.on_news(now, config) } else { None };
+        let event = if age < config.dead_after { entry.on_heartbeat(now, config) } else { None };
         (true, event.into_iter().collect())
     }
 
@@ -398,7 +404,7 @@ impl NodeTable {
     ) -> Result<(bool, Vec<Event>), Fault> {
         let id = record.member.id;
         if id == self.me {
-            return Ok((false, self.on_self(record.incarnation, record.version)));
+            return Ok((false, self.on_gossip_about_self(record.incarnation, record.version)));
         }
         if let Some(known) = self.tombstones.get(&id)
             && record.incarnation <= known.0
@@ -417,7 +423,7 @@ impl NodeTable {
         if entry.member.role != record.member.role {
             return Err(Fault::Role);
         }
-        if !entry.heard || record.incarnation > entry.incarnation {
+        if !entry.was_ever_heard || record.incarnation > entry.incarnation {
             return Ok((true, on_new_incarnation(entry, now, config, record)));
         }
         if record.incarnation < entry.incarnation {
@@ -438,7 +444,7 @@ impl NodeTable {
             entry.version = record.version;
             is_news = true;
             if record.age < config.dead_after {
-                events.extend(entry.on_news(now, config));
+                events.extend(entry.on_heartbeat(now, config));
             }
         }
         Ok((is_news, events))
@@ -469,7 +475,7 @@ impl NodeTable {
     /// Handles gossip about this node itself. If the gossip is ahead of this node, another process
     /// uses the same id, or this node's clock was set back. This node then takes a larger
     /// incarnation, so that its own entry wins.
-    fn on_self(&mut self, incarnation: u64, version: u64) -> Vec<Event> {
+    fn on_gossip_about_self(&mut self, incarnation: u64, version: u64) -> Vec<Event> {
         let me = self.me_mut();
         if (incarnation, version) <= (me.incarnation, me.version) {
             return Vec::new();
@@ -490,16 +496,16 @@ fn on_new_incarnation(
     config: &GossipConfig,
     record: Record,
 ) -> Vec<Event> {
-    let was_heard = entry.heard;
+    let was_heard = entry.was_ever_heard;
     let address =
         if entry.configured { entry.member.address.clone() } else { record.member.address };
     entry.member = Member { address, ..record.member };
-    entry.heard = true;
+    entry.was_ever_heard = true;
     entry.incarnation = record.incarnation;
     entry.version = record.version;
     entry.metadata = record.metadata;
     let from = entry.state;
-    entry.detector = Detector::new(now - record.age);
+    entry.detector = PhiAccrualDetector::new(now - record.age);
     if record.age < config.dead_after {
         entry.state = State::Alive;
     }

@@ -6,17 +6,17 @@ use super::leases::Leases;
 use super::{
     Entry, Grant, Head, Key, LeaseId, NamedQuota, Quota, SKIP_REVISION_MAX, Store, TTL_SECONDS_MAX,
 };
-use super::{hash_into, versions};
+use super::{hash_entry_into, versions};
 use crate::types::Revision;
 use crate::types::xxh3::Hash128;
 
 /// The highest revision that an imported store may have. It leaves space above for the revisions
 /// that later restores skip.
-const REVISION_MAX: u64 = SKIP_REVISION_MAX / 2;
+const IMPORTED_REVISION_MAX: u64 = SKIP_REVISION_MAX / 2;
 
 /// If the configuration sets no quota, the computed quota is rounded up to a multiple of this many
 /// bytes.
-const QUOTA_STEP_BYTES: u64 = 1 << 30;
+const QUOTA_ROUNDING_BYTES: u64 = 1 << 30;
 
 /// Why the keys of another store cannot be imported.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -79,7 +79,7 @@ impl Adoption {
     ) -> Result<Self, AdoptionError> {
         let revision = revision.max(Revision::FIRST);
         let versions = versions::Restoring::new(revision, compacted)
-            .filter(|_| revision.get() <= REVISION_MAX)
+            .filter(|_| revision.get() <= IMPORTED_REVISION_MAX)
             .ok_or(AdoptionError::Revision(revision))?;
         let mut leases = Leases::default();
         for Grant { lease, ttl } in grants {
@@ -102,7 +102,7 @@ impl Adoption {
         let is_valid = !key.is_empty()
             && (Revision::FIRST..=modified).contains(&created)
             && modified <= self.revision
-            && (1..=REVISION_MAX).contains(&version);
+            && (1..=IMPORTED_REVISION_MAX).contains(&version);
         let lease = lease.filter(|lease| self.leases.get(*lease).is_some());
         let key = Key::new(key);
         let entry = Entry::new(key.clone(), Head { lease, ..head }, value);
@@ -168,7 +168,7 @@ impl Store {
             hash.update(&lease.ttl.to_le_bytes());
         }
         for entry in self.versions.newest() {
-            hash_into(&mut hash, entry);
+            hash_entry_into(&mut hash, entry);
         }
         hash.digest()
     }
@@ -176,7 +176,7 @@ impl Store {
 
 /// Returns a quota, in bytes, of which `bytes` take at most two thirds.
 fn default_quota_for(bytes: u64) -> u64 {
-    (bytes + bytes / 2).next_multiple_of(QUOTA_STEP_BYTES).max(Quota::NEW.max_bytes)
+    (bytes + bytes / 2).next_multiple_of(QUOTA_ROUNDING_BYTES).max(Quota::NEW.max_bytes)
 }
 
 #[cfg(test)]
@@ -244,7 +244,7 @@ mod tests {
             assert!(matches!(adopted(keys), Err(AdoptionError::Key(_))), "{keys:?}");
         }
         assert_eq!(adopted(&[("a", head(2, 90, 2, 0), ""); 2]), Err(AdoptionError::Twice));
-        let high = Revision::new(REVISION_MAX + 1);
+        let high = Revision::new(IMPORTED_REVISION_MAX + 1);
         assert_eq!(Adoption::begin(high, []).err(), Some(AdoptionError::Revision(high)));
         let long = [Grant { lease: lease(), ttl: TTL_SECONDS_MAX + 1 }];
         let refused = Adoption::begin(Revision::FIRST, long).err();

@@ -94,31 +94,34 @@ impl Txn {
         {
             return Ok(());
         }
-        self.check_size(limits.operations)?;
-        Writes::of(&self.then)?;
-        Writes::of(&self.or_else)?;
+        self.check_size_and_empty_keys(limits.operations)?;
+        PossibleWrites::of(&self.then)?;
+        PossibleWrites::of(&self.or_else)?;
         Ok(())
     }
 
     /// Checks the number of operations, and that no key is empty, also in nested transactions.
-    fn check_size(&self, operations_max: u64) -> Result<(), Refusal> {
+    fn check_size_and_empty_keys(&self, operations_max: u64) -> Result<(), Refusal> {
         let size = self.compares.len().max(self.then.len()).max(self.or_else.len());
         let nested_max =
             operations_max.checked_sub(to_u64(size)).ok_or(Refusal::TooManyOperations)?;
         if self.compares.iter().any(|compare| compare.keys.first().is_empty()) {
             return Err(Refusal::EmptyKey);
         }
-        self.then.iter().chain(&self.or_else).try_for_each(|op| op.check_size(nested_max))
+        self.then
+            .iter()
+            .chain(&self.or_else)
+            .try_for_each(|op| op.check_size_and_empty_keys(nested_max))
     }
 }
 
 impl Op {
-    fn check_size(&self, operations_max: u64) -> Result<(), Refusal> {
+    fn check_size_and_empty_keys(&self, operations_max: u64) -> Result<(), Refusal> {
         let key = match self {
             Self::Range(range) => range.keys.first(),
             Self::Put(put) => &put.key,
             Self::Delete(delete) => delete.keys.first(),
-            Self::Txn(txn) => return txn.check_size(operations_max),
+            Self::Txn(txn) => return txn.check_size_and_empty_keys(operations_max),
         };
         if key.is_empty() { Err(Refusal::EmptyKey) } else { Ok(()) }
     }
@@ -126,12 +129,12 @@ impl Op {
 
 /// The keys that a list of operations may put or delete, whichever branches are taken.
 #[derive(Debug, Default)]
-struct Writes<'a> {
+struct PossibleWrites<'a> {
     puts: BTreeSet<&'a [u8]>,
     deletes: Vec<&'a KeyRange>,
 }
 
-impl<'a> Writes<'a> {
+impl<'a> PossibleWrites<'a> {
     /// Collects the writes of `ops`. Refuses operations that may change a key twice, because the
     /// history holds only one version of a key for each revision.
     fn of(ops: &'a [Op]) -> Result<Self, Refusal> {
@@ -147,7 +150,7 @@ impl<'a> Writes<'a> {
                     // Only one of the branches is applied, but etcd refuses this too.
                     let mut then = Self::of(&txn.then)?;
                     let or_else = Self::of(&txn.or_else)?;
-                    if then.deletes_any(&or_else) || or_else.deletes_any(&then) {
+                    if then.deletes_key_put_by(&or_else) || or_else.deletes_key_put_by(&then) {
                         return Err(Refusal::DuplicateKey);
                     }
                     then.puts.extend(or_else.puts);
@@ -156,7 +159,7 @@ impl<'a> Writes<'a> {
                 }
             })?;
         }
-        if all.deletes_any(&all) { Err(Refusal::DuplicateKey) } else { Ok(all) }
+        if all.deletes_key_put_by(&all) { Err(Refusal::DuplicateKey) } else { Ok(all) }
     }
 
     /// Adds the writes of another operation. Refuses a second put of the same key.
@@ -170,7 +173,7 @@ impl<'a> Writes<'a> {
     }
 
     /// Whether `self` deletes a key that `other` puts.
-    fn deletes_any(&self, other: &Self) -> bool {
+    fn deletes_key_put_by(&self, other: &Self) -> bool {
         let is_written = |keys: &&KeyRange| match keys.bounds() {
             Some(bounds) => other.puts.range::<[u8], _>(bounds).next().is_some(),
             None => false,

@@ -20,7 +20,7 @@ use crate::types::Revision;
 pub(super) struct Evaluation<'a> {
     versions: &'a Versions,
     /// The revision that the transaction reads. Its writes get the next revision.
-    at: Revision,
+    read_revision: Revision,
     /// Whether a lease exists.
     lease_exists: &'a dyn Fn(LeaseId) -> bool,
     /// The overlay: the keys that the transaction has written or deleted individually.
@@ -36,10 +36,10 @@ pub(super) struct Evaluation<'a> {
     /// The memory of the versions that the transaction replaces or deletes, in bytes.
     freed_bytes: u64,
     /// How many more bytes of entries the result may contain.
-    answer_bytes_left: u64,
+    result_bytes_left: u64,
     /// Whether the size limit of the result counts only keys and values, without the overhead of
     /// each entry.
-    counts_only_contents: bool,
+    ignores_entry_overhead: bool,
 }
 
 impl<'a> Evaluation<'a> {
@@ -50,27 +50,27 @@ impl<'a> Evaluation<'a> {
     ) -> Self {
         Self {
             versions,
-            at,
+            read_revision: at,
             lease_exists,
             overlay: BTreeMap::new(),
             deleted_ranges: Vec::new(),
             changes: Vec::new(),
             added_bytes: 0,
             freed_bytes: 0,
-            answer_bytes_left: TxnLimits::USUAL.answer_bytes,
-            counts_only_contents: false,
+            result_bytes_left: TxnLimits::USUAL.answer_bytes,
+            ignores_entry_overhead: false,
         }
     }
 
     /// Counts only keys and values towards the size limit of the result. Only for a transaction
     /// that does not go through the log: transactions in the log must keep counting the overhead
     /// too, or learners of different releases would diverge.
-    pub(super) fn counting_only_contents(self) -> Self {
-        Self { counts_only_contents: true, ..self }
+    pub(super) fn ignoring_entry_overhead(self) -> Self {
+        Self { ignores_entry_overhead: true, ..self }
     }
 
     pub(super) fn with_limits(self, limits: TxnLimits) -> Self {
-        Self { answer_bytes_left: limits.answer_bytes, ..self }
+        Self { result_bytes_left: limits.answer_bytes, ..self }
     }
 
     /// Evaluates a transaction, which must have passed [`Txn::check`].
@@ -90,7 +90,10 @@ impl<'a> Evaluation<'a> {
         Ok(match op {
             Op::Range(range) => {
                 let answer = self.range(range)?;
-                answer.entries.iter().try_for_each(|entry| self.charge_result(entry))?;
+                answer
+                    .entries
+                    .iter()
+                    .try_for_each(|entry| self.count_towards_result_limit(entry))?;
                 OpResult::Range(answer)
             }
             Op::Put(put) => OpResult::Put(self.put(put)?),
@@ -102,7 +105,7 @@ impl<'a> Evaluation<'a> {
     /// Whether `compare` holds for all keys in its range. Compares see the state before the
     /// transaction, even in a nested transaction.
     fn holds(&self, compare: &Compare) -> bool {
-        let mut entries = self.versions.range(&compare.keys, self.at).peekable();
+        let mut entries = self.versions.range(&compare.keys, self.read_revision).peekable();
         if entries.peek().is_none() {
             return compare.holds(None);
         }
@@ -111,7 +114,7 @@ impl<'a> Evaluation<'a> {
 
     /// Writes one key. Returns the previous version if `put` requests it.
     fn put(&mut self, put: &Put) -> Result<Option<Entry>, Refusal> {
-        let before = self.versions.get(&put.key, self.at).cloned();
+        let before = self.versions.get(&put.key, self.read_revision).cloned();
         let value = match (&put.value, &before) {
             (Some(value), _) => value.as_ref(),
             (None, Some(before)) => before.value(),
@@ -126,14 +129,14 @@ impl<'a> Evaluation<'a> {
             (Attach::Keep, Some(before)) => before.head().lease,
             (Attach::Keep, None) => return Err(Refusal::KeyNotFound),
         };
-        let modified = self.at.next();
+        let modified = self.read_revision.next();
         let (created, version) =
             before.as_ref().map_or((modified, 0), |old| (old.head().created, old.head().version));
         let head = Head { created, modified, version: version + 1, lease };
         let key = before.as_ref().map_or_else(|| Key::new(&put.key), |it| it.key().clone());
-        self.write(Entry::new(key, head, value), before.as_ref());
+        self.record_write(Entry::new(key, head, value), before.as_ref());
         let previous = before.filter(|_| put.returns_previous);
-        previous.iter().try_for_each(|entry| self.charge_result(entry))?;
+        previous.iter().try_for_each(|entry| self.count_towards_result_limit(entry))?;
         Ok(previous)
     }
 
@@ -142,8 +145,8 @@ impl<'a> Evaluation<'a> {
         let first_deletion = changes.len();
         let mut freed_bytes = 0;
         let mut previous = Vec::new();
-        for entry in self.entries(&delete.keys) {
-            changes.push(Entry::deletion(entry.key().clone(), self.at.next()));
+        for entry in self.entries_with_overlay(&delete.keys) {
+            changes.push(Entry::deletion(entry.key().clone(), self.read_revision.next()));
             freed_bytes += to_u64(entry.bytes());
             previous.extend(delete.returns_previous.then(|| entry.clone()));
         }
@@ -156,11 +159,11 @@ impl<'a> Evaluation<'a> {
         }
         self.changes = changes;
         self.freed_bytes += freed_bytes;
-        previous.iter().try_for_each(|entry| self.charge_result(entry))?;
+        previous.iter().try_for_each(|entry| self.count_towards_result_limit(entry))?;
         Ok(DeleteResult { count, previous })
     }
 
-    fn write(&mut self, entry: Entry, before: Option<&Entry>) {
+    fn record_write(&mut self, entry: Entry, before: Option<&Entry>) {
         self.freed_bytes += before.map_or(0, |before| to_u64(before.bytes()));
         self.added_bytes += to_u64(entry.bytes());
         self.changes.push(entry.clone());
@@ -177,16 +180,19 @@ impl<'a> Evaluation<'a> {
     /// Reads keys. The read sees the earlier writes of the transaction, unless it names a revision.
     pub(super) fn range(&self, range: &Range) -> Result<RangeResult, Refusal> {
         match range.at {
-            None => Ok(range.select(self.entries(&range.keys))),
-            Some(at) if at > self.at => Err(Refusal::FutureRevision),
+            None => Ok(range.filter_sort_and_limit(self.entries_with_overlay(&range.keys))),
+            Some(at) if at > self.read_revision => Err(Refusal::FutureRevision),
             Some(at) if at < self.versions.compacted() => Err(Refusal::Compacted),
-            Some(at) => Ok(range.select(self.versions.range(&range.keys, at))),
+            Some(at) => Ok(range.filter_sort_and_limit(self.versions.range(&range.keys, at))),
         }
     }
 
     /// Returns the keys in `keys`, including the effect of the transaction's writes so far.
-    fn entries<'b>(&'b self, keys: &'b KeyRange) -> Box<dyn Iterator<Item = &'b Entry> + 'b> {
-        let stored = self.versions.range(keys, self.at);
+    fn entries_with_overlay<'b>(
+        &'b self,
+        keys: &'b KeyRange,
+    ) -> Box<dyn Iterator<Item = &'b Entry> + 'b> {
+        let stored = self.versions.range(keys, self.read_revision);
         if self.overlay.is_empty() && self.deleted_ranges.is_empty() {
             return stored;
         }
@@ -200,11 +206,11 @@ impl<'a> Evaluation<'a> {
     }
 
     /// Counts `entry` towards the size limit of the result.
-    fn charge_result(&mut self, entry: &Entry) -> Result<(), Refusal> {
+    fn count_towards_result_limit(&mut self, entry: &Entry) -> Result<(), Refusal> {
         let content = entry.key().as_bytes().len() + entry.value().len();
-        let bytes = to_u64(if self.counts_only_contents { content } else { entry.bytes() });
-        self.answer_bytes_left =
-            self.answer_bytes_left.checked_sub(bytes).ok_or(Refusal::AnswerTooLarge)?;
+        let bytes = to_u64(if self.ignores_entry_overhead { content } else { entry.bytes() });
+        self.result_bytes_left =
+            self.result_bytes_left.checked_sub(bytes).ok_or(Refusal::AnswerTooLarge)?;
         Ok(())
     }
 }
@@ -216,7 +222,7 @@ impl Range {
     }
 
     /// Filters first, then sorts, then cuts at the limit.
-    fn select<'a>(&self, entries: impl Iterator<Item = &'a Entry>) -> RangeResult {
+    fn filter_sort_and_limit<'a>(&self, entries: impl Iterator<Item = &'a Entry>) -> RangeResult {
         let limit = self.limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
         let needed = match (self.content, self.sort) {
             (Content::Count, _) => 0,

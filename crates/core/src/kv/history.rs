@@ -17,7 +17,7 @@ pub(super) struct RevisionChanges {
     pub(super) revision: Revision,
     pub(super) entries: Arc<[Entry]>,
     /// The value that [`History::added_bytes`] had before this revision.
-    bytes_before: u64,
+    added_bytes_before: u64,
     /// The memory of the versions that this revision replaced, in bytes. Only reads of earlier
     /// revisions need those versions.
     replaced_bytes: u64,
@@ -48,13 +48,13 @@ impl History {
         self.revisions.push_back(RevisionChanges {
             revision,
             entries,
-            bytes_before,
+            added_bytes_before: bytes_before,
             replaced_bytes,
         });
     }
 
     /// Returns a lower bound for the bytes that a revision with these changes adds to the history.
-    pub(super) fn min_bytes_of(entries: &[Entry]) -> u64 {
+    pub(super) fn history_bytes_lower_bound(entries: &[Entry]) -> u64 {
         // A deletion counts twice: the deleted version has the same key, so it is at least as
         // large.
         let deletions = entries.iter().filter(|entry| entry.is_deletion());
@@ -83,7 +83,7 @@ impl History {
         let oldest = self.oldest().filter(|oldest| oldest.revision >= first);
         oldest.or_else(|| self.revisions.get(self.position_of(first))).map_or(0, |changes| {
             let unneeded = if changes.revision == first { changes.replaced_bytes } else { 0 };
-            self.added_bytes - changes.bytes_before - unneeded
+            self.added_bytes - changes.added_bytes_before - unneeded
         })
     }
 

@@ -19,11 +19,11 @@ use crate::types::planted::{Bug, planted};
 
 /// The most that one tick advances the log time, in microseconds. The cap keeps an outage of the
 /// cluster from expiring every lease at once.
-const TICK_US_MAX: u64 = 1_000_000;
+const TICK_ADVANCE_US_MAX: u64 = 1_000_000;
 
 /// How much longer a lease lasts than the TTL that its holder was told, in microseconds. The margin
 /// exists because some clients notice the expiry a second late.
-const GRACE_US: u64 = 1_300_000;
+const EXTRA_LEASE_LIFETIME_US: u64 = 1_300_000;
 
 /// The rates of two clocks are assumed to differ by less than one part in this many. Each lease is
 /// extended by that fraction.
@@ -48,7 +48,7 @@ pub struct Tick {
 /// A lease's next deadline: the start of its countdown, or its expiry. Every `Tick` sorts before
 /// every `Time`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Due {
+pub(super) enum LeaseDeadline {
     /// The lease's countdown has not started yet. It starts at the tick with this number.
     Tick(u64),
     /// The lease expires at this log time, in microseconds.
@@ -60,7 +60,7 @@ pub(super) enum Due {
 pub(super) struct Lease {
     /// The time to live, in seconds.
     pub(super) ttl: u64,
-    pub(super) due: Due,
+    pub(super) deadline: LeaseDeadline,
 }
 
 /// All leases with their keys, and the log time by which they expire.
@@ -72,12 +72,12 @@ pub(super) struct Leases {
     pub(super) last_tick: Option<Tick>,
     /// How many ticks have been accepted.
     pub(super) ticks: u64,
-    granted: OrdMap<LeaseId, Lease>,
-    /// The leases of `granted` in the order in which they are due: first those that wait for their
+    by_id: OrdMap<LeaseId, Lease>,
+    /// The leases of `by_id` in the order in which they are due: first those that wait for their
     /// countdown to start, then the others by their expiry.
-    due: OrdSet<(Due, LeaseId)>,
+    by_deadline: OrdSet<(LeaseDeadline, LeaseId)>,
     /// The keys of each lease.
-    attached: OrdSet<(LeaseId, Key)>,
+    attached_keys: OrdSet<(LeaseId, Key)>,
 }
 
 impl Leases {
@@ -88,22 +88,25 @@ impl Leases {
 
     /// How many leases there are.
     pub(super) fn len(&self) -> usize {
-        self.granted.len()
+        self.by_id.len()
     }
 
     pub(super) fn get(&self, lease: LeaseId) -> Option<&Lease> {
-        self.granted.get(&lease)
+        self.by_id.get(&lease)
     }
 
     /// The leases after `last`, or all, in the order of their ids.
-    pub(super) fn after(&self, last: Option<LeaseId>) -> impl Iterator<Item = (LeaseId, &Lease)> {
+    pub(super) fn leases_after(
+        &self,
+        last: Option<LeaseId>,
+    ) -> impl Iterator<Item = (LeaseId, &Lease)> {
         let first = last.map_or(Bound::Unbounded, Bound::Excluded);
-        self.granted.range((first, Bound::Unbounded)).map(|(id, lease)| (*id, lease))
+        self.by_id.range((first, Bound::Unbounded)).map(|(id, lease)| (*id, lease))
     }
 
     /// All leases, in the order of their ids.
     pub(super) fn iter(&self) -> impl Iterator<Item = (LeaseId, &Lease)> {
-        self.granted.iter().map(|(id, lease)| (*id, lease))
+        self.by_id.iter().map(|(id, lease)| (*id, lease))
     }
 
     /// Creates a lease, or restarts its countdown.
@@ -116,40 +119,40 @@ impl Leases {
         let due = if planted(Bug::LeaseFromGrant) {
             self.expiry_from_now(ttl)
         } else if planted(Bug::LeaseFromNextTick) {
-            Due::Tick(self.ticks + 1)
+            LeaseDeadline::Tick(self.ticks + 1)
         } else {
-            Due::Tick(self.ticks + 2)
+            LeaseDeadline::Tick(self.ticks + 2)
         };
-        let lease = Lease { ttl, due };
+        let lease = Lease { ttl, deadline: due };
         // All renewals between two ticks have the same effect.
-        if self.granted.get(&id) != Some(&lease) {
-            self.set(id, lease);
+        if self.by_id.get(&id) != Some(&lease) {
+            self.insert_or_replace(id, lease);
         }
     }
 
     /// Returns the expiry of a lease of `ttl` seconds whose countdown starts now.
-    fn expiry_from_now(&self, ttl: u64) -> Due {
-        Due::Time(self.time_us + lifetime_us(ttl))
+    fn expiry_from_now(&self, ttl: u64) -> LeaseDeadline {
+        LeaseDeadline::Time(self.time_us + lifetime_us(ttl))
     }
 
-    /// Inserts or replaces a lease, and keeps the `due` index in step.
-    pub(super) fn set(&mut self, id: LeaseId, lease: Lease) {
-        if let Some(before) = self.granted.insert(id, lease) {
-            self.due.remove(&(before.due, id));
+    /// Inserts or replaces a lease, and keeps the `by_deadline` index in step.
+    pub(super) fn insert_or_replace(&mut self, id: LeaseId, lease: Lease) {
+        if let Some(before) = self.by_id.insert(id, lease) {
+            self.by_deadline.remove(&(before.deadline, id));
         }
-        self.due.insert((lease.due, id));
+        self.by_deadline.insert((lease.deadline, id));
     }
 
     /// Removes a lease, but leaves its keys attached. The caller deletes the keys.
     pub(super) fn remove(&mut self, id: LeaseId) {
-        if let Some(lease) = self.granted.remove(&id) {
-            self.due.remove(&(lease.due, id));
+        if let Some(lease) = self.by_id.remove(&id) {
+            self.by_deadline.remove(&(lease.deadline, id));
         }
     }
 
     /// The keys of a lease, in order.
     pub(super) fn keys(&self, id: LeaseId) -> impl Iterator<Item = &Key> {
-        let all = self.attached.range((id, Key::new(&[]))..);
+        let all = self.attached_keys.range((id, Key::new(&[]))..);
         all.take_while(move |(lease, _)| *lease == id).map(|(_, key)| key)
     }
 
@@ -159,14 +162,14 @@ impl Leases {
         id: LeaseId,
         prefix: &[u8],
     ) -> impl Iterator<Item = &Key> {
-        let all = self.attached.range((id, Key::new(prefix))..);
+        let all = self.attached_keys.range((id, Key::new(prefix))..);
         all.take_while(move |(lease, key)| *lease == id && key.as_bytes().starts_with(prefix))
             .map(|(_, key)| key)
     }
 
     /// All keys that have a lease, each with its lease.
-    pub(super) fn attached(&self) -> impl Iterator<Item = (LeaseId, &Key)> {
-        self.attached.iter().map(|(lease, key)| (*lease, key))
+    pub(super) fn attached_keys(&self) -> impl Iterator<Item = (LeaseId, &Key)> {
+        self.attached_keys.iter().map(|(lease, key)| (*lease, key))
     }
 
     /// Whether the lease has a key outside all of `ranges`. After a key inside a range, the search
@@ -174,7 +177,7 @@ impl Leases {
     pub(super) fn has_keys_outside(&self, id: LeaseId, ranges: &[KeyRange]) -> bool {
         let mut from = Bound::Included((id, Key::new(&[])));
         loop {
-            let next = self.attached.range((from, Bound::Unbounded)).next();
+            let next = self.attached_keys.range((from, Bound::Unbounded)).next();
             let Some((_, key)) = next.filter(|(lease, _)| *lease == id) else { return false };
             from = match ranges.iter().find(|range| range.contains(key.as_bytes())) {
                 None => return true,
@@ -191,10 +194,10 @@ impl Leases {
             return;
         }
         if let Some(from) = from {
-            self.attached.remove(&(from, key.clone()));
+            self.attached_keys.remove(&(from, key.clone()));
         }
         if let Some(to) = to {
-            self.attached.insert((to, key.clone()));
+            self.attached_keys.insert((to, key.clone()));
         }
     }
 
@@ -208,52 +211,55 @@ impl Leases {
         // Readings of different clocks cannot be compared, so no time passes when the clock
         // changes.
         if let Some(last) = self.last_tick.filter(|last| last.clock == tick.clock) {
-            let step_max_us = if planted(Bug::JumpOverOutage) { u64::MAX } else { TICK_US_MAX };
+            let step_max_us =
+                if planted(Bug::JumpOverOutage) { u64::MAX } else { TICK_ADVANCE_US_MAX };
             self.time_us += tick.reading_us.saturating_sub(last.reading_us).min(step_max_us);
         }
         self.last_tick = Some(tick);
         self.ticks += 1;
         // Start the countdown of the leases that have waited for this tick.
-        while let Some(&(Due::Tick(number), id)) = self.due.get_min()
+        while let Some(&(LeaseDeadline::Tick(number), id)) = self.by_deadline.get_min()
             && number <= self.ticks
-            && let Some(&Lease { ttl, .. }) = self.granted.get(&id)
+            && let Some(&Lease { ttl, .. }) = self.by_id.get(&id)
         {
-            self.set(id, Lease { ttl, due: self.expiry_from_now(ttl) });
+            self.insert_or_replace(id, Lease { ttl, deadline: self.expiry_from_now(ttl) });
         }
         self.expiring_by(self.time_us).collect()
     }
 
     /// Returns the leases that the next tick could expire.
     pub(super) fn expiring_by_next_tick(&self) -> impl Iterator<Item = LeaseId> {
-        self.expiring_by(self.time_us + TICK_US_MAX)
+        self.expiring_by(self.time_us + TICK_ADVANCE_US_MAX)
     }
 
     /// Whether no lease waits for its countdown to start, and none can expire at the next tick.
-    pub(super) fn are_quiet(&self) -> bool {
-        self.due.get_min().is_none_or(|(due, _)| *due > Due::Time(self.time_us + TICK_US_MAX))
+    pub(super) fn are_all_far_from_deadline(&self) -> bool {
+        self.by_deadline
+            .get_min()
+            .is_none_or(|(due, _)| *due > LeaseDeadline::Time(self.time_us + TICK_ADVANCE_US_MAX))
     }
 
     /// Returns the leases that expire at or before the log time `time_us`.
     fn expiring_by(&self, time_us: u64) -> impl Iterator<Item = LeaseId> {
-        let first = (Due::Time(0), LeaseId::MIN);
-        self.due.range(first..).map_while(move |&(due, id)| match due {
-            Due::Time(expiry_us) if expiry_us <= time_us => Some(id),
-            Due::Time(_) | Due::Tick(_) => None,
+        let first = (LeaseDeadline::Time(0), LeaseId::MIN);
+        self.by_deadline.range(first..).map_while(move |&(due, id)| match due {
+            LeaseDeadline::Time(expiry_us) if expiry_us <= time_us => Some(id),
+            LeaseDeadline::Time(_) | LeaseDeadline::Tick(_) => None,
         })
     }
 
     /// Returns the log time since the lease's countdown last started, in seconds, rounded down.
     pub(super) fn idle_seconds(&self, lease: &Lease) -> u64 {
-        let Due::Time(expiry_us) = lease.due else { return 0 };
+        let LeaseDeadline::Time(expiry_us) = lease.deadline else { return 0 };
         lifetime_us(lease.ttl).saturating_sub(expiry_us.saturating_sub(self.time_us)) / 1_000_000
     }
 
     /// Returns the remaining time to live of a lease, in seconds, rounded down. The safety margins
     /// are not reported: the result is at most the granted time.
     pub(super) fn remaining_seconds(&self, lease: &Lease) -> u64 {
-        match lease.due {
-            Due::Tick(_) => lease.ttl,
-            Due::Time(expiry_us) => {
+        match lease.deadline {
+            LeaseDeadline::Tick(_) => lease.ttl,
+            LeaseDeadline::Time(expiry_us) => {
                 (expiry_us.saturating_sub(self.time_us) / 1_000_000).min(lease.ttl)
             }
         }
@@ -263,7 +269,8 @@ impl Leases {
 /// Returns how long a lease of `ttl` seconds really lasts, with the margins for clock drift and
 /// slow clients, in microseconds.
 fn lifetime_us(ttl: u64) -> u64 {
-    (ttl * 1_000_000).saturating_add(ttl * 1_000_000 / CLOCK_DRIFT_DIVISOR) + GRACE_US
+    (ttl * 1_000_000).saturating_add(ttl * 1_000_000 / CLOCK_DRIFT_DIVISOR)
+        + EXTRA_LEASE_LIFETIME_US
 }
 
 /// Returns the time to live, in seconds, that a gateway may report to the holder of a lease of

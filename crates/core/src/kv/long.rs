@@ -7,7 +7,7 @@ use super::{KeyRange, LeaseId, Op, Request, Store, Txn};
 use crate::types::Revision;
 
 /// A request is slow if it visits more keys and leases than this, which takes a few milliseconds.
-const VISITS_MAX: usize = 4096;
+const QUICK_REQUEST_VISITS_MAX: usize = 4096;
 
 /// A budget for the keys and leases that the requests of one slot may visit. The check stops when
 /// the budget is used up, so the check itself is never slow.
@@ -22,9 +22,13 @@ pub(crate) struct WorkBudget<'a> {
 impl Store {
     /// Returns a fresh budget, or `None` if the store is so small that no request can be slow.
     pub(crate) fn work_budget(&self) -> Option<WorkBudget<'_>> {
-        let is_large = self.len() + self.leases.len() > VISITS_MAX
-            || self.history_bytes() > CHANGE_OVERHEAD_BYTES * to_u64(VISITS_MAX);
-        is_large.then_some(WorkBudget { store: self, visits_left: VISITS_MAX, is_repeat: false })
+        let is_large = self.len() + self.leases.len() > QUICK_REQUEST_VISITS_MAX
+            || self.history_bytes() > CHANGE_OVERHEAD_BYTES * to_u64(QUICK_REQUEST_VISITS_MAX);
+        is_large.then_some(WorkBudget {
+            store: self,
+            visits_left: QUICK_REQUEST_VISITS_MAX,
+            is_repeat: false,
+        })
     }
 
     /// Whether the result of `request` can be rebuilt quickly from the history.

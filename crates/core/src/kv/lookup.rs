@@ -125,10 +125,14 @@ impl Store {
                 Err(Refusal::Malformed)
             }
             Lookup::Txn(txn) => self.read(txn).map(LookupContent::Txn),
-            Lookup::LargeTxn(limits, txn) => self.read_within(txn, *limits).map(LookupContent::Txn),
+            Lookup::LargeTxn(limits, txn) => {
+                self.read_with_limits(txn, *limits).map(LookupContent::Txn)
+            }
             Lookup::Lease(id) => Ok(LookupContent::Lease(self.lease(*id))),
             Lookup::Leases => Ok(LookupContent::Leases(self.leases().collect())),
-            Lookup::Hash(at) => self.hash(*at).map(|hash| LookupContent::Hash(hash.into())),
+            Lookup::Hash(at) => {
+                self.checksum_of_keys_at(*at).map(|hash| LookupContent::Hash(hash.into()))
+            }
             // `split` has removed one pass, and passes cannot be nested.
             Lookup::WithPass(..) => Err(Refusal::Malformed),
         })
@@ -155,7 +159,7 @@ impl Store {
     }
 
     /// Returns a CRC-32C of all keys at the revision `at`, or at the newest revision.
-    fn hash(&self, at: Option<Revision>) -> Result<u32, Refusal> {
+    fn checksum_of_keys_at(&self, at: Option<Revision>) -> Result<u32, Refusal> {
         let all = KeyRange::From(vec![0].into());
         Ok(self.entries(&all, at)?.fold(0, |hash, entry| {
             let head = entry.head();

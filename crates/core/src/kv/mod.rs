@@ -104,11 +104,11 @@ pub(super) const REVISIONS_SKIPPED: u64 = 1_000_000_000;
 pub const LEASE_BYTES: u64 = 256;
 
 /// Each applied request runs this many steps of freeing compacted versions, plus one step for each
-/// [`FREE_STEP_BYTES`] that the request adds. Two steps free at least 128 bytes, so freeing keeps
-/// up with the writes.
-const FREE_STEPS: u64 = 4;
+/// [`ADDED_BYTES_PER_FREEING_STEP`] that the request adds. Two steps free at least 128 bytes, so
+/// freeing keeps up with the writes.
+const FREEING_STEPS_PER_REQUEST: u64 = 4;
 /// A request runs one extra step of freeing each time it adds this many bytes.
-const FREE_STEP_BYTES: u64 = 32;
+const ADDED_BYTES_PER_FREEING_STEP: u64 = 32;
 
 /// The size limits of the store. The log sets them, because all learners must refuse the same
 /// requests. From format version 7 on, these limits follow from the [`Quota`], and the history may
@@ -279,9 +279,9 @@ impl Store {
     ) -> Result<RequestResult, Refusal> {
         request.check()?;
         if self.only_renews {
-            return self.apply_to_leases(request);
+            return self.apply_to_renewal_copy(request);
         }
-        let bytes_before = self.versions.grown_bytes();
+        let bytes_before = self.versions.growth_counter_bytes();
         let answer = match request {
             Request::Txn(txn) => {
                 RequestResult::Txn(self.commit_txn(txn, TxnLimits::USUAL, recorded)?)
@@ -314,7 +314,7 @@ impl Store {
             }
             Request::Raise(above) => self.skip_to(above.plus(REVISIONS_SKIPPED)),
             Request::Resize { from, to } => {
-                self.resize(*from, *to);
+                self.replace_quota_if_unchanged(*from, *to);
                 RequestResult::Done
             }
             Request::Expire(to) => {
@@ -340,8 +340,8 @@ impl Store {
             Request::WithExtras(..) => return Err(Refusal::Malformed),
         };
         self.trim_history();
-        let grown_bytes = self.versions.grown_bytes().saturating_sub(bytes_before);
-        self.free(FREE_STEPS + grown_bytes / FREE_STEP_BYTES);
+        let grown_bytes = self.versions.growth_counter_bytes().saturating_sub(bytes_before);
+        self.free(FREEING_STEPS_PER_REQUEST + grown_bytes / ADDED_BYTES_PER_FREEING_STEP);
         Ok(answer)
     }
 
@@ -433,14 +433,14 @@ impl Store {
     /// # Panics
     /// When the transaction could write. Such a transaction must go through the log.
     pub fn read(&self, txn: &Txn) -> Result<TxnResult, Refusal> {
-        self.read_within(txn, TxnLimits::USUAL)
+        self.read_with_limits(txn, TxnLimits::USUAL)
     }
 
-    fn read_within(&self, txn: &Txn, limits: TxnLimits) -> Result<TxnResult, Refusal> {
+    fn read_with_limits(&self, txn: &Txn, limits: TxnLimits) -> Result<TxnResult, Refusal> {
         txn.check_within(limits)?;
         assert!(txn.is_read_only(), "a transaction that writes goes through the log");
         Evaluation::new(&self.versions, self.revision(), &|_| false)
-            .counting_only_contents()
+            .ignoring_entry_overhead()
             .with_limits(limits)
             .run(txn)
     }
@@ -483,7 +483,7 @@ impl Store {
 
     /// Whether the next tick can be late without delaying the expiry of any lease.
     pub(crate) fn has_quiet_leases(&self) -> bool {
-        self.leases.are_quiet()
+        self.leases.are_all_far_from_deadline()
     }
 
     /// Whether any lease exists. Learners propose ticks only while one does.
@@ -507,7 +507,7 @@ impl Store {
         let mut chained = Hash128::default();
         chained.update(&hash.to_le_bytes());
         for entry in changes.flat_map(|(_, changes)| changes.iter()) {
-            hash_into(&mut chained, entry);
+            hash_entry_into(&mut chained, entry);
         }
         chained.digest()
     }
@@ -606,7 +606,7 @@ impl Store {
 }
 
 /// Feeds the metadata, key and value of `entry` into `hash`.
-fn hash_into(hash: &mut Hash128, entry: &Entry) {
+fn hash_entry_into(hash: &mut Hash128, entry: &Entry) {
     let Head { created, modified, version, lease } = *entry.head();
     let lease = lease.map_or(0, LeaseId::get).unsigned_abs();
     let length = to_u64(entry.key().as_bytes().len());

@@ -10,7 +10,7 @@ use super::{Entry, Key, KeyRange, LeaseId, Refusal, Store};
 use crate::types::Revision;
 
 /// The maximum number of a lease's keys, or of a lock's waiters, that a summary lists.
-const LISTED_MAX: usize = 10;
+const KEYS_PER_SUMMARY_MAX: usize = 10;
 
 /// A key or folder directly below a prefix.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -100,11 +100,11 @@ impl Store {
         // Only check that the revision can be read.
         drop(self.entries(&all, at)?);
         let at = at.unwrap_or(self.revision());
-        let mut first = next_after(&prefix, after);
+        let mut first = first_key_after_child(&prefix, after);
         Ok(iter::from_fn(move || {
             let rest = all.clone().not_before(first.take()?);
             let entry = self.versions.range(&rest, at).next()?.clone();
-            first = next_after(&prefix, entry.key().as_bytes());
+            first = first_key_after_child(&prefix, entry.key().as_bytes());
             let folder = folder_of(&prefix, entry.key().as_bytes()).map(Bytes::copy_from_slice);
             Some(folder.map_or(Child::Key(entry), Child::Folder))
         }))
@@ -117,9 +117,9 @@ impl Store {
         prefix: &'a [u8],
         after: Option<LeaseId>,
     ) -> impl Iterator<Item = LeaseSummary> {
-        self.leases.after(after).filter_map(move |(id, lease)| {
+        self.leases.leases_after(after).filter_map(move |(id, lease)| {
             let mut all = self.leases.keys_with_prefix(id, prefix);
-            let keys: Vec<Key> = all.by_ref().take(LISTED_MAX).cloned().collect();
+            let keys: Vec<Key> = all.by_ref().take(KEYS_PER_SUMMARY_MAX).cloned().collect();
             let key_count = keys.len() + all.count();
             let left = self.leases.remaining_seconds(lease);
             let is_wanted = key_count > 0 || prefix.is_empty();
@@ -139,7 +139,7 @@ impl Store {
     #[must_use]
     pub fn locks(&self, prefix: &[u8], after: &[u8], limit: usize) -> Vec<LockSummary<'_>> {
         let mut locks = BTreeMap::new();
-        for (id, key) in self.leases.attached() {
+        for (id, key) in self.leases.attached_keys() {
             let key = key.as_bytes();
             let name = key.starts_with(prefix).then(|| lock_name(key, id)).flatten();
             // A prefix longer than `NAME/` would match only a part of the lock's queue.
@@ -152,7 +152,7 @@ impl Store {
             lock.queue_length += 1;
             lock.queue.extend(self.versions.get(key, self.revision()));
             lock.queue.sort_by_key(|entry| entry.head().created);
-            lock.queue.truncate(1 + LISTED_MAX);
+            lock.queue.truncate(1 + KEYS_PER_SUMMARY_MAX);
             if locks.len() > limit {
                 locks.pop_last();
             }
@@ -169,7 +169,7 @@ fn folder_of<'a>(prefix: &[u8], key: &'a [u8]) -> Option<&'a [u8]> {
 
 /// Returns the smallest key that sorts after `key`, and after the whole folder below `prefix` that
 /// contains `key`. Returns `None` if there is no such key.
-fn next_after(prefix: &[u8], key: &[u8]) -> Option<Bytes> {
+fn first_key_after_child(prefix: &[u8], key: &[u8]) -> Option<Bytes> {
     match folder_of(prefix, key).map(Bytes::copy_from_slice).map(KeyRange::prefix) {
         None => Some([key, &[0]].concat().into()),
         Some(KeyRange::Between(_, end)) => Some(end),

@@ -10,18 +10,18 @@ use crate::types::Revision;
 use crate::types::planted::{Bug, planted};
 
 /// The maximum part of the quota that is reserved for the history, in bytes.
-const RESERVE_BYTES_MAX: u64 = 64 << 20;
+const HISTORY_RESERVE_BYTES_MAX: u64 = 64 << 20;
 
 /// The part of the quota that is reserved for the history is the quota divided by this number, up
-/// to [`RESERVE_BYTES_MAX`].
-const RESERVE_DIVISOR: u64 = 8;
+/// to [`HISTORY_RESERVE_BYTES_MAX`].
+const HISTORY_RESERVE_DIVISOR: u64 = 8;
 
 /// The store counts as full when fewer bytes than this are free, because the largest values no
 /// longer fit.
 const FULL_BELOW_FREE_BYTES: u64 = 2 << 20;
 
 /// A small store counts as full only when less than its limit divided by this number is free.
-const FULL_DIVISOR: u64 = 20;
+const FULL_BELOW_FREE_FRACTION_DIVISOR: u64 = 20;
 
 /// The settings of the store that are in force, from format version 7 on. The log sets them,
 /// because all learners must refuse the same requests and keep the same history.
@@ -45,7 +45,8 @@ impl Quota {
     /// Splits the quota into the limit for the keys and the reserve for the history. Without the
     /// reserve, a full store could not serve a repeated request or the second page of a range.
     pub(super) fn limits(self) -> Limits {
-        let history_bytes = (self.max_bytes / RESERVE_DIVISOR).min(RESERVE_BYTES_MAX);
+        let history_bytes =
+            (self.max_bytes / HISTORY_RESERVE_DIVISOR).min(HISTORY_RESERVE_BYTES_MAX);
         let reserved = if planted(Bug::TakeHistoryReserve) { 0 } else { history_bytes };
         Limits { bytes: self.max_bytes - reserved, history_bytes, ..Limits::default() }
     }
@@ -96,7 +97,7 @@ impl Usage {
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.bytes_max.saturating_sub(self.bytes)
-            < FULL_BELOW_FREE_BYTES.min(self.bytes_max / FULL_DIVISOR)
+            < FULL_BELOW_FREE_BYTES.min(self.bytes_max / FULL_BELOW_FREE_FRACTION_DIVISOR)
     }
 }
 
@@ -129,7 +130,7 @@ impl Store {
 
     /// Replaces the quota with `to`, but only if it still equals `from`. A leader that has not seen
     /// the latest change must not undo that change.
-    pub(super) fn resize(&mut self, from: Quota, to: Quota) {
+    pub(super) fn replace_quota_if_unchanged(&mut self, from: Quota, to: Quota) {
         if self.quota == Some(from) || planted(Bug::ReplaceChangedQuota) {
             self.set_quota(to);
         }

@@ -30,13 +30,16 @@ impl Store {
     /// Applies the effect of `request` on the leases and users of a copy for renewals. Only a
     /// renewal gets a result. Every other request returns an error, even if it has changed the
     /// copy.
-    pub(super) fn apply_to_leases(&mut self, request: &Request) -> Result<RequestResult, Refusal> {
+    pub(super) fn apply_to_renewal_copy(
+        &mut self,
+        request: &Request,
+    ) -> Result<RequestResult, Refusal> {
         match request {
             Request::Renew(lease) => return Ok(RequestResult::Lease(self.renew(*lease))),
             Request::Within(keys, request) => {
                 let is_shared = |lease| self.leases.has_keys_outside(lease, keys);
                 if !matches!(**request, Request::Renew(lease) if is_shared(lease)) {
-                    return self.apply_to_leases(request);
+                    return self.apply_to_renewal_copy(request);
                 }
             }
             Request::Users(edit) => self.users.apply(edit)?,

@@ -8,26 +8,26 @@ use std::vec;
 
 use bytes::Bytes;
 
-use super::versions::{Dropped, to_u64};
+use super::versions::{FreedMemory, to_u64};
 use super::{Content, Entry, KeyRange, Range, Refusal, Sort, SortBy, Store};
 use crate::types::Revision;
 
 /// The maximum number of keys that one part visits. This bounds the work even if a filter rejects
 /// all of them.
-const VISITS_MAX: usize = 4096;
+const KEYS_VISITED_PER_PART_MAX: usize = 4096;
 
 /// The largest page, in keys, whose first pass counts as quick.
-const QUICK_KEYS_MAX: u64 = 1024;
+const QUICK_PAGE_KEYS_MAX: u64 = 1024;
 
 /// The maximum number of pages whose counts [`PageCounts`] caches.
-const PAGES_MAX: usize = 256;
+const CACHED_PAGE_COUNTS_MAX: usize = 256;
 
 /// A page's count is not cached if the two bounds of its range together have more bytes than this.
-const PAGE_KEY_BYTES_MAX: usize = 4096;
+const CACHED_RANGE_BOUNDS_BYTES_MAX: usize = 4096;
 
 /// How many bytes the live store may free during a scan before the scan is aborted. The scan's copy
 /// of the store keeps those bytes in memory.
-const DROPPED_BYTES_MAX: u64 = 128 << 20;
+const BYTES_RETAINED_BY_SCAN_MAX: u64 = 128 << 20;
 
 /// A read of a range in progress. [`Scan::begin`] makes the first pass. Then call
 /// [`Scan::next_part`] until it returns `None`, and abort if [`CopyAge::keeps_too_much`].
@@ -39,7 +39,7 @@ pub struct Scan {
     /// How many keys of the result have not been returned yet.
     keys_left: u64,
     /// The remaining keys, if the result is not in key order and so had to be sorted up front.
-    sorted: Option<vec::IntoIter<Entry>>,
+    presorted_entries: Option<vec::IntoIter<Entry>>,
 }
 
 /// The counts and size of a range's result, which the first pass computes before any key is
@@ -74,9 +74,9 @@ pub struct NextPage {
 #[derive(Debug, Clone, Copy)]
 pub struct CopyAge {
     /// The size of the copy with its history, in bytes.
-    bytes: u64,
+    copy_bytes: u64,
     /// How much the store had freed when the copy was taken.
-    before: Dropped,
+    freed_when_copied: FreedMemory,
 }
 
 impl CopyAge {
@@ -84,11 +84,13 @@ impl CopyAge {
     /// then aborts the scan.
     #[must_use]
     pub fn keeps_too_much(self, now: &Store) -> bool {
-        let now = now.versions.dropped();
+        let now = now.versions.freed_memory();
         // If the store was reloaded from a snapshot, it shares nothing with the copy any more.
-        let is_replaced = now.since != self.before.since;
-        self.bytes > DROPPED_BYTES_MAX
-            && (is_replaced || now.bytes.saturating_sub(self.before.bytes) > DROPPED_BYTES_MAX)
+        let is_replaced = now.loaded_at_revision != self.freed_when_copied.loaded_at_revision;
+        self.copy_bytes > BYTES_RETAINED_BY_SCAN_MAX
+            && (is_replaced
+                || now.bytes.saturating_sub(self.freed_when_copied.bytes)
+                    > BYTES_RETAINED_BY_SCAN_MAX)
     }
 }
 
@@ -102,7 +104,7 @@ impl PageCounts {
 
     /// Remembers a count, and forgets the oldest one if there are too many.
     pub fn insert(&mut self, page: NextPage) {
-        if self.0.len() == PAGES_MAX {
+        if self.0.len() == CACHED_PAGE_COUNTS_MAX {
             self.0.pop_front();
         }
         self.0.push_back(page);
@@ -116,7 +118,7 @@ impl Scan {
     pub fn begins_quickly(range: &Range, known_count: Option<u64>) -> bool {
         let plain = Range { limit: range.limit, at: range.at, ..Range::of(range.keys.clone()) };
         known_count.is_some()
-            && range.limit.is_some_and(|limit| limit <= QUICK_KEYS_MAX)
+            && range.limit.is_some_and(|limit| limit <= QUICK_PAGE_KEYS_MAX)
             && *range == Range { content: range.content, ..plain }
     }
 
@@ -151,13 +153,18 @@ impl Scan {
                 bytes,
             };
             return Ok((
-                Self { store, range, keys_left, sorted: Some(answer.entries.into_iter()) },
+                Self {
+                    store,
+                    range,
+                    keys_left,
+                    presorted_entries: Some(answer.entries.into_iter()),
+                },
                 extent,
                 None,
             ));
         }
         let (extent, keys_left, next) = measure_in_key_order(&store, &range, known_count, measure)?;
-        Ok((Self { store, range, keys_left, sorted: None }, extent, next))
+        Ok((Self { store, range, keys_left, presorted_entries: None }, extent, next))
     }
 
     /// Returns the next keys, up to about `bytes_max` bytes, or `None` after the last part. A part
@@ -183,13 +190,15 @@ impl Scan {
             self.keys_left -= 1;
             self.keys_left > 0 && bytes < bytes_max
         };
-        if let Some(sorted) = &mut self.sorted {
+        if let Some(sorted) = &mut self.presorted_entries {
             while sorted.next().is_some_and(&mut add_entry) {}
             return part;
         }
         let entries = self.store.entries(&self.range.keys, self.range.at);
         let mut last = None;
-        for entry in entries.expect("the first pass has read this revision").take(VISITS_MAX) {
+        for entry in
+            entries.expect("the first pass has read this revision").take(KEYS_VISITED_PER_PART_MAX)
+        {
             last = Some(entry);
             if self.range.passes_filters(entry) && !add_entry(entry.clone()) {
                 break;
@@ -210,7 +219,7 @@ impl Scan {
     #[must_use]
     pub fn age(&self) -> CopyAge {
         let bytes = self.store.bytes() + self.store.history_bytes();
-        CopyAge { bytes, before: self.store.versions.dropped() }
+        CopyAge { copy_bytes: bytes, freed_when_copied: self.store.versions.freed_memory() }
     }
 }
 
@@ -249,7 +258,9 @@ fn measure_in_key_order(
     let at = range.at.unwrap_or(store.revision());
     let next = last
         .filter(|(entry, _)| {
-            has_more && entry.key().as_bytes().len() + range.keys.end_bytes() <= PAGE_KEY_BYTES_MAX
+            has_more
+                && entry.key().as_bytes().len() + range.keys.range_end_len()
+                    <= CACHED_RANGE_BOUNDS_BYTES_MAX
         })
         .map(|(entry, seen_through_last)| NextPage {
             at,
@@ -271,7 +282,7 @@ fn keys_after(keys: &KeyRange, entry: &Entry) -> KeyRange {
 }
 
 impl KeyRange {
-    fn end_bytes(&self) -> usize {
+    fn range_end_len(&self) -> usize {
         if let Self::Between(_, end) = self { end.len() } else { 0 }
     }
 }

@@ -17,12 +17,12 @@ use crate::types::planted::{Bug, planted};
 /// The keys that a caller may access. The default is all keys. Whether the caller may read or write
 /// at all is decided elsewhere.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Scope(Option<Arc<Prefixes>>);
+pub struct Scope(Option<Arc<AllowedRanges>>);
 
 /// The ranges that a limited caller may read and write. For a user with roles, they need not be
 /// prefixes.
 #[derive(Debug, PartialEq, Eq)]
-struct Prefixes {
+struct AllowedRanges {
     readable: Vec<KeyRange>,
     writable: Vec<KeyRange>,
 }
@@ -55,15 +55,15 @@ impl Scope {
         let ranges = prefixes.iter().chain(read_prefixes).cloned().map(KeyRange::prefix);
         let readable: Vec<KeyRange> = ranges.collect();
         let writable = readable.iter().take(prefixes.len()).cloned().collect();
-        Self(Some(Arc::new(Prefixes { readable, writable })))
+        Self(Some(Arc::new(AllowedRanges { readable, writable })))
     }
 
     /// Returns the scope for the ranges of a user's roles. A request may span ranges that overlap
     /// or are adjacent.
     pub(super) fn of_ranges(readable: Vec<KeyRange>, writable: Vec<KeyRange>) -> Self {
-        let [readable, writable] = [readable, writable].map(with_unions);
+        let [readable, writable] = [readable, writable].map(with_merged_ranges);
         let is_limited = !covers_all_keys(&readable) || !covers_all_keys(&writable);
-        Self(is_limited.then(|| Arc::new(Prefixes { readable, writable })))
+        Self(is_limited.then(|| Arc::new(AllowedRanges { readable, writable })))
     }
 
     /// Returns whether the scope can read at least one key, and whether it can write at least one.
@@ -103,8 +103,8 @@ impl Scope {
     pub fn includes(&self, other: &Self) -> bool {
         let Some(own) = &self.0 else { return true };
         let Some(other) = &other.0 else { return false };
-        other.readable.iter().all(|keys| covers(&own.readable, keys))
-            && other.writable.iter().all(|keys| covers(&own.writable, keys))
+        other.readable.iter().all(|keys| any_range_covers(&own.readable, keys))
+            && other.writable.iter().all(|keys| any_range_covers(&own.writable, keys))
     }
 
     /// Checks a read or a watch of `keys`.
@@ -127,7 +127,7 @@ impl Scope {
     #[doc(hidden)]
     #[must_use]
     pub fn refused_keys(&self, txn: &Txn) -> Option<KeyRange> {
-        self.0.as_ref()?.first_refusal(txn).map(|(_, keys)| keys)
+        self.0.as_ref()?.first_disallowed_range(txn).map(|(_, keys)| keys)
     }
 
     /// Checks a lookup. The caller must also check the result, with [`Self::check_found`].
@@ -209,38 +209,42 @@ impl Scope {
     }
 }
 
-impl Prefixes {
+impl AllowedRanges {
     fn check_read(&self, keys: &KeyRange) -> Result<(), OutOfScope> {
-        if covers(&self.readable, keys) { Ok(()) } else { Err(OutOfScope::Read) }
+        if any_range_covers(&self.readable, keys) { Ok(()) } else { Err(OutOfScope::Read) }
     }
 
     fn check_write(&self, keys: &KeyRange) -> Result<(), OutOfScope> {
-        if covers(&self.writable, keys) { Ok(()) } else { Err(OutOfScope::Write) }
+        if any_range_covers(&self.writable, keys) { Ok(()) } else { Err(OutOfScope::Write) }
     }
 
     /// Checks a put or a delete. Returning the previous versions also needs read permission.
-    fn check_change(&self, keys: &KeyRange, returns_previous: bool) -> Result<(), OutOfScope> {
+    fn check_put_or_delete(
+        &self,
+        keys: &KeyRange,
+        returns_previous: bool,
+    ) -> Result<(), OutOfScope> {
         self.check_write(keys)?;
         let reads = returns_previous && !planted(Bug::PreviousWithoutRead);
         if reads { self.check_read(keys) } else { Ok(()) }
     }
 
     fn check_txn(&self, txn: &Txn) -> Result<(), OutOfScope> {
-        self.first_refusal(txn).map_or(Ok(()), |(why, _)| Err(why))
+        self.first_disallowed_range(txn).map_or(Ok(()), |(why, _)| Err(why))
     }
 
     /// Returns the first range in `txn` that is not allowed, with the reason. Both branches count.
-    fn first_refusal(&self, txn: &Txn) -> Option<(OutOfScope, KeyRange)> {
+    fn first_disallowed_range(&self, txn: &Txn) -> Option<(OutOfScope, KeyRange)> {
         let read = |keys| Some((self.check_read(keys).err()?, keys.clone()));
         let change = |keys: &KeyRange, returns_previous| {
-            Some((self.check_change(keys, returns_previous).err()?, keys.clone()))
+            Some((self.check_put_or_delete(keys, returns_previous).err()?, keys.clone()))
         };
         txn.compares.iter().find_map(|compare| read(&compare.keys)).or_else(|| {
             txn.then.iter().chain(&txn.or_else).find_map(|op| match op {
                 Op::Range(range) => read(&range.keys),
                 Op::Put(put) => change(&KeyRange::One(put.key.clone()), put.returns_previous),
                 Op::Delete(delete) => change(&delete.keys, delete.returns_previous),
-                Op::Txn(txn) => self.first_refusal(txn),
+                Op::Txn(txn) => self.first_disallowed_range(txn),
             })
         })
     }
@@ -279,7 +283,7 @@ fn attaches_lease(txn: &Txn, is_wanted: &impl Fn(LeaseId) -> bool) -> bool {
 }
 
 /// Whether a single one of `ranges` contains all of `keys`.
-fn covers(ranges: &[KeyRange], keys: &KeyRange) -> bool {
+fn any_range_covers(ranges: &[KeyRange], keys: &KeyRange) -> bool {
     ranges.iter().any(|range| {
         range.contains(keys.first())
             && match (range, keys) {
@@ -291,7 +295,7 @@ fn covers(ranges: &[KeyRange], keys: &KeyRange) -> bool {
 }
 
 fn covers_all_keys(ranges: &[KeyRange]) -> bool {
-    covers(ranges, &KeyRange::prefix(Bytes::new()))
+    any_range_covers(ranges, &KeyRange::prefix(Bytes::new()))
 }
 
 /// Returns the prefix whose keys are exactly those of `range`, if there is such a prefix.
@@ -300,9 +304,9 @@ fn as_prefix(range: &KeyRange) -> Option<&Bytes> {
     [range.first(), &EMPTY].into_iter().find(|prefix| KeyRange::prefix((*prefix).clone()) == *range)
 }
 
-/// Returns `ranges` plus the union of each group of overlapping or adjacent ranges. [`covers`]
-/// tests one range at a time, so it needs the unions.
-fn with_unions(mut ranges: Vec<KeyRange>) -> Vec<KeyRange> {
+/// Returns `ranges` plus the union of each group of overlapping or adjacent ranges.
+/// [`any_range_covers`] tests one range at a time, so it needs the unions.
+fn with_merged_ranges(mut ranges: Vec<KeyRange>) -> Vec<KeyRange> {
     ranges.sort_by(|one, other| one.first().cmp(other.first()));
     // Each union is a first key and an exclusive end, where `None` means unbounded.
     let mut unions: Vec<(Bytes, Option<Bytes>)> = Vec::new();

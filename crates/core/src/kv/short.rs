@@ -3,12 +3,12 @@
 use super::{Content, KeyRange, Lookup, Op, Range, SortBy, Store, Txn};
 
 /// The maximum number of keys or leases that a short lookup visits.
-const VISITS_MAX: usize = 256;
+const SHORT_LOOKUP_VISITS_MAX: usize = 256;
 
 /// How many more keys a short lookup may visit, and how many more bytes it may return.
 struct LookupBudget {
-    visits: usize,
-    bytes: usize,
+    visits_left: usize,
+    result_bytes_left: usize,
 }
 
 impl Store {
@@ -16,14 +16,15 @@ impl Store {
     /// The check stops at these limits, so it is cheap itself.
     #[must_use]
     pub fn is_short(&self, lookup: &Lookup, bytes_max: usize) -> bool {
-        let mut budget = LookupBudget { visits: VISITS_MAX, bytes: bytes_max };
+        let mut budget =
+            LookupBudget { visits_left: SHORT_LOOKUP_VISITS_MAX, result_bytes_left: bytes_max };
         let fits = match lookup {
             Lookup::Range(range) => budget.charge_range(self, range),
             Lookup::Txn(txn) | Lookup::LargeTxn(_, txn) => budget.charge_txn(self, txn),
             Lookup::Lease(id) => {
                 self.leases.keys(*id).try_for_each(|key| budget.charge_key(key.as_bytes().len()))
             }
-            Lookup::Leases => return self.leases.len() <= VISITS_MAX,
+            Lookup::Leases => return self.leases.len() <= SHORT_LOOKUP_VISITS_MAX,
             Lookup::Size => return true,
             Lookup::Hash(_) | Lookup::Users(..) => return false,
             Lookup::WithPass(_, lookup) => return self.is_short(lookup, bytes_max),
@@ -68,8 +69,8 @@ impl LookupBudget {
 
     /// Charges for one visited key that adds `bytes` to the result.
     fn charge_key(&mut self, bytes: usize) -> Option<()> {
-        self.visits = self.visits.checked_sub(1)?;
-        self.bytes = self.bytes.checked_sub(bytes)?;
+        self.visits_left = self.visits_left.checked_sub(1)?;
+        self.result_bytes_left = self.result_bytes_left.checked_sub(bytes)?;
         Some(())
     }
 }

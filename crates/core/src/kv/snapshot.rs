@@ -4,7 +4,7 @@ use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 use std::{fmt, iter, mem};
 
-use super::leases::{Due, Lease, Leases};
+use super::leases::{Lease, LeaseDeadline, Leases};
 use super::users::{Login, Table, Users};
 use super::versions;
 use super::{Entry, LeaseId, Limits, Quota, Store, TTL_SECONDS_MAX, Tick};
@@ -12,10 +12,10 @@ use crate::types::Revision;
 use crate::types::planted::{Bug, planted};
 
 /// A piece of entries is closed once its entries take this many bytes.
-const PIECE_BYTES: usize = 256 << 10;
+const TARGET_PIECE_BYTES: usize = 256 << 10;
 
 /// The maximum number of leases in a piece.
-const PIECE_LEASES: usize = 4096;
+const LEASES_PER_PIECE_MAX: usize = 4096;
 
 /// One part of a store's snapshot. The first piece is a `Beginning`, and the others must be
 /// restored in the order in which they were produced.
@@ -73,15 +73,15 @@ impl Store {
         let mut last = None;
         let leases = iter::from_fn(move || {
             let states: Vec<_> = leases
-                .after(last)
-                .take(PIECE_LEASES)
-                .map(|(id, lease)| state_of(id, lease))
+                .leases_after(last)
+                .take(LEASES_PER_PIECE_MAX)
+                .map(|(id, lease)| lease_snapshot_state(id, lease))
                 .collect();
             last = Some(states.last()?.id);
             Some(Piece::Leases(states))
         });
         let mut entries = self.versions.clone().into_entries();
-        let entries = iter::from_fn(move || next_piece(&mut entries));
+        let entries = iter::from_fn(move || next_entries_piece(&mut entries));
         let beginning = iter::once(Piece::Beginning(self.beginning()));
         let head = beginning.chain(self.quota.map(Piece::Quota)).chain(self.users.pieces());
         let head = head.chain(self.has_own_id.then_some(Piece::OwnId));
@@ -117,10 +117,10 @@ impl fmt::Debug for Pieces {
 }
 
 /// Collects the next entries into one piece. Returns `None` when no entry is left.
-fn next_piece(entries: &mut impl Iterator<Item = Entry>) -> Option<Piece> {
+fn next_entries_piece(entries: &mut impl Iterator<Item = Entry>) -> Option<Piece> {
     let mut taken = Vec::new();
     let mut bytes = 0;
-    while bytes < PIECE_BYTES
+    while bytes < TARGET_PIECE_BYTES
         && let Some(entry) = entries.next()
     {
         bytes += entry.bytes();
@@ -129,10 +129,10 @@ fn next_piece(entries: &mut impl Iterator<Item = Entry>) -> Option<Piece> {
     (!taken.is_empty()).then_some(Piece::Entries(taken))
 }
 
-fn state_of(id: LeaseId, lease: &Lease) -> LeaseState {
-    let (ends_us, begins) = match lease.due {
-        Due::Tick(number) => (None, number),
-        Due::Time(at) => (Some(at), 0),
+fn lease_snapshot_state(id: LeaseId, lease: &Lease) -> LeaseState {
+    let (ends_us, begins) = match lease.deadline {
+        LeaseDeadline::Tick(number) => (None, number),
+        LeaseDeadline::Time(at) => (Some(at), 0),
     };
     LeaseState { id, ttl: lease.ttl, ends_us, begins }
 }
@@ -192,8 +192,8 @@ impl Restoring {
             return None;
         }
         if ends_us.is_some() || !planted(Bug::ForgetNewLeases) {
-            let due = ends_us.map_or(Due::Tick(begins), Due::Time);
-            self.leases.set(id, Lease { ttl, due });
+            let due = ends_us.map_or(LeaseDeadline::Tick(begins), LeaseDeadline::Time);
+            self.leases.insert_or_replace(id, Lease { ttl, deadline: due });
         }
         Some(())
     }

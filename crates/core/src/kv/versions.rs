@@ -14,9 +14,9 @@ use crate::types::planted::{Bug, planted};
 
 /// The current keys, their older versions, and the changes of each revision.
 ///
-/// A compaction only moves `compacted`. The data that it leaves behind in `older` and `changes` is
-/// freed in steps, at a pace that differs between learners. So no result, size or snapshot may
-/// depend on whether that data is still there.
+/// A compaction only moves `compacted`. The data that it leaves behind in `superseded` and
+/// `changes` is freed in steps, at a pace that differs between learners. So no result, size or
+/// snapshot may depend on whether that data is still there.
 #[derive(Debug, Clone)]
 pub(super) struct Versions {
     revision: Revision,
@@ -25,16 +25,16 @@ pub(super) struct Versions {
     /// The newest version of each key that exists.
     newest: OrdMap<Key, Entry>,
     /// Versions that were replaced, and deletions, by the revision that wrote them.
-    older: OrdMap<(Key, Revision), Entry>,
+    superseded: OrdMap<(Key, Revision), Entry>,
     /// The changes of each revision, in order.
     changes: History,
     /// How many steps [`Versions::free`] has already spent on the oldest revision in `changes`.
-    freed_steps: usize,
+    freeing_steps_in_oldest_revision: usize,
     /// Memory that `newest` takes, in bytes.
     bytes: u64,
     /// The wrapping sum of the digests of the entries in `newest`.
-    sum: u64,
-    dropped: Dropped,
+    digest_sum: u64,
+    freed_memory: FreedMemory,
 }
 
 impl PartialEq for Versions {
@@ -52,9 +52,9 @@ impl Eq for Versions {}
 /// How much memory of old versions this store has released since it was loaded. This is not part of
 /// the replicated state, and is ignored when stores are compared.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Dropped {
+pub(super) struct FreedMemory {
     /// The revision at which the store was loaded.
-    pub(super) since: Revision,
+    pub(super) loaded_at_revision: Revision,
     pub(super) bytes: u64,
 }
 
@@ -64,12 +64,12 @@ impl Default for Versions {
             revision: Revision::FIRST,
             compacted: Revision::ZERO,
             newest: OrdMap::new(),
-            older: OrdMap::new(),
+            superseded: OrdMap::new(),
             changes: History::default(),
-            freed_steps: 0,
+            freeing_steps_in_oldest_revision: 0,
             bytes: 0,
-            sum: 0,
-            dropped: Dropped::default(),
+            digest_sum: 0,
+            freed_memory: FreedMemory::default(),
         }
     }
 }
@@ -92,7 +92,7 @@ impl Versions {
 
     /// The sum of the digests of all keys.
     pub(super) const fn sum(&self) -> u64 {
-        self.sum
+        self.digest_sum
     }
 
     /// Memory that the history takes, in bytes.
@@ -103,7 +103,7 @@ impl Versions {
 
     /// Returns a counter whose increase across a request is the number of bytes that the request
     /// added to the keys and the history together.
-    pub(super) const fn grown_bytes(&self) -> u64 {
+    pub(super) const fn growth_counter_bytes(&self) -> u64 {
         self.bytes + self.changes.added_bytes()
     }
 
@@ -133,8 +133,8 @@ impl Versions {
     }
 
     /// Returns how much memory this store has released since it was loaded.
-    pub(super) const fn dropped(&self) -> Dropped {
-        self.dropped
+    pub(super) const fn freed_memory(&self) -> FreedMemory {
+        self.freed_memory
     }
 
     /// How many keys there are.
@@ -148,7 +148,7 @@ impl Versions {
         if newest.is_some_and(|entry| entry.modified() <= at) || at >= self.revision {
             return newest;
         }
-        self.older_version(&(Key::new(key), at)).filter(|entry| !entry.is_deletion())
+        self.superseded_version_at(&(Key::new(key), at)).filter(|entry| !entry.is_deletion())
     }
 
     /// The version that `entry` has replaced, unless there was none or it is compacted.
@@ -163,7 +163,7 @@ impl Versions {
     pub(super) fn versions_of(&self, key: Key, at: Revision) -> impl Iterator<Item = &Entry> {
         let version_at = move |at: Revision| {
             let newest = self.newest.get(&key).filter(|entry| entry.modified() <= at);
-            let entry = newest.or_else(|| self.older_version(&(key.clone(), at)))?;
+            let entry = newest.or_else(|| self.superseded_version_at(&(key.clone(), at)))?;
             let is_kept = entry.modified() > self.compacted
                 || self.get(key.as_bytes(), self.compacted).map(Entry::modified)
                     == Some(entry.modified());
@@ -188,7 +188,7 @@ impl Versions {
         }
         // Merge the two maps key by key. If either side looked ahead for its next version at that
         // revision, each page of a read could walk the whole rest of the range.
-        let mut older = self.older_keys(keys).peekable();
+        let mut older = self.keys_with_superseded_versions(keys).peekable();
         let mut newest = newest.peekable();
         let versions = iter::from_fn(move || {
             let key =
@@ -196,7 +196,7 @@ impl Versions {
             let has_older = older.next_if(|older_key| *older_key == key).is_some();
             let current =
                 newest.next_if(|entry| entry.key() == key).filter(|entry| entry.modified() <= at);
-            let earlier = || has_older.then(|| self.older_version(&(key.clone(), at)))?;
+            let earlier = || has_older.then(|| self.superseded_version_at(&(key.clone(), at)))?;
             Some(current.or_else(earlier))
         });
         Box::new(versions.flatten().filter(|entry| !entry.is_deletion()))
@@ -227,12 +227,12 @@ impl Versions {
                 predates_history(entry) && (is_all_needed || needed() == Some(entry.modified()))
             };
             let older: Vec<_> =
-                self.older.values().filter(|entry| is_needed(entry)).cloned().collect();
+                self.superseded.values().filter(|entry| is_needed(entry)).cloned().collect();
             let newest = self.newest.into_iter().map(|(_, entry)| entry).filter(predates_history);
             newest.chain(older).chain(self.changes.into_entries(compacted))
         };
-        // Collecting `older` walks the whole history, so defer it to the thread that consumes the
-        // iterator.
+        // Collecting `superseded` walks the whole history, so defer it to the thread that consumes
+        // the iterator.
         iter::once_with(entries).flatten()
     }
 
@@ -268,22 +268,27 @@ impl Versions {
         assert!(revision >= self.revision, "revisions only rise");
         self.revision = revision;
         let mut replaced_bytes = 0;
-        let fits_history = History::min_bytes_of(&changes) <= history_bytes_max;
+        let fits_history = History::history_bytes_lower_bound(&changes) <= history_bytes_max;
         for change in &changes {
             let replaced = self.apply_to_newest(change.clone());
             if let Some(before) = &replaced {
                 replaced_bytes += bytes_of(before);
                 if fits_history {
-                    self.store_older((before.key().clone(), before.modified()), before.clone());
+                    self.store_superseded(
+                        (before.key().clone(), before.modified()),
+                        before.clone(),
+                    );
                 } else {
-                    self.dropped.bytes += bytes_of(before);
+                    self.freed_memory.bytes += bytes_of(before);
                 }
             }
             if change.is_deletion() {
-                // In `older`, a deletion only serves to hide the versions before it.
+                // In `superseded`, a deletion only serves to hide the versions before it.
                 let position = (change.key().clone(), revision);
-                if fits_history && replaced.is_some() || self.older_version(&position).is_some() {
-                    self.store_older(position, change.clone());
+                if fits_history && replaced.is_some()
+                    || self.superseded_version_at(&position).is_some()
+                {
+                    self.store_superseded(position, change.clone());
                 }
             }
             observe(change, replaced);
@@ -298,26 +303,26 @@ impl Versions {
             self.newest.remove(&key)
         } else {
             self.bytes += bytes_of(&entry);
-            self.sum = self.sum.wrapping_add(entry.digest());
+            self.digest_sum = self.digest_sum.wrapping_add(entry.digest());
             self.newest.insert(key, entry)
         }?;
         self.bytes -= bytes_of(&before);
         // Recompute the digest. A stored digest would be faster, but would hide corruption that a
         // write copies from the old version into the new one.
-        self.sum = self.sum.wrapping_sub(before.digest());
+        self.digest_sum = self.digest_sum.wrapping_sub(before.digest());
         Some(before)
     }
 
-    /// Stores a replaced version or a deletion in `older`.
-    fn store_older(&mut self, position: (Key, Revision), entry: Entry) {
-        let replaced = self.older.insert(position, entry);
+    /// Stores a replaced version or a deletion in `superseded`.
+    fn store_superseded(&mut self, position: (Key, Revision), entry: Entry) {
+        let replaced = self.superseded.insert(position, entry);
         assert!(replaced.is_none(), "a revision changes a key once");
     }
 
-    /// Removes a version from `older`, and counts its memory as released.
-    fn free_older(&mut self, position: &(Key, Revision)) {
-        if let Some(entry) = self.older.remove(position) {
-            self.dropped.bytes += bytes_of(&entry);
+    /// Removes a version from `superseded`, and counts its memory as released.
+    fn free_superseded(&mut self, position: &(Key, Revision)) {
+        if let Some(entry) = self.superseded.remove(position) {
+            self.freed_memory.bytes += bytes_of(&entry);
         }
     }
 
@@ -333,7 +338,7 @@ impl Versions {
             Ordering::Less => true,
             // A watch may still begin at this revision, so its own changes stay, including
             // deletions. Only the versions that they replaced can be freed.
-            Ordering::Equal => self.freed_steps < oldest.entries.len(),
+            Ordering::Equal => self.freeing_steps_in_oldest_revision < oldest.entries.len(),
             Ordering::Greater => false,
         })
     }
@@ -343,18 +348,18 @@ impl Versions {
     pub(super) fn free(&mut self, steps: u64) {
         for _ in 0..steps {
             let Some(oldest) = self.changes.oldest().filter(|_| self.has_unfreed()) else { return };
-            let step = self.freed_steps;
+            let step = self.freeing_steps_in_oldest_revision;
             let length = oldest.entries.len();
             let change = oldest.entries.get(step % length).expect("a revision has changes").clone();
-            self.freed_steps += 1;
+            self.freeing_steps_in_oldest_revision += 1;
             if step < length {
                 self.free_replaced(&change);
             } else if change.is_deletion() {
-                self.free_older(&(change.key().clone(), change.modified()));
+                self.free_superseded(&(change.key().clone(), change.modified()));
             }
-            if self.freed_steps == 2 * length {
+            if self.freeing_steps_in_oldest_revision == 2 * length {
                 self.changes.pop();
-                self.freed_steps = 0;
+                self.freeing_steps_in_oldest_revision = 0;
             }
         }
     }
@@ -366,22 +371,25 @@ impl Versions {
             return;
         }
         let before = (change.key().clone(), change.modified().previous());
-        if let Some(replaced) = self.older_version(&before).map(Entry::modified) {
-            self.free_older(&(before.0, replaced));
+        if let Some(replaced) = self.superseded_version_at(&before).map(Entry::modified) {
+            self.free_superseded(&(before.0, replaced));
         }
     }
 
-    /// Returns the newest entry in `older` for the given key, at or before the given revision.
-    fn older_version(&self, position: &(Key, Revision)) -> Option<&Entry> {
-        let ((key, _), entry) = self.older.get_prev(position)?;
+    /// Returns the newest entry in `superseded` for the given key, at or before the given revision.
+    fn superseded_version_at(&self, position: &(Key, Revision)) -> Option<&Entry> {
+        let ((key, _), entry) = self.superseded.get_prev(position)?;
         (*key == position.0).then_some(entry)
     }
 
     /// The keys in `keys` that have older versions, in order.
-    fn older_keys<'a>(&'a self, keys: &'a KeyRange) -> impl Iterator<Item = &'a Key> {
+    fn keys_with_superseded_versions<'a>(
+        &'a self,
+        keys: &'a KeyRange,
+    ) -> impl Iterator<Item = &'a Key> {
         let mut next = (Key::new(keys.first()), Revision::ZERO);
         iter::from_fn(move || {
-            let ((key, _), _) = self.older.get_next(&next)?;
+            let ((key, _), _) = self.superseded.get_next(&next)?;
             // Steps over all versions of this key, which may be many.
             next = (key.clone(), Revision::new(u64::MAX));
             keys.contains(key.as_bytes()).then_some(key)
@@ -398,7 +406,7 @@ pub(super) struct Restoring {
     /// The newest revision of the snapshot.
     revision: Revision,
     /// The lowest revision that the next changes may have.
-    next: Revision,
+    next_revision_min: Revision,
     /// The changes that have been collected so far for the current revision.
     changes: Vec<Entry>,
 }
@@ -407,7 +415,8 @@ impl Restoring {
     /// Returns `None` if these revisions contradict each other.
     pub(super) fn new(revision: Revision, compacted: Revision) -> Option<Self> {
         let versions = Versions { compacted, ..Versions::default() };
-        let restoring = Self { versions, revision, next: compacted, changes: Vec::new() };
+        let restoring =
+            Self { versions, revision, next_revision_min: compacted, changes: Vec::new() };
         (compacted <= revision && revision > Revision::ZERO).then_some(restoring)
     }
 
@@ -423,7 +432,8 @@ impl Restoring {
         }
         // A version from before the history must precede all changes, and be the only one of its
         // key.
-        let has_changes = !self.changes.is_empty() || self.next > self.versions.compacted;
+        let has_changes =
+            !self.changes.is_empty() || self.next_revision_min > self.versions.compacted;
         (!has_changes && !entry.is_deletion() && self.versions.apply_to_newest(entry).is_none())
             .then_some(())
     }
@@ -434,10 +444,13 @@ impl Restoring {
         let changes = mem::take(&mut self.changes);
         let Some(revision) = changes.first().map(Entry::modified) else { return Some(()) };
         let keys: BTreeSet<&Key> = changes.iter().map(Entry::key).collect();
-        if revision < self.next || revision > self.revision || keys.len() < changes.len() {
+        if revision < self.next_revision_min
+            || revision > self.revision
+            || keys.len() < changes.len()
+        {
             return None;
         }
-        self.next = revision.next();
+        self.next_revision_min = revision.next();
         self.versions.revision = revision;
         self.versions.commit(revision, changes, u64::MAX, |_, _| {});
         Some(())
@@ -447,7 +460,7 @@ impl Restoring {
     pub(super) fn finish(mut self) -> Option<Versions> {
         self.commit()?;
         self.versions.revision = self.revision;
-        self.versions.dropped.since = self.revision;
+        self.versions.freed_memory.loaded_at_revision = self.revision;
         Some(self.versions)
     }
 }

@@ -7,7 +7,7 @@ use crate::types::planted::{Bug, planted};
 
 /// The maximum number of revisions that one read of events visits. This bounds the work for a watch
 /// whose keys rarely change, and the next call continues from there.
-const REVISIONS_MAX: usize = 10_000;
+const REVISIONS_PER_READ_MAX: usize = 10_000;
 
 /// A filter that selects the events of a watch.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -104,7 +104,7 @@ impl Watch {
             let wanted: Vec<Event> = changes
                 .iter()
                 .filter(|entry| self.wants(entry))
-                .map(|entry| self.event(versions, entry))
+                .map(|entry| self.event_for_entry(versions, entry))
                 .collect();
             bytes += wanted.iter().map(Event::bytes).sum::<usize>();
             if planted(Bug::SplitRevision) && bytes > bytes_max {
@@ -112,7 +112,7 @@ impl Watch {
                 next = revision.next();
                 break;
             }
-            if revisions_read == REVISIONS_MAX || bytes > bytes_max && !events.is_empty() {
+            if revisions_read == REVISIONS_PER_READ_MAX || bytes > bytes_max && !events.is_empty() {
                 next = revision;
                 break;
             }
@@ -122,7 +122,7 @@ impl Watch {
         Ok(Events { events, next, through })
     }
 
-    fn event(&self, versions: &Versions, entry: &Entry) -> Event {
+    fn event_for_entry(&self, versions: &Versions, entry: &Entry) -> Event {
         let previous = if self.with_previous { versions.previous(entry) } else { None };
         Event { entry: entry.clone(), previous: previous.cloned() }
     }

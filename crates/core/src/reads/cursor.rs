@@ -10,7 +10,7 @@ use crate::kv::{Extent, Range};
 use crate::types::planted::{Bug, planted};
 
 /// How many times in a row learners may fail without delivering a new byte.
-const FAILURES_MAX: u32 = 3;
+const FAILURES_WITHOUT_PROGRESS_MAX: u32 = 3;
 
 /// The response cannot be completed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,20 +34,20 @@ pub struct Cursor {
     /// The range, pinned to the revision of the response.
     range: Range,
     /// The size of the whole response, in bytes.
-    bytes: u64,
+    response_bytes: u64,
     /// The total size of the parts that have not begun, in bytes.
-    bytes_left: u64,
+    unstarted_parts_bytes: u64,
     /// How many parts have begun.
     parts_begun: u64,
     /// The length of the current part, in bytes.
-    length: usize,
+    part_length: usize,
     /// How many bytes of the current part have been passed to the caller.
-    passed_bytes: usize,
+    part_bytes_delivered: usize,
     /// How many bytes of the current part the current learner has sent. `None` until it has sent
-    /// the length. After a failover, this starts below `passed_bytes`.
-    received_bytes: Option<usize>,
+    /// the length. After a failover, this starts below `part_bytes_delivered`.
+    part_bytes_received: Option<usize>,
     /// The failures since the last new byte.
-    failures: u32,
+    failures_without_progress: u32,
 }
 
 impl Cursor {
@@ -59,34 +59,34 @@ impl Cursor {
         }
         Self {
             range,
-            bytes,
-            bytes_left: bytes,
+            response_bytes: bytes,
+            unstarted_parts_bytes: bytes,
             parts_begun: 0,
-            length: 0,
-            passed_bytes: 0,
-            received_bytes: None,
-            failures: 0,
+            part_length: 0,
+            part_bytes_delivered: 0,
+            part_bytes_received: None,
+            failures_without_progress: 0,
         }
     }
 
     /// Whether the last part has begun.
     #[must_use]
     pub const fn has_begun_all(&self) -> bool {
-        self.bytes_left == 0
+        self.unstarted_parts_bytes == 0
     }
 
     /// How many bytes of the current part the caller has not received yet.
     #[must_use]
     pub const fn left_in_part(&self) -> usize {
-        self.length - self.passed_bytes
+        self.part_length - self.part_bytes_delivered
     }
 
     /// Returns what must be read from the learner next.
     #[must_use]
     pub const fn need(&self) -> Need {
-        match self.received_bytes {
-            Some(received_bytes) if received_bytes < self.length => {
-                Need::Bytes(self.length - received_bytes)
+        match self.part_bytes_received {
+            Some(received_bytes) if received_bytes < self.part_length => {
+                Need::Bytes(self.part_length - received_bytes)
             }
             Some(_) | None => Need::Length,
         }
@@ -99,16 +99,17 @@ impl Cursor {
     pub fn on_length(&mut self, length: usize) -> Result<(), Aborted> {
         if self.left_in_part() == 0 && length > 0 {
             let bytes = u64::try_from(length).map_err(|_| Aborted)?;
-            self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or(Aborted)?;
+            self.unstarted_parts_bytes =
+                self.unstarted_parts_bytes.checked_sub(bytes).ok_or(Aborted)?;
             self.parts_begun += 1;
-            self.length = length;
-            self.passed_bytes = 0;
-        } else if length != self.length || length == 0 {
+            self.part_length = length;
+            self.part_bytes_delivered = 0;
+        } else if length != self.part_length || length == 0 {
             // A learner that resumes must repeat the unfinished part with the same length, and no
             // part is empty.
             return Err(Aborted);
         }
-        self.received_bytes = Some(0);
+        self.part_bytes_received = Some(0);
         Ok(())
     }
 
@@ -118,13 +119,13 @@ impl Cursor {
     /// # Panics
     /// When these bytes were not [needed](Self::need).
     pub fn on_chunk(&mut self, mut chunk: Bytes) -> Bytes {
-        let before = self.received_bytes.expect("the length of a part comes first");
-        assert!(before + chunk.len() <= self.length, "a chunk lies within its part");
-        self.received_bytes = Some(before + chunk.len());
-        chunk.advance(chunk.len().min(self.passed_bytes - before));
-        self.passed_bytes += chunk.len();
+        let before = self.part_bytes_received.expect("the length of a part comes first");
+        assert!(before + chunk.len() <= self.part_length, "a chunk lies within its part");
+        self.part_bytes_received = Some(before + chunk.len());
+        chunk.advance(chunk.len().min(self.part_bytes_delivered - before));
+        self.part_bytes_delivered += chunk.len();
         if !chunk.is_empty() {
-            self.failures = 0;
+            self.failures_without_progress = 0;
         }
         chunk
     }
@@ -136,11 +137,13 @@ impl Cursor {
     /// # Errors
     /// When learners have failed too many times in a row.
     pub fn on_failure(&mut self) -> Result<(Range, u64), Aborted> {
-        self.failures += 1;
-        self.received_bytes = None;
+        self.failures_without_progress += 1;
+        self.part_bytes_received = None;
         let repeats_part = self.left_in_part() > 0 && !planted(Bug::SkipPart);
         let skipped = self.parts_begun - u64::from(repeats_part);
-        (self.failures <= FAILURES_MAX).then(|| (self.range.clone(), skipped)).ok_or(Aborted)
+        (self.failures_without_progress <= FAILURES_WITHOUT_PROGRESS_MAX)
+            .then(|| (self.range.clone(), skipped))
+            .ok_or(Aborted)
     }
 
     /// Checks the `extent` with which another learner resumes the response.
@@ -148,6 +151,6 @@ impl Cursor {
     /// # Errors
     /// When that learner's response has a different size.
     pub const fn on_resumed(&self, extent: Extent) -> Result<(), Aborted> {
-        if extent.bytes == self.bytes { Ok(()) } else { Err(Aborted) }
+        if extent.bytes == self.response_bytes { Ok(()) } else { Err(Aborted) }
     }
 }

@@ -13,14 +13,14 @@ pub const HEDGE: Duration = Duration::from_millis(250);
 pub const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A probe that takes longer than this counts as having found no quorum.
-const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+const QUORUM_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The pauses before a lagging learner is asked again, in milliseconds. A learner usually lags by
 /// less than a millisecond.
-const LAG_PAUSES_MS: [u64; 3] = [1, 2, 8];
+const LAGGING_LEARNER_RETRY_PAUSES_MS: [u64; 3] = [1, 2, 8];
 
 /// The pause before all learners are asked again, after every learner that responded was lagging.
-const ROUND_PAUSE: Duration = Duration::from_millis(50);
+const PAUSE_BEFORE_ASKING_ALL_AGAIN: Duration = Duration::from_millis(50);
 
 /// How a request reaches a learner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,7 +71,7 @@ impl Read {
 #[derive(Debug, Clone, Copy)]
 pub struct Candidate {
     id: LearnerId,
-    is_up: bool,
+    is_link_up: bool,
     is_local: bool,
     http_state: HttpState,
 }
@@ -92,7 +92,7 @@ impl Candidate {
     /// runs in this process.
     #[must_use]
     pub const fn new(id: LearnerId, is_up: bool, is_local: bool) -> Self {
-        Self { id, is_up, is_local, http_state: HttpState::NotAsked }
+        Self { id, is_link_up: is_up, is_local, http_state: HttpState::NotAsked }
     }
 
     /// The learner's id.
@@ -109,7 +109,7 @@ impl Candidate {
 pub fn in_order(me: NodeId, mut learners: Vec<Candidate>) -> Vec<Candidate> {
     let rotation = usize::from(me.get()) % learners.len().max(1);
     learners.rotate_left(rotation);
-    learners.sort_by_key(|learner| (!learner.is_up, !learner.is_local));
+    learners.sort_by_key(|learner| (!learner.is_link_up, !learner.is_local));
     learners
 }
 
@@ -179,16 +179,16 @@ enum Probe {
 pub struct Search {
     read: Read,
     learners: Vec<Candidate>,
-    began: Instant,
+    began_at: Instant,
     /// The routes that are left in this round.
-    routes: &'static [Route],
+    remaining_routes: &'static [Route],
     /// When the next attempt may begin. `None` while the search must wait for a running attempt.
-    next_at: Option<Instant>,
+    next_attempt_at: Option<Instant>,
     /// An attempt to repeat before any other, because its learner was lagging.
-    retry: Option<Attempt>,
+    attempt_to_retry: Option<Attempt>,
     /// How many responses were below the read's minimum revision.
     lagging_responses: usize,
-    probe: Probe,
+    quorum_probe: Probe,
 }
 
 impl Search {
@@ -198,12 +198,12 @@ impl Search {
         Self {
             read,
             learners,
-            began: now,
-            routes: read.routes,
-            next_at: Some(now),
-            retry: None,
+            began_at: now,
+            remaining_routes: read.routes,
+            next_attempt_at: Some(now),
+            attempt_to_retry: None,
             lagging_responses: 0,
-            probe: Probe::NotBefore(now),
+            quorum_probe: Probe::NotBefore(now),
         }
     }
 
@@ -218,44 +218,45 @@ impl Search {
     pub fn step(&mut self, now: Instant, is_cut_off: bool) -> Step {
         // The learners that a cut-off node can reach may never advance to the read's minimum
         // revision (`floor`), so start again without that minimum.
-        if is_cut_off && self.read.floor > Revision::ZERO && self.next_at.is_some() {
+        if is_cut_off && self.read.floor > Revision::ZERO && self.next_attempt_at.is_some() {
             self.read.floor = Revision::ZERO;
             self.begin_round(now);
         }
-        if self.next_at.is_some_and(|at| at <= now) {
-            if let Some(attempt) = self.retry.take().or_else(|| self.next_attempt()) {
+        if self.next_attempt_at.is_some_and(|at| at <= now) {
+            if let Some(attempt) = self.attempt_to_retry.take().or_else(|| self.next_attempt()) {
                 self.set_http_state(attempt, HttpState::InFlight);
-                self.next_at = (attempt.route == Route::Http).then_some(now + HEDGE);
+                self.next_attempt_at = (attempt.route == Route::Http).then_some(now + HEDGE);
                 return Step::Ask(attempt);
             }
             // The round has no attempt left. Start another if a lagging learner may still catch up,
             // or else wait for the attempts in flight.
             if self.lagging_responses > 0 && self.read.floor > Revision::ZERO {
-                if now.since(self.began) >= self.read.timeout {
+                if now.since(self.began_at) >= self.read.timeout {
                     return Step::Lagging;
                 }
-                self.begin_round(now + ROUND_PAUSE);
+                self.begin_round(now + PAUSE_BEFORE_ASKING_ALL_AGAIN);
             } else if self.learners.iter().any(|learner| learner.http_state == HttpState::InFlight)
             {
-                self.next_at = None;
+                self.next_attempt_at = None;
             } else {
                 return Step::Unanswered;
             }
         }
-        self.wait(now, is_cut_off)
+        self.wait_or_probe_quorum(now, is_cut_off)
     }
 
     /// Handles the end of an attempt. Returns `true` if its response is the result of the read.
     #[must_use]
     pub fn on_reply(&mut self, now: Instant, attempt: Attempt, reply: Reply) -> bool {
         self.set_http_state(attempt, HttpState::Finished);
-        self.next_at = Some(now);
+        self.next_attempt_at = Some(now);
         let takes_any = attempt.route == Route::Http && planted(Bug::StaleHedge);
         match reply {
             Reply::Served(Some(revision)) if revision < self.read.floor && !takes_any => {
-                if let Some(&pause_ms) = LAG_PAUSES_MS.get(self.lagging_responses) {
-                    self.retry = Some(attempt);
-                    self.next_at = Some(now + Duration::from_millis(pause_ms));
+                if let Some(&pause_ms) = LAGGING_LEARNER_RETRY_PAUSES_MS.get(self.lagging_responses)
+                {
+                    self.attempt_to_retry = Some(attempt);
+                    self.next_attempt_at = Some(now + Duration::from_millis(pause_ms));
                 }
                 self.lagging_responses += 1;
             }
@@ -269,24 +270,24 @@ impl Search {
     /// Handles the end of the probe. `lacks_quorum` is false if the learners refused the probe for
     /// any other reason, because the read itself then gets that refusal.
     pub fn on_probe(&mut self, now: Instant, lacks_quorum: bool) {
-        self.probe =
+        self.quorum_probe =
             if lacks_quorum { Probe::FailsAt(now) } else { Probe::NotBefore(now + PROBE_INTERVAL) };
     }
 
     /// Returns the step to take while no attempt can begin. A linearizable read on a node that is
     /// cut off probes for a quorum meanwhile.
-    fn wait(&mut self, now: Instant, is_cut_off: bool) -> Step {
+    fn wait_or_probe_quorum(&mut self, now: Instant, is_cut_off: bool) -> Step {
         let may_probe = self.read.is_linearizable && self.read.timeout > PROBE_INTERVAL;
         if !is_cut_off || !may_probe || planted(Bug::ReadWhileCutOff) {
-            self.probe = Probe::NotBefore(now);
-            return Step::Wait(self.next_at);
+            self.quorum_probe = Probe::NotBefore(now);
+            return Step::Wait(self.next_attempt_at);
         }
-        match self.probe {
+        match self.quorum_probe {
             Probe::NotBefore(at) | Probe::FailsAt(at) if now < at => {
-                Step::Wait(Some(self.next_at.map_or(at, |next| next.min(at))))
+                Step::Wait(Some(self.next_attempt_at.map_or(at, |next| next.min(at))))
             }
             Probe::NotBefore(_) => {
-                self.probe = Probe::FailsAt(now + PROBE_TIMEOUT);
+                self.quorum_probe = Probe::FailsAt(now + QUORUM_PROBE_TIMEOUT);
                 Step::Probe
             }
             Probe::FailsAt(_) => Step::CutOff,
@@ -298,17 +299,17 @@ impl Search {
     fn next_attempt(&mut self) -> Option<Attempt> {
         let Read { slow, timeout, floor, .. } = self.read;
         loop {
-            let (&route, rest) = self.routes.split_first()?;
+            let (&route, rest) = self.remaining_routes.split_first()?;
             let mut untried =
                 self.learners.iter().filter(|learner| learner.http_state == HttpState::NotAsked);
             if route == Route::Http {
-                let next =
-                    untried.min_by_key(|learner| (!learner.is_up, Some(learner.id) == slow))?;
+                let next = untried
+                    .min_by_key(|learner| (!learner.is_link_up, Some(learner.id) == slow))?;
                 return Some(Attempt { learner: next.id, route, timeout, floor });
             }
-            self.routes = rest;
+            self.remaining_routes = rest;
             let has_route = |learner: &Candidate| {
-                if route == Route::Link { learner.is_up } else { learner.is_local }
+                if route == Route::Link { learner.is_link_up } else { learner.is_local }
             };
             if let Some(next) =
                 untried.find(|learner| has_route(learner) && Some(learner.id) != slow)
@@ -325,9 +326,9 @@ impl Search {
 
     /// Starts a new round at `at`. Attempts that are still in flight are not repeated.
     fn begin_round(&mut self, at: Instant) {
-        self.routes = self.read.routes;
-        self.next_at = Some(at);
-        self.retry = None;
+        self.remaining_routes = self.read.routes;
+        self.next_attempt_at = Some(at);
+        self.attempt_to_retry = None;
         for learner in
             self.learners.iter_mut().filter(|learner| learner.http_state == HttpState::Finished)
         {

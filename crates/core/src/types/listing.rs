@@ -8,7 +8,7 @@ use super::{EpochDigest, NodeId, Role};
 
 /// The roles that a listing can hold. The code of a role is its position here plus 1, and code 0
 /// means that the node is not listed.
-const ROLES: [Role; 3] = [Role::Proposer, Role::Acceptor, Role::Learner];
+const ROLES_BY_CODE: [Role; 3] = [Role::Proposer, Role::Acceptor, Role::Learner];
 
 /// The proposers, acceptors and learners of a configuration file, by their ids.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
@@ -48,25 +48,27 @@ impl Listing {
     pub fn role_of(&self, node: NodeId) -> Option<Role> {
         let (offset, shift) = bit_position(node);
         let code = usize::from(self.0.get(offset)? >> shift & 3);
-        ROLES.get(code.checked_sub(1)?).copied()
+        ROLES_BY_CODE.get(code.checked_sub(1)?).copied()
     }
 
     /// The nodes with `role`.
     #[must_use]
     pub fn with_role(&self, role: Role) -> BTreeSet<NodeId> {
-        all_ids().filter(|node| self.role_of(*node) == Some(role)).collect()
+        all_node_ids().filter(|node| self.role_of(*node) == Some(role)).collect()
     }
 
     /// Returns the nodes that have a different role in `other`, or that are in only one of the two
     /// listings.
     pub fn differences(self, other: Self) -> impl Iterator<Item = NodeId> {
-        all_ids().filter(move |node| self.role_of(*node) != other.role_of(*node))
+        all_node_ids().filter(move |node| self.role_of(*node) != other.role_of(*node))
     }
 
     /// Sets the role of `node`. With `None` or the client role, the node is not listed.
     pub fn set(&mut self, node: NodeId, role: Option<Role>) {
-        let code =
-            (1_u8..).zip(ROLES).find(|(_, known)| Some(*known) == role).map_or(0, |(code, _)| code);
+        let code = (1_u8..)
+            .zip(ROLES_BY_CODE)
+            .find(|(_, known)| Some(*known) == role)
+            .map_or(0, |(code, _)| code);
         let (offset, shift) = bit_position(node);
         if let Some(byte) = self.0.get_mut(offset) {
             *byte = *byte & !(3 << shift) | code << shift;
@@ -87,7 +89,7 @@ impl FromIterator<(NodeId, Role)> for Listing {
 impl fmt::Debug for Listing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ids = |role| self.with_role(role).into_iter().map(NodeId::get).collect::<Vec<_>>();
-        f.debug_map().entries(ROLES.map(|role| (role, ids(role)))).finish()
+        f.debug_map().entries(ROLES_BY_CODE.map(|role| (role, ids(role)))).finish()
     }
 }
 
@@ -106,7 +108,7 @@ fn bit_position(node: NodeId) -> (usize, u8) {
     (usize::from(node.get() / 4), node.get() % 4 * 2)
 }
 
-fn all_ids() -> impl Iterator<Item = NodeId> {
+fn all_node_ids() -> impl Iterator<Item = NodeId> {
     (1..=NodeId::MAX).filter_map(|id| NodeId::new(id.into()).ok())
 }
 

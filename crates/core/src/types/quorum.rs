@@ -100,13 +100,13 @@ impl Quorum {
     /// Whether `tally` has enough replies for phase 1.
     #[must_use]
     pub fn is_phase1(&self, tally: &Tally) -> bool {
-        tally.count(self) >= self.phase1
+        tally.count_members_of(self) >= self.phase1
     }
 
     /// Whether `tally` has enough votes for phase 2.
     #[must_use]
     pub fn is_phase2(&self, tally: &Tally) -> bool {
-        tally.count(self) >= self.phase2
+        tally.count_members_of(self) >= self.phase2
     }
 }
 
@@ -139,7 +139,7 @@ impl Tally {
     }
 
     /// Returns how many of the acceptors of `quorum` have replied.
-    fn count(self, quorum: &Quorum) -> usize {
+    fn count_members_of(self, quorum: &Quorum) -> usize {
         quorum.acceptors.iter().filter(|&&acceptor| self.contains(acceptor)).count()
     }
 }

@@ -45,7 +45,7 @@ impl History for Store {
 #[derive(Debug)]
 pub struct Mirror {
     /// The mirror has every change from this revision through `revision`.
-    first: Revision,
+    first_revision: Revision,
     revision: Revision,
     revisions: VecDeque<RevisionEvents>,
     bytes: usize,
@@ -65,7 +65,13 @@ impl Mirror {
     /// of events.
     #[must_use]
     pub const fn after(revision: Revision, bytes_max: usize) -> Self {
-        Self { first: revision.next(), revision, revisions: VecDeque::new(), bytes: 0, bytes_max }
+        Self {
+            first_revision: revision.next(),
+            revision,
+            revisions: VecDeque::new(),
+            bytes: 0,
+            bytes_max,
+        }
     }
 
     /// Appends the `events` up to the revision `through`, skipping revisions that the mirror
@@ -86,40 +92,43 @@ impl Mirror {
             }
         }
         self.revision = self.revision.max(through);
-        self.compact(self.first);
+        self.compact(self.first_revision);
         added
     }
 
     /// Prepends the revisions of `earlier` that precede this mirror's. Does nothing if that would
     /// leave a gap.
     pub fn prepend(&mut self, earlier: Self) {
-        if earlier.revision.next() < self.first {
+        if earlier.revision.next() < self.first_revision {
             return;
         }
-        for written in
-            earlier.revisions.into_iter().rev().filter(|written| written.revision < self.first)
+        for written in earlier
+            .revisions
+            .into_iter()
+            .rev()
+            .filter(|written| written.revision < self.first_revision)
         {
             self.bytes += written.bytes();
             self.revisions.push_front(written);
         }
-        self.first = self.first.min(earlier.first);
-        self.compact(self.first);
+        self.first_revision = self.first_revision.min(earlier.first_revision);
+        self.compact(self.first_revision);
     }
 
     /// Drops the revisions before `to`, and then the oldest revisions until the mirror fits into
     /// its size limit.
     pub fn compact(&mut self, to: Revision) {
-        self.first = self.first.max(to.min(self.revision.next()));
+        self.first_revision = self.first_revision.max(to.min(self.revision.next()));
         while let Some(oldest) = self.revisions.front()
-            && (oldest.revision < self.first || self.bytes > self.bytes_max)
+            && (oldest.revision < self.first_revision || self.bytes > self.bytes_max)
         {
-            self.first = self.first.max(oldest.revision.next());
+            self.first_revision = self.first_revision.max(oldest.revision.next());
             self.bytes -= oldest.bytes();
             self.revisions.pop_front();
         }
     }
 
-    fn from(&self, revision: Revision) -> impl Iterator<Item = &RevisionEvents> {
+    fn revisions_from(&self, revision: Revision) -> impl Iterator<Item = &RevisionEvents> {
         self.revisions
             .range(self.revisions.partition_point(|written| written.revision < revision)..)
     }
@@ -131,16 +140,18 @@ impl History for Mirror {
     }
 
     fn compacted(&self) -> Revision {
-        self.first
+        self.first_revision
     }
 
     fn written_from(&self, from: Revision) -> impl Iterator<Item = (Revision, &[Entry])> {
-        self.from(from).map(|written| (written.revision, &written.entries[..]))
+        self.revisions_from(from).map(|written| (written.revision, &written.entries[..]))
     }
 
     fn with_previous(&self, revision: Revision, entries: &[Entry]) -> Changes {
-        let previous =
-            self.from(revision).take(1).flat_map(|written| written.previous.iter().cloned());
+        let previous = self
+            .revisions_from(revision)
+            .take(1)
+            .flat_map(|written| written.previous.iter().cloned());
         let events = entries.iter().cloned().zip(previous);
         Changes {
             revision,

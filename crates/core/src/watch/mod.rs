@@ -61,6 +61,6 @@ pub use self::piece::{Assembler, Outline, Piece};
 pub use self::settings::Settings;
 
 /// Converts a length to the `u64` in which credit is counted.
-fn bytes(length: usize) -> u64 {
+fn length_as_u64(length: usize) -> u64 {
     u64::try_from(length).unwrap_or(u64::MAX)
 }

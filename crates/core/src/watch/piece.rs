@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::bytes;
+use super::length_as_u64;
 use crate::kv::{Entry, Event};
 use crate::types::Revision;
 
@@ -45,7 +45,7 @@ impl Piece {
     /// The memory that the piece takes, in bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
-        bytes(match self {
+        length_as_u64(match self {
             Self::Begin { .. } | Self::End => 0,
             Self::Events(events) => events.iter().map(Event::bytes).sum(),
             Self::Outline(outline) => outline.event.bytes(),
@@ -64,9 +64,9 @@ impl Outline {
         };
         Self {
             event: without_values,
-            value_len: bytes(entry.value().len()),
+            value_len: length_as_u64(entry.value().len()),
             is_text: str::from_utf8(entry.value()).is_ok(),
-            previous_len: previous.as_ref().map_or(0, |entry| bytes(entry.value().len())),
+            previous_len: previous.as_ref().map_or(0, |entry| length_as_u64(entry.value().len())),
         }
     }
 }
@@ -75,7 +75,7 @@ impl Outline {
 #[derive(Debug, Default)]
 pub struct Assembler {
     outline: Option<Outline>,
-    values: Vec<u8>,
+    received_value_bytes: Vec<u8>,
 }
 
 impl Assembler {
@@ -85,18 +85,18 @@ impl Assembler {
             Piece::Begin { .. } | Piece::End => *self = Self::default(),
             Piece::Events(events) => return events,
             Piece::Outline(outline) => self.outline = Some(outline),
-            Piece::Value(value) => self.values.extend_from_slice(&value),
+            Piece::Value(value) => self.received_value_bytes.extend_from_slice(&value),
         }
-        self.complete().into_iter().collect()
+        self.take_completed_event().into_iter().collect()
     }
 
     /// Returns the outlined event once all bytes of its values have arrived.
-    fn complete(&mut self) -> Option<Event> {
-        let received_bytes = bytes(self.values.len());
+    fn take_completed_event(&mut self) -> Option<Event> {
+        let received_bytes = length_as_u64(self.received_value_bytes.len());
         let Outline { event, value_len, .. } = self.outline.take_if(|outline| {
             outline.value_len.saturating_add(outline.previous_len) <= received_bytes
         })?;
-        let values = std::mem::take(&mut self.values);
+        let values = std::mem::take(&mut self.received_value_bytes);
         let (value, previous) = values.split_at_checked(usize::try_from(value_len).ok()?)?;
         let with_value =
             |entry: Entry, value| Entry::new(entry.key().clone(), *entry.head(), value);

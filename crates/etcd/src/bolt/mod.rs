@@ -46,7 +46,7 @@ pub fn is_database(head: &[u8]) -> bool {
 }
 
 /// Computes the checksum of a meta page, which is FNV-1a.
-fn checksum(bytes: &[u8]) -> u64 {
+fn meta_checksum(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3)
     })

@@ -8,11 +8,11 @@ use bytes::{Buf as _, Bytes};
 
 use super::{
     BRANCH_PAGE, BUCKET_FLAG, ELEMENT_HEADER_BYTES, LEAF_PAGE, MAGIC, META_PAGE, PAGE_BYTES,
-    PAGE_HEADER_BYTES, Pair, checksum,
+    PAGE_HEADER_BYTES, Pair, meta_checksum,
 };
 
 /// The maximum depth of a tree. Real trees are far shallower, so a deeper one is damaged.
-const LEVELS_MAX: usize = 64;
+const TREE_DEPTH_MAX: usize = 64;
 
 /// The size limit of a page with its overflow pages. etcd's own limit for values is far lower.
 const PAGE_BYTES_MAX: usize = 1 << 30;
@@ -39,13 +39,13 @@ pub enum BoltError {
 pub struct Reader<R> {
     file: R,
     page_bytes: usize,
-    root: u64,
+    root_page_id: u64,
     /// How many pages are in use.
-    pages: u64,
+    page_count: u64,
 }
 
 /// The fields of a meta page.
-struct Meta {
+struct MetaPage {
     page_bytes: usize,
     root: u64,
     pages: u64,
@@ -59,17 +59,17 @@ impl<R: Read + Seek> Reader<R> {
     /// # Errors
     /// If the file cannot be read, or is not a bbolt database.
     pub fn open(mut file: R) -> Result<Self, BoltError> {
-        let first = meta_at(&mut file, 0)?;
+        let first = read_meta_page_at(&mut file, 0)?;
         let page_bytes = first.as_ref().map_or(PAGE_BYTES, |meta| meta.page_bytes);
-        let second = meta_at(&mut file, page_bytes)?;
+        let second = read_meta_page_at(&mut file, page_bytes)?;
         let newest = first.into_iter().chain(second).max_by_key(|meta| meta.txid);
-        let Meta { page_bytes, root, pages, .. } = newest.ok_or(BoltError::Foreign)?;
-        Ok(Self { file, page_bytes, root, pages })
+        let MetaPage { page_bytes, root, pages, .. } = newest.ok_or(BoltError::Foreign)?;
+        Ok(Self { file, page_bytes, root_page_id: root, page_count: pages })
     }
 
     /// Returns the minimum length of the file, in bytes, according to its meta page.
     pub fn bytes(&self) -> u64 {
-        self.pages.saturating_mul(u64::try_from(self.page_bytes).unwrap_or(u64::MAX))
+        self.page_count.saturating_mul(u64::try_from(self.page_bytes).unwrap_or(u64::MAX))
     }
 
     /// Returns whether there is a bucket with this name.
@@ -77,7 +77,7 @@ impl<R: Read + Seek> Reader<R> {
     /// # Errors
     /// When the file cannot be read, or is damaged.
     pub fn has_bucket(&mut self, name: &str) -> Result<bool, BoltError> {
-        Ok(!self.bucket(name)?.stack.is_empty())
+        Ok(!self.bucket(name)?.path_from_root.is_empty())
     }
 
     /// Returns an iterator over the pairs of a bucket. A bucket that does not exist counts as
@@ -86,14 +86,18 @@ impl<R: Read + Seek> Reader<R> {
     /// # Errors
     /// When the file cannot be read, or is damaged.
     pub fn bucket(&mut self, name: &str) -> Result<Pairs<'_, R>, BoltError> {
-        let root = self.page(self.root)?;
-        let mut buckets = Pairs { database: self, seen: BTreeSet::new(), stack: vec![(root, 0)] };
+        let root = self.read_page(self.root_page_id)?;
+        let mut buckets = Pairs {
+            database: self,
+            visited_page_ids: BTreeSet::new(),
+            path_from_root: vec![(root, 0)],
+        };
         while let Some((flags, key, value)) = buckets.element()? {
             if flags == BUCKET_FLAG && key == name.as_bytes() {
                 return self.open_bucket(value);
             }
         }
-        Ok(Pairs { database: self, seen: BTreeSet::new(), stack: Vec::new() })
+        Ok(Pairs { database: self, visited_page_ids: BTreeSet::new(), path_from_root: Vec::new() })
     }
 
     /// Opens a bucket, given its value in the root tree. A root page id of 0 means that the
@@ -102,11 +106,19 @@ impl<R: Read + Seek> Reader<R> {
         let damaged = |_| BoltError::Damaged { at: 0 };
         let root = bucket.try_get_u64_le().map_err(damaged)?;
         bucket.try_get_u64_le().map_err(damaged)?;
-        let page = if root == 0 { BoltPage { at: 0, bytes: bucket } } else { self.page(root)? };
-        Ok(Pairs { database: self, seen: BTreeSet::new(), stack: vec![(page, 0)] })
+        let page = if root == 0 {
+            BoltPage { file_offset: 0, bytes: bucket }
+        } else {
+            self.read_page(root)?
+        };
+        Ok(Pairs {
+            database: self,
+            visited_page_ids: BTreeSet::new(),
+            path_from_root: vec![(page, 0)],
+        })
     }
 
-    fn page(&mut self, id: u64) -> Result<BoltPage, BoltError> {
+    fn read_page(&mut self, id: u64) -> Result<BoltPage, BoltError> {
         let length = u64::try_from(self.page_bytes).unwrap_or(u64::MAX);
         let at = id.checked_mul(length).ok_or(BoltError::Damaged { at: 0 })?;
         let damaged = || BoltError::Damaged { at };
@@ -122,7 +134,7 @@ impl<R: Read + Seek> Reader<R> {
         if page.len() < bytes {
             return Err(damaged());
         }
-        Ok(BoltPage { at, bytes: page.into() })
+        Ok(BoltPage { file_offset: at, bytes: page.into() })
     }
 }
 
@@ -135,16 +147,22 @@ fn read_at(file: &mut (impl Read + Seek), at: u64, length: usize) -> io::Result<
 }
 
 /// Reads the meta page at the offset `at`. Returns `None` if it is missing or invalid.
-fn meta_at(file: &mut (impl Read + Seek), at: usize) -> io::Result<Option<Meta>> {
-    const BYTES: usize = 56;
-    let page = read_at(file, u64::try_from(at).unwrap_or(u64::MAX), PAGE_HEADER_BYTES + BYTES + 8)?;
+fn read_meta_page_at(file: &mut (impl Read + Seek), at: usize) -> io::Result<Option<MetaPage>> {
+    const CHECKSUMMED_META_BYTES: usize = 56;
+    let page = read_at(
+        file,
+        u64::try_from(at).unwrap_or(u64::MAX),
+        PAGE_HEADER_BYTES + CHECKSUMMED_META_BYTES + 8,
+    )?;
     let Some((mut head, mut meta)) = page.split_at_checked(PAGE_HEADER_BYTES) else {
         return Ok(None);
     };
-    let Some((described, mut sum)) = meta.split_at_checked(BYTES) else { return Ok(None) };
+    let Some((described, mut sum)) = meta.split_at_checked(CHECKSUMMED_META_BYTES) else {
+        return Ok(None);
+    };
     head.advance(8);
     if head.get_u16_le() != META_PAGE
-        || sum.try_get_u64_le().ok() != Some(checksum(described))
+        || sum.try_get_u64_le().ok() != Some(meta_checksum(described))
         || meta.get_u32_le() != MAGIC
     {
         return Ok(None);
@@ -157,24 +175,24 @@ fn meta_at(file: &mut (impl Read + Seek), at: usize) -> io::Result<Option<Meta>>
     let pages = meta.get_u64_le();
     let txid = meta.get_u64_le();
     let is_possible = (1024..=PAGE_BYTES_MAX).contains(&page_bytes);
-    Ok(is_possible.then_some(Meta { page_bytes, root, pages, txid }))
+    Ok(is_possible.then_some(MetaPage { page_bytes, root, pages, txid }))
 }
 
 /// A page in memory, and its byte offset in the file.
 #[derive(Debug)]
 struct BoltPage {
-    at: u64,
+    file_offset: u64,
     bytes: Bytes,
 }
 
 /// The flags, key and value of an element. In a branch, the value is the id of a page.
-type Element = (u32, Bytes, Bytes);
+type RawElement = (u32, Bytes, Bytes);
 
 impl BoltPage {
     /// Returns whether the page is a branch, and its element with the index `number`. `None` if the
     /// page has fewer elements.
-    fn element(&self, number: usize) -> Result<Option<(bool, Element)>, BoltError> {
-        let damaged = || BoltError::Damaged { at: self.at };
+    fn element(&self, number: usize) -> Result<Option<(bool, RawElement)>, BoltError> {
+        let damaged = || BoltError::Damaged { at: self.file_offset };
         let mut head = self.bytes.get(8..12).ok_or_else(damaged)?;
         let kind = head.get_u16_le();
         let count = head.get_u16_le();
@@ -215,33 +233,33 @@ impl BoltPage {
 pub struct Pairs<'a, R> {
     database: &'a mut Reader<R>,
     /// The path from the root to the current page: each page with the index of its next element.
-    stack: Vec<(BoltPage, usize)>,
+    path_from_root: Vec<(BoltPage, usize)>,
     /// The ids of the pages visited so far. A page that appears twice means that the tree is
     /// damaged.
-    seen: BTreeSet<u64>,
+    visited_page_ids: BTreeSet<u64>,
 }
 
 impl<R: Read + Seek> Pairs<'_, R> {
-    fn element(&mut self) -> Result<Option<Element>, BoltError> {
+    fn element(&mut self) -> Result<Option<RawElement>, BoltError> {
         loop {
-            let levels = self.stack.len();
-            let Some((page, next)) = self.stack.last_mut() else { return Ok(None) };
+            let levels = self.path_from_root.len();
+            let Some((page, next)) = self.path_from_root.last_mut() else { return Ok(None) };
             let Some((is_branch, element)) = page.element(*next)? else {
-                self.stack.pop();
+                self.path_from_root.pop();
                 continue;
             };
             *next += 1;
             if !is_branch {
                 return Ok(Some(element));
             }
-            let at = page.at;
+            let at = page.file_offset;
             let (_, _, mut child) = element;
             let child = child.get_u64_le();
-            if levels == LEVELS_MAX || !self.seen.insert(child) {
+            if levels == TREE_DEPTH_MAX || !self.visited_page_ids.insert(child) {
                 return Err(BoltError::Damaged { at });
             }
-            let child = self.database.page(child)?;
-            self.stack.push((child, 0));
+            let child = self.database.read_page(child)?;
+            self.path_from_root.push((child, 0));
         }
     }
 }
@@ -253,7 +271,7 @@ impl<R: Read + Seek> Iterator for Pairs<'_, R> {
         let element = self.element().transpose()?;
         if element.is_err() {
             // Stop iterating, because nothing after a damaged page can be trusted.
-            self.stack.clear();
+            self.path_from_root.clear();
         }
         Some(element.map(|(_, key, value)| (key, value)))
     }

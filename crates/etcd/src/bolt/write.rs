@@ -11,7 +11,7 @@ use bytes::{BufMut as _, Bytes};
 
 use super::{
     BRANCH_PAGE, BUCKET_FLAG, ELEMENT_HEADER_BYTES, FREELIST_PAGE, LEAF_PAGE, MAGIC, META_PAGE,
-    PAGE_BYTES, PAGE_HEADER_BYTES, Pair, checksum,
+    PAGE_BYTES, PAGE_HEADER_BYTES, Pair, meta_checksum,
 };
 
 /// The id of the page with the list of free pages.
@@ -24,9 +24,9 @@ const ROOT_PAGE_ID: u64 = 3;
 #[derive(Debug)]
 pub struct Database<I> {
     /// The pages before the trees that are still to be returned.
-    first: VecDeque<Vec<u8>>,
-    trees: VecDeque<Tree<I>>,
-    pages: u64,
+    leading_pages: VecDeque<Vec<u8>>,
+    trees: VecDeque<TreeWriter<I>>,
+    page_count: u64,
 }
 
 impl<I: Iterator<Item = Pair> + Clone> Database<I> {
@@ -45,30 +45,31 @@ impl<I: Iterator<Item = Pair> + Clone> Database<I> {
         }
         let mut trees = VecDeque::new();
         for (name, pairs) in large {
-            let mut tree = Tree::new(pairs.clone(), next);
+            let mut tree = TreeWriter::new(pairs.clone(), next);
             while tree.next().is_some() {}
-            match tree.root {
+            match tree.root_page_id {
                 Some(root) => {
                     buckets.push(Element::bucket(name, root, &[]));
-                    trees.push_back(Tree::new(pairs, next));
-                    next = tree.next_page;
+                    trees.push_back(TreeWriter::new(pairs, next));
+                    next = tree.next_page_id;
                 }
                 None => buckets.push(Element::bucket(name, 0, &unpadded_page(0, &[]))),
             }
         }
         buckets.sort_by(|one, other| one.key.cmp(&other.key));
-        let root = page(ROOT_PAGE_ID, &buckets);
+        let root = encode_padded_page(ROOT_PAGE_ID, &buckets);
         assert_eq!(root.len(), PAGE_BYTES, "small buckets fit into a page");
-        let free = padded(page_header(FREELIST_PAGE_ID, FREELIST_PAGE, 0, 0));
+        let free = pad_to_page_size(page_header(FREELIST_PAGE_ID, FREELIST_PAGE, 0, 0));
         // The second meta page gets the lower transaction id, so the first one is the valid one.
-        let first = VecDeque::from([meta(2, next), meta(1, next), free, root]);
-        Self { first, trees, pages: next }
+        let first =
+            VecDeque::from([encode_meta_page(2, next), encode_meta_page(1, next), free, root]);
+        Self { leading_pages: first, trees, page_count: next }
     }
 
     /// Returns the length of the file in bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
-        self.pages * to_u64(PAGE_BYTES)
+        self.page_count * to_u64(PAGE_BYTES)
     }
 }
 
@@ -76,7 +77,7 @@ impl<I: Iterator<Item = Pair>> Iterator for Database<I> {
     type Item = Vec<u8>;
 
     fn next(&mut self) -> Option<Vec<u8>> {
-        if let Some(page) = self.first.pop_front() {
+        if let Some(page) = self.leading_pages.pop_front() {
             return Some(page);
         }
         loop {
@@ -91,83 +92,96 @@ impl<I: Iterator<Item = Pair>> Iterator for Database<I> {
 
 /// Writes the pages of a bucket.
 #[derive(Debug)]
-struct Tree<I> {
+struct TreeWriter<I> {
     pairs: I,
     /// For each level, starting at the leaves, the elements that are not written to a page yet.
-    open: Vec<Vec<Element>>,
+    pending_elements_by_level: Vec<Vec<Element>>,
     /// Complete pages that the iterator has not returned yet.
-    written: VecDeque<Vec<u8>>,
-    next_page: u64,
+    completed_pages: VecDeque<Vec<u8>>,
+    next_page_id: u64,
     /// The id of the root page, once the tree is finished. An empty tree has none.
-    root: Option<u64>,
+    root_page_id: Option<u64>,
 }
 
-impl<I: Iterator<Item = Pair>> Tree<I> {
+impl<I: Iterator<Item = Pair>> TreeWriter<I> {
     fn new(pairs: I, next_page: u64) -> Self {
-        Self { pairs, open: Vec::new(), written: VecDeque::new(), next_page, root: None }
+        Self {
+            pairs,
+            pending_elements_by_level: Vec::new(),
+            completed_pages: VecDeque::new(),
+            next_page_id: next_page,
+            root_page_id: None,
+        }
     }
 
     /// Adds an element to a level of the tree. A full page is written only once enough further
     /// elements have arrived that the next page will have the minimum number of elements.
-    fn add(&mut self, level: usize, element: Element) {
-        if self.open.len() == level {
-            self.open.push(Vec::new());
+    fn add_element(&mut self, level: usize, element: Element) {
+        if self.pending_elements_by_level.len() == level {
+            self.pending_elements_by_level.push(Vec::new());
         }
-        let Some(open) = self.open.get_mut(level) else { return };
+        let Some(open) = self.pending_elements_by_level.get_mut(level) else { return };
         open.push(element);
-        let least = elements_min(level);
+        let least = elements_per_page_min(level);
         let before = open.len().saturating_sub(least);
-        if before >= least && open.get(..=before).is_some_and(|one_more| !fits(one_more)) {
+        if before >= least
+            && open.get(..=before).is_some_and(|one_more| !fits_in_one_page(one_more))
+        {
             let rest = open.split_off(before);
             let full = mem::replace(open, rest);
-            self.write(level, &full);
+            self.write_page(level, &full);
         }
     }
 
     /// Writes a page, and adds it to the level above.
-    fn write(&mut self, level: usize, elements: &[Element]) {
+    fn write_page(&mut self, level: usize, elements: &[Element]) {
         let Some(first) = elements.first() else { return };
-        let id = self.next_page;
-        let page = page(id, elements);
-        self.next_page += to_u64(page.len() / PAGE_BYTES);
-        self.written.push_back(page);
-        self.add(level + 1, Element { key: first.key.clone(), content: Content::Page(id) });
+        let id = self.next_page_id;
+        let page = encode_padded_page(id, elements);
+        self.next_page_id += to_u64(page.len() / PAGE_BYTES);
+        self.completed_pages.push_back(page);
+        self.add_element(
+            level + 1,
+            Element { key: first.key.clone(), content: ElementContent::Page(id) },
+        );
     }
 
     /// Writes the remaining elements of all levels. The root is the page that ends up as the only
     /// element of the top level.
     fn finish(&mut self) {
         let mut level = 0;
-        while let Some(left) = self.open.get_mut(level).map(mem::take) {
+        while let Some(left) = self.pending_elements_by_level.get_mut(level).map(mem::take) {
             match left[..] {
-                [Element { content: Content::Page(root), .. }] if level + 1 == self.open.len() => {
-                    self.root = Some(root);
+                [Element { content: ElementContent::Page(root), .. }]
+                    if level + 1 == self.pending_elements_by_level.len() =>
+                {
+                    self.root_page_id = Some(root);
                 }
-                _ if !fits(&left) && left.len() >= 2 * elements_min(level) => {
-                    let (full, rest) = left.split_at(left.len() - elements_min(level));
-                    self.write(level, full);
-                    self.write(level, rest);
+                _ if !fits_in_one_page(&left) && left.len() >= 2 * elements_per_page_min(level) => {
+                    let (full, rest) = left.split_at(left.len() - elements_per_page_min(level));
+                    self.write_page(level, full);
+                    self.write_page(level, rest);
                 }
-                _ => self.write(level, &left),
+                _ => self.write_page(level, &left),
             }
             level += 1;
         }
-        self.open.clear();
+        self.pending_elements_by_level.clear();
     }
 }
 
-impl<I: Iterator<Item = Pair>> Iterator for Tree<I> {
+impl<I: Iterator<Item = Pair>> Iterator for TreeWriter<I> {
     type Item = Vec<u8>;
 
     fn next(&mut self) -> Option<Vec<u8>> {
-        while self.written.is_empty() {
+        while self.completed_pages.is_empty() {
             match self.pairs.next() {
-                Some(pair) => self.add(0, Element::of_pair(pair)),
-                None if self.open.is_empty() => return None,
+                Some(pair) => self.add_element(0, Element::of_pair(pair)),
+                None if self.pending_elements_by_level.is_empty() => return None,
                 None => self.finish(),
             }
         }
-        self.written.pop_front()
+        self.completed_pages.pop_front()
     }
 }
 
@@ -175,11 +189,11 @@ impl<I: Iterator<Item = Pair>> Iterator for Tree<I> {
 #[derive(Debug)]
 struct Element {
     key: Bytes,
-    content: Content,
+    content: ElementContent,
 }
 
 #[derive(Debug)]
-enum Content {
+enum ElementContent {
     Value(Bytes),
     /// A bucket: the id of its root page, followed by its only page if it is stored inline.
     Bucket(Vec<u8>),
@@ -189,20 +203,20 @@ enum Content {
 
 impl Element {
     fn of_pair((key, value): Pair) -> Self {
-        Self { key, content: Content::Value(value) }
+        Self { key, content: ElementContent::Value(value) }
     }
 
     fn bucket(name: &'static str, root: u64, page: &[u8]) -> Self {
         // The root id is followed by the bucket's sequence counter, which stays 0.
         let bucket = [&root.to_le_bytes(), &[0; 8][..], page].concat();
-        Self { key: Bytes::from_static(name.as_bytes()), content: Content::Bucket(bucket) }
+        Self { key: Bytes::from_static(name.as_bytes()), content: ElementContent::Bucket(bucket) }
     }
 
     fn value(&self) -> &[u8] {
         match &self.content {
-            Content::Value(value) => value,
-            Content::Bucket(bucket) => bucket,
-            Content::Page(_) => &[],
+            ElementContent::Value(value) => value,
+            ElementContent::Bucket(bucket) => bucket,
+            ElementContent::Page(_) => &[],
         }
     }
 
@@ -213,23 +227,24 @@ impl Element {
 
 /// Returns the minimum number of elements in a page of this level. bbolt panics when it modifies a
 /// page that is the only child of its branch.
-const fn elements_min(level: usize) -> usize {
+const fn elements_per_page_min(level: usize) -> usize {
     if level == 0 { 1 } else { 2 }
 }
 
 /// Returns whether these elements fit into one page.
-fn fits(elements: &[Element]) -> bool {
+fn fits_in_one_page(elements: &[Element]) -> bool {
     PAGE_HEADER_BYTES + elements.iter().map(Element::bytes).sum::<usize>() <= PAGE_BYTES
 }
 
 /// Encodes a page of a tree, padded to a multiple of the page size.
-fn page(id: u64, elements: &[Element]) -> Vec<u8> {
-    padded(unpadded_page(id, elements))
+fn encode_padded_page(id: u64, elements: &[Element]) -> Vec<u8> {
+    pad_to_page_size(unpadded_page(id, elements))
 }
 
 /// Encodes a page without padding, as an inline bucket stores it.
 fn unpadded_page(id: u64, elements: &[Element]) -> Vec<u8> {
-    let is_branch = elements.iter().any(|element| matches!(element.content, Content::Page(_)));
+    let is_branch =
+        elements.iter().any(|element| matches!(element.content, ElementContent::Page(_)));
     let bytes = PAGE_HEADER_BYTES + elements.iter().map(Element::bytes).sum::<usize>();
     let overflow_pages = to_u32(bytes.div_ceil(PAGE_BYTES) - 1);
     let count = u16::try_from(elements.len()).expect("a page has at most a few hundred elements");
@@ -241,13 +256,13 @@ fn unpadded_page(id: u64, elements: &[Element]) -> Vec<u8> {
         let key = to_u32(element.key.len());
         let value = to_u32(element.value().len());
         match element.content {
-            Content::Page(child) => {
+            ElementContent::Page(child) => {
                 page.put_u32_le(to_u32(at));
                 page.put_u32_le(key);
                 page.put_u64_le(child);
             }
-            Content::Value(_) | Content::Bucket(_) => {
-                let is_bucket = matches!(element.content, Content::Bucket(_));
+            ElementContent::Value(_) | ElementContent::Bucket(_) => {
+                let is_bucket = matches!(element.content, ElementContent::Bucket(_));
                 page.put_u32_le(if is_bucket { BUCKET_FLAG } else { 0 });
                 page.put_u32_le(to_u32(at));
                 page.put_u32_le(key);
@@ -274,7 +289,7 @@ fn page_header(id: u64, kind: u16, count: u16, overflow_pages: u32) -> Vec<u8> {
 
 /// Encodes a meta page with the transaction id `txid`, for a file of `pages` pages. The meta page
 /// with the higher id is the valid one.
-fn meta(txid: u64, pages: u64) -> Vec<u8> {
+fn encode_meta_page(txid: u64, pages: u64) -> Vec<u8> {
     const VERSION: u32 = 2;
     let mut page = page_header(txid % 2, META_PAGE, 0, 0);
     page.put_u32_le(MAGIC);
@@ -284,12 +299,12 @@ fn meta(txid: u64, pages: u64) -> Vec<u8> {
     for field in [ROOT_PAGE_ID, 0, FREELIST_PAGE_ID, pages, txid] {
         page.put_u64_le(field);
     }
-    let checksum = checksum(page.split_at(PAGE_HEADER_BYTES).1);
-    page.put_u64_le(checksum);
-    padded(page)
+    let meta_checksum = meta_checksum(page.split_at(PAGE_HEADER_BYTES).1);
+    page.put_u64_le(meta_checksum);
+    pad_to_page_size(page)
 }
 
-fn padded(mut page: Vec<u8>) -> Vec<u8> {
+fn pad_to_page_size(mut page: Vec<u8>) -> Vec<u8> {
     page.resize(page.len().next_multiple_of(PAGE_BYTES), 0);
     page
 }

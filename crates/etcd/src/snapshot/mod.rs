@@ -22,13 +22,13 @@ const LEASES_BUCKET: &str = "lease";
 const META_BUCKET: &str = "meta";
 
 /// The entries of the bucket `META_BUCKET` that hold the revision key of the last compaction.
-const COMPACTION_ENTRIES: [&str; 2] = ["finishedCompactRev", "scheduledCompactRev"];
+const COMPACTED_REVISION_META_KEYS: [&str; 2] = ["finishedCompactRev", "scheduledCompactRev"];
 
 /// The length of the checksum.
-const HASH_BYTES: usize = 32;
+const CHECKSUM_BYTES: usize = 32;
 
 /// The suffix that marks a revision key as a deletion, which etcd calls a tombstone.
-const TOMBSTONE: u8 = b't';
+const TOMBSTONE_SUFFIX: u8 = b't';
 
 /// Encodes the revision key of a version: its revision, and its sequence `number` within that
 /// revision.
@@ -117,7 +117,7 @@ mod tests {
         let file: Vec<u8> = Snapshot::of(&store()).flatten().collect();
         let has_checksum = |file: &[u8]| Saved::open(Cursor::new(file)).unwrap().has_checksum();
         assert!(has_checksum(&file));
-        assert!(!has_checksum(&file[..file.len() - HASH_BYTES]));
+        assert!(!has_checksum(&file[..file.len() - CHECKSUM_BYTES]));
     }
 
     #[test]
@@ -132,7 +132,7 @@ mod tests {
             (b"{\"kvs\": []}\n".to_vec(), b' ', "it is text"),
             (vec![0], 0, "no database"),
         ] {
-            for length in [1000, 8192, 8192 + HASH_BYTES] {
+            for length in [1000, 8192, 8192 + CHECKSUM_BYTES] {
                 let mut file = head.clone();
                 file.resize(length, filling);
                 assert!(saved(&file).unwrap_err().to_string().contains(kind), "{kind}");
@@ -180,7 +180,7 @@ mod tests {
         let pairs = [(2, version(1)), (3, version(2)), (900, KeyValue::default())];
         let pairs =
             pairs.map(|(revision, it)| (at(revision), prost::Message::encode_to_vec(&it).into()));
-        let meta = vec![(META_BUCKET, vec![(COMPACTION_ENTRIES[1].into(), at(900))])];
+        let meta = vec![(META_BUCKET, vec![(COMPACTED_REVISION_META_KEYS[1].into(), at(900))])];
         let file: Vec<u8> =
             Database::new(meta, vec![(KEYS_BUCKET, pairs.into_iter())]).flatten().collect();
         assert_eq!(saved(&file).unwrap(), [version(2)]);

@@ -4,10 +4,10 @@ use super::SavedError;
 use crate::bolt::BoltError;
 
 /// This many bytes at the start of a file are enough to identify its kind.
-pub(super) const HEAD_BYTES: u64 = 512;
+pub(super) const FILE_SIGNATURE_BYTES: u64 = 512;
 
 /// Compression and archive formats, each with the offset and the bytes of its magic number.
-const PACKED_FORMATS: [(&str, usize, &[u8]); 7] = [
+const COMPRESSED_FORMAT_SIGNATURES: [(&str, usize, &[u8]); 7] = [
     ("gzip", 0, b"\x1f\x8b"),
     ("zstd", 0, b"\x28\xb5\x2f\xfd"),
     ("xz", 0, b"\xfd7zXZ\0"),
@@ -18,12 +18,14 @@ const PACKED_FORMATS: [(&str, usize, &[u8]); 7] = [
 ];
 
 /// Returns the error for a file that begins with `head` and is not a bbolt database.
-pub(super) fn error_for(head: &[u8]) -> SavedError {
+pub(super) fn error_for_other_file_type(head: &[u8]) -> SavedError {
     let has = |at: usize, magic| head.get(at..).is_some_and(|rest| rest.starts_with(magic));
     let is_text = |byte: &u8| !byte.is_ascii_control() || byte.is_ascii_whitespace();
     if head.is_empty() {
         SavedError::Empty
-    } else if let Some((name, ..)) = PACKED_FORMATS.iter().find(|(_, at, magic)| has(*at, *magic)) {
+    } else if let Some((name, ..)) =
+        COMPRESSED_FORMAT_SIGNATURES.iter().find(|(_, at, magic)| has(*at, *magic))
+    {
         SavedError::Packed(name)
     } else if paxosd_core::backup::is_backup(head) {
         SavedError::Backup

@@ -9,10 +9,10 @@ use paxosd_core::types::Revision;
 use prost::{DecodeError, Message as _};
 use sha2::{Digest as _, Sha256};
 
-use super::other::{HEAD_BYTES, error_for};
+use super::other::{FILE_SIGNATURE_BYTES, error_for_other_file_type};
 use super::{
-    COMPACTION_ENTRIES, HASH_BYTES, KEYS_BUCKET, LEASES_BUCKET, META_BUCKET, TOMBSTONE,
-    revision_key,
+    CHECKSUM_BYTES, COMPACTED_REVISION_META_KEYS, KEYS_BUCKET, LEASES_BUCKET, META_BUCKET,
+    TOMBSTONE_SUFFIX, revision_key,
 };
 use crate::bolt::{BoltError, Reader};
 use crate::messages::{KeyValue, StoredLease};
@@ -82,13 +82,13 @@ impl From<io::Error> for SavedError {
 pub struct Saved<R> {
     database: Reader<R>,
     /// For each existing key, the revision key of its newest version.
-    newest: BTreeMap<Vec<u8>, Vec<u8>>,
+    newest_revision_keys: BTreeMap<Vec<u8>, Vec<u8>>,
     /// The newest revision.
     revision: u64,
     /// The first revision that can be read.
-    compacted: u64,
+    compacted_revision: u64,
     /// The TTL of each lease in seconds, by lease id.
-    leases: BTreeMap<i64, i64>,
+    lease_ttls: BTreeMap<i64, i64>,
     has_checksum: bool,
 }
 
@@ -128,7 +128,7 @@ impl<R: Read + Seek> Saved<R> {
         let mut compacted = 0;
         for pair in database.bucket(META_BUCKET)? {
             let (name, mut stored_key) = pair?;
-            if COMPACTION_ENTRIES.iter().any(|known| name == known.as_bytes()) {
+            if COMPACTED_REVISION_META_KEYS.iter().any(|known| name == known.as_bytes()) {
                 compacted = compacted.max(stored_key.try_get_u64().unwrap_or(0));
             }
         }
@@ -138,7 +138,14 @@ impl<R: Read + Seek> Saved<R> {
             let lease = StoredLease::decode(pair?.1)?;
             leases.insert(lease.ID, lease.TTL);
         }
-        Ok(Self { database, newest, revision, compacted, leases, has_checksum })
+        Ok(Self {
+            database,
+            newest_revision_keys: newest,
+            revision,
+            compacted_revision: compacted,
+            lease_ttls: leases,
+            has_checksum,
+        })
     }
 
     /// Returns whether the file has a checksum. Without one, a corrupted value goes unnoticed.
@@ -156,13 +163,13 @@ impl<R: Read + Seek> Saved<R> {
     /// Returns the TTL of each lease in seconds, by lease id.
     #[must_use]
     pub const fn leases(&self) -> &BTreeMap<i64, i64> {
-        &self.leases
+        &self.lease_ttls
     }
 
     /// Returns the first revision that can be read, which is that of the last compaction.
     #[doc(hidden)]
     pub const fn compacted(&self) -> u64 {
-        self.compacted
+        self.compacted_revision
     }
 
     /// Iterates over the last version of each key before the compacted revision, and then over all
@@ -172,7 +179,7 @@ impl<R: Read + Seek> Saved<R> {
         &mut self,
     ) -> Result<impl Iterator<Item = Result<(KeyValue, bool), SavedError>>, SavedError> {
         // etcd compacts in the background, so the file may still have earlier versions.
-        let first = revision_key(Revision::new(self.compacted), 0);
+        let first = revision_key(Revision::new(self.compacted_revision), 0);
         let mut oldest = BTreeMap::new();
         for pair in self.database.bucket(KEYS_BUCKET)? {
             let (stored_key, value) = pair?;
@@ -181,7 +188,7 @@ impl<R: Read + Seek> Saved<R> {
             }
             oldest.insert(KeyValue::decode(value)?.key.to_vec(), stored_key.to_vec());
         }
-        let newest = &self.newest;
+        let newest = &self.newest_revision_keys;
         let read = move |(mut stored_key, value): (Bytes, Bytes)| {
             let mut version = KeyValue::decode(value)?;
             let is_in = |all: &BTreeMap<Vec<u8>, Vec<u8>>| {
@@ -201,7 +208,7 @@ impl<R: Read + Seek> Saved<R> {
     /// Reads the users and roles.
     #[doc(hidden)]
     pub fn users(&mut self) -> Result<Table, SavedError> {
-        super::users::read(&mut self.database)
+        super::users::read_user_table(&mut self.database)
     }
 
     /// Iterates over the current version of each key, in the order in which they were written.
@@ -211,7 +218,7 @@ impl<R: Read + Seek> Saved<R> {
     pub fn keys(
         &mut self,
     ) -> Result<impl Iterator<Item = Result<KeyValue, SavedError>>, SavedError> {
-        let newest = &self.newest;
+        let newest = &self.newest_revision_keys;
         Ok(self.database.bucket(KEYS_BUCKET)?.filter_map(|pair| {
             let read = pair.map_err(SavedError::from).and_then(|(stored_key, value)| {
                 let key = KeyValue::decode(value)?;
@@ -225,7 +232,7 @@ impl<R: Read + Seek> Saved<R> {
 }
 
 fn is_deletion(at: &[u8]) -> bool {
-    at.len() > revision_key(Revision::ZERO, 0).len() && at.last() == Some(&TOMBSTONE)
+    at.len() > revision_key(Revision::ZERO, 0).len() && at.last() == Some(&TOMBSTONE_SUFFIX)
 }
 
 /// Checks that the file holds a complete database, and verifies the checksum at its end. Returns
@@ -237,12 +244,12 @@ fn verify_file(file: &mut (impl Read + Seek)) -> Result<bool, SavedError> {
         Err(BoltError::Foreign) => {
             let mut head = Vec::new();
             file.rewind()?;
-            file.take(HEAD_BYTES).read_to_end(&mut head)?;
-            return Err(error_for(&head));
+            file.take(FILE_SIGNATURE_BYTES).read_to_end(&mut head)?;
+            return Err(error_for_other_file_type(&head));
         }
         Err(error) => return Err(error.into()),
     };
-    let hash_bytes = u64::try_from(HASH_BYTES).unwrap_or(u64::MAX);
+    let hash_bytes = u64::try_from(CHECKSUM_BYTES).unwrap_or(u64::MAX);
     if length < needed || ![0, hash_bytes].contains(&(length % SECTOR_BYTES)) {
         return Err(SavedError::Cut);
     }

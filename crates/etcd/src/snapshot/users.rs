@@ -15,14 +15,16 @@ const USERS_BUCKET: &str = "authUsers";
 const ROLES_BUCKET: &str = "authRoles";
 
 /// The keys in the bucket `AUTH_BUCKET`.
-const ENABLED: &str = "authEnabled";
-const REVISION: &str = "authRevision";
+const AUTH_ENABLED_KEY: &str = "authEnabled";
+const AUTH_REVISION_KEY: &str = "authRevision";
 
-pub(super) fn read(database: &mut Reader<impl Read + Seek>) -> Result<Table, SavedError> {
+pub(super) fn read_user_table(
+    database: &mut Reader<impl Read + Seek>,
+) -> Result<Table, SavedError> {
     let mut table = Table::default();
     for pair in database.bucket(AUTH_BUCKET)? {
         let (name, value) = pair?;
-        table.is_enabled |= name == ENABLED && *value == [1];
+        table.is_enabled |= name == AUTH_ENABLED_KEY && *value == [1];
     }
     for pair in database.bucket(USERS_BUCKET)? {
         let stored = StoredUser::decode(pair?.1)?;
@@ -45,20 +47,28 @@ pub(super) fn read(database: &mut Reader<impl Read + Seek>) -> Result<Table, Sav
 }
 
 /// Returns the buckets that represent `table`, each with its pairs sorted by key.
-pub(super) fn buckets(table: &Table) -> [(&'static str, Vec<Pair>); 3] {
+pub(super) fn encode_user_buckets(table: &Table) -> [(&'static str, Vec<Pair>); 3] {
     let settings = [
-        (ENABLED.into(), vec![u8::from(table.is_enabled)].into()),
-        (REVISION.into(), (table.version + 1).to_be_bytes().to_vec().into()),
+        (AUTH_ENABLED_KEY.into(), vec![u8::from(table.is_enabled)].into()),
+        (AUTH_REVISION_KEY.into(), (table.version + 1).to_be_bytes().to_vec().into()),
     ];
     [
         (AUTH_BUCKET, if table.is_used() { settings.into() } else { Vec::new() }),
         (
             USERS_BUCKET,
-            table.users.iter().map(|(name, user)| pair(name, &stored_user(name, user))).collect(),
+            table
+                .users
+                .iter()
+                .map(|(name, user)| encode_named_pair(name, &stored_user(name, user)))
+                .collect(),
         ),
         (
             ROLES_BUCKET,
-            table.roles.iter().map(|(name, role)| pair(name, &stored_role(name, role))).collect(),
+            table
+                .roles
+                .iter()
+                .map(|(name, role)| encode_named_pair(name, &stored_role(name, role)))
+                .collect(),
         ),
     ]
 }
@@ -105,6 +115,6 @@ fn stored_role(name: &str, role: &Role) -> StoredRole {
     }
 }
 
-fn pair(name: &str, message: &impl Message) -> Pair {
+fn encode_named_pair(name: &str, message: &impl Message) -> Pair {
     (name.to_owned().into(), message.encode_to_vec().into())
 }

@@ -11,8 +11,8 @@ use paxosd_core::types::Revision;
 use sha2::{Digest as _, Sha256};
 
 use super::{
-    COMPACTION_ENTRIES, HASH_BYTES, KEYS_BUCKET, LEASES_BUCKET, META_BUCKET, TOMBSTONE,
-    revision_key,
+    CHECKSUM_BYTES, COMPACTED_REVISION_META_KEYS, KEYS_BUCKET, LEASES_BUCKET, META_BUCKET,
+    TOMBSTONE_SUFFIX, revision_key,
 };
 use crate::bolt::{Database, Pair};
 use crate::messages::{KeyValue, StoredLease};
@@ -23,9 +23,9 @@ const EMPTY_BUCKETS: [&str; 4] = ["alarm", "cluster", "members", "members_remove
 /// An iterator over the chunks of a snapshot file of etcd, in order.
 #[derive(Debug)]
 pub struct Snapshot {
-    database: Database<Rows>,
+    database: Database<BucketPairs>,
     /// The running checksum of the chunks so far. It becomes the last chunk.
-    hash: Option<Sha256>,
+    running_checksum: Option<Sha256>,
 }
 
 impl Snapshot {
@@ -43,27 +43,28 @@ impl Snapshot {
         let mut leases: Vec<(LeaseId, u64)> = store.leases().filter_map(lease).collect();
         leases.sort_by_key(|(id, _)| id.get().to_be_bytes());
         let compacted = revision_key(first, 0);
-        let revisions =
-            COMPACTION_ENTRIES.map(|name| (Bytes::from_static(name.as_bytes()), compacted.clone()));
+        let revisions = COMPACTED_REVISION_META_KEYS
+            .map(|name| (Bytes::from_static(name.as_bytes()), compacted.clone()));
         let small = iter::once((
             META_BUCKET,
             if first > Revision::ZERO { revisions.into() } else { Vec::new() },
         ))
         .chain(EMPTY_BUCKETS.map(|name| (name, Vec::new())))
         .collect();
-        let keys = Rows::Keys { entries: entries.into(), next: 0, last: (Revision::ZERO, 0) };
-        let leases = Rows::Leases { leases: leases.into(), next: 0 };
+        let keys =
+            BucketPairs::Keys { entries: entries.into(), next: 0, last: (Revision::ZERO, 0) };
+        let leases = BucketPairs::Leases { leases: leases.into(), next: 0 };
         let mut large = vec![(KEYS_BUCKET, keys), (LEASES_BUCKET, leases)];
-        let users = super::users::buckets(store.users());
-        large.extend(users.map(|(name, pairs)| (name, Rows::Encoded(pairs.into_iter()))));
+        let users = super::users::encode_user_buckets(store.users());
+        large.extend(users.map(|(name, pairs)| (name, BucketPairs::Encoded(pairs.into_iter()))));
         let database = Database::new(small, large);
-        Self { database, hash: Some(Sha256::new()) }
+        Self { database, running_checksum: Some(Sha256::new()) }
     }
 
     /// Returns the length of the file in bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
-        self.database.bytes() + u64::try_from(HASH_BYTES).unwrap_or(0)
+        self.database.bytes() + u64::try_from(CHECKSUM_BYTES).unwrap_or(0)
     }
 }
 
@@ -71,19 +72,19 @@ impl Iterator for Snapshot {
     type Item = Vec<u8>;
 
     fn next(&mut self) -> Option<Vec<u8>> {
-        match (self.database.next(), &mut self.hash) {
+        match (self.database.next(), &mut self.running_checksum) {
             (Some(page), Some(hash)) => {
                 hash.update(&page);
                 Some(page)
             }
-            _ => self.hash.take().map(|hash| hash.finalize().to_vec()),
+            _ => self.running_checksum.take().map(|hash| hash.finalize().to_vec()),
         }
     }
 }
 
 /// An iterator over the pairs of a large bucket, which encodes them on demand.
 #[derive(Debug, Clone)]
-enum Rows {
+enum BucketPairs {
     /// Versions of keys. `last` is the revision and the sequence number of the previous version.
     Keys { entries: Arc<[Entry]>, next: usize, last: (Revision, u64) },
     /// Leases, each with its TTL in seconds.
@@ -92,7 +93,7 @@ enum Rows {
     Encoded(std::vec::IntoIter<Pair>),
 }
 
-impl Iterator for Rows {
+impl Iterator for BucketPairs {
     type Item = Pair;
 
     fn next(&mut self) -> Option<Pair> {
@@ -107,7 +108,10 @@ impl Iterator for Rows {
                 if entry.is_deletion() {
                     let key = Bytes::copy_from_slice(entry.key().as_bytes());
                     let deleted = KeyValue { key, ..KeyValue::default() };
-                    return Some(([&at[..], &[TOMBSTONE]].concat().into(), encode(&deleted)));
+                    return Some((
+                        [&at[..], &[TOMBSTONE_SUFFIX]].concat().into(),
+                        encode(&deleted),
+                    ));
                 }
                 Some((at, encode(&KeyValue::from(entry))))
             }

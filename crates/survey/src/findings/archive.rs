@@ -11,7 +11,7 @@ use crate::cluster::{Archived, Destination, Finding, Severity};
 
 /// If `backup.max_age_s` is not set, an archive that is older than this and behind the log gets a
 /// finding of severity `Info`.
-const INFO_AFTER_S: u64 = 600;
+const ARCHIVE_AGE_FOR_INFO_FINDING_S: u64 = 600;
 
 impl ClusterView<'_> {
     /// Returns the newest archiver report that any learner has.
@@ -20,7 +20,7 @@ impl ClusterView<'_> {
     }
 
     /// Returns the newest report for each archive destination, newest first.
-    pub(crate) fn destinations(&self) -> Vec<Destination> {
+    pub(crate) fn newest_report_per_archive(&self) -> Vec<Destination> {
         let states = self.nodes.iter().filter_map(|node| node.state());
         let mut all: Vec<_> = states.flat_map(|state| &state.archives).collect();
         all.sort_by_key(|destination| {
@@ -30,12 +30,12 @@ impl ClusterView<'_> {
         all.into_iter().filter(|destination| named.insert(&destination.url)).cloned().collect()
     }
 
-    pub(super) fn archive_late(&self) -> Option<Finding> {
+    pub(super) fn archive_late_finding(&self) -> Option<Finding> {
         let limits = self
             .with_role(Role::Learner)
             .filter_map(|learner| Some(learner.state()?.archive_max_age_s));
         let Some(max_age_s) = limits.max().filter(|limit| *limit > 0) else {
-            return self.archiver_stopped();
+            return self.archiver_stopped_finding();
         };
         let state = match self.newest_archive_report() {
             Some(archived) if archived.age_s <= max_age_s => return None,
@@ -47,14 +47,14 @@ impl ClusterView<'_> {
         Some(finding(Kind::ArchiveLate, &[], text, advice))
     }
 
-    fn archiver_stopped(&self) -> Option<Finding> {
+    fn archiver_stopped_finding(&self) -> Option<Finding> {
         let slot = self
             .with_role(Role::Learner)
             .filter_map(|learner| learner.state()?.delivered_slot)
             .max()?;
         let archived = self
             .newest_archive_report()
-            .filter(|report| report.age_s > INFO_AFTER_S && report.slot < slot)?;
+            .filter(|report| report.age_s > ARCHIVE_AGE_FOR_INFO_FINDING_S && report.slot < slot)?;
         let text = format!("{} A restore would lose the newer writes.", archived.sentence());
         let advice = "Start `paxosd archive run URL`. If you no longer need the archive, run \
                       `paxosd archive retire`.";

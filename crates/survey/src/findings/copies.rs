@@ -6,16 +6,20 @@ use paxosd_core::types::Role;
 
 use super::words::{join_names, singular_or_plural};
 use super::{ClusterView, Findings, Kind, finding};
-use crate::ask::AskedNode;
+use crate::ask::QueriedNode;
 use crate::cluster::Severity;
 
 impl ClusterView<'_> {
-    pub(super) fn check_copies(&self, found: &mut Findings) {
-        let (counted, others): (Vec<&AskedNode>, Vec<&AskedNode>) =
+    pub(super) fn check_data_copies(&self, found: &mut Findings) {
+        let (counted, others): (Vec<&QueriedNode>, Vec<&QueriedNode>) =
             self.with_role(Role::Learner).partition(|node| node.target.votes);
         let add = format!(
             "`paxosd members add {}`",
-            if others.is_empty() { "NAME".to_owned() } else { self.member_arguments(&others) }
+            if others.is_empty() {
+                "NAME".to_owned()
+            } else {
+                self.members_command_arguments(&others)
+            }
         );
         if let ([only], acceptors @ 2..) = (&counted[..], self.voting_acceptors().count()) {
             let text = format!(
@@ -35,7 +39,8 @@ impl ClusterView<'_> {
             );
             // A machine whose acceptor votes but whose learner does not count helps to choose
             // writes, but does not preserve them. That deserves a warning.
-            let votes = |name: &String| self.node_named(name).is_some_and(AskedNode::is_member);
+            let votes =
+                |name: &String| self.node_named(name).is_some_and(QueriedNode::is_voting_acceptor);
             let mut machines = others.iter().filter_map(|node| self.machine_of(node));
             let has_voting_acceptor = machines.any(|machine| machine.nodes.iter().any(votes));
             let unless = if has_voting_acceptor {

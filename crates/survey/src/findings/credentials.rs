@@ -7,7 +7,7 @@ use serde::Deserialize;
 
 use super::words::{join_names, singular_or_plural};
 use super::{ClusterView, Findings, Kind, finding};
-use crate::ask::{ACCESS_CHECK, AskedNode};
+use crate::ask::{ACCESS_CHECK, QueriedNode};
 use crate::cluster::Finding;
 use crate::{FailingLogins, Opening};
 
@@ -33,15 +33,15 @@ pub(crate) struct Credentials {
 
 impl ClusterView<'_> {
     pub(super) fn check_credentials(&self, found: &mut Findings) {
-        found.confirmed.extend(self.credentials_refused());
-        found.confirmed.extend(self.certificates_expire());
-        found.confirmed.extend(self.users_ignored());
-        found.confirmed.extend(self.peer_ports_open());
-        found.confirmed.extend(self.logins_fail());
-        found.tentative.extend(self.tokens_differ());
+        found.confirmed.extend(self.credentials_refused_finding());
+        found.confirmed.extend(self.expiring_certificate_findings());
+        found.confirmed.extend(self.users_ignored_finding());
+        found.confirmed.extend(self.open_peer_port_findings());
+        found.confirmed.extend(self.failing_login_findings());
+        found.tentative.extend(self.tokens_differ_finding());
     }
 
-    fn peer_ports_open(&self) -> Vec<Finding> {
+    fn open_peer_port_findings(&self) -> Vec<Finding> {
         let mut kinds = BTreeMap::new();
         for node in self.nodes {
             let openings = node.state().into_iter().flat_map(|it| &it.credentials.openings);
@@ -50,7 +50,7 @@ impl ClusterView<'_> {
             }
         }
         let findings = kinds.into_iter().map(|(text, (advice, nodes))| {
-            let name = |node: &&AskedNode| {
+            let name = |node: &&QueriedNode| {
                 self.machine_of(node).map_or(&node.target.name, |it| &it.name).clone()
             };
             let names: Vec<String> = nodes.iter().map(name).collect();
@@ -61,7 +61,7 @@ impl ClusterView<'_> {
     }
 
     /// Returns one finding for each user whose logins keep failing.
-    fn logins_fail(&self) -> Vec<Finding> {
+    fn failing_login_findings(&self) -> Vec<Finding> {
         let mut users = BTreeMap::new();
         for node in self.nodes {
             for series in node.state().iter().flat_map(|it| &it.credentials.failing_logins) {
@@ -85,13 +85,13 @@ impl ClusterView<'_> {
         findings.collect()
     }
 
-    fn users_ignored(&self) -> Option<Finding> {
-        let answering = self.nodes.iter().filter(|node| !node.fails(ACCESS_CHECK));
+    fn users_ignored_finding(&self) -> Option<Finding> {
+        let answering = self.nodes.iter().filter(|node| !node.fails_health_check(ACCESS_CHECK));
         let reports = answering.filter_map(|node| Some((node, &node.state()?.credentials)));
         let has_users = reports
             .clone()
             .any(|(_, credentials)| credentials.users_enabled || credentials.users > Some(0));
-        let nodes: Vec<&AskedNode> = reports
+        let nodes: Vec<&QueriedNode> = reports
             .filter(|(_, credentials)| !credentials.obeys_users)
             .map(|(node, _)| node)
             .collect();
@@ -100,17 +100,18 @@ impl ClusterView<'_> {
         }
         let text = format!(
             "The cluster has users, but they do not count at {}. Their calls can fail there.",
-            self.member_arguments(&nodes).replace(' ', ", "),
+            self.members_command_arguments(&nodes).replace(' ', ", "),
         );
         let advice = "Write `users: true` under `api:` in the configuration there, and restart.";
         Some(finding(Kind::UsersIgnored, &nodes, text, advice))
     }
 
-    fn tokens_differ(&self) -> Option<Finding> {
-        let nodes = self.outliers(|report| report.state.credentials.tokens.as_ref())?;
+    fn tokens_differ_finding(&self) -> Option<Finding> {
+        let nodes =
+            self.nodes_differing_from_most(|report| report.state.credentials.tokens.as_ref())?;
         let text = format!(
             "The tokens of {} differ from those of the others. A removed token may still work.",
-            self.member_arguments(&nodes).replace(' ', ", "),
+            self.members_command_arguments(&nodes).replace(' ', ", "),
         );
         let advice = "Copy the newest token file to all machines. Running nodes follow.";
         Some(finding(Kind::TokensDiffer, &nodes, text, advice))
@@ -118,12 +119,12 @@ impl ClusterView<'_> {
 
     /// Reports nodes that refuse a file of credentials. Quotes only the first node's reason,
     /// because the others often differ only in a file name.
-    fn credentials_refused(&self) -> Option<Finding> {
+    fn credentials_refused_finding(&self) -> Option<Finding> {
         let reasons = self
             .nodes
             .iter()
             .filter_map(|node| Some((node, node.state()?.credentials.refused.as_ref()?)));
-        let (nodes, reasons): (Vec<&AskedNode>, Vec<&String>) = reasons.unzip();
+        let (nodes, reasons): (Vec<&QueriedNode>, Vec<&String>) = reasons.unzip();
         let (first, reason) = nodes.first().zip(reasons.first())?;
         let text = format!(
             "{} {} a file of tokens, keys or certificates. Until it is corrected, a removed token \
@@ -140,10 +141,10 @@ impl ClusterView<'_> {
 
     /// Returns one finding for the nodes' own expiring certificates, and one for each expiring CA,
     /// the earliest first.
-    fn certificates_expire(&self) -> Vec<Finding> {
-        let mut groups = BTreeMap::<Position, (Expiry, Vec<&AskedNode>)>::new();
+    fn expiring_certificate_findings(&self) -> Vec<Finding> {
+        let mut groups = BTreeMap::<Position, (Expiry, Vec<&QueriedNode>)>::new();
         for node in self.nodes {
-            let Some(expiry) = certificate_due(node) else { continue };
+            let Some(expiry) = certificate_due_for_renewal(node) else { continue };
             let group = groups.entry(expiry.position.clone());
             let (first, nodes) = group.or_insert_with(|| (expiry.clone(), Vec::new()));
             first.at_s = first.at_s.min(expiry.at_s);
@@ -157,7 +158,7 @@ impl ClusterView<'_> {
 
 /// Returns the certificate in a node's chain that is due for renewal. Older nodes report only the
 /// earliest expiry, or only that of their own certificate in a metric.
-fn certificate_due(node: &AskedNode) -> Option<Expiry> {
+fn certificate_due_for_renewal(node: &QueriedNode) -> Option<Expiry> {
     let report = node.report()?;
     let Credentials { expiry, renewals, .. } = &report.state.credentials;
     if !renewals.is_empty() {
@@ -168,7 +169,7 @@ fn certificate_due(node: &AskedNode) -> Option<Expiry> {
     expiry.clone().or(own).filter(|expiry| expiry.days_if_soon().is_some())
 }
 
-fn expiry_finding(expiry: &Expiry, nodes: &[&AskedNode]) -> Finding {
+fn expiry_finding(expiry: &Expiry, nodes: &[&QueriedNode]) -> Finding {
     let position = &expiry.position;
     let names = join_names(nodes);
     let when = expiry.when();

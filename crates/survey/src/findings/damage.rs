@@ -3,23 +3,23 @@
 
 use paxosd_core::types::Role;
 
-use super::words::{command_argument, list};
+use super::words::{command_argument, join_with_conjunction};
 use super::{ClusterView, Findings, Kind, finding};
-use crate::ask::AskedNode;
+use crate::ask::QueriedNode;
 use crate::cluster::Finding;
 use crate::files::FileReport;
 
 impl ClusterView<'_> {
     pub(super) fn check_damage(&self, found: &mut Findings) {
-        found.confirmed.extend(self.values_lost());
+        found.confirmed.extend(self.values_lost_finding());
         for node in self.nodes {
             let Some(files) = node.state().map(|state| &state.files) else { continue };
             let name = &node.target.name;
-            found
-                .confirmed
-                .extend(disk_failing(node, files).or_else(|| lacks_repair_space(node, files)));
+            found.confirmed.extend(
+                disk_failing_finding(node, files).or_else(|| no_repair_space_finding(node, files)),
+            );
             if !files.is_sound() {
-                found.confirmed.push(self.files_damaged(node, files));
+                found.confirmed.push(self.files_damaged_finding(node, files));
             } else if files.repaired > 0 {
                 let text = format!(
                     "{name} has repaired damaged files since it started: {}.",
@@ -41,18 +41,18 @@ impl ClusterView<'_> {
                 let advice = format!(
                     "Test the memory of its machine. If your data is right, delete {} there. If \
                      not, `paxosd recover DIR` can read the old state in it.",
-                    list(&files.outvoted, "and")
+                    join_with_conjunction(&files.outvoted, "and")
                 );
                 found.confirmed.push(finding(Kind::LearnerOutvoted, &[node], text, advice));
             }
         }
     }
 
-    fn files_damaged(&self, node: &AskedNode, files: &FileReport) -> Finding {
+    fn files_damaged_finding(&self, node: &QueriedNode, files: &FileReport) -> Finding {
         let name = &node.target.name;
         let is_acceptor = node.target.role == Role::Acceptor;
         let text = if !files.damaged.is_empty() {
-            format!("{name} has found damage in {}.", list(&files.damaged, "and"))
+            format!("{name} has found damage in {}.", join_with_conjunction(&files.damaged, "and"))
         } else if files.missing.is_empty() {
             format!("{name} has found damage, and keeps its old files.")
         } else {
@@ -69,7 +69,9 @@ impl ClusterView<'_> {
                 "It repairs itself. If this lasts, run `paxosd members replace {}`.",
                 command_argument(node)
             )
-        } else if self.values_lost().is_some() || node.state().is_some_and(|it| it.is_stranded) {
+        } else if self.values_lost_finding().is_some()
+            || node.state().is_some_and(|it| it.is_stranded)
+        {
             "Check its disk first: it reads its old files again by itself. No node that answers \
              has what it lacks. Its other finding names the way out."
                 .to_owned()
@@ -83,8 +85,8 @@ impl ClusterView<'_> {
     }
 
     /// Returns the finding for values that every responding learner has either lost or deleted.
-    fn values_lost(&self) -> Option<Finding> {
-        let (silent, answering): (Vec<&AskedNode>, Vec<&AskedNode>) =
+    fn values_lost_finding(&self) -> Option<Finding> {
+        let (silent, answering): (Vec<&QueriedNode>, Vec<&QueriedNode>) =
             self.with_role(Role::Learner).partition(|node| node.state().is_none());
         let states = || answering.iter().filter_map(|node| node.state());
         // Start with the ranges that any learner has lost, and keep only the parts that every
@@ -122,7 +124,7 @@ impl ClusterView<'_> {
     }
 }
 
-fn disk_failing(node: &AskedNode, files: &FileReport) -> Option<Finding> {
+fn disk_failing_finding(node: &QueriedNode, files: &FileReport) -> Option<Finding> {
     let name = &node.target.name;
     let (text, advice) = if let Some(failure) = &files.failure {
         let advice = "Check the disk and its mount, with `dmesg` and `df -i`. Keep the other nodes \
@@ -135,7 +137,7 @@ fn disk_failing(node: &AskedNode, files: &FileReport) -> Option<Finding> {
     Some(finding(Kind::DiskFailing, &[node], text, advice))
 }
 
-fn lacks_repair_space(node: &AskedNode, files: &FileReport) -> Option<Finding> {
+fn no_repair_space_finding(node: &QueriedNode, files: &FileReport) -> Option<Finding> {
     let bytes = Some(files.repair_lacks_bytes).filter(|bytes| *bytes > 0 && !files.is_full)?;
     let text = format!("The disk of {} is too full to repair a damaged file.", node.target.name);
     let advice = format!("Enlarge the disk, or free at least {} MiB.", bytes.div_ceil(1 << 20));
@@ -155,7 +157,7 @@ fn describe_ranges(ranges: &[[u64; 2]]) -> String {
         if first == last { first.to_string() } else { format!("{first} to {last}") }
     };
     let ranges: Vec<String> = ranges.iter().map(text).collect();
-    format!("the {words} index {}", list(&ranges, "and"))
+    format!("the {words} index {}", join_with_conjunction(&ranges, "and"))
 }
 
 #[cfg(test)]

@@ -6,27 +6,27 @@ use paxosd_http::OtherCluster;
 
 use super::words::{command_argument, join_names, singular_or_plural};
 use super::{ClusterView, Kind, finding};
-use crate::ask::{AskedNode, EPOCH_CHECK, QueryFailure};
+use crate::ask::{EPOCH_CHECK, QueriedNode, QueryFailure};
 use crate::cluster::{Finding, Severity};
 
 impl ClusterView<'_> {
     /// Returns whether the cluster has ever worked. If not, empty acceptors are new, and have not
     /// lost their data.
-    pub(super) fn was_formed(&self) -> bool {
-        self.nodes.iter().any(has_worked)
+    pub(super) fn has_cluster_ever_formed(&self) -> bool {
+        self.nodes.iter().any(was_in_working_cluster)
     }
 
     /// Returns a finding if too few acceptors still have their data to form a quorum.
-    pub(super) fn acceptors_lost(&self) -> Option<Finding> {
+    pub(super) fn acceptors_lost_finding(&self) -> Option<Finding> {
         let has_lost =
-            |node: &&AskedNode| node.state().is_some_and(|state| state.voting == Some(false));
-        let lost: Vec<&AskedNode> = self.voting_acceptors().filter(has_lost).collect();
+            |node: &&QueriedNode| node.state().is_some_and(|state| state.voting == Some(false));
+        let lost: Vec<&QueriedNode> = self.voting_acceptors().filter(has_lost).collect();
         let all = self.voting_acceptors().count();
         let need = self.quorum.need;
-        if lost.is_empty() || all - lost.len() >= need || !self.was_formed() {
+        if lost.is_empty() || all - lost.len() >= need || !self.has_cluster_ever_formed() {
             return None;
         }
-        let is_damaged = |node: &&AskedNode| node.state().is_some_and(|it| !it.files.is_sound());
+        let is_damaged = |node: &&QueriedNode| node.state().is_some_and(|it| !it.files.is_sound());
         let (what, first) = if lost.iter().any(is_damaged) {
             ("cannot read", "Check the disks: if the errors pass, the cluster goes on by itself.")
         } else {
@@ -51,19 +51,23 @@ impl ClusterView<'_> {
     }
 
     /// Returns a finding if nodes run with the directories of different clusters.
-    pub(super) fn mixed_directories(&self) -> Option<Finding> {
-        let found = self.incomplete_restore().or_else(|| self.foreign_directories())?;
+    pub(super) fn mixed_directories_finding(&self) -> Option<Finding> {
+        let found =
+            self.incomplete_restore_finding().or_else(|| self.foreign_directories_finding())?;
         let severity = if self.can_write() { Severity::Warning } else { found.severity };
         Some(Finding { severity, ..found })
     }
 
     /// Detects an incomplete restore: a learner was restored and acceptors were emptied, but some
     /// nodes have kept their old data.
-    fn incomplete_restore(&self) -> Option<Finding> {
-        let restored: Vec<&AskedNode> =
+    fn incomplete_restore_finding(&self) -> Option<Finding> {
+        let restored: Vec<&QueriedNode> =
             self.nodes.iter().filter(|node| is_restored_learner(node)).collect();
-        let old: Vec<&AskedNode> =
-            self.nodes.iter().filter(|node| has_directory(node) && has_worked(node)).collect();
+        let old: Vec<&QueriedNode> = self
+            .nodes
+            .iter()
+            .filter(|node| has_data_directory(node) && was_in_working_cluster(node))
+            .collect();
         if restored.is_empty() || old.is_empty() || self.quorum.have >= self.quorum.need {
             return None;
         }
@@ -89,13 +93,13 @@ impl ClusterView<'_> {
     }
 
     /// Detects nodes that have the data of a different cluster than the other nodes.
-    fn foreign_directories(&self) -> Option<Finding> {
-        let is_foreign = |node: &&AskedNode| {
+    fn foreign_directories_finding(&self) -> Option<Finding> {
+        let is_foreign = |node: &&QueriedNode| {
             let is_refused = node.state().is_some_and(|it| it.not_serving_because.is_some());
-            has_directory(node) && is_in_same_named_cluster(node)
+            has_data_directory(node) && is_in_same_named_cluster(node)
                 || is_restored_learner(node) && is_refused
         };
-        let foreign: Vec<&AskedNode> = self.nodes.iter().filter(is_foreign).collect();
+        let foreign: Vec<&QueriedNode> = self.nodes.iter().filter(is_foreign).collect();
         if foreign.is_empty() {
             return None;
         }
@@ -106,23 +110,25 @@ impl ClusterView<'_> {
             singular_or_plural(&foreign, "has", "have"),
             self.plan.cluster,
         );
-        let acceptor = foreign.iter().find(|node| node.is_member());
+        let acceptor = foreign.iter().find(|node| node.is_voting_acceptor());
         let otherwise = match acceptor {
             Some(_) if self.quorum.have < self.quorum.need => {
                 "If those are lost, `paxosd recover DIR` begins a new cluster with the directories \
                  of one of the two."
                     .to_owned()
             }
-            Some(acceptor) => match self.machine_of(acceptor).filter(|_| self.has_etcd_flags()) {
-                // Advise a replacement: started empty with its old flags, the first member would
-                // form a new cluster.
-                Some(machine) => format!("If those are lost, {}", self.replace_advice(machine)),
-                None => format!(
-                    "If those are lost, start with empty ones, and run `paxosd members replace \
+            Some(acceptor) => {
+                match self.machine_of(acceptor).filter(|_| self.was_started_with_etcd_flags()) {
+                    // Advise a replacement: started empty with its old flags, the first member
+                    // would form a new cluster.
+                    Some(machine) => format!("If those are lost, {}", self.replace_advice(machine)),
+                    None => format!(
+                        "If those are lost, start with empty ones, and run `paxosd members replace \
                      {}`.",
-                    command_argument(acceptor)
-                ),
-            },
+                        command_argument(acceptor)
+                    ),
+                }
+            }
             None => "If those are lost, start with empty ones.".to_owned(),
         };
         let advice = format!(
@@ -135,16 +141,16 @@ impl ClusterView<'_> {
 }
 
 /// Returns whether a node belongs to another cluster with the same name.
-pub(super) const fn is_in_same_named_cluster(node: &AskedNode) -> bool {
+pub(super) const fn is_in_same_named_cluster(node: &QueriedNode) -> bool {
     matches!(node.result, Err(QueryFailure::Foreign(OtherCluster::Epoch { .. })))
 }
 
-const fn has_directory(node: &AskedNode) -> bool {
+const fn has_data_directory(node: &QueriedNode) -> bool {
     matches!(node.target.role, Role::Acceptor | Role::Learner)
 }
 
 /// Returns whether a node has been part of a working cluster.
-fn has_worked(node: &AskedNode) -> bool {
+fn was_in_working_cluster(node: &QueriedNode) -> bool {
     let Some(report) = node.report() else { return false };
     let state = &report.state;
     match node.target.role {
@@ -155,7 +161,8 @@ fn has_worked(node: &AskedNode) -> bool {
                 && state.highest_promised_number.is_some_and(|ballot| ballot > 0)
         }
         Role::Proposer | Role::Learner => {
-            !node.fails(EPOCH_CHECK) && (state.epoch_number > 0 || report.epoch.is_some())
+            !node.fails_health_check(EPOCH_CHECK)
+                && (state.epoch_number > 0 || report.epoch.is_some())
         }
         Role::Client => false,
     }
@@ -163,9 +170,9 @@ fn has_worked(node: &AskedNode) -> bool {
 
 /// Returns whether a node is a learner with data but no epoch, as after `paxosd restore` or
 /// `paxosd recover`.
-fn is_restored_learner(node: &AskedNode) -> bool {
+fn is_restored_learner(node: &QueriedNode) -> bool {
     let has_data = node.state().is_some_and(|state| {
         state.delivered_slot.or(state.delivered_index).is_some_and(|position| position > 0)
     });
-    node.target.role == Role::Learner && has_data && node.fails(EPOCH_CHECK)
+    node.target.role == Role::Learner && has_data && node.fails_health_check(EPOCH_CHECK)
 }

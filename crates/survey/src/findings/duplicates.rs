@@ -8,19 +8,19 @@ use paxosd_http::link::DuplicateProcess;
 
 use super::words::{join_names, singular_or_plural};
 use super::{ClusterView, Findings, Kind, finding};
-use crate::ask::AskedNode;
+use crate::ask::QueriedNode;
 
 impl ClusterView<'_> {
     /// Adds one finding for each place where duplicate processes run. Must run after the check for
     /// restarts, because it removes the restart findings that the duplicates cause.
     pub(super) fn check_duplicate_processes(&self, found: &mut Findings) {
-        let reported = || self.nodes.iter().filter_map(AskedNode::state).flat_map(|it| &it.twins);
-        let mut places = BTreeMap::<(String, String), Vec<&AskedNode>>::new();
+        let reported = || self.nodes.iter().filter_map(QueriedNode::state).flat_map(|it| &it.twins);
+        let mut places = BTreeMap::<(String, String), Vec<&QueriedNode>>::new();
         for node in self.nodes {
             let duplicates = reported().filter(|twin| twin.id == node.target.id.get());
             let best = duplicates.max_by_key(|twin| (twin.address.is_some(), twin.from.is_some()));
             if let Some(twin) = best {
-                places.entry(places_of(twin)).or_default().push(node);
+                places.entry(describe_duplicate_and_real_address(twin)).or_default().push(node);
             }
         }
         for ((second, real), nodes) in places {
@@ -47,7 +47,7 @@ impl ClusterView<'_> {
 
 /// Returns where the duplicate process is, as a part of a sentence, and where the real node is.
 /// Names ports only if both are on the same host, so that the nodes of a machine share one finding.
-fn places_of(twin: &DuplicateProcess) -> (String, String) {
+fn describe_duplicate_and_real_address(twin: &DuplicateProcess) -> (String, String) {
     let host = |address: &String| {
         address.parse::<Address>().map_or_else(|_| address.clone(), |address| address.host)
     };
@@ -86,7 +86,10 @@ mod tests {
                 from: from.map(|from| from.parse().unwrap()),
                 node_address: "m3:1".to_owned(),
             };
-            assert_eq!(places_of(&twin), (second.to_owned(), real.to_owned()));
+            assert_eq!(
+                describe_duplicate_and_real_address(&twin),
+                (second.to_owned(), real.to_owned())
+            );
         }
     }
 }

@@ -2,10 +2,10 @@
 
 use paxosd_core::types::Role;
 
-use super::words::{join_names, list};
+use super::words::{join_names, join_with_conjunction};
 use super::{ClusterView, Findings, Kind, finding};
 use crate::PendingEdit;
-use crate::ask::{ADDRESS_CHECK, AskedNode};
+use crate::ask::{ADDRESS_CHECK, QueriedNode};
 use crate::cluster::Finding;
 
 impl ClusterView<'_> {
@@ -26,7 +26,7 @@ impl ClusterView<'_> {
                 && finding.nodes.iter().all(|name| edit.adds.contains(name))
         };
         found.confirmed.retain(|finding| !is_replaced(finding));
-        let (why, advice) = self.edit_obstacle(node, edit);
+        let (why, advice) = self.explain_why_edit_waits(node, edit);
         let text = format!("The file of {} {}{why}.", node.target.name, edit.described());
         let nodes = edit.adds.iter().chain(&edit.removes).filter_map(|name| self.node_named(name));
         found.confirmed.push(finding(Kind::EditWaits, &nodes.collect::<Vec<_>>(), text, advice));
@@ -36,12 +36,14 @@ impl ClusterView<'_> {
     /// not list it. Replaces all other findings about that machine.
     pub(super) fn check_unlisted_machines(&self, found: &mut Findings) {
         for machine in &self.plan.machines {
-            let nodes: Vec<&AskedNode> =
+            let nodes: Vec<&QueriedNode> =
                 machine.nodes.iter().filter_map(|name| self.node_named(name)).collect();
             let stores_data =
-                |node: &&&AskedNode| matches!(node.target.role, Role::Acceptor | Role::Learner);
+                |node: &&&QueriedNode| matches!(node.target.role, Role::Acceptor | Role::Learner);
             let is_excluded = nodes.iter().all(|node| {
-                self.is_unlisted_by_leader(node) && !node.is_silent() && !node.fails(ADDRESS_CHECK)
+                self.is_unlisted_by_leader(node)
+                    && !node.is_unreachable()
+                    && !node.fails_health_check(ADDRESS_CHECK)
             }) && nodes.iter().filter(stores_data).all(|node| !node.target.votes);
             if !is_excluded || nodes.is_empty() {
                 continue;
@@ -62,7 +64,7 @@ impl ClusterView<'_> {
     }
 
     /// Returns whether the leader has reported that its configuration file does not list this node.
-    fn is_unlisted_by_leader(&self, node: &AskedNode) -> bool {
+    fn is_unlisted_by_leader(&self, node: &QueriedNode) -> bool {
         let leader = self.nodes.iter().find(|other| Some(other.target.id) == self.leader);
         let listed = leader.and_then(|leader| leader.state()?.listed.as_ref());
         listed.is_some_and(|ids| !ids.contains(&node.target.id.get()))
@@ -70,8 +72,8 @@ impl ClusterView<'_> {
 
     /// Returns the caveat that must precede the advice to add `nodes`, if an edit may just have
     /// removed them on purpose. Otherwise returns an empty string.
-    pub(super) fn removal_caveat(&self, nodes: &[&AskedNode]) -> String {
-        let unlisted: Vec<&AskedNode> =
+    pub(super) fn removal_caveat(&self, nodes: &[&QueriedNode]) -> String {
+        let unlisted: Vec<&QueriedNode> =
             nodes.iter().copied().filter(|node| self.is_unlisted_by_leader(node)).collect();
         if unlisted.is_empty() {
             return String::new();
@@ -81,7 +83,7 @@ impl ClusterView<'_> {
 
     /// Returns why the edit of the proposer `node` is not in force yet, as the end of a sentence,
     /// and the advice.
-    fn edit_obstacle(&self, node: &AskedNode, edit: &PendingEdit) -> (String, String) {
+    fn explain_why_edit_waits(&self, node: &QueriedNode, edit: &PendingEdit) -> (String, String) {
         let name = &node.target.name;
         let leader = self.nodes.iter().find(|other| Some(other.target.id) == self.leader);
         let leader = &leader.unwrap_or(node).target.name;
@@ -92,7 +94,7 @@ impl ClusterView<'_> {
         if !edit.waits_for.is_empty() {
             let lacking = edit.unconfirmed_by.iter().filter(|name| !edit.waits_for.contains(name));
             let waited: Vec<String> = edit.waits_for.iter().chain(lacking).cloned().collect();
-            let waited = list(&waited, "and");
+            let waited = join_with_conjunction(&waited, "and");
             // A leader that the file removes hands over by itself, unless it runs an older version.
             let advice = if edit.waits_for == [leader.clone()] && edit.unconfirmed_by.is_empty() {
                 format!("{same_file} If that does not help, restart {leader}.")
@@ -102,10 +104,11 @@ impl ClusterView<'_> {
             return (format!(", but this waits for {waited}"), advice);
         }
         if !edit.unconfirmed_by.is_empty() {
-            let lacking = list(&edit.unconfirmed_by, "and");
+            let lacking = join_with_conjunction(&edit.unconfirmed_by, "and");
             let why =
                 format!(", but too few proposers of the previous file have it: not {lacking}");
-            let runs = |name: &String| self.node_named(name).is_some_and(|node| !node.is_silent());
+            let runs =
+                |name: &String| self.node_named(name).is_some_and(|node| !node.is_unreachable());
             if edit.unconfirmed_by.iter().all(runs) {
                 return (why, same_file);
             }

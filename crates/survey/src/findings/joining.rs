@@ -4,13 +4,13 @@ use paxosd_core::types::Role;
 
 use super::words::{join_names, singular_or_plural};
 use super::{ClusterView, Kind, finding};
-use crate::ask::AskedNode;
+use crate::ask::QueriedNode;
 use crate::cluster::Finding;
 
 impl ClusterView<'_> {
     /// Explains why no cluster has formed, if learners are waiting to join an existing cluster and
     /// no learner has restored a backup.
-    pub(super) fn cluster_not_found(&self) -> Option<Finding> {
+    pub(super) fn cluster_not_found_finding(&self) -> Option<Finding> {
         let states = || {
             self.with_role(Role::Learner).filter_map(|learner| Some((learner, learner.state()?)))
         };
@@ -19,7 +19,7 @@ impl ClusterView<'_> {
         }
         let waiting =
             states().filter_map(|(node, state)| Some((node, state.join_marker.as_ref()?)));
-        let (nodes, markers): (Vec<&AskedNode>, Vec<&String>) = waiting.unzip();
+        let (nodes, markers): (Vec<&QueriedNode>, Vec<&String>) = waiting.unzip();
         let marker = markers.first()?;
         let text = format!(
             "{} {} made to join a cluster, but no node that answers knows it.",

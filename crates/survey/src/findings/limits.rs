@@ -1,23 +1,23 @@
 //! Findings about a node whose connections or watches are nearly used up.
 
 use super::{ClusterView, Findings, Kind, finding};
-use crate::ask::AskedNode;
+use crate::ask::QueriedNode;
 use crate::cluster::Finding;
 use crate::limits::{Limited, Used};
 
 /// A limit counts as nearly reached at this percentage or above.
-const NEAR_PERCENT: u64 = 80;
+const LIMIT_NEARLY_REACHED_PERCENT: u64 = 80;
 
 impl ClusterView<'_> {
     pub(super) fn check_limits(&self, found: &mut Findings) {
         for node in self.nodes {
             let all = node.state().into_iter().flat_map(|state| &state.limits);
-            let near = all.filter(|used| used.percent() >= NEAR_PERCENT);
-            found.confirmed.extend(near.filter_map(|used| self.limit_near(node, used)));
+            let near = all.filter(|used| used.percent() >= LIMIT_NEARLY_REACHED_PERCENT);
+            found.confirmed.extend(near.filter_map(|used| self.limit_near_finding(node, used)));
         }
     }
 
-    fn limit_near(&self, node: &AskedNode, used: &Used) -> Option<Finding> {
+    fn limit_near_finding(&self, node: &QueriedNode, used: &Used) -> Option<Finding> {
         let name = self.machine_of(node).map_or(&node.target.name, |machine| &machine.name);
         let percent = used.percent();
         let max = used.max;

@@ -3,48 +3,48 @@
 
 use std::collections::BTreeSet;
 
-use super::words::{command_argument, list, start_sentence};
+use super::words::{command_argument, join_with_conjunction, start_nodes_sentence};
 use super::{ClusterView, Findings, Kind, finding};
-use crate::ask::{AskedNode, QueryFailure};
+use crate::ask::{QueriedNode, QueryFailure};
 use crate::cluster::{Finding, Machine};
 use crate::{MachineStage, TableMachine};
 
 impl ClusterView<'_> {
     /// Returns the machine of a node, if the configuration has machines.
-    pub(super) fn machine_of(&self, node: &AskedNode) -> Option<&Machine> {
+    pub(super) fn machine_of(&self, node: &QueriedNode) -> Option<&Machine> {
         self.plan.machines.iter().find(|machine| machine.nodes.contains(&node.target.name))
     }
 
     /// Returns the arguments of `paxosd members` that add or remove `nodes`, separated by spaces.
     /// Names the nodes' machines where there are any, because with only a part of a machine as
     /// members, the cluster would survive fewer failures than it seems to.
-    pub(super) fn member_arguments(&self, nodes: &[&AskedNode]) -> String {
+    pub(super) fn members_command_arguments(&self, nodes: &[&QueriedNode]) -> String {
         let name = |node| {
             self.machine_of(node).map_or_else(|| command_argument(node), |it| it.name.clone())
         };
-        distinct(nodes.iter().copied().map(name)).join(" ")
+        deduplicate_in_order(nodes.iter().copied().map(name)).join(" ")
     }
 
     /// Returns the subject of a sentence about `nodes`, and the matching form of the verb: `one` or
     /// `many`. If `nodes` has all nodes of a machine, the machine's name replaces them.
     pub(super) fn subject_and_verb(
         &self,
-        nodes: &[&AskedNode],
+        nodes: &[&QueriedNode],
         one: &'static str,
         many: &'static str,
     ) -> (String, &'static str) {
         let is_included = |name: &String| nodes.iter().any(|node| node.target.name == *name);
         let names =
             self.node_or_machine_names(nodes, |machine| machine.nodes.iter().all(is_included));
-        (list(&names, "and"), if names.len() == 1 { one } else { many })
+        (join_with_conjunction(&names, "and"), if names.len() == 1 { one } else { many })
     }
 
     /// Returns the advice to start `enough` of these unresponsive nodes. Names the machine instead
     /// if all its nodes are down.
-    pub(super) fn start_advice(&self, nodes: &[&AskedNode], enough: usize) -> String {
-        start_sentence(
+    pub(super) fn start_advice(&self, nodes: &[&QueriedNode], enough: usize) -> String {
+        start_nodes_sentence(
             nodes,
-            &self.node_or_machine_names(nodes, |machine| self.is_down(machine)),
+            &self.node_or_machine_names(nodes, |machine| self.is_machine_down(machine)),
             enough,
         )
     }
@@ -53,10 +53,10 @@ impl ClusterView<'_> {
     /// by the machine's name.
     fn node_or_machine_names(
         &self,
-        nodes: &[&AskedNode],
+        nodes: &[&QueriedNode],
         is_whole: impl Fn(&Machine) -> bool,
     ) -> Vec<String> {
-        distinct(nodes.iter().map(|node| {
+        deduplicate_in_order(nodes.iter().map(|node| {
             let machine = self.machine_of(node).filter(|machine| is_whole(machine));
             machine.map_or(&node.target.name, |machine| &machine.name).clone()
         }))
@@ -64,7 +64,7 @@ impl ClusterView<'_> {
 
     /// Returns the advice to start all of these unresponsive nodes, or else to check the network:
     /// they may be running behind a firewall.
-    pub(super) fn start_or_network_advice(&self, nodes: &[&AskedNode]) -> String {
+    pub(super) fn start_or_network_advice(&self, nodes: &[&QueriedNode]) -> String {
         let start = self.start_advice(nodes, usize::MAX);
         if nodes.iter().all(|node| node.target.is_paused) {
             return start;
@@ -80,7 +80,7 @@ impl ClusterView<'_> {
             .table_entry(machine)
             .map(|it| it.id.clone())
             .or_else(|| Some(format!("{:x}", self.node_named(client)?.target.id.get())));
-        if let Some(id) = id.filter(|_| self.has_etcd_flags()) {
+        if let Some(id) = id.filter(|_| self.was_started_with_etcd_flags()) {
             return format!(
                 "run `etcdctl member remove {id}` and `etcdctl member add NAME --peer-urls URL`. \
                  Then start the new machine with `--initial-cluster-state existing`."
@@ -94,7 +94,7 @@ impl ClusterView<'_> {
     /// first, because after a restore a machine waits a while by design, and a restart would begin
     /// that wait again.
     fn join_advice(&self, names: &str) -> String {
-        let list = if self.has_etcd_flags() {
+        let list = if self.was_started_with_etcd_flags() {
             "today's members in `--initial-cluster`"
         } else {
             "the same file as the newest machine"
@@ -107,30 +107,33 @@ impl ClusterView<'_> {
     fn is_being_replaced(&self, machine: &Machine) -> bool {
         self.table_entry(machine).is_some_and(|entry| {
             entry.has_successor
-                || (entry.stage == MachineStage::Unstarted && !self.has_etcd_flags())
+                || (entry.stage == MachineStage::Unstarted && !self.was_started_with_etcd_flags())
         })
     }
 
     fn table_entry(&self, machine: &Machine) -> Option<&TableMachine> {
-        self.table()?.machines.iter().find(|entry| entry.name == machine.name)
+        self.newest_machine_table()?.machines.iter().find(|entry| entry.name == machine.name)
     }
 
-    pub(super) fn has_etcd_flags(&self) -> bool {
+    pub(super) fn was_started_with_etcd_flags(&self) -> bool {
         self.nodes
             .iter()
-            .filter_map(AskedNode::state)
+            .filter_map(QueriedNode::state)
             .any(|state| state.has_etcd_flags == Some(true))
     }
 
-    fn is_down(&self, machine: &Machine) -> bool {
-        machine.nodes.iter().all(|name| self.node_named(name).is_some_and(AskedNode::is_silent))
+    fn is_machine_down(&self, machine: &Machine) -> bool {
+        machine
+            .nodes
+            .iter()
+            .all(|name| self.node_named(name).is_some_and(QueriedNode::is_unreachable))
     }
 
     /// Replaces the warnings about the nodes of machines that are down with one finding. Errors
     /// stay, because they say what no longer works.
     pub(super) fn check_machines_down(&self, found: &mut Findings) {
         let down: Vec<&Machine> =
-            self.plan.machines.iter().filter(|machine| self.is_down(machine)).collect();
+            self.plan.machines.iter().filter(|machine| self.is_machine_down(machine)).collect();
         if down.is_empty() {
             return;
         }
@@ -144,12 +147,15 @@ impl ClusterView<'_> {
             !is_replaced(finding, Kind::NodeDown) && !is_replaced(finding, Kind::NoSpareAcceptor)
         });
 
-        let names = list(&down.iter().map(|it| it.name.clone()).collect::<Vec<_>>(), "and");
+        let names = join_with_conjunction(
+            &down.iter().map(|it| it.name.clone()).collect::<Vec<_>>(),
+            "and",
+        );
         let label = |machine: &&Machine| {
             self.table_entry(machine).map_or_else(|| machine.name.clone(), TableMachine::label)
         };
-        let labels = list(&down.iter().map(label).collect::<Vec<_>>(), "and");
-        let nodes: Vec<&AskedNode> =
+        let labels = join_with_conjunction(&down.iter().map(label).collect::<Vec<_>>(), "and");
+        let nodes: Vec<&QueriedNode> =
             self.nodes.iter().filter(|node| is_down(&node.target.name)).collect();
         let are = if down.len() == 1 { "is" } else { "are" };
         let (mut text, mut advice) =
@@ -173,7 +179,7 @@ impl ClusterView<'_> {
 }
 
 /// `names` in their order, each once.
-fn distinct(names: impl Iterator<Item = String>) -> Vec<String> {
+fn deduplicate_in_order(names: impl Iterator<Item = String>) -> Vec<String> {
     let mut used = BTreeSet::new();
     names.filter(|name| used.insert(name.clone())).collect()
 }

@@ -49,9 +49,9 @@ use std::collections::BTreeMap;
 use paxosd_core::types::{NodeId, Role};
 
 pub(super) use self::credentials::Credentials;
-use super::ask::AskedNode;
+use super::ask::QueriedNode;
 use super::cluster::{Finding, Severity, Votes};
-use super::progress::Progress;
+use super::progress::NodeActivity;
 use super::{Plan, id_in};
 
 macro_rules! kinds {
@@ -217,11 +217,11 @@ pub(super) struct Findings {
 #[derive(Debug)]
 pub(super) struct ClusterView<'s> {
     pub(super) plan: &'s Plan,
-    pub(super) nodes: &'s [AskedNode],
+    pub(super) nodes: &'s [QueriedNode],
     pub(super) leader: Option<NodeId>,
     pub(super) quorum: &'s Votes,
     /// What the nodes did since the last survey.
-    pub(super) progress: &'s BTreeMap<NodeId, Progress>,
+    pub(super) progress: &'s BTreeMap<NodeId, NodeActivity>,
 }
 
 impl ClusterView<'_> {
@@ -236,48 +236,48 @@ impl ClusterView<'_> {
         self.check_space(&mut found);
         self.check_limits(&mut found);
         self.check_damage(&mut found);
-        self.check_copies(&mut found);
-        found.tentative.extend(self.archive_late());
+        self.check_data_copies(&mut found);
+        found.tentative.extend(self.archive_late_finding());
         self.check_setup(&mut found);
         self.check_credentials(&mut found);
         self.check_duplicate_processes(&mut found);
         self.check_machines_down(&mut found);
         self.check_unlisted_machines(&mut found);
         self.check_pending_edit(&mut found);
-        self.check_waiting_members(&mut found);
+        self.check_joining_or_moving_machines(&mut found);
         self.check_redundancy(&mut found);
         self.check_network(&mut found);
         self.check_removed_machines(&mut found);
-        self.check_outdated_view(&mut found);
+        self.check_survey_on_removed_machine(&mut found);
         found
     }
 
-    fn with_role(&self, role: Role) -> impl Iterator<Item = &AskedNode> {
+    fn with_role(&self, role: Role) -> impl Iterator<Item = &QueriedNode> {
         self.nodes.iter().filter(move |node| node.target.role == role)
     }
 
     /// Returns the acceptors that vote in the current epoch.
-    fn voting_acceptors(&self) -> impl Iterator<Item = &AskedNode> {
-        self.nodes.iter().filter(|node| node.is_member())
+    fn voting_acceptors(&self) -> impl Iterator<Item = &QueriedNode> {
+        self.nodes.iter().filter(|node| node.is_voting_acceptor())
     }
 
     /// Finds the node called `name`.
-    fn node_named(&self, name: &str) -> Option<&AskedNode> {
+    fn node_named(&self, name: &str) -> Option<&QueriedNode> {
         // Different nodes may use different names for a node that their configuration does not
         // list, so also match by id.
-        let mut states = self.nodes.iter().filter_map(AskedNode::state);
+        let mut states = self.nodes.iter().filter_map(QueriedNode::state);
         let id = id_in(name).or_else(|| states.find_map(|state| state.unlisted.get(name).copied()));
-        let has_id = |node: &AskedNode| id == Some(node.target.id.get().into());
+        let has_id = |node: &QueriedNode| id == Some(node.target.id.get().into());
         self.nodes.iter().find(|node| node.target.name == name || has_id(node))
     }
 }
 
 /// Creates a finding about `nodes`, with the usual severity of `kind`.
-fn finding(kind: Kind, nodes: &[&AskedNode], text: String, advice: impl Into<String>) -> Finding {
+fn finding(kind: Kind, nodes: &[&QueriedNode], text: String, advice: impl Into<String>) -> Finding {
     Finding {
         kind: kind.word().to_owned(),
         severity: kind.severity(),
-        nodes: words::names(nodes),
+        nodes: words::node_names(nodes),
         text,
         advice: advice.into(),
         value: None,

@@ -4,36 +4,36 @@ use std::collections::BTreeSet;
 
 use super::words::{command_argument, join_names};
 use super::{ClusterView, Findings, Kind, finding};
-use crate::ask::{AskedNode, State};
+use crate::ask::{NodeState, QueriedNode};
 use crate::cluster::{Finding, Severity};
 use crate::hosts;
 
 /// Corrupted bytes on a link cause a warning for this many seconds.
-const DAMAGE_RECENT_S: u64 = 600;
+const WARN_AFTER_LINK_CORRUPTION_FOR_S: u64 = 600;
 
 /// These two kinds of findings are not variants of [`Kind`], because a new variant would break code
 /// that matches it exhaustively.
-const LEADER_FAR: &str = "leader_far";
-const WRITES_WAIT: &str = "writes_wait";
+const LEADER_FAR_KIND: &str = "leader_far";
+const WRITES_WAIT_KIND: &str = "writes_wait";
 
 /// A change of leader is suggested only if it would halve the round trip to a quorum, and save at
 /// least this many milliseconds beyond that.
-const GAIN_MS_MIN: u64 = 5;
+const ROUND_TRIP_GAIN_MS_MIN: u64 = 5;
 
 impl ClusterView<'_> {
     pub(super) fn check_network(&self, found: &mut Findings) {
-        found.confirmed.extend(self.slow_names());
-        found.confirmed.extend(self.damaged_bytes());
-        found.tentative.extend(self.far_leader());
-        found.tentative.extend(self.waiting_writes());
+        found.confirmed.extend(self.slow_dns_finding());
+        found.confirmed.extend(self.link_corruption_finding());
+        found.tentative.extend(self.distant_leader_finding());
+        found.tentative.extend(self.queued_writes_finding());
     }
 
-    fn waiting_writes(&self) -> Option<Finding> {
+    fn queued_writes_finding(&self) -> Option<Finding> {
         let backlogs = self.nodes.iter().filter_map(|node| Some((node.state()?.backlog_ms?, node)));
         let (ms, node) = backlogs.max_by_key(|it| it.0)?;
         let name = &node.target.name;
         self.leader.is_some().then(|| Finding {
-            kind: WRITES_WAIT.to_owned(),
+            kind: WRITES_WAIT_KIND.to_owned(),
             severity: Severity::Warning,
             nodes: vec![name.clone()],
             text: format!("Writes queue at {name}, and those on their way take {ms} ms."),
@@ -46,8 +46,8 @@ impl ClusterView<'_> {
 
     /// Returns a finding if another proposer has a much shorter round trip to a quorum than the
     /// leader.
-    fn far_leader(&self) -> Option<Finding> {
-        let to_quorum_ms = |node: &AskedNode| {
+    fn distant_leader_finding(&self) -> Option<Finding> {
+        let to_quorum_ms = |node: &QueriedNode| {
             let mut times: Vec<u64> = node.state()?.round_trips_us.values().copied().collect();
             times.sort_unstable();
             Some(times.get(self.quorum.need.checked_sub(1)?)? / 1000)
@@ -57,11 +57,12 @@ impl ClusterView<'_> {
         let (best, near_ms) = others
             .filter_map(|node| Some((node, to_quorum_ms(node)?)))
             .min_by_key(|(_, ms)| *ms)?;
-        let far_ms = to_quorum_ms(leader).filter(|ms| *ms >= 2 * near_ms + GAIN_MS_MIN)?;
+        let far_ms =
+            to_quorum_ms(leader).filter(|ms| *ms >= 2 * near_ms + ROUND_TRIP_GAIN_MS_MIN)?;
         let far = &leader.target.name;
         let near = &best.target.name;
         Some(Finding {
-            kind: LEADER_FAR.to_owned(),
+            kind: LEADER_FAR_KIND.to_owned(),
             severity: Severity::Info,
             nodes: vec![far.clone()],
             text: format!(
@@ -75,16 +76,17 @@ impl ClusterView<'_> {
         })
     }
 
-    fn slow_names(&self) -> Option<Finding> {
-        let states = self.nodes.iter().filter_map(AskedNode::state);
+    fn slow_dns_finding(&self) -> Option<Finding> {
+        let states = self.nodes.iter().filter_map(QueriedNode::state);
         let names: BTreeSet<_> =
             states.flat_map(|state| state.slow_names.iter().cloned()).collect();
         hosts::slow_lookups_finding(&names, self.nodes)
     }
 
-    fn damaged_bytes(&self) -> Option<Finding> {
-        let has_recent_damage =
-            |state: &State| state.link_damage_age_s.is_some_and(|age| age < DAMAGE_RECENT_S);
+    fn link_corruption_finding(&self) -> Option<Finding> {
+        let has_recent_damage = |state: &NodeState| {
+            state.link_damage_age_s.is_some_and(|age| age < WARN_AFTER_LINK_CORRUPTION_FOR_S)
+        };
         let nodes: Vec<_> =
             self.nodes.iter().filter(|node| node.state().is_some_and(has_recent_damage)).collect();
         let advice = format!(

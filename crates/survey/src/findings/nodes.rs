@@ -8,30 +8,30 @@ use super::directories::is_in_same_named_cluster;
 use super::words::{command_argument, describe_problems, join_names, singular_or_plural};
 use super::{ClusterView, Findings, Kind, finding};
 use crate::ask::{
-    ACCESS_CHECK, ADDRESS_CHECK, AskedNode, CAUGHT_UP_CHECK, EPOCH_CHECK, ONLY_CLUSTER,
+    ACCESS_CHECK, ADDRESS_CHECK, CAUGHT_UP_CHECK, EPOCH_CHECK, ONLY_CLUSTER, QueriedNode,
     QueryFailure,
 };
 use crate::cluster::Finding;
 use crate::measured::count_as_f64;
-use crate::progress::Progress;
+use crate::progress::NodeActivity;
 
 /// A learner is reported as behind only if it is missing at least this many values.
-const BEHIND_VALUES_MIN: u64 = 1000;
+const VALUES_BEHIND_FOR_WARNING_MIN: u64 = 1000;
 
 /// A learner is reported as behind only if it needs at least this many seconds to catch up.
-const BEHIND_S_MIN: f64 = 2.0;
+const CATCH_UP_SECONDS_FOR_WARNING_MIN: f64 = 2.0;
 
 /// A disk is reported as slow if its median sync takes at least this long.
-const SYNC_MS_MAX: f64 = 200.0;
+const SLOW_SYNC_MS: f64 = 200.0;
 
 /// The minimum number of syncs between two surveys for their median to be meaningful.
-const SYNCS_MIN: u64 = 5;
+const SYNCS_FOR_MEDIAN_MIN: u64 = 5;
 
 impl ClusterView<'_> {
     /// Returns whether a node is unhealthy only because it waits for a quorum or a leader. That
     /// cause has its own finding.
-    pub(super) fn is_waiting_for_cluster(&self, node: &AskedNode) -> bool {
-        let failed = node.report().map(|report| &report.failed[..]).unwrap_or_default();
+    pub(super) fn is_waiting_for_cluster(&self, node: &QueriedNode) -> bool {
+        let failed = node.report().map(|report| &report.failed_checks[..]).unwrap_or_default();
         let is_new = node.state().is_some_and(|state| state.delivered_slot == Some(0));
         let needs_others = |name: &str| name == EPOCH_CHECK || is_new && name == CAUGHT_UP_CHECK;
         let waits = !failed.is_empty() && failed.iter().all(|check| needs_others(&check.name));
@@ -41,7 +41,7 @@ impl ClusterView<'_> {
     pub(super) fn check_unhealthy_nodes(&self, found: &mut Findings) {
         // Skip nodes whose directory is part of a larger problem, because the advice for a single
         // node would mislead.
-        let explained = self.mixed_directories().or_else(|| self.acceptors_lost());
+        let explained = self.mixed_directories_finding().or_else(|| self.acceptors_lost_finding());
         let explained = explained.map(|finding| finding.nodes).unwrap_or_default();
         for node in self.nodes.iter().filter(|node| !explained.contains(&node.target.name)) {
             match &node.result {
@@ -62,17 +62,17 @@ impl ClusterView<'_> {
             }
         }
         for role in [Role::Acceptor, Role::Proposer, Role::Learner, Role::Client] {
-            found.confirmed.extend(self.nodes_down(role));
+            found.confirmed.extend(self.nodes_down_finding(role));
         }
-        found.confirmed.extend(self.unlisted_members());
-        found.confirmed.extend(self.former_acceptors());
+        found.confirmed.extend(self.unlisted_members_finding());
+        found.confirmed.extend(self.former_acceptors_finding());
     }
 
     /// Returns the problem of a node that has responded, if it has one.
-    fn diagnose_node(&self, node: &AskedNode) -> Option<Finding> {
+    fn diagnose_node(&self, node: &QueriedNode) -> Option<Finding> {
         let name = &node.target.name;
         let state = node.state()?;
-        let reason = node.reason().filter(|_| !self.is_waiting_for_cluster(node));
+        let reason = node.unhealthy_reason().filter(|_| !self.is_waiting_for_cluster(node));
         if state.not_serving_because.is_some() {
             let text =
                 format!("{name} has stopped serving: its values differ from another learner's.");
@@ -81,17 +81,17 @@ impl ClusterView<'_> {
                           move the directory of the wrong one away, and start it again.";
             return Some(finding(Kind::LearnerDiverged, &[node], text, advice));
         }
-        if node.fails(ADDRESS_CHECK) {
+        if node.fails_health_check(ADDRESS_CHECK) {
             let who = reason?.replacen("address: ", "", 1);
             let text = format!("{name} is not at its address {}: {who}.", node.target.ask_at);
             let advice = format!(
                 "Stop what runs there, and start {}. Or correct the address in the configuration.",
-                self.member_arguments(&[node])
+                self.members_command_arguments(&[node])
             );
             return Some(finding(Kind::NodeUnhealthy, &[node], text, advice));
         }
-        if node.fails(ONLY_CLUSTER) {
-            let machine = self.member_arguments(&[node]);
+        if node.fails_health_check(ONLY_CLUSTER) {
+            let machine = self.members_command_arguments(&[node]);
             let text = format!(
                 "{machine} has formed a new, empty cluster, but the members of an older one still \
                  call it."
@@ -100,7 +100,7 @@ impl ClusterView<'_> {
                 "If {machine} has lost its disk, save what callers have written to it since then \
                  with `paxosd backup FILE`, stop it, and delete its new data. {} If the old \
                  cluster is no longer needed, stop its members, and restart {machine}.",
-                if self.has_etcd_flags() {
+                if self.was_started_with_etcd_flags() {
                     "Then run `etcdctl member remove` and `etcdctl member add` at another member, \
                      and start it with the flags that this prints."
                 } else {
@@ -109,7 +109,7 @@ impl ClusterView<'_> {
             );
             return Some(finding(Kind::OtherCluster, &[node], text, advice));
         }
-        if node.fails(ACCESS_CHECK) {
+        if node.fails_health_check(ACCESS_CHECK) {
             let why = reason?.replacen("access: ", "", 1);
             let text = format!("{name} runs, but cannot be asked: {why}.");
             let advice = "All nodes need the same key, tokens and CA, and valid certificates. On \
@@ -121,7 +121,7 @@ impl ClusterView<'_> {
         let argument = command_argument(node);
         if node.target.role == Role::Acceptor && !node.target.votes {
             let text = format!("{name} runs, but it is not one of the acceptors that vote.");
-            let whole = self.member_arguments(&[node]);
+            let whole = self.members_command_arguments(&[node]);
             let advice = format!(
                 "{}`paxosd members add {whole}` lets it vote. If you do not need {}, stop it and \
                  remove it from the configuration.",
@@ -147,8 +147,8 @@ impl ClusterView<'_> {
             return Some(finding(Kind::AcceptorNotVoting, &[node], text, advice));
         }
         let reason = reason?;
-        if node.fails(CAUGHT_UP_CHECK) {
-            return Some(self.learner_behind(node));
+        if node.fails_health_check(CAUGHT_UP_CHECK) {
+            return Some(self.learner_behind_finding(node));
         }
         let text = format!("{name} is unhealthy: {reason}.");
         let advice =
@@ -159,32 +159,39 @@ impl ClusterView<'_> {
     /// Returns the finding for the unresponsive nodes of `role`. Returns `None` if a more severe
     /// finding covers them: when the role has no working node, or when no acceptor is left to
     /// spare.
-    fn nodes_down(&self, role: Role) -> Option<Finding> {
-        let is_needed = |node: &&AskedNode| role != Role::Acceptor || node.is_member();
-        let is_down = |node: &&AskedNode| node.is_silent() && node.target.has_address();
-        let silent: Vec<&AskedNode> =
+    fn nodes_down_finding(&self, role: Role) -> Option<Finding> {
+        let is_needed = |node: &&QueriedNode| role != Role::Acceptor || node.is_voting_acceptor();
+        let is_down = |node: &&QueriedNode| node.is_unreachable() && node.target.has_address();
+        let silent: Vec<&QueriedNode> =
             self.with_role(role).filter(is_needed).filter(is_down).collect();
         let has_other_finding = match role {
             Role::Acceptor => self.quorum.have <= self.quorum.need,
             Role::Proposer => !self.with_role(role).any(|node| node.report().is_some()),
-            Role::Learner | Role::Client => !self.with_role(role).any(AskedNode::is_healthy),
+            Role::Learner | Role::Client => !self.with_role(role).any(QueriedNode::is_healthy),
         };
         if silent.is_empty() || has_other_finding {
             return None;
         }
-        let text =
-            format!("{}.{}", describe_problems(&silent, ("", "")), self.risk_for_journals(&silent));
+        let text = format!(
+            "{}.{}",
+            describe_problems(&silent, ("", "")),
+            self.journal_risk_sentence(&silent)
+        );
         Some(finding(Kind::NodeDown, &silent, text, self.start_or_network_advice(&silent)))
     }
 
     /// Returns a sentence about the risk that the journals fill up, if member learners are among
     /// the `silent` nodes. Otherwise returns an empty string.
-    fn risk_for_journals(&self, silent: &[&AskedNode]) -> &'static str {
+    fn journal_risk_sentence(&self, silent: &[&QueriedNode]) -> &'static str {
         let is_member_learner =
-            |node: &&AskedNode| node.target.role == Role::Learner && node.target.votes;
+            |node: &&QueriedNode| node.target.role == Role::Learner && node.target.votes;
         let all = self.nodes.iter().filter(is_member_learner).count();
-        let down =
-            self.nodes.iter().filter(is_member_learner).filter(|node| node.is_silent()).count();
+        let down = self
+            .nodes
+            .iter()
+            .filter(is_member_learner)
+            .filter(|node| node.is_unreachable())
+            .count();
         match (all - down).cmp(&(all / 2 + 1)) {
             _ if !silent.iter().any(is_member_learner) => "",
             Ordering::Less => {
@@ -199,8 +206,8 @@ impl ClusterView<'_> {
     }
 
     /// Returns the finding for members whose address is unknown.
-    fn unlisted_members(&self) -> Option<Finding> {
-        let nodes: Vec<&AskedNode> =
+    fn unlisted_members_finding(&self) -> Option<Finding> {
+        let nodes: Vec<&QueriedNode> =
             self.nodes.iter().filter(|it| !it.target.has_address()).collect();
         if nodes.is_empty() {
             return None;
@@ -214,13 +221,13 @@ impl ClusterView<'_> {
                 "is still a member, but does not answer",
                 "are still members, but do not answer"
             ),
-            self.risk_for_journals(&nodes),
+            self.journal_risk_sentence(&nodes),
         );
         let again = format!("List {them} in the configuration again, and start {them}.");
         let advice = if self.has_quorum() {
             format!(
                 "{again} Or remove {them} for good: `paxosd members remove {}`.",
-                self.member_arguments(&nodes)
+                self.members_command_arguments(&nodes)
             )
         } else {
             again
@@ -229,9 +236,9 @@ impl ClusterView<'_> {
     }
 
     /// Returns the finding for configured acceptors that are not members and do not respond.
-    fn former_acceptors(&self) -> Option<Finding> {
-        let is_former = |node: &&AskedNode| !node.is_member() && node.is_silent();
-        let nodes: Vec<&AskedNode> = self.with_role(Role::Acceptor).filter(is_former).collect();
+    fn former_acceptors_finding(&self) -> Option<Finding> {
+        let is_former = |node: &&QueriedNode| !node.is_voting_acceptor() && node.is_unreachable();
+        let nodes: Vec<&QueriedNode> = self.with_role(Role::Acceptor).filter(is_former).collect();
         if nodes.is_empty() {
             return None;
         }
@@ -246,24 +253,27 @@ impl ClusterView<'_> {
 
     pub(super) fn check_slow_nodes(&self, found: &mut Findings) {
         for node in self.with_role(Role::Learner).filter(|node| node.is_healthy()) {
-            let rate = self.progress.get(&node.target.id).map_or(0.0, Progress::values_per_s);
+            let rate = self.progress.get(&node.target.id).map_or(0.0, NodeActivity::values_per_s);
             let behind = self.values_behind(node);
             let seconds = count_as_f64(behind) / rate.max(1.0);
-            if behind >= BEHIND_VALUES_MIN && seconds >= BEHIND_S_MIN {
-                found.tentative.push(self.learner_behind(node));
+            if behind >= VALUES_BEHIND_FOR_WARNING_MIN
+                && seconds >= CATCH_UP_SECONDS_FOR_WARNING_MIN
+            {
+                found.tentative.push(self.learner_behind_finding(node));
             }
         }
-        for node in self.voting_acceptors().filter(|_| self.disks_hang().is_none()) {
+        for node in self.voting_acceptors().filter(|_| self.hanging_disks_finding().is_none()) {
             let syncs = self.progress.get(&node.target.id).map(|it| &it.syncs);
-            let median =
-                syncs.filter(|it| it.count() >= SYNCS_MIN).and_then(|it| it.quantile_ms(0.5));
+            let median = syncs
+                .filter(|it| it.count() >= SYNCS_FOR_MEDIAN_MIN)
+                .and_then(|it| it.quantile_ms(0.5));
             // A very slow disk finishes too few syncs between two surveys for a median, so fall
             // back to the node's latest sync time.
             let last = node
                 .state()
                 .map(|state| count_as_f64(state.sync_ms))
-                .filter(|ms| *ms >= 2.0 * SYNC_MS_MAX);
-            if let Some(median) = median.or(last).filter(|ms| *ms >= SYNC_MS_MAX) {
+                .filter(|ms| *ms >= 2.0 * SLOW_SYNC_MS);
+            if let Some(median) = median.or(last).filter(|ms| *ms >= SLOW_SYNC_MS) {
                 let ms = format!("{median:.0}");
                 let text = format!("The disk of {} needs {ms} ms for a sync.", node.target.name);
                 let advice = "Every write waits for the disks of a majority. Find out what else \
@@ -272,16 +282,18 @@ impl ClusterView<'_> {
                 found.tentative.push(finding.with_value(ms.parse().unwrap_or(0)));
             }
         }
-        found.tentative.extend(self.acceptors_cut_off());
-        found.tentative.extend(self.clients_cut_off());
-        found.tentative.extend(self.nodes.iter().filter_map(|node| self.relayed_links(node)));
+        found.tentative.extend(self.acceptors_cut_off_finding());
+        found.tentative.extend(self.clients_cut_off_finding());
+        found
+            .tentative
+            .extend(self.nodes.iter().filter_map(|node| self.relayed_links_finding(node)));
     }
 
     /// Returns the finding for client nodes that have no leader, although the cluster has one.
-    fn clients_cut_off(&self) -> Option<Finding> {
+    fn clients_cut_off_finding(&self) -> Option<Finding> {
         let leader = self.nodes.iter().find(|node| Some(node.target.id) == self.leader)?;
-        let is_cut_off = |node: &&AskedNode| node.state().is_some_and(|state| state.is_cut_off);
-        let nodes: Vec<&AskedNode> = self.with_role(Role::Client).filter(is_cut_off).collect();
+        let is_cut_off = |node: &&QueriedNode| node.state().is_some_and(|state| state.is_cut_off);
+        let nodes: Vec<&QueriedNode> = self.with_role(Role::Client).filter(is_cut_off).collect();
         if nodes.is_empty() || !self.has_quorum() {
             return None;
         }
@@ -303,12 +315,12 @@ impl ClusterView<'_> {
     /// Returns the finding for running nodes that `node` reaches only through a relay. Both ends
     /// must report the relay, because a leader keeps using it for a while after the direct link has
     /// recovered.
-    fn relayed_links(&self, node: &AskedNode) -> Option<Finding> {
-        let uses_relay = |from: &AskedNode, to: &AskedNode| {
+    fn relayed_links_finding(&self, node: &QueriedNode) -> Option<Finding> {
+        let uses_relay = |from: &QueriedNode, to: &QueriedNode| {
             from.state().is_some_and(|state| state.detours.contains(&to.target.id.get().into()))
         };
-        let is_relayed = |other: &&AskedNode| uses_relay(node, other) && uses_relay(other, node);
-        let relayed: Vec<&AskedNode> = self.nodes.iter().filter(is_relayed).collect();
+        let is_relayed = |other: &&QueriedNode| uses_relay(node, other) && uses_relay(other, node);
+        let relayed: Vec<&QueriedNode> = self.nodes.iter().filter(is_relayed).collect();
         if relayed.is_empty() {
             return None;
         }
@@ -318,17 +330,17 @@ impl ClusterView<'_> {
             join_names(&relayed)
         );
         let advice = "Check the network and the firewalls between them.";
-        let nodes: Vec<&AskedNode> = [node].into_iter().chain(relayed).collect();
+        let nodes: Vec<&QueriedNode> = [node].into_iter().chain(relayed).collect();
         Some(finding(Kind::Detour, &nodes, text, advice))
     }
 
     /// Returns the finding for healthy acceptors that the leader cannot reach.
-    fn acceptors_cut_off(&self) -> Option<Finding> {
+    fn acceptors_cut_off_finding(&self) -> Option<Finding> {
         let leader = self.nodes.iter().find(|node| Some(node.target.id) == self.leader)?;
         let missing = &leader.state()?.missing_acceptors;
         let is_cut_off =
-            |node: &&AskedNode| node.is_healthy() && missing.contains(&node.target.name);
-        let cut_off: Vec<&AskedNode> = self.voting_acceptors().filter(is_cut_off).collect();
+            |node: &&QueriedNode| node.is_healthy() && missing.contains(&node.target.name);
+        let cut_off: Vec<&QueriedNode> = self.voting_acceptors().filter(is_cut_off).collect();
         if cut_off.is_empty() {
             return None;
         }
@@ -339,26 +351,26 @@ impl ClusterView<'_> {
             singular_or_plural(&cut_off, "is", "are")
         );
         let advice = "Check the network and the firewalls between them.";
-        let nodes: Vec<&AskedNode> = [leader].into_iter().chain(cut_off).collect();
+        let nodes: Vec<&QueriedNode> = [leader].into_iter().chain(cut_off).collect();
         Some(finding(Kind::CutOff, &nodes, text, advice))
     }
 
     /// Returns by how many values a learner trails the learner that is furthest ahead.
-    fn values_behind(&self, node: &AskedNode) -> u64 {
+    fn values_behind(&self, node: &QueriedNode) -> u64 {
         let index =
-            |node: &AskedNode| node.state().and_then(|state| state.delivered_index).unwrap_or(0);
+            |node: &QueriedNode| node.state().and_then(|state| state.delivered_index).unwrap_or(0);
         let most = self.with_role(Role::Learner).map(index).max().unwrap_or(0);
         most - index(node)
     }
 
-    fn learner_behind(&self, node: &AskedNode) -> Finding {
+    fn learner_behind_finding(&self, node: &QueriedNode) -> Finding {
         let name = &node.target.name;
         let behind = self.values_behind(node);
         let text = match behind {
             // The learner is only behind on keys, or all learners are behind. Its own health check
             // has the details.
             0 => {
-                let reason = node.reason().unwrap_or_default();
+                let reason = node.unhealthy_reason().unwrap_or_default();
                 format!("{name} has not caught up: {}.", reason.trim_start_matches("caught-up: "))
             }
             // Only a restore, which skips indices, causes such a large difference.

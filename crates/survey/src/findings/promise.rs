@@ -10,7 +10,7 @@ use paxosd_core::types::Role;
 
 use super::words::{command_argument, join_names, singular_or_plural};
 use super::{ClusterView, Findings, Kind, finding};
-use crate::ask::AskedNode;
+use crate::ask::QueriedNode;
 use crate::cluster::{Finding, Severity};
 
 /// A cluster with fewer machines or acceptors than this is not expected to survive a loss.
@@ -18,11 +18,12 @@ const REDUNDANT_MACHINES_MIN: usize = 3;
 
 /// These warnings describe the last few minutes. They do not explain a present fault, so they do
 /// not suppress the checks in this module.
-const HISTORICAL_KINDS: [Kind; 2] = [Kind::Restarts, Kind::LeaderChanges];
+const KINDS_ABOUT_PAST_EVENTS: [Kind; 2] = [Kind::Restarts, Kind::LeaderChanges];
 
 /// Findings about lagging learners. A missing link can cause them, so the links are checked even if
 /// one of them is present.
-const LAG_KINDS: [Kind; 3] = [Kind::JournalsFull, Kind::JournalsFilling, Kind::LearnerBehind];
+const LAGGING_LEARNER_KINDS: [Kind; 3] =
+    [Kind::JournalsFull, Kind::JournalsFilling, Kind::LearnerBehind];
 
 impl ClusterView<'_> {
     pub(super) fn check_redundancy(&self, found: &mut Findings) {
@@ -31,37 +32,41 @@ impl ClusterView<'_> {
         };
         let warns = |all: &[Finding]| {
             let mut serious = all.iter().filter(|finding| finding.severity != Severity::Info);
-            serious.any(|finding| HISTORICAL_KINDS.iter().all(|kind| finding.kind != kind.word()))
+            serious.any(|finding| {
+                KINDS_ABOUT_PAST_EVENTS.iter().all(|kind| finding.kind != kind.word())
+            })
         };
         let has_confirmed_warning = warns(&found.confirmed);
         let has_tentative_warning = warns(&found.tentative);
-        let lags = has(&found.confirmed, &LAG_KINDS) || has(&found.tentative, &LAG_KINDS);
+        let lags = has(&found.confirmed, &LAGGING_LEARNER_KINDS)
+            || has(&found.tentative, &LAGGING_LEARNER_KINDS);
         if !has_confirmed_warning {
-            found.confirmed.extend(self.no_spare_machine());
+            found.confirmed.extend(self.no_spare_machine_finding());
         }
         if !has_confirmed_warning && !has_tentative_warning {
-            found.tentative.extend(self.link_down());
-            found.tentative.extend(self.members_outside_newest_epoch());
+            found.tentative.extend(self.link_down_finding());
+            found.tentative.extend(self.members_outside_newest_epoch_finding());
         } else if lags {
-            found.tentative.extend(self.link_down());
+            found.tentative.extend(self.link_down_finding());
         }
     }
 
     /// Returns the finding for missing links between running nodes. Links that are unused under the
     /// current leader will be needed when it fails.
-    fn link_down(&self) -> Option<Finding> {
-        let lacks_link = |from: &AskedNode, to: &AskedNode| {
+    fn link_down_finding(&self) -> Option<Finding> {
+        let lacks_link = |from: &QueriedNode, to: &QueriedNode| {
             let linked = from.state().and_then(|state| state.linked.as_ref());
             let is_missing = linked.is_some_and(|ids| !ids.contains(&to.target.id.get().into()));
             is_missing
                 && from.target.id != to.target.id
-                && exchange_messages(from.target.role, to.target.role)
+                && do_roles_exchange_messages(from.target.role, to.target.role)
         };
-        let is_unreached =
-            |to: &&AskedNode| !to.is_silent() && self.nodes.iter().any(|from| lacks_link(from, to));
-        let unreached: Vec<&AskedNode> = self.nodes.iter().filter(is_unreached).collect();
-        let is_caller = |from: &&AskedNode| unreached.iter().any(|to| lacks_link(from, to));
-        let callers: Vec<&AskedNode> = self.nodes.iter().filter(is_caller).collect();
+        let is_unreached = |to: &&QueriedNode| {
+            !to.is_unreachable() && self.nodes.iter().any(|from| lacks_link(from, to))
+        };
+        let unreached: Vec<&QueriedNode> = self.nodes.iter().filter(is_unreached).collect();
+        let is_caller = |from: &&QueriedNode| unreached.iter().any(|to| lacks_link(from, to));
+        let callers: Vec<&QueriedNode> = self.nodes.iter().filter(is_caller).collect();
         let first = callers.first()?;
         let text = format!(
             "{} {} no link to {}. The cluster may need it when a machine fails.",
@@ -79,10 +84,10 @@ impl ClusterView<'_> {
 
     /// Returns the finding for members that report themselves as healthy, but do not show that they
     /// work in the newest epoch.
-    fn members_outside_newest_epoch(&self) -> Option<Finding> {
+    fn members_outside_newest_epoch_finding(&self) -> Option<Finding> {
         let newest =
-            self.nodes.iter().filter_map(AskedNode::state).map(|it| it.epoch_number).max()?;
-        let is_out = |node: &&AskedNode| {
+            self.nodes.iter().filter_map(QueriedNode::state).map(|it| it.epoch_number).max()?;
+        let is_out = |node: &&QueriedNode| {
             let Some(state) = node.state() else { return false };
             let works = match node.target.role {
                 Role::Acceptor => state.voting == Some(true),
@@ -93,7 +98,7 @@ impl ClusterView<'_> {
             let must_know = node.target.votes && state.linked.is_some();
             must_know && (!works || state.epoch_number < newest)
         };
-        let nodes: Vec<&AskedNode> = self.nodes.iter().filter(is_out).collect();
+        let nodes: Vec<&QueriedNode> = self.nodes.iter().filter(is_out).collect();
         let first = nodes.first()?;
         let text = format!(
             "{} {} not joined the newest members yet.",
@@ -109,7 +114,7 @@ impl ClusterView<'_> {
     }
 
     /// Returns the finding for the first host whose loss the cluster would not survive.
-    fn no_spare_machine(&self) -> Option<Finding> {
+    fn no_spare_machine_finding(&self) -> Option<Finding> {
         let hosts: BTreeSet<&String> = self.nodes.iter().map(|it| &it.target.api.host).collect();
         let expected = self.plan.machines.len().max(self.voting_acceptors().count());
         if hosts.len().min(expected) < REDUNDANT_MACHINES_MIN {
@@ -118,13 +123,13 @@ impl ClusterView<'_> {
         let roles = [Role::Acceptor, Role::Learner, Role::Proposer];
         let mut losses =
             roles.into_iter().flat_map(|role| hosts.iter().map(move |host| (role, *host)));
-        losses.find_map(|(role, host)| self.check_loss_of_host(host, role))
+        losses.find_map(|(role, host)| self.host_loss_finding(host, role))
     }
 
     /// Returns a finding if too few nodes of `role` would be left without `host`.
-    fn check_loss_of_host(&self, host: &str, role: Role) -> Option<Finding> {
-        let counts = |node: &&AskedNode| role == Role::Proposer || node.target.votes;
-        let (lost, left): (Vec<&AskedNode>, Vec<&AskedNode>) =
+    fn host_loss_finding(&self, host: &str, role: Role) -> Option<Finding> {
+        let counts = |node: &&QueriedNode| role == Role::Proposer || node.target.votes;
+        let (lost, left): (Vec<&QueriedNode>, Vec<&QueriedNode>) =
             self.with_role(role).filter(counts).partition(|node| node.target.api.host == host);
         let majority = usize::midpoint(lost.len(), left.len()) + 1;
         let (need, consequence) = match role {
@@ -147,6 +152,6 @@ impl ClusterView<'_> {
 }
 
 /// Returns whether nodes of these roles exchange protocol messages.
-const fn exchange_messages(one: Role, other: Role) -> bool {
+const fn do_roles_exchange_messages(one: Role, other: Role) -> bool {
     !matches!((one, other), (Role::Acceptor | Role::Client, Role::Acceptor | Role::Client))
 }

@@ -4,20 +4,20 @@ use std::collections::BTreeMap;
 
 use super::words::{join_names, singular_or_plural};
 use super::{ClusterView, Findings, Kind, finding};
-use crate::ask::{AskedNode, Report};
+use crate::ask::{NodeReport, QueriedNode};
 use crate::cluster::Finding;
 
 /// Fewer restarts within ten minutes are normal, for example during an upgrade.
-const RESTARTS_MIN: u64 = 3;
+const RESTARTS_FOR_WARNING_MIN: u64 = 3;
 
 /// Fewer changes of the leader within ten minutes are normal, for example during a rolling restart.
-const LEADER_CHANGES_MIN: u64 = 10;
+const LEADER_CHANGES_FOR_WARNING_MIN: u64 = 10;
 
 impl ClusterView<'_> {
     pub(super) fn check_setup(&self, found: &mut Findings) {
         for node in self.nodes {
             let restarts = self.plan.restarts.get(&node.target.id).copied().unwrap_or(0);
-            if restarts >= RESTARTS_MIN {
+            if restarts >= RESTARTS_FOR_WARNING_MIN {
                 let name = &node.target.name;
                 let text = format!("{name} has restarted {restarts} times in ten minutes.");
                 let advice = "Read what it printed before it ended: in its log, or with \
@@ -27,7 +27,7 @@ impl ClusterView<'_> {
             }
         }
         let changes = self.plan.leader_changes;
-        if changes >= LEADER_CHANGES_MIN {
+        if changes >= LEADER_CHANGES_FOR_WARNING_MIN {
             let text = format!("The leader has changed {changes} times in ten minutes.");
             let advice = "Look for slow disks, a bad network, or machines without CPU time. \
                           `paxosd logs` shows why each leader stepped down. Planned restarts and \
@@ -36,19 +36,19 @@ impl ClusterView<'_> {
                 .confirmed
                 .push(finding(Kind::LeaderChanges, &[], text, advice).with_value(changes));
         }
-        found.confirmed.extend(self.config_refused());
-        found.confirmed.extend(self.config_waits());
-        found.tentative.extend(self.config_differs());
-        found.confirmed.extend(self.versions_differ());
+        found.confirmed.extend(self.config_refused_finding());
+        found.confirmed.extend(self.config_needs_restart_finding());
+        found.tentative.extend(self.config_differs_finding());
+        found.confirmed.extend(self.versions_differ_finding());
     }
 
-    fn reports(&self) -> impl Iterator<Item = (&AskedNode, &Report)> {
+    fn reports(&self) -> impl Iterator<Item = (&QueriedNode, &NodeReport)> {
         self.nodes.iter().filter_map(|node| Some((node, node.report()?)))
     }
 
-    fn config_refused(&self) -> Option<Finding> {
-        let is_refused = |(_, report): &(&AskedNode, &Report)| report.measured.config_refused;
-        let nodes: Vec<&AskedNode> =
+    fn config_refused_finding(&self) -> Option<Finding> {
+        let is_refused = |(_, report): &(&QueriedNode, &NodeReport)| report.measured.config_refused;
+        let nodes: Vec<&QueriedNode> =
             self.reports().filter(is_refused).map(|(node, _)| node).collect();
         let first = nodes.first()?;
         let text = format!(
@@ -64,9 +64,9 @@ impl ClusterView<'_> {
         Some(finding(Kind::ConfigRefused, &nodes, text, advice))
     }
 
-    fn config_waits(&self) -> Option<Finding> {
-        let waits = |(_, report): &(&AskedNode, &Report)| report.measured.config_waits > 0;
-        let nodes: Vec<&AskedNode> = self.reports().filter(waits).map(|(node, _)| node).collect();
+    fn config_needs_restart_finding(&self) -> Option<Finding> {
+        let waits = |(_, report): &(&QueriedNode, &NodeReport)| report.measured.config_waits > 0;
+        let nodes: Vec<&QueriedNode> = self.reports().filter(waits).map(|(node, _)| node).collect();
         let most = self.reports().map(|(_, report)| report.measured.config_waits).max()?;
         if nodes.is_empty() {
             return None;
@@ -81,11 +81,11 @@ impl ClusterView<'_> {
         Some(finding(Kind::ConfigWaits, &nodes, text, advice).with_value(most))
     }
 
-    fn config_differs(&self) -> Option<Finding> {
-        let nodes = if self.table().is_some() {
-            self.outliers(|report| Some(&report.state.table.as_ref()?.settings))?
+    fn config_differs_finding(&self) -> Option<Finding> {
+        let nodes = if self.newest_machine_table().is_some() {
+            self.nodes_differing_from_most(|report| Some(&report.state.table.as_ref()?.settings))?
         } else {
-            self.outliers(|report| report.measured.config.as_ref())?
+            self.nodes_differing_from_most(|report| report.measured.config.as_ref())?
         };
         let (subject, has) = self.subject_and_verb(&nodes, "has", "have");
         let text = format!("{subject} {has} another configuration file than the other nodes.");
@@ -93,12 +93,13 @@ impl ClusterView<'_> {
         Some(finding(Kind::ConfigDiffers, &nodes, text, advice))
     }
 
-    fn versions_differ(&self) -> Option<Finding> {
+    fn versions_differ_finding(&self) -> Option<Finding> {
         let newest = self.reports().filter_map(|(_, report)| version_key(report)).max()?;
-        let is_old = |(_, report): &(&AskedNode, &Report)| {
+        let is_old = |(_, report): &(&QueriedNode, &NodeReport)| {
             version_key(report).is_some_and(|version_key| version_key < newest)
         };
-        let nodes: Vec<&AskedNode> = self.reports().filter(is_old).map(|(node, _)| node).collect();
+        let nodes: Vec<&QueriedNode> =
+            self.reports().filter(is_old).map(|(node, _)| node).collect();
         if nodes.is_empty() {
             return None;
         }
@@ -111,25 +112,25 @@ impl ClusterView<'_> {
 
     /// Compares the property `of` across all nodes. Returns the nodes whose value differs from the
     /// most common value, or `None` if all agree.
-    pub(super) fn outliers(
+    pub(super) fn nodes_differing_from_most(
         &self,
-        of: impl Fn(&Report) -> Option<&String>,
-    ) -> Option<Vec<&AskedNode>> {
+        of: impl Fn(&NodeReport) -> Option<&String>,
+    ) -> Option<Vec<&QueriedNode>> {
         let mut counts = BTreeMap::<&String, usize>::new();
         for what in self.reports().filter_map(|(_, report)| of(report)) {
             *counts.entry(what).or_default() += 1;
         }
         let (most, _) = counts.into_iter().max_by_key(|(_, count)| *count)?;
-        let differs = |report: &Report| of(report).is_some_and(|what| what != most);
+        let differs = |report: &NodeReport| of(report).is_some_and(|what| what != most);
         let nodes = self.reports().filter(|(_, report)| differs(report));
-        let nodes: Vec<&AskedNode> = nodes.map(|(node, _)| node).collect();
+        let nodes: Vec<&QueriedNode> = nodes.map(|(node, _)| node).collect();
         (!nodes.is_empty()).then_some(nodes)
     }
 }
 
 /// Returns a key by which newer binaries sort higher: the format version, and then the version
 /// number. `None` if the node did not report its version.
-fn version_key(report: &Report) -> Option<(u32, Vec<u32>)> {
+fn version_key(report: &NodeReport) -> Option<(u32, Vec<u32>)> {
     let version = report.measured.version.as_ref()?;
     let numbers = version.split('.').map(|number| number.parse().unwrap_or(0));
     // The first release supports only format version 1, and does not report that.

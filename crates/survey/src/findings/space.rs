@@ -5,17 +5,17 @@ use paxosd_core::types::Role;
 
 use super::words::{join_names, singular_or_plural};
 use super::{ClusterView, Findings, Kind, finding};
-use crate::ask::AskedNode;
+use crate::ask::QueriedNode;
 use crate::capacity::{KeyStore, Shortage};
 use crate::cluster::{Finding, Severity};
 
 impl ClusterView<'_> {
     pub(super) fn check_space(&self, found: &mut Findings) {
-        found.confirmed.extend(self.disks_full());
-        let mut add = |nodes: &[&AskedNode], Shortage { kind, text, advice, value }| {
+        found.confirmed.extend(self.disks_full_finding());
+        let mut add = |nodes: &[&QueriedNode], Shortage { kind, text, advice, value }| {
             found.confirmed.push(finding(kind, nodes, text, advice).with_value(value));
         };
-        if let Some(shortage) = self.key_store().and_then(|keys| keys.shortage()) {
+        if let Some(shortage) = self.newest_key_store_size().and_then(|keys| keys.shortage()) {
             add(&[], shortage);
         }
         for node in self.nodes {
@@ -30,17 +30,18 @@ impl ClusterView<'_> {
 
     /// Returns whether full disks make the leader refuse writes that add data. This must match the
     /// rule that the leader applies.
-    pub(super) fn are_disks_full(&self) -> bool {
+    pub(super) fn do_full_disks_block_writes(&self) -> bool {
         [Role::Acceptor, Role::Learner].into_iter().any(|role| {
             let members = || self.with_role(role).filter(|node| node.target.votes);
-            let open = members().filter(|node| node.state().is_some() && !is_full(node)).count();
-            members().any(is_full) && open <= members().count() / 2
+            let open =
+                members().filter(|node| node.state().is_some() && !is_disk_full(node)).count();
+            members().any(is_disk_full) && open <= members().count() / 2
         })
     }
 
-    fn disks_full(&self) -> Option<Finding> {
-        let full: Vec<&AskedNode> = self.nodes.iter().filter(|node| is_full(node)).collect();
-        let (severity, consequence) = if self.are_disks_full() {
+    fn disks_full_finding(&self) -> Option<Finding> {
+        let full: Vec<&QueriedNode> = self.nodes.iter().filter(|node| is_disk_full(node)).collect();
+        let (severity, consequence) = if self.do_full_disks_block_writes() {
             (Severity::Error, "Writes that add data are refused. Reads and backups work.")
         } else {
             (Severity::Warning, "Writes go on, because enough other nodes have space.")
@@ -59,13 +60,13 @@ impl ClusterView<'_> {
     }
 
     /// Returns the store's size, as reported by the learner that is furthest ahead.
-    pub(crate) fn key_store(&self) -> Option<KeyStore> {
-        let states = self.nodes.iter().filter_map(AskedNode::state);
+    pub(crate) fn newest_key_store_size(&self) -> Option<KeyStore> {
+        let states = self.nodes.iter().filter_map(QueriedNode::state);
         let stores = states.filter_map(|state| Some((state.delivered_slot, state.capacity.keys?)));
         stores.max_by_key(|(slot, _)| *slot).map(|(_, keys)| keys)
     }
 }
 
-fn is_full(node: &AskedNode) -> bool {
+fn is_disk_full(node: &QueriedNode) -> bool {
     node.state().is_some_and(|state| state.files.is_full)
 }

@@ -4,24 +4,24 @@
 use paxosd_core::types::Role;
 
 use super::{ClusterView, Findings, Kind, finding};
-use crate::ask::{ACCESS_CHECK, AskedNode};
+use crate::ask::{ACCESS_CHECK, QueriedNode};
 use crate::cluster::Finding;
 use crate::{MachineStage, TableMachine, TableReport};
 
 impl ClusterView<'_> {
     /// Returns the newest table of machines that any node has reported.
-    pub(crate) fn table(&self) -> Option<&TableReport> {
+    pub(crate) fn newest_machine_table(&self) -> Option<&TableReport> {
         self.nodes.iter().filter_map(|it| it.state()?.table.as_ref()).max_by_key(|it| it.epoch)
     }
 
     /// Reports each machine in the table that does not vote yet, or is moving. For a machine that
     /// does not vote, this replaces the findings about its single nodes.
-    pub(super) fn check_waiting_members(&self, found: &mut Findings) {
-        let Some(table) = self.table() else { return };
+    pub(super) fn check_joining_or_moving_machines(&self, found: &mut Findings) {
+        let Some(table) = self.newest_machine_table() else { return };
         for member in &table.machines {
             let machine = self.plan.machines.iter().find(|machine| machine.name == member.name);
             let names = machine.map_or(&[][..], |it| &it.nodes);
-            let nodes: Vec<&AskedNode> =
+            let nodes: Vec<&QueriedNode> =
                 names.iter().filter_map(|name| self.node_named(name)).collect();
             let Some(advice) = self.next_step_advice(member) else { continue };
             let kinds = [Kind::AcceptorNotVoting, Kind::LearnerNotCounted].map(Kind::word);
@@ -35,20 +35,20 @@ impl ClusterView<'_> {
             let text = format!("{}.", member.sentence());
             found.confirmed.push(finding(Kind::MemberWaits, &nodes, text, advice));
         }
-        found.tentative.extend(self.outdated_machines(table.epoch));
-        found.confirmed.extend(self.ignored_machine_lists());
+        found.tentative.extend(self.outdated_machines_finding(table.epoch));
+        found.confirmed.extend(self.ignored_machine_list_finding());
     }
 
     /// Returns the finding for machines that ignore the list of machines in their configuration
     /// file, because of an invalid line.
-    fn ignored_machine_lists(&self) -> Option<Finding> {
-        let why = |node: &AskedNode| node.state()?.table.as_ref()?.void_line.clone();
+    fn ignored_machine_list_finding(&self) -> Option<Finding> {
+        let why = |node: &QueriedNode| node.state()?.table.as_ref()?.void_line.clone();
         let first = self.nodes.iter().find_map(why)?;
         let nodes = self
             .with_role(Role::Proposer)
             .filter(|proposer| why(proposer).as_ref() == Some(&first));
-        let nodes: Vec<&AskedNode> = nodes.collect();
-        let names = self.member_arguments(&nodes).replace(' ', ", ");
+        let nodes: Vec<&QueriedNode> = nodes.collect();
+        let names = self.members_command_arguments(&nodes).replace(' ', ", ");
         let text = format!("The machines in the file of {names} do not count: {first}.");
         let advice = "If the file is old, put the current one back. Otherwise correct or delete \
                       that line; a new machine needs a new number. `paxosd members` shows \
@@ -60,12 +60,12 @@ impl ClusterView<'_> {
     /// sees no quorum, the members are refusing it, so all its other findings are dropped.
     pub(super) fn check_removed_machines(&self, found: &mut Findings) {
         let is_removed =
-            |node: &&AskedNode| node.state().is_some_and(|state| state.is_removed == Some(true));
-        let removed: Vec<&AskedNode> = self.nodes.iter().filter(is_removed).collect();
+            |node: &&QueriedNode| node.state().is_some_and(|state| state.is_removed == Some(true));
+        let removed: Vec<&QueriedNode> = self.nodes.iter().filter(is_removed).collect();
         if removed.is_empty() {
             return;
         }
-        let name = self.member_arguments(&removed).replace(' ', ", ");
+        let name = self.members_command_arguments(&removed).replace(' ', ", ");
         let text =
             format!("The cluster has removed {name}. A removed machine refuses all callers.");
         let is_surveyor_removed =
@@ -79,20 +79,22 @@ impl ClusterView<'_> {
 
     /// Handles a survey that runs on a removed machine. That machine never learns the addresses of
     /// its successors, and must not report them as lost, so this replaces all other findings.
-    pub(super) fn check_outdated_view(&self, found: &mut Findings) {
-        let Some(table) = self.table().filter(|_| self.leader.is_some()) else { return };
+    pub(super) fn check_survey_on_removed_machine(&self, found: &mut Findings) {
+        let Some(table) = self.newest_machine_table().filter(|_| self.leader.is_some()) else {
+            return;
+        };
         let known = &self.plan.machines;
         let current = &table.machines;
         let is_unknown = |new: &TableMachine| known.iter().all(|old| old.name != new.name);
-        let is_removed = |node: &&AskedNode| {
+        let is_removed = |node: &&QueriedNode| {
             let machine = self.machine_of(node).filter(|_| node.report().is_some());
             machine.is_some_and(|old| current.iter().all(|entry| entry.name != old.name))
         };
-        let removed: Vec<&AskedNode> = self.nodes.iter().filter(is_removed).collect();
+        let removed: Vec<&QueriedNode> = self.nodes.iter().filter(is_removed).collect();
         if self.has_quorum() || removed.is_empty() || !current.iter().any(is_unknown) {
             return;
         }
-        let name = self.member_arguments(&removed);
+        let name = self.members_command_arguments(&removed);
         let text = format!("{name} was removed, and this report lacks some of today's machines.");
         let advice = format!("Stop {name}, and ask a member.");
         let confirmed = vec![finding(Kind::MemberWaits, &removed, text, advice)];
@@ -101,17 +103,17 @@ impl ClusterView<'_> {
 
     /// Returns the finding for machines that may have missed changes of the members. A machine that
     /// knows none of the current members refuses their certificates.
-    fn outdated_machines(&self, epoch: u64) -> Option<Finding> {
-        let is_behind = |node: &&AskedNode| {
-            node.fails(ACCESS_CHECK)
+    fn outdated_machines_finding(&self, epoch: u64) -> Option<Finding> {
+        let is_behind = |node: &&QueriedNode| {
+            node.fails_health_check(ACCESS_CHECK)
                 || node.state().is_some_and(|state| {
                     state.is_cut_off && state.table.as_ref().is_none_or(|table| table.epoch < epoch)
                 })
         };
-        let nodes: Vec<&AskedNode> = self.nodes.iter().filter(is_behind).collect();
+        let nodes: Vec<&QueriedNode> = self.nodes.iter().filter(is_behind).collect();
         let text = format!(
             "{} refuses the others, or misses them. It may not know today's machines.",
-            self.member_arguments(nodes.get(..1)?)
+            self.members_command_arguments(nodes.get(..1)?)
         );
         Some(finding(Kind::MemberWaits, &nodes, text, self.rejoin_advice()))
     }
@@ -119,7 +121,7 @@ impl ClusterView<'_> {
     /// Returns the advice for a machine that has missed changes of the members, and cannot find the
     /// others.
     fn rejoin_advice(&self) -> &'static str {
-        if self.has_etcd_flags() {
+        if self.was_started_with_etcd_flags() {
             "If it was down while the other members were replaced, restart it with today's members \
              in `--initial-cluster`."
         } else {
@@ -133,7 +135,7 @@ impl ClusterView<'_> {
         &self,
         TableMachine { id, name, stage, .. }: &TableMachine,
     ) -> Option<String> {
-        let (start, promote, remove) = if self.has_etcd_flags() {
+        let (start, promote, remove) = if self.was_started_with_etcd_flags() {
             let command = |subcommand| format!("etcdctl member {subcommand} {id}");
             (
                 "with an empty directory, and the flags that `etcdctl member add` has printed",

@@ -11,32 +11,33 @@ use crate::ask::QueryFailure;
 use crate::cluster::Machine;
 use crate::fixture::{healthy, nodes_with_states, plan, report, with, with_failed_check};
 use crate::measured::Measured;
-use crate::surveyor::{leader, votes};
+use crate::surveyor::{count_acceptor_votes, find_leader};
 
 /// Returns all findings for `nodes`: the certain ones first, and then the possibly transient ones.
 fn found_with(
     plan: &Plan,
-    nodes: &[AskedNode],
-    progress: &BTreeMap<NodeId, Progress>,
+    nodes: &[QueriedNode],
+    progress: &BTreeMap<NodeId, NodeActivity>,
 ) -> Vec<Finding> {
-    let (leader, quorum) = (leader(nodes), votes(nodes));
+    let (leader, quorum) = (find_leader(nodes), count_acceptor_votes(nodes));
     let view = ClusterView { plan, nodes, leader, quorum: &quorum, progress };
     let Findings { confirmed, tentative } = view.findings();
     confirmed.into_iter().chain(tentative).collect()
 }
 
-fn found(nodes: &[AskedNode]) -> Vec<Finding> {
+fn found(nodes: &[QueriedNode]) -> Vec<Finding> {
     found_with(&plan(), nodes, &BTreeMap::new())
 }
 
-fn can_write(nodes: &[AskedNode]) -> bool {
-    let (leader, quorum, progress) = (leader(nodes), votes(nodes), BTreeMap::new());
+fn can_write(nodes: &[QueriedNode]) -> bool {
+    let (leader, quorum, progress) =
+        (find_leader(nodes), count_acceptor_votes(nodes), BTreeMap::new());
     ClusterView { plan: &plan(), nodes, leader, quorum: &quorum, progress: &progress }.can_write()
 }
 
 /// Asserts that `nodes` have exactly one finding, and returns it.
 #[track_caller]
-fn only(nodes: &[AskedNode]) -> Finding {
+fn only(nodes: &[QueriedNode]) -> Finding {
     let mut found = found(nodes);
     assert_eq!(found.len(), 1, "{found:#?}");
     found.remove(0)
@@ -50,7 +51,7 @@ fn assert_says(finding: &Finding, kind: Kind, text: &str, advice: &str) {
 }
 
 /// Returns a healthy cluster in which the nodes `names` are down.
-fn without(names: &[&str]) -> Vec<AskedNode> {
+fn without(names: &[&str]) -> Vec<QueriedNode> {
     let down = |nodes, name: &&str| with(nodes, name, |node| node.result = Err(QueryFailure::Down));
     let mut nodes = names.iter().fold(healthy(), down);
     if names.contains(&"proposer1") || names.len() > 1 && names[0].starts_with("acceptor") {
@@ -97,7 +98,7 @@ fn without_a_quorum_the_missing_acceptors_are_named() {
 #[test]
 fn a_process_that_hangs_is_restarted_and_a_paused_one_resumed() {
     let mute = |nodes, name| {
-        with(nodes, name, |node: &mut AskedNode| node.result = Err(QueryFailure::Unresponsive))
+        with(nodes, name, |node: &mut QueriedNode| node.result = Err(QueryFailure::Unresponsive))
     };
     let nodes = mute(mute(without(&["acceptor1", "acceptor2"]), "acceptor1"), "acceptor2");
     assert_eq!(only(&nodes).advice, "Restart acceptor1 or acceptor2.");
@@ -132,7 +133,7 @@ fn a_new_cluster_waits_for_all_acceptors() {
 }
 
 /// A healthy cluster without a leader, in which `names` have come back with empty directories.
-fn wiped(names: &[&str]) -> Vec<AskedNode> {
+fn wiped(names: &[&str]) -> Vec<QueriedNode> {
     let wipe = |nodes, name: &&str| {
         let state = if name.starts_with("acceptor") { r#"{"voting":false}"# } else { "{}" };
         let nodes = with(nodes, name, |node| node.result = Ok(report(state)));
@@ -237,7 +238,7 @@ fn an_election_is_distinguished_from_a_network_partition() {
 fn learners_that_are_away_fill_the_journals() {
     let with_journals = |bytes: u64| {
         let mut nodes = without(&["learner2"]);
-        for node in nodes.iter_mut().filter(|node| node.is_member()) {
+        for node in nodes.iter_mut().filter(|node| node.is_voting_acceptor()) {
             let state = &mut node.result.as_mut().unwrap().state;
             state.journal_bytes = bytes;
             state.lagging_learners = vec!["learner2".to_owned()];
@@ -344,8 +345,8 @@ fn a_disk_is_slow_when_most_of_its_syncs_are() {
             (acceptor.result.clone().unwrap(), acceptor.result.clone().unwrap());
         before.measured = syncs(0, 0);
         now.measured = syncs(fast, slow);
-        now.at = before.at + Duration::from_secs(1);
-        let progress = Progress::between(&before, &now).unwrap();
+        now.received_at = before.received_at + Duration::from_secs(1);
+        let progress = NodeActivity::between(&before, &now).unwrap();
         found_with(&plan(), &nodes, &BTreeMap::from([(acceptor.target.id, progress)]))
     };
     let text = "The disk of acceptor1 needs 300 ms for a sync.";
@@ -388,7 +389,7 @@ fn configuration_files_and_versions_are_compared() {
     }
     assert_eq!(found(&nodes), []);
     let change = |name, change: fn(&mut Measured)| {
-        let change = |node: &mut AskedNode| change(&mut node.result.as_mut().unwrap().measured);
+        let change = |node: &mut QueriedNode| change(&mut node.result.as_mut().unwrap().measured);
         only(&with(nodes.clone(), name, change))
     };
     let finding = change("learner1", |its| its.config_refused = true);
@@ -406,12 +407,12 @@ fn configuration_files_and_versions_are_compared() {
     let finding = change("learner1", |its| its.version = Some("0.1.0".to_owned()));
     let text = "learner1 still runs an older version of paxosd than the other nodes.";
     assert_says(&finding, Kind::VersionsDiffer, text, "This is normal during an upgrade");
-    let newest = |node: &mut AskedNode| {
+    let newest = |node: &mut QueriedNode| {
         node.result.as_mut().unwrap().measured.version = Some("0.10.0".to_owned());
     };
     assert_eq!(only(&with(nodes.clone(), "learner1", newest)).nodes.len(), 9);
     // Builds between two releases have the same version number.
-    let knows_more = |node: &mut AskedNode| {
+    let knows_more = |node: &mut QueriedNode| {
         node.result.as_mut().unwrap().state.format_version_max = Some(2);
     };
     assert_eq!(only(&with(nodes, "learner1", knows_more)).nodes.len(), 9);

@@ -4,19 +4,19 @@ use std::collections::BTreeSet;
 
 use paxosd_core::types::Role;
 
-use super::words::{describe_problems, join_names, names, singular_or_plural};
+use super::words::{describe_problems, join_names, node_names, singular_or_plural};
 use super::{ClusterView, Findings, Kind, finding};
-use crate::ask::{ACCESS_CHECK, AskedNode, QueryFailure};
+use crate::ask::{ACCESS_CHECK, QueriedNode, QueryFailure};
 use crate::cluster::{Finding, Severity};
 
 /// The phrase for unhealthy acceptors, in singular and plural.
-const NO_VOTE: (&str, &str) = ("does not vote", "do not vote");
+const NOT_VOTING_PHRASES: (&str, &str) = ("does not vote", "do not vote");
 
 /// The phrase for other unhealthy nodes, in singular and plural.
-const NO_SERVICE: (&str, &str) = ("does not serve", "do not serve");
+const NOT_SERVING_PHRASES: (&str, &str) = ("does not serve", "do not serve");
 
 /// A growing journal causes a warning when it is at least this percentage full.
-const FILLING_PERCENT: u64 = 50;
+const JOURNAL_WARNING_PERCENT: u64 = 50;
 
 /// A sync that takes this long counts as hanging, because a write with the default timeout would
 /// expire first.
@@ -25,12 +25,12 @@ const HUNG_SYNC_MS: u64 = 5000;
 impl ClusterView<'_> {
     /// Returns whether a write would succeed now.
     pub(crate) fn can_write(&self) -> bool {
-        let has_healthy_learner = self.with_role(Role::Learner).any(AskedNode::is_healthy);
+        let has_healthy_learner = self.with_role(Role::Learner).any(QueriedNode::is_healthy);
         self.leader.is_some()
             && self.has_quorum()
-            && !self.are_journals_full()
-            && !self.are_disks_full()
-            && self.disks_hang().is_none()
+            && !self.do_full_journals_block_writes()
+            && !self.do_full_disks_block_writes()
+            && self.hanging_disks_finding().is_none()
             && has_healthy_learner
     }
 
@@ -39,20 +39,20 @@ impl ClusterView<'_> {
     }
 
     pub(super) fn check_write_blockers(&self, found: &mut Findings) {
-        let mixed = self.mixed_directories();
-        let unformed = self.not_formed();
+        let mixed = self.mixed_directories_finding();
+        let unformed = self.not_formed_finding();
         let is_formed = unformed.is_none();
         if !self.has_quorum() && mixed.is_none() {
-            let cause = unformed.or_else(|| self.acceptors_lost());
-            found.confirmed.push(cause.unwrap_or_else(|| self.no_quorum()));
+            let cause = unformed.or_else(|| self.acceptors_lost_finding());
+            found.confirmed.push(cause.unwrap_or_else(|| self.no_quorum_finding()));
         } else {
             found.confirmed.extend(mixed.into_iter().chain(unformed));
         }
-        let proposers: Vec<&AskedNode> = self.with_role(Role::Proposer).collect();
+        let proposers: Vec<&QueriedNode> = self.with_role(Role::Proposer).collect();
         if proposers.iter().all(|node| node.report().is_none()) && !proposers.is_empty() {
             let text = format!(
                 "There is no leader, because {}.",
-                describe_problems(&proposers, NO_SERVICE)
+                describe_problems(&proposers, NOT_SERVING_PHRASES)
             );
             found.confirmed.push(finding(
                 Kind::NoProposer,
@@ -61,21 +61,29 @@ impl ClusterView<'_> {
                 self.start_advice(&proposers, 1),
             ));
         } else if self.leader.is_none() && is_formed && self.has_quorum() {
-            found.confirmed.push(self.no_leader(&proposers));
+            found.confirmed.push(self.no_leader_finding(&proposers));
         }
-        if self.has_quorum() && self.are_journals_full() {
-            found.confirmed.push(self.journals_full());
+        if self.has_quorum() && self.do_full_journals_block_writes() {
+            found.confirmed.push(self.journals_full_finding());
         }
-        found.confirmed.extend(self.disks_hang());
+        found.confirmed.extend(self.hanging_disks_finding());
         let consequence = "Writes are not confirmed, and nothing can be read.";
-        found.confirmed.extend(self.no_healthy_node(Role::Learner, Kind::NoLearner, consequence));
+        found.confirmed.extend(self.no_healthy_node_finding(
+            Role::Learner,
+            Kind::NoLearner,
+            consequence,
+        ));
         let consequence = "Programs that call a client cannot write or read.";
-        found.confirmed.extend(self.no_healthy_node(Role::Client, Kind::NoClient, consequence));
+        found.confirmed.extend(self.no_healthy_node_finding(
+            Role::Client,
+            Kind::NoClient,
+            consequence,
+        ));
     }
 
     /// Returns a finding if every quorum needs an acceptor whose disk sync hangs.
-    pub(super) fn disks_hang(&self) -> Option<Finding> {
-        let sync_ms = |node: &AskedNode| node.state().map_or(0, |it| it.sync_ms);
+    pub(super) fn hanging_disks_finding(&self) -> Option<Finding> {
+        let sync_ms = |node: &QueriedNode| node.state().map_or(0, |it| it.sync_ms);
         let voting = self.voting_acceptors().filter(|node| node.is_healthy());
         let hung: Vec<_> = voting.filter(|node| sync_ms(node) >= HUNG_SYNC_MS).collect();
         let ms = hung.iter().map(|node| sync_ms(node)).min()?;
@@ -88,14 +96,14 @@ impl ClusterView<'_> {
     }
 
     /// Returns the member acceptors that are down or unhealthy.
-    fn missing_acceptors(&self) -> Vec<&AskedNode> {
+    fn missing_acceptors(&self) -> Vec<&QueriedNode> {
         self.voting_acceptors().filter(|node| !node.is_healthy()).collect()
     }
 
     /// Returns the finding for a new cluster that has not formed yet, because it needs all
     /// acceptors and learners to run.
-    fn not_formed(&self) -> Option<Finding> {
-        let is_new = |node: &AskedNode| {
+    fn not_formed_finding(&self) -> Option<Finding> {
+        let is_new = |node: &QueriedNode| {
             let state = node.state();
             state.is_some_and(|state| {
                 state.voting == Some(false) && state.not_voting_because.is_none()
@@ -104,13 +112,13 @@ impl ClusterView<'_> {
         let has_voter = self
             .voting_acceptors()
             .any(|node| node.state().is_some_and(|state| state.voting == Some(true)));
-        if has_voter || self.was_formed() || !self.voting_acceptors().any(is_new) {
+        if has_voter || self.has_cluster_ever_formed() || !self.voting_acceptors().any(is_new) {
             return None;
         }
-        if let Some(finding) = self.cluster_not_found() {
+        if let Some(finding) = self.cluster_not_found_finding() {
             return Some(finding);
         }
-        let mut missing: Vec<&AskedNode> =
+        let mut missing: Vec<&QueriedNode> =
             self.missing_acceptors().into_iter().filter(|node| !is_new(node)).collect();
         if missing.is_empty() {
             missing.extend(self.with_role(Role::Learner).filter(|node| node.report().is_none()));
@@ -125,20 +133,20 @@ impl ClusterView<'_> {
         }
         let text = format!(
             "The new cluster does not work yet, because {}.",
-            describe_problems(&missing, NO_VOTE)
+            describe_problems(&missing, NOT_VOTING_PHRASES)
         );
         let advice = self.start_advice(&missing, usize::MAX)
             + " The first time, all acceptors and learners must run.";
         Some(finding(Kind::NotFormed, &missing, text, advice))
     }
 
-    fn no_quorum(&self) -> Finding {
+    fn no_quorum_finding(&self) -> Finding {
         let missing = self.missing_acceptors();
         let what =
             if self.leader.is_some() { "Nothing can be written" } else { "There is no leader" };
-        let text = format!("{what}, because {}.", describe_problems(&missing, NO_VOTE));
-        let silent: Vec<&AskedNode> =
-            missing.iter().copied().filter(|node| node.is_silent()).collect();
+        let text = format!("{what}, because {}.", describe_problems(&missing, NOT_VOTING_PHRASES));
+        let silent: Vec<&QueriedNode> =
+            missing.iter().copied().filter(|node| node.is_unreachable()).collect();
         let lacking = self.quorum.need - self.quorum.have;
         let mut advice = match silent.len() {
             0 => "Repair these acceptors; their own findings say how.".to_owned(),
@@ -161,16 +169,16 @@ impl ClusterView<'_> {
 
     /// Returns the finding for a cluster with a quorum but without a leader. Either the proposers
     /// are electing one, or they cannot reach the acceptors.
-    fn no_leader(&self, proposers: &[&AskedNode]) -> Finding {
+    fn no_leader_finding(&self, proposers: &[&QueriedNode]) -> Finding {
         let members = self.voting_acceptors().count();
-        let reaches_quorum = |node: &&&AskedNode| {
+        let reaches_quorum = |node: &&&QueriedNode| {
             let missing = node.state().map_or(0, |state| state.missing_acceptors.len());
             members.saturating_sub(missing) >= self.quorum.need
         };
-        let answering: Vec<&AskedNode> =
+        let answering: Vec<&QueriedNode> =
             proposers.iter().copied().filter(|node| node.report().is_some()).collect();
-        let refusing: Vec<&AskedNode> =
-            proposers.iter().copied().filter(|it| it.fails(ACCESS_CHECK)).collect();
+        let refusing: Vec<&QueriedNode> =
+            proposers.iter().copied().filter(|it| it.fails_health_check(ACCESS_CHECK)).collect();
         if !refusing.is_empty() {
             let text =
                 format!("No leader is known, because {} cannot be asked.", join_names(&refusing));
@@ -192,27 +200,27 @@ impl ClusterView<'_> {
         finding(Kind::NoLeader, &answering, text, advice)
     }
 
-    fn is_journal_full(&self, acceptor: &AskedNode) -> bool {
+    fn is_journal_full(&self, acceptor: &QueriedNode) -> bool {
         let bytes = acceptor.state().map_or(0, |state| state.journal_bytes);
         self.plan.journal_bytes_max > 0 && bytes >= self.plan.journal_bytes_max
     }
 
     /// Returns whether full journals make the leader refuse writes. This must match the rule that
     /// the leader applies.
-    fn are_journals_full(&self) -> bool {
+    fn do_full_journals_block_writes(&self) -> bool {
         let healthy = || self.voting_acceptors().filter(|node| node.is_healthy());
         let open = healthy().filter(|node| !self.is_journal_full(node)).count();
         healthy().any(|node| self.is_journal_full(node)) && open < self.quorum.need
     }
 
     /// Returns the learners that keep the acceptors from trimming their journals.
-    fn lagging_learners(&self) -> Vec<&AskedNode> {
-        let states = self.voting_acceptors().filter_map(AskedNode::state);
+    fn lagging_learners(&self) -> Vec<&QueriedNode> {
+        let states = self.voting_acceptors().filter_map(QueriedNode::state);
         let names: BTreeSet<&String> = states.flat_map(|state| &state.lagging_learners).collect();
         names.into_iter().filter_map(|name| self.node_named(name)).collect()
     }
 
-    fn journals_full(&self) -> Finding {
+    fn journals_full_finding(&self) -> Finding {
         let lagging = self.lagging_learners();
         let reason = describe_problems(&lagging, ("is behind", "are behind"));
         let reason = if reason.is_empty() { "learners were away".to_owned() } else { reason };
@@ -222,9 +230,9 @@ impl ClusterView<'_> {
     }
 
     /// Returns the advice on how to let the acceptors trim their journals again.
-    fn lagging_learners_advice(&self, lagging: &[&AskedNode]) -> String {
-        let silent: Vec<&AskedNode> =
-            lagging.iter().copied().filter(|node| node.is_silent()).collect();
+    fn lagging_learners_advice(&self, lagging: &[&QueriedNode]) -> String {
+        let silent: Vec<&QueriedNode> =
+            lagging.iter().copied().filter(|node| node.is_unreachable()).collect();
         if silent.is_empty() {
             return "Wait until the learners have caught up. If they do not, look at their disks."
                 .to_owned();
@@ -238,7 +246,7 @@ impl ClusterView<'_> {
         if !self.plan.machines.is_empty() {
             return format!(
                 "{start}, or run `paxosd members remove {}`.",
-                self.member_arguments(&silent)
+                self.members_command_arguments(&silent)
             );
         }
         // Suggest adding learners: an edit of the file needs no permission, and a removal would
@@ -252,7 +260,7 @@ impl ClusterView<'_> {
         format!(
             "{start}. Or add {learners} to `nodes:` in the configuration, and start {them}. On \
              Kubernetes, edit config/cluster.yaml and run `./deploy-paxos-k8s.sh {}`.",
-            names(&silent)
+            node_names(&silent)
                 .iter()
                 .flat_map(|name| ["--without", name])
                 .collect::<Vec<_>>()
@@ -261,8 +269,13 @@ impl ClusterView<'_> {
     }
 
     /// Returns a finding if `role` has no healthy node.
-    fn no_healthy_node(&self, role: Role, kind: Kind, consequence: &str) -> Option<Finding> {
-        let nodes: Vec<&AskedNode> = self.with_role(role).collect();
+    fn no_healthy_node_finding(
+        &self,
+        role: Role,
+        kind: Kind,
+        consequence: &str,
+    ) -> Option<Finding> {
+        let nodes: Vec<&QueriedNode> = self.with_role(role).collect();
         if nodes.is_empty()
             || nodes.iter().any(|node| node.is_healthy() || self.is_waiting_for_cluster(node))
         {
@@ -270,10 +283,10 @@ impl ClusterView<'_> {
         }
         let text = format!(
             "No {role} serves, because {}. {consequence}",
-            describe_problems(&nodes, NO_SERVICE)
+            describe_problems(&nodes, NOT_SERVING_PHRASES)
         );
-        let silent: Vec<&AskedNode> =
-            nodes.iter().copied().filter(|node| node.is_silent()).collect();
+        let silent: Vec<&QueriedNode> =
+            nodes.iter().copied().filter(|node| node.is_unreachable()).collect();
         let advice = match silent[..] {
             [] => "Repair one of them; their own findings say how.".to_owned(),
             [..] => self.start_advice(&silent, 1),
@@ -285,15 +298,15 @@ impl ClusterView<'_> {
         let missing = self.missing_acceptors();
         if !missing.is_empty()
             && self.quorum.have == self.quorum.need
-            && !self.are_disks_full()
-            && self.not_formed().is_none()
+            && !self.do_full_disks_block_writes()
+            && self.not_formed_finding().is_none()
         {
             let text = format!(
                 "If one more acceptor fails, nothing can be written: {}.",
-                describe_problems(&missing, NO_VOTE)
+                describe_problems(&missing, NOT_VOTING_PHRASES)
             );
-            let silent: Vec<&AskedNode> =
-                missing.iter().copied().filter(|node| node.is_silent()).collect();
+            let silent: Vec<&QueriedNode> =
+                missing.iter().copied().filter(|node| node.is_unreachable()).collect();
             let advice = match silent[..] {
                 [] => "Repair it if you can; its own finding says how.".to_owned(),
                 [..] => self.start_or_network_advice(&silent),
@@ -303,12 +316,15 @@ impl ClusterView<'_> {
         if let Some(max) = self.plan.journal_bytes_max.checked_div(100).filter(|max| *max > 0) {
             let bytes = self
                 .voting_acceptors()
-                .filter_map(AskedNode::state)
+                .filter_map(QueriedNode::state)
                 .map(|state| state.journal_bytes)
                 .max();
             let percent = bytes.unwrap_or(0) / max;
             let lagging = self.lagging_learners();
-            if percent >= FILLING_PERCENT && !lagging.is_empty() && !self.are_journals_full() {
+            if percent >= JOURNAL_WARNING_PERCENT
+                && !lagging.is_empty()
+                && !self.do_full_journals_block_writes()
+            {
                 let text = format!(
                     "The acceptors' journals are {percent}% full, because {}. When they are full, \
                      writes are refused.",

@@ -52,6 +52,6 @@ fn a_deletion_too_large_for_the_history_keeps_no_deleted_version() {
         let bytes = store.bytes();
         delete(&mut store, all());
         assert_eq!(at(&store, before.get()).is_ok(), is_kept);
-        assert_eq!(store.versions.dropped().bytes, if is_kept { 0 } else { bytes });
+        assert_eq!(store.versions.freed_memory().bytes, if is_kept { 0 } else { bytes });
     }
 }

@@ -94,5 +94,5 @@ fn a_compaction_takes_effect_at_once_and_frees_memory_invisibly_in_steps() {
         assert_eq!(seen(&store), at_once, "after {steps} steps");
     }
     assert!(steps > 600 && at_once.0 < 3_000, "{steps} steps, {} bytes", at_once.0);
-    assert!(store.versions.dropped().bytes > 290_000);
+    assert!(store.versions.freed_memory().bytes > 290_000);
 }

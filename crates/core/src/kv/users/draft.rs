@@ -4,67 +4,79 @@
 use std::collections::BTreeMap;
 use std::mem;
 
-use super::index::Index;
+use super::index::UserIndex;
 use super::{Role, Table, User};
 
 /// The user table during one edit. The edit must end with `commit` or `undo`.
-pub(super) struct Draft<'a> {
+pub(super) struct TableDraft<'a> {
     /// The table that is being edited. Change users and roles only through `users_for_edit` and
     /// `roles_for_edit`, which record how to undo the change.
     pub(super) table: &'a mut Table,
     /// The index of the table before the edit.
-    pub(super) index: &'a mut Index,
+    pub(super) index: &'a mut UserIndex,
     was_enabled: bool,
     /// The table's `last_number` before the edit.
-    last_number: u64,
-    users: Originals<User>,
-    roles: Originals<Role>,
+    last_number_before_edit: u64,
+    original_users: EntriesBeforeEdit<User>,
+    original_roles: EntriesBeforeEdit<Role>,
 }
 
 /// The entries that the edit has touched, as they were before it. `None` means that the name did
 /// not exist.
-struct Originals<T>(BTreeMap<String, Option<T>>);
+struct EntriesBeforeEdit<T>(BTreeMap<String, Option<T>>);
 
-impl<'a> Draft<'a> {
-    pub(super) fn of(table: &'a mut Table, index: &'a mut Index) -> Self {
+impl<'a> TableDraft<'a> {
+    pub(super) fn of(table: &'a mut Table, index: &'a mut UserIndex) -> Self {
         let was_enabled = table.is_enabled;
         let last_number = table.last_number;
-        let users = Originals(BTreeMap::new());
-        let roles = Originals(BTreeMap::new());
-        Self { table, index, was_enabled, last_number, users, roles }
+        let users = EntriesBeforeEdit(BTreeMap::new());
+        let roles = EntriesBeforeEdit(BTreeMap::new());
+        Self {
+            table,
+            index,
+            was_enabled,
+            last_number_before_edit: last_number,
+            original_users: users,
+            original_roles: roles,
+        }
     }
 
     /// Saves the user `name` for an undo, and returns all users. The caller may change only that
     /// user.
     pub(super) fn users_for_edit(&mut self, name: &str) -> &mut BTreeMap<String, User> {
-        self.users.save_original(name, &mut self.table.users)
+        self.original_users.save_original(name, &mut self.table.users)
     }
 
     /// Saves the role `name` for an undo, and returns all roles. The caller may change only that
     /// role.
     pub(super) fn roles_for_edit(&mut self, name: &str) -> &mut BTreeMap<String, Role> {
-        self.roles.save_original(name, &mut self.table.roles)
+        self.original_roles.save_original(name, &mut self.table.roles)
     }
 
     pub(super) fn is_changed(&self) -> bool {
-        (self.was_enabled, self.last_number) != (self.table.is_enabled, self.table.last_number)
-            || self.users.differ_from(&self.table.users)
-            || self.roles.differ_from(&self.table.roles)
+        (self.was_enabled, self.last_number_before_edit)
+            != (self.table.is_enabled, self.table.last_number)
+            || self.original_users.differ_from(&self.table.users)
+            || self.original_roles.differ_from(&self.table.roles)
     }
 
     /// Returns the length of the encoded table with the changes so far, in bytes.
-    pub(super) fn bytes(&self) -> usize {
-        let bytes = self.users.adjust_len(self.index.bytes, &self.table.users, User::encoded_len);
-        self.roles.adjust_len(bytes, &self.table.roles, Role::encoded_len)
+    pub(super) fn encoded_table_bytes(&self) -> usize {
+        let bytes = self.original_users.adjust_encoded_len(
+            self.index.encoded_table_bytes,
+            &self.table.users,
+            User::encoded_len,
+        );
+        self.original_roles.adjust_encoded_len(bytes, &self.table.roles, Role::encoded_len)
     }
 
     /// Keeps the changes, and updates the index. Returns the generations that no user has any more,
     /// whose logins the caller must drop.
     pub(super) fn commit(mut self) -> Vec<u64> {
-        self.index.bytes = self.bytes();
+        self.index.encoded_table_bytes = self.encoded_table_bytes();
         let mut ended = Vec::new();
-        for (name, old) in mem::take(&mut self.users.0) {
-            self.index.replace(&name, old.as_ref(), self.table.users.get(&name));
+        for (name, old) in mem::take(&mut self.original_users.0) {
+            self.index.update_user(&name, old.as_ref(), self.table.users.get(&name));
             let old_generation = old.map(|user| user.generation);
             ended.extend(
                 old_generation.filter(|generation| !self.index.has_generation(*generation)),
@@ -75,13 +87,13 @@ impl<'a> Draft<'a> {
 
     pub(super) fn undo(self) {
         self.table.is_enabled = self.was_enabled;
-        self.table.last_number = self.last_number;
-        self.users.restore(&mut self.table.users);
-        self.roles.restore(&mut self.table.roles);
+        self.table.last_number = self.last_number_before_edit;
+        self.original_users.restore(&mut self.table.users);
+        self.original_roles.restore(&mut self.table.roles);
     }
 }
 
-impl<T: Clone + PartialEq> Originals<T> {
+impl<T: Clone + PartialEq> EntriesBeforeEdit<T> {
     /// Saves the entry `name` of `all` unless it is saved already, and passes `all` through.
     fn save_original<'m>(
         &mut self,
@@ -97,7 +109,7 @@ impl<T: Clone + PartialEq> Originals<T> {
     }
 
     /// Adjusts the encoded length `bytes` by how much the touched entries have grown or shrunk.
-    fn adjust_len(
+    fn adjust_encoded_len(
         &self,
         bytes: usize,
         all: &BTreeMap<String, T>,

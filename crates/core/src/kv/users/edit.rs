@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-use super::draft::Draft;
-use super::index::Index;
+use super::draft::TableDraft;
+use super::index::UserIndex;
 use super::{Credential, Login, Permission, ROOT, Role, TABLE_BYTES_MAX, Table, TokenHash, User};
 use crate::kv::{KeyRange, Refusal};
 use crate::types::FormatVersion;
@@ -101,18 +101,18 @@ impl Table {
     pub(super) fn prepare_import(&mut self) -> EditResult {
         self.version = 1;
         let users = std::mem::take(&mut self.users);
-        let mut index = Index::of(self);
+        let mut index = UserIndex::of(self);
         for (name, user) in users {
-            let mut draft = Draft::of(self, &mut index);
+            let mut draft = TableDraft::of(self, &mut index);
             draft.add_user(&name, &user.credential)?.roles = user.roles;
             draft.commit();
         }
-        self.check_root()
+        self.check_root_user()
     }
 
     /// Checks that, while authentication is enabled, the user `root` exists and has the role
     /// `root`.
-    fn check_root(&self) -> EditResult {
+    fn check_root_user(&self) -> EditResult {
         if !self.is_enabled {
             return Ok(());
         }
@@ -121,40 +121,42 @@ impl Table {
     }
 }
 
-impl Draft<'_> {
+impl TableDraft<'_> {
     /// Applies an edit, and checks the resulting table. After a refusal the draft may be half
     /// changed, and the caller must undo it.
     pub(super) fn edit(&mut self, edit: &Edit) -> EditResult {
         self.apply(edit)?;
-        self.table.check_root().map_err(|_| Refusal::InvalidUsers)?;
-        if self.bytes() > TABLE_BYTES_MAX { Err(Refusal::UsersFull) } else { Ok(()) }
+        self.table.check_root_user().map_err(|_| Refusal::InvalidUsers)?;
+        if self.encoded_table_bytes() > TABLE_BYTES_MAX { Err(Refusal::UsersFull) } else { Ok(()) }
     }
 
     fn apply(&mut self, edit: &Edit) -> EditResult {
         match edit {
-            Edit::Enable(is_enabled) => self.enable(*is_enabled),
+            Edit::Enable(is_enabled) => self.set_auth_enabled(*is_enabled),
             Edit::AddUser(name, credential) => self.add_user(name, credential).map(|_| ()),
-            Edit::AddCaller(name, credential, role) => self.add_caller(name, credential, role),
+            Edit::AddCaller(name, credential, role) => {
+                self.add_user_with_dedicated_role(name, credential, role)
+            }
             Edit::DeleteUser(name) => self.delete_user(name),
             Edit::SetPassword(name, hash) => self.set_password(name, hash),
-            Edit::Rotate(name, new) => self.rotate(name, *new),
+            Edit::Rotate(name, new) => self.rotate_token(name, *new),
             Edit::GrantRole(name, role) => {
                 self.user_mut(name)?.roles.insert(role.clone());
                 let exists = role == ROOT || self.table.roles.contains_key(role);
                 if exists { Ok(()) } else { Err(Refusal::RoleNotFound) }
             }
             Edit::RevokeRole(name, role) => {
-                self.user_mut(name)?.pass = self.next_number();
+                self.user_mut(name)?.pass = self.next_generation_or_pass();
                 self.user_mut(name)?.roles.take(role).map(drop).ok_or(Refusal::RoleNotGranted)
             }
             Edit::AddRole(name) => self.add_role(name, Role::default()),
             Edit::DeleteRole(name) => self.delete_role(name),
-            Edit::Permit(name, permission) => self.permit(name, permission),
+            Edit::Permit(name, permission) => self.set_role_permission(name, permission),
             Edit::Forbid(name, keys) => {
                 let permissions = &mut self.role_mut(name)?.permissions;
                 let position = permissions.iter().position(|permission| permission.keys == *keys);
                 permissions.remove(position.ok_or(Refusal::PermissionNotGranted)?);
-                self.renew_passes(|user| user.roles.contains(name))?;
+                self.invalidate_passes_of_users(|user| user.roles.contains(name))?;
                 Ok(())
             }
             // These edits change only the logins, and `Users::apply` handles them.
@@ -162,29 +164,34 @@ impl Draft<'_> {
         }
     }
 
-    fn enable(&mut self, is_enabled: bool) -> EditResult {
+    fn set_auth_enabled(&mut self, is_enabled: bool) -> EditResult {
         if std::mem::replace(&mut self.table.is_enabled, is_enabled) && !is_enabled {
             // With authentication off, open streams can access all keys. New passes ensure that
             // those streams end when it is enabled again.
-            self.renew_passes(|_| true)?;
+            self.invalidate_passes_of_users(|_| true)?;
         }
-        self.table.check_root()
+        self.table.check_root_user()
     }
 
     fn add_user(&mut self, name: &str, credential: &Credential) -> EditResult<&mut User> {
         if name.is_empty() {
             return Err(Refusal::NoUserName);
         }
-        if self.table.users.contains_key(name) || self.index.is_taken(name, credential) {
+        if self.table.users.contains_key(name) || self.index.is_credential_taken(name, credential) {
             return Err(Refusal::UserExists);
         }
-        let number = self.next_number();
+        let number = self.next_generation_or_pass();
         let user = User { generation: number, pass: number, ..User::new(credential.clone()) };
         Ok(self.users_for_edit(name).entry(name.to_owned()).or_insert(user))
     }
 
-    fn add_caller(&mut self, name: &str, credential: &Credential, role: &Role) -> EditResult {
-        let role_name = dedicated_role(name);
+    fn add_user_with_dedicated_role(
+        &mut self,
+        name: &str,
+        credential: &Credential,
+        role: &Role,
+    ) -> EditResult {
+        let role_name = dedicated_role_name(name);
         let is_same =
             |user: &User| user.credential == *credential && user.roles.contains(&role_name);
         if self.table.users.get(name).is_some_and(is_same)
@@ -198,7 +205,7 @@ impl Draft<'_> {
 
     fn delete_user(&mut self, name: &str) -> EditResult {
         self.users_for_edit(name).remove(name).ok_or(Refusal::UserNotFound)?;
-        let role_name = dedicated_role(name);
+        let role_name = dedicated_role_name(name);
         if self.table.roles.contains_key(&role_name) {
             self.delete_role(&role_name)
         } else {
@@ -207,7 +214,7 @@ impl Draft<'_> {
     }
 
     fn set_password(&mut self, name: &str, hash: &Bytes) -> EditResult {
-        let number = self.next_number();
+        let number = self.next_generation_or_pass();
         let user = self.user_mut(name)?;
         match &mut user.credential {
             Credential::Password(old) => old.clone_from(hash),
@@ -224,12 +231,12 @@ impl Draft<'_> {
     }
 
     /// Applies [`Edit::Rotate`].
-    fn rotate(&mut self, name: &str, new: Option<TokenHash>) -> EditResult {
+    fn rotate_token(&mut self, name: &str, new: Option<TokenHash>) -> EditResult {
         let tokens = self.user_mut(name)?.credential.tokens();
         let (&first, &last) = tokens.first().zip(tokens.last()).ok_or(Refusal::InvalidUsers)?;
         self.user_mut(name)?.credential = match new {
             Some(new) if new == last => return Ok(()),
-            Some(new) if self.index.is_taken(name, &Credential::Token(new)) => {
+            Some(new) if self.index.is_credential_taken(name, &Credential::Token(new)) => {
                 return Err(Refusal::UserExists);
             }
             Some(new) => Credential::Tokens(first, new),
@@ -237,7 +244,7 @@ impl Draft<'_> {
         };
         // If the user had two tokens, one of them has just become invalid.
         if first != last && !planted(Bug::KeepOldToken) {
-            self.user_mut(name)?.pass = self.next_number();
+            self.user_mut(name)?.pass = self.next_generation_or_pass();
         }
         Ok(())
     }
@@ -256,13 +263,13 @@ impl Draft<'_> {
             return Err(Refusal::InvalidUsers);
         }
         self.roles_for_edit(name).remove(name).ok_or(Refusal::RoleNotFound)?;
-        for user in self.renew_passes(|user| user.roles.contains(name))? {
+        for user in self.invalidate_passes_of_users(|user| user.roles.contains(name))? {
             self.user_mut(&user)?.roles.remove(name);
         }
         Ok(())
     }
 
-    fn permit(&mut self, name: &str, permission: &Permission) -> EditResult {
+    fn set_role_permission(&mut self, name: &str, permission: &Permission) -> EditResult {
         if permission.keys.first().is_empty() || permission.keys.bounds().is_none() {
             return Err(Refusal::InvalidUsers);
         }
@@ -275,24 +282,27 @@ impl Draft<'_> {
         };
         if let Some(wider) = role.permissions.iter_mut().find(is_wider) {
             *wider = permission.clone();
-            self.renew_passes(|user| user.roles.contains(name))?;
+            self.invalidate_passes_of_users(|user| user.roles.contains(name))?;
         }
         Ok(())
     }
 
     /// Gives a new pass to each user for which `may_lose` returns true, which invalidates the
     /// requests in flight. Returns the names of these users.
-    fn renew_passes(&mut self, may_lose: impl Fn(&User) -> bool) -> EditResult<Vec<String>> {
+    fn invalidate_passes_of_users(
+        &mut self,
+        may_lose: impl Fn(&User) -> bool,
+    ) -> EditResult<Vec<String>> {
         let affected = self.table.users.iter().filter(|(_, user)| may_lose(user));
         let names: Vec<String> = affected.map(|(name, _)| name.clone()).collect();
         for name in names.iter().filter(|_| !planted(Bug::KeepOldPass)) {
-            self.user_mut(name)?.pass = self.next_number();
+            self.user_mut(name)?.pass = self.next_generation_or_pass();
         }
         Ok(names)
     }
 
     /// Returns a fresh number for a generation or a pass.
-    fn next_number(&mut self) -> u64 {
+    fn next_generation_or_pass(&mut self) -> u64 {
         self.table.last_number += 1;
         self.table.last_number
     }
@@ -307,6 +317,6 @@ impl Draft<'_> {
 }
 
 /// Returns the name of the dedicated role that is created and deleted together with `user`.
-fn dedicated_role(user: &str) -> String {
+fn dedicated_role_name(user: &str) -> String {
     format!("paxosd:{user}")
 }

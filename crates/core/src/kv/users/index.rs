@@ -7,9 +7,9 @@ use super::{Credential, Table, TokenHash, User};
 
 /// The identifiers that are in use in the user table, and the table's encoded size.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Index {
+pub(super) struct UserIndex {
     /// The length of the encoded table, in bytes.
-    pub(super) bytes: usize,
+    pub(super) encoded_table_bytes: usize,
     identifiers: OrdSet<Identifier>,
 }
 
@@ -22,17 +22,17 @@ enum Identifier {
     CommonName(String),
 }
 
-impl Default for Index {
+impl Default for UserIndex {
     fn default() -> Self {
         Self::of(&Table::default())
     }
 }
 
-impl Index {
+impl UserIndex {
     pub(super) fn of(table: &Table) -> Self {
         let identifiers =
             table.users.iter().flat_map(|(name, user)| identifiers_of(name, user)).collect();
-        Self { bytes: table.encoded_len(), identifiers }
+        Self { encoded_table_bytes: table.encoded_len(), identifiers }
     }
 
     pub(super) fn has_pass(&self, pass: u64) -> bool {
@@ -44,13 +44,13 @@ impl Index {
     }
 
     /// Whether a token or certificate name of `credential` already belongs to a user.
-    pub(super) fn is_taken(&self, name: &str, credential: &Credential) -> bool {
+    pub(super) fn is_credential_taken(&self, name: &str, credential: &Credential) -> bool {
         credential_identifiers(name, credential)
             .any(|identifier| self.identifiers.contains(&identifier))
     }
 
     /// Updates the index after the user `name` has changed from `old` to `new`.
-    pub(super) fn replace(&mut self, name: &str, old: Option<&User>, new: Option<&User>) {
+    pub(super) fn update_user(&mut self, name: &str, old: Option<&User>, new: Option<&User>) {
         for identifier in old.into_iter().flat_map(|user| identifiers_of(name, user)) {
             self.identifiers.remove(&identifier);
         }

@@ -12,15 +12,15 @@ use super::{Edit, Login, TokenHash};
 use crate::types::planted::{Bug, planted};
 
 /// When the cache has more logins than this, the node clears it, and looks logins up again.
-const LOGINS_MAX: usize = 100_000;
+const CACHED_LOGINS_MAX: usize = 100_000;
 
 /// The maximum number of logins that one command prolongs. Such a command fits into the smallest
 /// allowed message size.
-const PROLONGED_MAX: usize = 1024;
+const LOGINS_PROLONGED_PER_COMMAND_MAX: usize = 1024;
 
 /// The maximum margin that is added to a login's lifetime, in milliseconds. A login in use is
 /// prolonged at least this often, so a flood of new logins evicts idle logins first.
-const MARGIN_MS_MAX: u64 = 30_000;
+const LIFETIME_MARGIN_MS_MAX: u64 = 30_000;
 
 /// How long a login lasts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -38,7 +38,7 @@ pub struct KnownLogins {
     pub lifetime: Lifetime,
     logins: BTreeMap<TokenHash, Login>,
     /// The tokens whose logins were used, and wait to be prolonged through the log.
-    used: BTreeSet<TokenHash>,
+    tokens_to_prolong: BTreeSet<TokenHash>,
 }
 
 impl Lifetime {
@@ -46,17 +46,17 @@ impl Lifetime {
     /// since 1970.
     #[must_use]
     pub fn end_after(self, now_ms: u64) -> u64 {
-        now_ms + self.lasts_ms + 2 * self.margin_ms()
+        now_ms + self.lasts_ms + 2 * self.lifetime_margin_ms()
     }
 
     /// How long a node may collect uses before it writes them to the log, in milliseconds.
     #[must_use]
     pub fn pause_ms(self) -> u64 {
-        self.margin_ms() / 2
+        self.lifetime_margin_ms() / 2
     }
 
-    fn margin_ms(self) -> u64 {
-        if self.is_prolonged { (self.lasts_ms / 10).min(MARGIN_MS_MAX) } else { 0 }
+    fn lifetime_margin_ms(self) -> u64 {
+        if self.is_prolonged { (self.lasts_ms / 10).min(LIFETIME_MARGIN_MS_MAX) } else { 0 }
     }
 }
 
@@ -64,7 +64,7 @@ impl KnownLogins {
     /// Caches the logins that a learner has returned. An expiry never moves back, so a lagging
     /// learner cannot shorten a login.
     pub fn remember(&mut self, logins: &[Login]) {
-        if self.logins.len() > LOGINS_MAX {
+        if self.logins.len() > CACHED_LOGINS_MAX {
             self.logins.clear();
         }
         for login in logins {
@@ -79,11 +79,12 @@ impl KnownLogins {
     pub fn on_use(&mut self, token: &TokenHash, now_ms: u64) -> Option<u64> {
         let login = self.logins.get_mut(token).filter(|login| now_ms < login.expires_ms)?;
         let end = self.lifetime.end_after(now_ms);
-        if self.lifetime.is_prolonged && login.expires_ms < end - self.lifetime.margin_ms() {
+        if self.lifetime.is_prolonged && login.expires_ms < end - self.lifetime.lifetime_margin_ms()
+        {
             if planted(Bug::ProlongOnlyHere) {
                 login.expires_ms = end;
             } else {
-                self.used.insert(*token);
+                self.tokens_to_prolong.insert(*token);
             }
         }
         Some(login.generation)
@@ -92,14 +93,16 @@ impl KnownLogins {
     /// Whether [`Self::take_uses`] has something to return.
     #[must_use]
     pub fn has_uses(&self) -> bool {
-        !self.used.is_empty()
+        !self.tokens_to_prolong.is_empty()
     }
 
     /// Returns the next edit that prolongs used logins, together with their tokens. Look the tokens
     /// up again once the edit is applied, because only the log decides when they expire. If the
     /// edit fails, record their use again.
     pub fn take_uses(&mut self, now_ms: u64) -> Option<(Edit, Vec<TokenHash>)> {
-        let tokens: Vec<_> = iter::from_fn(|| self.used.pop_first()).take(PROLONGED_MAX).collect();
+        let tokens: Vec<_> = iter::from_fn(|| self.tokens_to_prolong.pop_first())
+            .take(LOGINS_PROLONGED_PER_COMMAND_MAX)
+            .collect();
         let expires_ms = self.lifetime.end_after(now_ms);
         let edit = Edit::Prolong { tokens: tokens.clone(), now_ms, expires_ms };
         (!tokens.is_empty()).then_some((edit, tokens))

@@ -8,10 +8,10 @@ use super::TokenHash;
 use crate::types::planted::{Bug, planted};
 
 /// The maximum number of logins of one user. An etcd client logs in once for each connection.
-pub(super) const PER_USER_MAX: usize = 4096;
+pub(super) const LOGINS_PER_USER_MAX: usize = 4096;
 
 /// Above this total number of logins, a new login replaces the oldest login of the same user.
-const TOTAL_MAX: usize = 65_536;
+const TOTAL_LOGINS_MAX: usize = 65_536;
 
 /// A token that a user has received in exchange for its password.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,7 +59,8 @@ impl Logins {
     pub(super) fn add(&mut self, login: Login, now_ms: u64) {
         self.insert(login);
         let Some(user_logins) = self.by_generation.get_mut(&login.generation) else { return };
-        let mut are_too_many = user_logins.len() > PER_USER_MAX || self.by_token.len() > TOTAL_MAX;
+        let mut are_too_many =
+            user_logins.len() > LOGINS_PER_USER_MAX || self.by_token.len() > TOTAL_LOGINS_MAX;
         while user_logins.len() > 1
             && let Some(oldest) =
                 user_logins.front().filter(|login| are_too_many || login.expires_ms <= now_ms)

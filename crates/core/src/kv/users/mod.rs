@@ -18,9 +18,9 @@ mod tests;
 
 use std::sync::{Arc, OnceLock};
 
-use self::draft::Draft;
+use self::draft::TableDraft;
 pub use self::edit::Edit;
-use self::index::Index;
+use self::index::UserIndex;
 #[doc(hidden)]
 pub use self::known::{KnownLogins, Lifetime};
 pub use self::logins::Login;
@@ -38,13 +38,13 @@ use crate::types::xxh3::xxh3_64;
 pub const TABLE_BYTES_MAX: usize = 1 << 20;
 
 /// The maximum number of logins in one piece of a snapshot.
-const PIECE_LOGINS: usize = 4096;
+const LOGINS_PER_PIECE_MAX: usize = 4096;
 
 /// The user table with its index, and the current logins.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Users {
     table: Arc<Table>,
-    index: Index,
+    index: UserIndex,
     /// The digest of the table. It is computed lazily, so that replaying the log does not hash the
     /// table after each edit.
     digest: Arc<OnceLock<u64>>,
@@ -83,7 +83,7 @@ impl Store {
     /// When the table is too large, or no edits could have led to it.
     pub fn with_users(mut self, mut table: Table) -> Result<Self, Refusal> {
         table.prepare_import()?;
-        self.users.replace(&table)?;
+        self.users.replace_table(&table)?;
         Ok(self)
     }
 
@@ -136,7 +136,7 @@ impl Users {
             return Vec::new();
         }
         let logins: Vec<Login> = self.logins.iter().collect();
-        let logins = logins.chunks(PIECE_LOGINS).map(|chunk| Piece::Logins(chunk.to_vec()));
+        let logins = logins.chunks(LOGINS_PER_PIECE_MAX).map(|chunk| Piece::Logins(chunk.to_vec()));
         [Piece::Users(self.table.clone())].into_iter().chain(logins).collect()
     }
 
@@ -145,7 +145,7 @@ impl Users {
     pub(super) fn restore_table(&mut self, table: &Table) -> Option<()> {
         let is_far_from_overflow = table.version.max(table.last_number) < u64::MAX / 2;
         (table.is_used() && !self.table.is_used() && is_far_from_overflow).then_some(())?;
-        self.replace(table).ok()
+        self.replace_table(table).ok()
     }
 
     /// Restores logins from a snapshot. Returns `None` if no table came first, or if a token
@@ -157,7 +157,7 @@ impl Users {
 
     /// Applies `edit` atomically. The version rises only if the table really changes.
     fn edit_table(&mut self, edit: &Edit) -> Result<(), Refusal> {
-        let mut draft = Draft::of(Arc::make_mut(&mut self.table), &mut self.index);
+        let mut draft = TableDraft::of(Arc::make_mut(&mut self.table), &mut self.index);
         let edited = draft.edit(edit);
         if edited.is_err() || !draft.is_changed() {
             draft.undo();
@@ -171,11 +171,11 @@ impl Users {
         Ok(())
     }
 
-    fn replace(&mut self, table: &Table) -> Result<(), Refusal> {
+    fn replace_table(&mut self, table: &Table) -> Result<(), Refusal> {
         if table.encoded_len() > TABLE_BYTES_MAX {
             return Err(Refusal::UsersFull);
         }
-        self.index = Index::of(table);
+        self.index = UserIndex::of(table);
         self.digest = Arc::default();
         self.table = Arc::new(table.detached());
         Ok(())

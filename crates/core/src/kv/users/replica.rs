@@ -8,7 +8,7 @@ use crate::types::Pass;
 use crate::types::planted::{Bug, planted};
 
 /// How many times a request is retried if its caller's permissions keep changing.
-const RETRIES_MAX: u32 = 4;
+const RETRIES_AFTER_PERMISSION_CHANGE_MAX: u32 = 4;
 
 /// A learner's reply to [`Replica::lookup`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -89,7 +89,7 @@ impl Attempts {
         self.0 += 1;
         match setback {
             Setback::Denied => self.0 == 1 && !planted(Bug::RefuseWithOldTable),
-            Setback::NotAdmitted => self.0 <= RETRIES_MAX,
+            Setback::NotAdmitted => self.0 <= RETRIES_AFTER_PERMISSION_CHANGE_MAX,
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Tests of the table and the logins. The simulator checks how nodes follow them.
 
-use super::logins::PER_USER_MAX;
+use super::logins::LOGINS_PER_USER_MAX;
 use super::*;
 use crate::kv::{KeyRange, Limits, Request};
 
@@ -75,7 +75,7 @@ fn logins_are_bounded_and_survive_a_snapshot_but_not_a_new_password() {
         login: Login::new(token(number), generation, now_ms + 10),
         now_ms,
     };
-    (0..=PER_USER_MAX).try_for_each(|number| edit(&mut store, log_in(number, 0))).unwrap();
+    (0..=LOGINS_PER_USER_MAX).try_for_each(|number| edit(&mut store, log_in(number, 0))).unwrap();
     assert_eq!(
         [0, 1].map(|number| store.users.logins.get(&token(number)).is_some()),
         [false, true]

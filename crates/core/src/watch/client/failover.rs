@@ -13,15 +13,15 @@ use crate::types::{Instant, LearnerId};
 use crate::watch::{ChannelId, Settings};
 
 /// After a new channel has failed, the next attempt waits for the failover timeout divided by this.
-const RETRY_DIVISOR: u32 = 20;
+const RETRY_DELAY_DIVISOR: u32 = 20;
 
 /// After each pass over all learners, a new channel gets one more failover timeout in which to
 /// confirm, up to this many. So a node also finds a hub on a slow network.
-const ATTEMPT_TIMEOUTS_MAX: u32 = 4;
+const TIMEOUTS_PER_CONNECT_ATTEMPT_MAX: u32 = 4;
 
 /// Confirmations queue behind events on the channel. While events keep arriving, a hub may go
 /// without confirming for up to this many failover timeouts.
-const BUSY_TIMEOUTS_MAX: u32 = 5;
+const TIMEOUTS_WITHOUT_CONFIRMATION_MAX: u32 = 5;
 
 /// The channels of a client node: the serving channel, and a candidate that may replace it.
 #[derive(Debug)]
@@ -30,19 +30,19 @@ pub(super) struct Failover {
     /// The learners that have a hub, in order of preference.
     learners: Vec<LearnerId>,
     /// The learners that were already tried in this pass, including the serving learner.
-    tried: BTreeSet<LearnerId>,
-    serving: Option<Channel>,
+    tried_learners: BTreeSet<LearnerId>,
+    serving_channel: Option<Channel>,
     /// A new channel whose hub has not confirmed yet.
-    candidate: Option<Channel>,
+    candidate_channel: Option<Channel>,
     /// When to try the next learner, unless a hub confirms before.
-    attempt_at: Instant,
+    next_attempt_at: Instant,
     /// When the current search for a hub began. `None` while the serving hub confirms in time.
     searching_since: Option<Instant>,
     /// How many passes over all learners the current search has completed, up to a cap.
-    passes: u32,
+    passes_over_all_learners: u32,
     /// When the serving hub last confirmed.
     confirmed_at: Instant,
-    last_id: ChannelId,
+    last_channel_id: ChannelId,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -56,14 +56,14 @@ impl Failover {
         Self {
             timeout: settings.failover_timeout,
             learners: Vec::new(),
-            tried: BTreeSet::new(),
-            serving: None,
-            candidate: None,
-            attempt_at: Instant::default(),
+            tried_learners: BTreeSet::new(),
+            serving_channel: None,
+            candidate_channel: None,
+            next_attempt_at: Instant::default(),
             searching_since: None,
-            passes: 0,
+            passes_over_all_learners: 0,
             confirmed_at: Instant::default(),
-            last_id: ChannelId(0),
+            last_channel_id: ChannelId(0),
         }
     }
 
@@ -72,40 +72,44 @@ impl Failover {
     }
 
     /// The channel that carries the watches.
-    pub(super) fn serving(&self) -> Option<ChannelId> {
-        self.serving.map(|channel| channel.id)
+    pub(super) fn serving_channel(&self) -> Option<ChannelId> {
+        self.serving_channel.map(|channel| channel.id)
     }
 
     /// Returns how long the node has been searching for a hub, or `None` if it is not searching.
-    pub(super) fn searching_for(&self, now: Instant) -> Option<Duration> {
+    pub(super) fn search_duration(&self, now: Instant) -> Option<Duration> {
         self.searching_since.map(|since| now.since(since))
     }
 
     pub(super) const fn deadline(&self) -> Instant {
-        self.attempt_at
+        self.next_attempt_at
     }
 
     /// Connects to the next learner if the serving hub or the candidate has not confirmed in time.
-    pub(super) fn search(&mut self, now: Instant, out: &mut Vec<Effect>) {
-        if now < self.attempt_at {
+    pub(super) fn try_next_learner_if_due(&mut self, now: Instant, out: &mut Vec<Effect>) {
+        if now < self.next_attempt_at {
             return;
         }
         self.searching_since.get_or_insert(now);
-        close(self.candidate.take(), out);
-        if self.learners.iter().all(|learner| self.tried.contains(learner)) {
-            self.tried.clear();
-            self.passes = self.passes.saturating_add(1).min(ATTEMPT_TIMEOUTS_MAX - 1);
+        close_channel(self.candidate_channel.take(), out);
+        if self.learners.iter().all(|learner| self.tried_learners.contains(learner)) {
+            self.tried_learners.clear();
+            self.passes_over_all_learners = self
+                .passes_over_all_learners
+                .saturating_add(1)
+                .min(TIMEOUTS_PER_CONNECT_ATTEMPT_MAX - 1);
         }
-        self.attempt_at = now + self.timeout * (1 + self.passes);
-        let Some(&learner) = self.learners.iter().find(|learner| !self.tried.contains(learner))
+        self.next_attempt_at = now + self.timeout * (1 + self.passes_over_all_learners);
+        let Some(&learner) =
+            self.learners.iter().find(|learner| !self.tried_learners.contains(learner))
         else {
             // No learner with a hub is known yet.
             return;
         };
-        self.tried.insert(learner);
-        self.last_id.0 += 1;
-        self.candidate = Some(Channel { id: self.last_id, learner });
-        out.push(Effect::Connect(self.last_id, learner));
+        self.tried_learners.insert(learner);
+        self.last_channel_id.0 += 1;
+        self.candidate_channel = Some(Channel { id: self.last_channel_id, learner });
+        out.push(Effect::Connect(self.last_channel_id, learner));
     }
 
     /// Handles a confirmation on the channel `id`. Returns `true` if that was the candidate, which
@@ -116,53 +120,53 @@ impl Failover {
         id: ChannelId,
         out: &mut Vec<Effect>,
     ) -> bool {
-        let successor = self.candidate.take_if(|channel| channel.id == id);
+        let successor = self.candidate_channel.take_if(|channel| channel.id == id);
         if let Some(successor) = successor {
-            close(self.serving.replace(successor), out);
+            close_channel(self.serving_channel.replace(successor), out);
         }
-        if let Some(serving) = self.serving.filter(|channel| channel.id == id) {
-            close(self.candidate.take(), out);
-            self.tried = BTreeSet::from([serving.learner]);
-            self.attempt_at = now + self.timeout;
+        if let Some(serving) = self.serving_channel.filter(|channel| channel.id == id) {
+            close_channel(self.candidate_channel.take(), out);
+            self.tried_learners = BTreeSet::from([serving.learner]);
+            self.next_attempt_at = now + self.timeout;
             self.searching_since = None;
-            self.passes = 0;
+            self.passes_over_all_learners = 0;
             self.confirmed_at = now;
         }
         successor.is_some()
     }
 
     /// Postpones the failover, because events have arrived on the serving channel. See
-    /// [`BUSY_TIMEOUTS_MAX`].
+    /// [`TIMEOUTS_WITHOUT_CONFIRMATION_MAX`].
     pub(super) fn on_events(&mut self, now: Instant) {
         if self.searching_since.is_none() {
-            let latest = self.confirmed_at + self.timeout * BUSY_TIMEOUTS_MAX;
-            self.attempt_at = latest.min(now + self.timeout);
+            let latest = self.confirmed_at + self.timeout * TIMEOUTS_WITHOUT_CONFIRMATION_MAX;
+            self.next_attempt_at = latest.min(now + self.timeout);
         }
     }
 
     /// Handles the failure of the channel `id`. Returns whether it was the serving channel.
     pub(super) fn on_disconnected(&mut self, now: Instant, id: ChannelId) -> bool {
-        if self.candidate.take_if(|channel| channel.id == id).is_some() {
-            self.attempt_at = now + self.timeout / RETRY_DIVISOR;
+        if self.candidate_channel.take_if(|channel| channel.id == id).is_some() {
+            self.next_attempt_at = now + self.timeout / RETRY_DELAY_DIVISOR;
         }
-        let was_serving = self.serving.take_if(|channel| channel.id == id).is_some();
-        if was_serving && self.candidate.is_none() {
-            self.attempt_at = now;
+        let was_serving = self.serving_channel.take_if(|channel| channel.id == id).is_some();
+        if was_serving && self.candidate_channel.is_none() {
+            self.next_attempt_at = now;
         }
         was_serving
     }
 
     /// Closes all channels. The next search begins with the most preferred learner.
-    pub(super) fn stop(&mut self, out: &mut Vec<Effect>) {
-        close(self.serving.take(), out);
-        close(self.candidate.take(), out);
-        self.tried.clear();
-        self.attempt_at = Instant::default();
+    pub(super) fn close_all_channels(&mut self, out: &mut Vec<Effect>) {
+        close_channel(self.serving_channel.take(), out);
+        close_channel(self.candidate_channel.take(), out);
+        self.tried_learners.clear();
+        self.next_attempt_at = Instant::default();
         self.searching_since = None;
-        self.passes = 0;
+        self.passes_over_all_learners = 0;
     }
 }
 
-fn close(channel: Option<Channel>, out: &mut Vec<Effect>) {
+fn close_channel(channel: Option<Channel>, out: &mut Vec<Effect>) {
     out.extend(channel.map(|channel| Effect::Disconnect(channel.id)));
 }

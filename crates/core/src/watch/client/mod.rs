@@ -93,20 +93,20 @@ pub struct Client {
     streams: BTreeMap<StreamId, Stream>,
     /// The hub has sent all events up to and including this revision, for the watches that are not
     /// catching up.
-    announced: Revision,
+    announced_revision: Revision,
     /// The highest revision that this node has returned to a caller, or that any of its hubs has
     /// reported. A hub that is cut off may be behind this revision.
     newest_revision: Revision,
     /// The part of the budget that no stream has borrowed, in bytes.
     budget_left_bytes: u64,
     /// The watches that have not been sent to the current hub yet.
-    unsent: BTreeSet<WatchId>,
+    unsent_watches: BTreeSet<WatchId>,
     /// The watches that were sent, and that the hub has not created yet.
-    creating: BTreeSet<WatchId>,
+    watches_awaiting_creation: BTreeSet<WatchId>,
     /// The streams that may have credit or a request for progress to send.
-    dirty_streams: BTreeSet<StreamId>,
+    streams_to_flush: BTreeSet<StreamId>,
     /// When to check the streams next. Absent while the client has neither streams nor channels.
-    check_at: Option<Instant>,
+    next_stream_check_at: Option<Instant>,
 }
 
 impl Client {
@@ -121,13 +121,13 @@ impl Client {
         Self {
             failover: Failover::new(&settings),
             streams: BTreeMap::new(),
-            announced: Revision::ZERO,
+            announced_revision: Revision::ZERO,
             newest_revision: Revision::ZERO,
             budget_left_bytes: settings.budget_bytes,
-            unsent: BTreeSet::new(),
-            creating: BTreeSet::new(),
-            dirty_streams: BTreeSet::new(),
-            check_at: None,
+            unsent_watches: BTreeSet::new(),
+            watches_awaiting_creation: BTreeSet::new(),
+            streams_to_flush: BTreeSet::new(),
+            next_stream_check_at: None,
             settings,
         }
     }
@@ -142,8 +142,8 @@ impl Client {
             Input::Open { id, needs_leader } => {
                 let known = self.streams.insert(id, Stream::new(id, needs_leader));
                 assert!(known.is_none(), "each stream has a number of its own");
-                self.dirty_streams.insert(id);
-                self.check_at.get_or_insert(now + self.settings.heartbeat);
+                self.streams_to_flush.insert(id);
+                self.next_stream_check_at.get_or_insert(now + self.settings.heartbeat);
             }
             Input::Close(id) => self.remove_stream(id, out),
             Input::Create { id, watch, from, quiet } => {
@@ -158,12 +158,12 @@ impl Client {
                 }
             }
             Input::AskProgress(id, least) => {
-                if let Some(stream) = self.mark_dirty(id) {
+                if let Some(stream) = self.mark_stream_for_flush(id) {
                     stream.on_ask_progress(least);
                 }
             }
             Input::Read(id, bytes) => {
-                if let Some(stream) = self.mark_dirty(id) {
+                if let Some(stream) = self.mark_stream_for_flush(id) {
                     stream.on_read(now, bytes);
                 }
             }
@@ -187,9 +187,9 @@ impl Client {
     /// Ends a round of inputs: looks for a hub, or sends it credit, watches and requests.
     pub fn flush(&mut self, now: Instant, out: &mut Vec<Effect>) {
         if !self.streams.is_empty() {
-            self.failover.search(now, out);
+            self.failover.try_next_learner_if_due(now, out);
         }
-        if let Some(channel) = self.failover.serving() {
+        if let Some(channel) = self.failover.serving_channel() {
             // Credit comes first, so that no new watch falls behind for lack of it.
             self.send_credit(channel, out);
             self.send_watches(channel, out);
@@ -199,23 +199,24 @@ impl Client {
 
     /// Handles what is due at `now`. Call [`Client::flush`] afterwards.
     pub fn tick(&mut self, now: Instant, out: &mut Vec<Effect>) {
-        if self.check_at.take_if(|at| *at <= now).is_none() {
+        if self.next_stream_check_at.take_if(|at| *at <= now).is_none() {
             return;
         }
         if self.streams.is_empty() {
-            // The last stream has ended, so close the channels. `check_at` stays unset.
-            return self.failover.stop(out);
+            // The last stream has ended, so close the channels. `next_stream_check_at` stays unset.
+            return self.failover.close_all_channels(out);
         }
-        self.check_at = Some(now + self.settings.heartbeat);
-        let searching_for = self.failover.searching_for(now);
+        self.next_stream_check_at = Some(now + self.settings.heartbeat);
+        let searching_for = self.failover.search_duration(now);
         let has_no_leader =
             searching_for.is_some_and(|elapsed| elapsed >= self.settings.leader_timeout);
         // A hub that has stopped confirming may be cut off, so send no `Quiet` notices meanwhile.
-        let channel = self.failover.serving().filter(|_| searching_for.is_none());
+        let channel = self.failover.serving_channel().filter(|_| searching_for.is_none());
         let mut ended = Vec::new();
         let mut hold_bytes_left = self.settings.held_bytes_max;
         for (&id, stream) in &mut self.streams {
-            let held_bytes = stream.stalled_bytes(now, self.settings.stall_timeout).unwrap_or(0);
+            let held_bytes =
+                stream.bytes_held_while_stalled(now, self.settings.stall_timeout).unwrap_or(0);
             let exceeds_limit = held_bytes > hold_bytes_left;
             hold_bytes_left = hold_bytes_left.checked_sub(held_bytes).unwrap_or(hold_bytes_left);
             if exceeds_limit {
@@ -223,8 +224,9 @@ impl Client {
             } else if stream.needs_leader && has_no_leader {
                 ended.push((id, Reason::NoLeader));
             } else if let Some(channel) = channel {
-                stream.notify_quiet(now, self.announced, out);
-                let reclaim = stream.credit.take_idle_loan().map(|bytes| ToHub::Reclaim(id, bytes));
+                stream.notify_idle_watches(now, self.announced_revision, out);
+                let reclaim =
+                    stream.credit.take_idle_borrowed_bytes().map(|bytes| ToHub::Reclaim(id, bytes));
                 out.extend(reclaim.map(|message| Effect::Send(channel, message)));
             }
         }
@@ -237,7 +239,7 @@ impl Client {
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
         let attempt_at = (!self.streams.is_empty()).then(|| self.failover.deadline());
-        self.check_at.into_iter().chain(attempt_at).min()
+        self.next_stream_check_at.into_iter().chain(attempt_at).min()
     }
 
     /// The part of the budget that streams have borrowed, in bytes.
@@ -256,14 +258,14 @@ impl Client {
     fn on_create(&mut self, id: WatchId, watcher: Watcher) {
         let Some(stream) = self.streams.get_mut(&id.stream) else { return };
         stream.insert(id.number, watcher);
-        self.unsent.insert(id);
+        self.unsent_watches.insert(id);
     }
 
     fn send_credit(&mut self, channel: ChannelId, out: &mut Vec<Effect>) {
-        for &id in &self.dirty_streams {
+        for &id in &self.streams_to_flush {
             let Some(stream) = self.streams.get_mut(&id) else { continue };
-            stream.credit.borrow(&mut self.budget_left_bytes, &self.settings);
-            if let Some(bytes) = stream.credit.grant(&self.settings) {
+            stream.credit.borrow_from_budget(&mut self.budget_left_bytes, &self.settings);
+            if let Some(bytes) = stream.credit.grant_free_credit(&self.settings) {
                 out.push(Effect::Send(channel, ToHub::Credit(id, bytes)));
             }
         }
@@ -272,30 +274,31 @@ impl Client {
     /// Sends unsent watches to the hub, with at most one batch unacknowledged. Otherwise a failover
     /// of 50,000 watches would keep the learner from applying its slots.
     fn send_watches(&mut self, channel: ChannelId, out: &mut Vec<Effect>) {
-        while self.creating.len() < self.settings.batch_watches
-            && let Some(id) = self.unsent.pop_first()
+        while self.watches_awaiting_creation.len() < self.settings.batch_watches
+            && let Some(id) = self.unsent_watches.pop_first()
         {
             let Some(watcher) = self.watcher(id) else { continue };
-            let create = ToHub::Create { id, watch: watcher.watch.clone(), from: watcher.next };
+            let create =
+                ToHub::Create { id, watch: watcher.watch.clone(), from: watcher.next_revision };
             out.push(Effect::Send(channel, create));
-            self.creating.insert(id);
+            self.watches_awaiting_creation.insert(id);
         }
     }
 
     fn send_progress_requests(&mut self, channel: ChannelId, out: &mut Vec<Effect>) {
-        for id in mem::take(&mut self.dirty_streams) {
+        for id in mem::take(&mut self.streams_to_flush) {
             let stream = self.streams.get_mut(&id);
             let Some(stream) = stream.filter(|stream| stream.progress == Progress::Wanted) else {
                 continue;
             };
             // The hub's progress covers only the watches that it has been sent, so wait until it
             // has them all.
-            if self.unsent.range(watches_of(id)).next().is_some() {
-                self.dirty_streams.insert(id);
+            if self.unsent_watches.range(watch_id_range(id)).next().is_some() {
+                self.streams_to_flush.insert(id);
                 continue;
             }
             stream.progress = Progress::Asked;
-            let floor = stream.progress_floor().max(stream.awaited_progress);
+            let floor = stream.progress_revision_min().max(stream.awaited_progress_revision);
             out.push(Effect::Send(channel, ToHub::AskProgress(id, floor)));
         }
     }
@@ -303,15 +306,15 @@ impl Client {
     /// Prepares all watches to be recreated on the next hub. Ends the streams that are in the
     /// middle of a revision, because another hub cannot finish that revision's pieces.
     fn on_channel_lost(&mut self, out: &mut Vec<Effect>) {
-        let announced = mem::take(&mut self.announced);
+        let announced = mem::take(&mut self.announced_revision);
         let mut interrupted = Vec::new();
-        self.creating.clear();
+        self.watches_awaiting_creation.clear();
         for (&id, stream) in &mut self.streams {
-            interrupted.extend(stream.unfinished_watch().map(|_| id));
+            interrupted.extend(stream.watch_receiving_pieces().map(|_| id));
             stream.on_channel_lost(announced);
-            self.unsent
+            self.unsent_watches
                 .extend(stream.watchers.keys().map(|&number| WatchId { stream: id, number }));
-            self.dirty_streams.insert(id);
+            self.streams_to_flush.insert(id);
         }
         for id in interrupted {
             self.end_stream(id, Reason::Interrupted, out);
@@ -326,12 +329,12 @@ impl Client {
         let is_due = stream
             .watchers
             .get(&id.number)
-            .is_some_and(|watcher| watcher.is_canceled && watcher.created.is_some());
-        if !is_due || stream.unfinished_watch() == Some(id.number) {
+            .is_some_and(|watcher| watcher.is_canceled && watcher.created_revision.is_some());
+        if !is_due || stream.watch_receiving_pieces() == Some(id.number) {
             return;
         }
-        let revision = stream.highest_notified().max(self.newest_revision);
-        self.send(ToHub::Cancel(id), out);
+        let revision = stream.highest_notified_revision().max(self.newest_revision);
+        self.send_to_hub(ToHub::Cancel(id), out);
         self.remove_watch(now, id, revision, Notice::Canceled(id, revision), out);
     }
 
@@ -344,9 +347,9 @@ impl Client {
         notice: Notice,
         out: &mut Vec<Effect>,
     ) {
-        self.unsent.remove(&id);
-        self.creating.remove(&id);
-        let Some(stream) = self.mark_dirty(id.stream) else { return };
+        self.unsent_watches.remove(&id);
+        self.watches_awaiting_creation.remove(&id);
+        let Some(stream) = self.mark_stream_for_flush(id.stream) else { return };
         if stream.remove(id.number) {
             // A pending progress request may be waiting for this watch's start revision, which no
             // longer matters.
@@ -362,30 +365,30 @@ impl Client {
 
     fn remove_stream(&mut self, id: StreamId, out: &mut Vec<Effect>) {
         let Some(stream) = self.streams.remove(&id) else { return };
-        self.budget_left_bytes += stream.credit.borrowed();
-        self.dirty_streams.remove(&id);
+        self.budget_left_bytes += stream.credit.borrowed_bytes();
+        self.streams_to_flush.remove(&id);
         for number in stream.watchers.into_keys() {
-            self.unsent.remove(&WatchId { stream: id, number });
-            self.creating.remove(&WatchId { stream: id, number });
+            self.unsent_watches.remove(&WatchId { stream: id, number });
+            self.watches_awaiting_creation.remove(&WatchId { stream: id, number });
         }
-        self.send(ToHub::Close(id), out);
+        self.send_to_hub(ToHub::Close(id), out);
     }
 
     /// Returns a stream, and marks it for the next flush.
-    fn mark_dirty(&mut self, id: StreamId) -> Option<&mut Stream> {
+    fn mark_stream_for_flush(&mut self, id: StreamId) -> Option<&mut Stream> {
         let stream = self.streams.get_mut(&id)?;
-        self.dirty_streams.insert(id);
+        self.streams_to_flush.insert(id);
         Some(stream)
     }
 
     /// Sends `message` to the serving hub. Without a hub the message is dropped, because the next
     /// hub gets only the watches that still exist.
-    fn send(&self, message: ToHub, out: &mut Vec<Effect>) {
-        out.extend(self.failover.serving().map(|channel| Effect::Send(channel, message)));
+    fn send_to_hub(&self, message: ToHub, out: &mut Vec<Effect>) {
+        out.extend(self.failover.serving_channel().map(|channel| Effect::Send(channel, message)));
     }
 }
 
 /// Returns the range of all watch ids of `stream`.
-const fn watches_of(stream: StreamId) -> RangeInclusive<WatchId> {
+const fn watch_id_range(stream: StreamId) -> RangeInclusive<WatchId> {
     WatchId { stream, number: 0 }..=WatchId { stream, number: u64::MAX }
 }

@@ -2,7 +2,7 @@
 
 use crate::kv::Event;
 use crate::types::Revision;
-use crate::watch::{Piece, WatchId, bytes};
+use crate::watch::{Piece, WatchId, length_as_u64};
 
 /// A notice for the caller of a stream. Notices must be delivered in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,7 +56,7 @@ impl Notice {
     #[must_use]
     pub fn bytes(&self) -> u64 {
         match self {
-            Self::Events(_, events) => bytes(events.iter().map(Event::bytes).sum()),
+            Self::Events(_, events) => length_as_u64(events.iter().map(Event::bytes).sum()),
             Self::Piece(_, piece) => piece.bytes(),
             Self::Created(..)
             | Self::Quiet(..)

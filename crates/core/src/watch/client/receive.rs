@@ -26,23 +26,23 @@ impl Client {
         }
         // Ignore a candidate that has not confirmed, and late messages from a replaced channel.
         // Their events could duplicate those of the serving hub.
-        if self.failover.serving() != Some(channel) {
+        if self.failover.serving_channel() != Some(channel) {
             return;
         }
         if matches!(message, FromHub::Events { .. } | FromHub::Piece { .. }) {
             self.failover.on_events(now);
         }
-        self.on_answer(reached_revision(&message).unwrap_or_default());
+        self.on_answer(store_revision_in(&message).unwrap_or_default());
         match message {
             FromHub::Confirmed(revision) | FromHub::Announced(revision) => {
-                self.announced = self.announced.max(revision);
+                self.announced_revision = self.announced_revision.max(revision);
             }
             FromHub::Created(id, revision) => self.on_created(now, id, revision, out),
-            FromHub::Current(id, next) => self.on_watch_state(id, next, true),
+            FromHub::Current(id, next) => self.set_watch_position_and_state(id, next, true),
             FromHub::Behind(id, next) => {
-                self.on_watch_state(id, next, false);
-                if let Some(stream) = self.mark_dirty(id.stream) {
-                    stream.credit.on_exhausted();
+                self.set_watch_position_and_state(id, next, false);
+                if let Some(stream) = self.mark_stream_for_flush(id.stream) {
+                    stream.credit.on_credit_exhausted();
                 }
             }
             FromHub::Compacted { id, oldest, .. } => {
@@ -57,12 +57,12 @@ impl Client {
             }
             FromHub::Events { matches, charges } => {
                 for charge in charges {
-                    self.on_charged(charge);
+                    self.on_credit_consumed(charge);
                 }
                 self.on_events(now, matches, out);
             }
             FromHub::Piece { id, piece, charge } => {
-                self.on_charged(Charge { stream: id.stream, bytes: charge });
+                self.on_credit_consumed(Charge { stream: id.stream, bytes: charge });
                 if let Some(stream) = self.streams.get_mut(&id.stream) {
                     stream.on_piece(now, id, piece, out);
                 }
@@ -70,8 +70,8 @@ impl Client {
             }
             FromHub::Returned(id, bytes) => {
                 if let Some(stream) = self.streams.get_mut(&id) {
-                    stream.credit.on_returned(bytes, &mut self.budget_left_bytes);
-                    self.dirty_streams.insert(id);
+                    stream.credit.on_credit_returned(bytes, &mut self.budget_left_bytes);
+                    self.streams_to_flush.insert(id);
                 }
             }
             FromHub::Progress(id, revision) => self.on_progress(now, id, revision, out),
@@ -79,11 +79,13 @@ impl Client {
     }
 
     fn on_created(&mut self, now: Instant, id: WatchId, revision: Revision, out: &mut Vec<Effect>) {
-        self.creating.remove(&id);
+        self.watches_awaiting_creation.remove(&id);
         let Some(stream) = self.streams.get_mut(&id.stream) else { return };
         // After a failover the watch is created again, but its caller has been notified already.
-        let Some(watcher) =
-            stream.watchers.get_mut(&id.number).filter(|watcher| watcher.created.is_none())
+        let Some(watcher) = stream
+            .watchers
+            .get_mut(&id.number)
+            .filter(|watcher| watcher.created_revision.is_none())
         else {
             return;
         };
@@ -91,26 +93,26 @@ impl Client {
         // must be the hub's own. The hub has confirmed it with a quorum. For a watch with a start
         // revision, the hub skips that round and may lag, so report the newest revision that this
         // node has seen.
-        let hub_may_lag = watcher.start.is_some() && !planted(Bug::CreatedBelowAnswer);
+        let hub_may_lag = watcher.start_revision.is_some() && !planted(Bug::CreatedBelowAnswer);
         let revision = if hub_may_lag { self.newest_revision } else { revision };
-        watcher.created = Some(revision);
+        watcher.created_revision = Some(revision);
         watcher.notified_at = now;
-        watcher.next.get_or_insert(revision.next());
+        watcher.next_revision.get_or_insert(revision.next());
         stream.notify(now, revision, Notice::Created(id, revision), out);
         self.finish_cancel(now, id, out);
     }
 
     /// Records that a watch has become current or has fallen behind, and continues at `next`.
-    fn on_watch_state(&mut self, id: WatchId, next: Revision, is_current: bool) {
+    fn set_watch_position_and_state(&mut self, id: WatchId, next: Revision, is_current: bool) {
         if let Some(stream) = self.streams.get_mut(&id.stream) {
-            stream.on_watch_state(id.number, next, is_current);
+            stream.set_watch_position_and_state(id.number, next, is_current);
         }
     }
 
-    fn on_charged(&mut self, Charge { stream: id, bytes }: Charge) {
+    fn on_credit_consumed(&mut self, Charge { stream: id, bytes }: Charge) {
         if let Some(stream) = self.streams.get_mut(&id) {
-            stream.credit.on_charged(bytes, &self.settings);
-            self.dirty_streams.insert(id);
+            stream.credit.on_credit_consumed(bytes, &self.settings);
+            self.streams_to_flush.insert(id);
         }
     }
 
@@ -143,13 +145,13 @@ impl Client {
         revision: Revision,
         out: &mut Vec<Effect>,
     ) {
-        self.announced = self.announced.max(revision);
+        self.announced_revision = self.announced_revision.max(revision);
         let Some(stream) =
-            self.mark_dirty(id).filter(|stream| stream.progress != Progress::NotWanted)
+            self.mark_stream_for_flush(id).filter(|stream| stream.progress != Progress::NotWanted)
         else {
             return;
         };
-        if revision < stream.progress_floor() {
+        if revision < stream.progress_revision_min() {
             // A watch with a later start revision was created after the request, so this progress
             // is too low.
             stream.ask_progress_again();
@@ -157,8 +159,11 @@ impl Client {
         }
         // A later request may need a higher revision. The earlier request still gets its notice
         // now, or a caller that asks often would never get one.
-        stream.progress =
-            if revision < stream.awaited_progress { Progress::Wanted } else { Progress::NotWanted };
+        stream.progress = if revision < stream.awaited_progress_revision {
+            Progress::Wanted
+        } else {
+            Progress::NotWanted
+        };
         stream.notify(now, revision, Notice::Progress(revision), out);
     }
 
@@ -168,7 +173,7 @@ impl Client {
 }
 
 /// Returns a revision that the store is known to have reached, if `message` contains one.
-fn reached_revision(message: &FromHub) -> Option<Revision> {
+fn store_revision_in(message: &FromHub) -> Option<Revision> {
     match message {
         FromHub::Confirmed(revision)
         | FromHub::Announced(revision)

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::index::Index;
+use super::index::WatchIndex;
 use super::stream::WatchKey;
 use super::{Effect, Hub};
 use crate::types::Revision;
@@ -16,101 +16,115 @@ use crate::watch::{FromHub, History};
 impl Hub {
     /// Reads one page of the history for all watches whose position lies in it. Returns `true` if
     /// the page was postponed because it has more than `changes_max` changes.
-    pub(super) fn catch_up(
+    pub(super) fn catch_up_by_one_page(
         &mut self,
         changes_max: usize,
         store: &impl History,
         out: &mut Vec<Effect>,
     ) -> bool {
-        let mut readers = self.readers();
+        let mut readers = self.watches_ready_to_catch_up();
         readers.retain(|&(next, key)| {
             if next < store.compacted() {
-                self.end_as_compacted(key, store, out);
+                self.end_watch_as_compacted(key, store, out);
                 return false;
             }
-            !self.promote(key, out)
+            !self.mark_caught_up_if_complete(key, out)
         });
         // Go round-robin through the positions, so that a watch that is far behind does not hold up
         // the others.
         let positions = readers.iter().map(|(next, _)| *next);
-        let later = positions.clone().filter(|next| *next > self.page_end).min();
+        let later = positions.clone().filter(|next| *next > self.history_page_end).min();
         let Some(from) = later.or_else(|| positions.min()) else { return false };
         // Each page has a fixed cost for each reader, so use longer pages when there are many
         // readers.
-        let (end, changes) = page_end(store, from, self.settings.page_changes.max(readers.len()));
+        let (end, changes) =
+            history_page_end(store, from, self.settings.page_changes.max(readers.len()));
         if changes > changes_max {
             return true;
         }
-        self.page_end = end;
-        let page = from..self.page_end;
+        self.history_page_end = end;
+        let page = from..self.history_page_end;
         let readers = readers.into_iter().filter(|(next, _)| page.contains(next));
-        for key in self.read_page(store, from, readers.map(|(_, key)| key).collect(), out) {
+        for key in self.send_history_page(store, from, readers.map(|(_, key)| key).collect(), out) {
             if let Some(watcher) = self.watcher(key) {
-                watcher.next = page.end;
+                watcher.next_revision = page.end;
             }
-            self.promote(key, out);
+            self.mark_caught_up_if_complete(key, out);
         }
         false
     }
 
     /// Makes a watch current if it has received everything through the hub's revision. Returns
     /// whether the watch is now current.
-    pub(super) fn promote(&mut self, key: WatchKey, out: &mut Vec<Effect>) -> bool {
+    pub(super) fn mark_caught_up_if_complete(
+        &mut self,
+        key: WatchKey,
+        out: &mut Vec<Effect>,
+    ) -> bool {
         let Some(stream) = self.streams.get_mut(&key.stream) else { return false };
         let Some(watcher) = stream.watchers.get_mut(&key.number) else { return false };
-        let promotes_early = planted(Bug::CurrentTooEarly) && watcher.next == self.revision;
-        if watcher.next <= self.revision && !promotes_early {
+        let promotes_early =
+            planted(Bug::CurrentTooEarly) && watcher.next_revision == self.revision;
+        if watcher.next_revision <= self.revision && !promotes_early {
             return false;
         }
         if planted(Bug::CurrentTooLate) {
-            watcher.next = watcher.next.max(self.revision.plus(2));
+            watcher.next_revision = watcher.next_revision.max(self.revision.plus(2));
         }
-        stream.behind.remove(&key.number);
-        self.current.insert(&watcher.watch.keys, key);
-        out.push(key.stream.send(FromHub::Current(key.id(), watcher.next)));
+        stream.watches_catching_up.remove(&key.number);
+        self.caught_up_watches.insert(&watcher.watch.keys, key);
+        out.push(key.stream.send(FromHub::Current(key.id(), watcher.next_revision)));
         true
     }
 
     /// Marks a watch as catching up from `from`, or from its own start if that is later. The caller
     /// has already removed the watch from the index of current watches.
-    pub(super) fn demote(&mut self, key: WatchKey, from: Revision, out: &mut Vec<Effect>) {
+    pub(super) fn mark_catching_up(
+        &mut self,
+        key: WatchKey,
+        from: Revision,
+        out: &mut Vec<Effect>,
+    ) {
         let Some(stream) = self.streams.get_mut(&key.stream) else { return };
         let Some(watcher) = stream.watchers.get_mut(&key.number) else { return };
-        watcher.next = watcher.next.max(from);
-        stream.behind.insert(key.number);
-        self.busy.insert(key.stream);
-        out.push(key.stream.send(FromHub::Behind(key.id(), watcher.next)));
+        watcher.next_revision = watcher.next_revision.max(from);
+        stream.watches_catching_up.insert(key.number);
+        self.streams_to_flush.insert(key.stream);
+        out.push(key.stream.send(FromHub::Behind(key.id(), watcher.next_revision)));
     }
 
     /// Returns the watches that are catching up and have credit, with their positions.
-    fn readers(&self) -> Vec<(Revision, WatchKey)> {
-        let streams = self.busy.iter().filter_map(|key| self.streams.get_key_value(key));
+    fn watches_ready_to_catch_up(&self) -> Vec<(Revision, WatchKey)> {
+        let streams =
+            self.streams_to_flush.iter().filter_map(|key| self.streams.get_key_value(key));
         let streams = streams.filter(|(_, stream)| stream.can_catch_up(&self.settings));
         let readers = streams.flat_map(|(key, stream)| {
-            let behind =
-                stream.behind.iter().filter_map(|number| stream.watchers.get_key_value(number));
-            behind.map(|(number, watcher)| (watcher.next, key.watch(*number)))
+            let behind = stream
+                .watches_catching_up
+                .iter()
+                .filter_map(|number| stream.watchers.get_key_value(number));
+            behind.map(|(number, watcher)| (watcher.next_revision, key.watch(*number)))
         });
         readers.collect()
     }
 
-    /// Sends the page from `from` up to `self.page_end` to `readers`. Returns the readers that had
-    /// enough credit for the whole page.
-    fn read_page(
+    /// Sends the page from `from` up to `self.history_page_end` to `readers`. Returns the readers
+    /// that had enough credit for the whole page.
+    fn send_history_page(
         &mut self,
         store: &impl History,
         from: Revision,
         mut readers: BTreeSet<WatchKey>,
         out: &mut Vec<Effect>,
     ) -> BTreeSet<WatchKey> {
-        let mut index = Index::default();
+        let mut index = WatchIndex::default();
         for &key in &readers {
             if let Some(watcher) = self.watcher(key) {
                 index.insert(&watcher.watch.keys, key);
             }
         }
         for (revision, entries) in store.written_from(from) {
-            if revision >= self.page_end || index.is_empty() {
+            if revision >= self.history_page_end || index.is_empty() {
                 break;
             }
             // Each previous version costs a lookup, so fetch them only for a revision that matches
@@ -125,7 +139,12 @@ impl Hub {
         readers
     }
 
-    fn end_as_compacted(&mut self, key: WatchKey, store: &impl History, out: &mut Vec<Effect>) {
+    fn end_watch_as_compacted(
+        &mut self,
+        key: WatchKey,
+        store: &impl History,
+        out: &mut Vec<Effect>,
+    ) {
         self.remove_watch(key);
         let revision = self.revision;
         let oldest = store.compacted();
@@ -136,7 +155,7 @@ impl Hub {
 /// Returns the first revision after a page that begins at `from` and has about `changes_max`
 /// changes. Also returns the actual number of changes, which can be far higher, because a page has
 /// only whole revisions.
-fn page_end(store: &impl History, from: Revision, changes_max: usize) -> (Revision, usize) {
+fn history_page_end(store: &impl History, from: Revision, changes_max: usize) -> (Revision, usize) {
     let mut changes = 0;
     for (revision, entries) in store.written_from(from) {
         if changes >= changes_max {

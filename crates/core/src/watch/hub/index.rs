@@ -13,51 +13,53 @@ use crate::kv::KeyRange;
 
 /// Watches by their key range.
 #[derive(Debug)]
-pub(super) struct Index<T>(Option<Box<Node<T>>>);
+pub(super) struct WatchIndex<T>(Option<Box<Node<T>>>);
 
 /// A node of the tree: one range with its watches, and the subtrees of lower and higher ranges.
 #[derive(Debug)]
 struct Node<T> {
-    first: Bytes,
-    end: End,
+    first_key: Bytes,
+    end: RangeEnd,
     watches: BTreeSet<T>,
-    left: Index<T>,
-    right: Index<T>,
+    left: WatchIndex<T>,
+    right: WatchIndex<T>,
     /// The highest end of any range in this node's subtree.
-    max_end: End,
+    subtree_max_end: RangeEnd,
     height: u8,
 }
 
 /// The upper bound of a range. The derived order is that of the keys, with `Never` last.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum End {
+enum RangeEnd {
     At { key: Bytes, is_included: bool },
     Never,
 }
 
-impl<T> Default for Index<T> {
+impl<T> Default for WatchIndex<T> {
     fn default() -> Self {
         Self(None)
     }
 }
 
-impl<T: Copy + Ord> Index<T> {
+impl<T: Copy + Ord> WatchIndex<T> {
     pub(super) const fn is_empty(&self) -> bool {
         self.0.is_none()
     }
 
     pub(super) fn insert(&mut self, keys: &KeyRange, watch: T) {
-        self.edit(keys.first(), &End::of(keys), |watches| watches.insert(watch));
+        self.edit_range_watches(keys.first(), &RangeEnd::of(keys), |watches| watches.insert(watch));
     }
 
     /// Removes a watch, if it is there.
     pub(super) fn remove(&mut self, keys: &KeyRange, watch: T) {
-        self.edit(keys.first(), &End::of(keys), |watches| watches.remove(&watch));
+        self.edit_range_watches(keys.first(), &RangeEnd::of(keys), |watches| {
+            watches.remove(&watch)
+        });
     }
 
     /// Adds the watches whose range contains `key` to `found`.
     pub(super) fn matching(&self, key: &[u8], found: &mut Vec<T>) {
-        self.search(key, &mut |node| {
+        self.visit_candidate_ranges(key, &mut |node| {
             if node.end.includes(key) {
                 found.extend(&node.watches);
             }
@@ -67,24 +69,24 @@ impl<T: Copy + Ord> Index<T> {
 
     /// Whether the range of any watch contains `key`.
     pub(super) fn contains(&self, key: &[u8]) -> bool {
-        self.search(key, &mut |node| node.end.includes(key))
+        self.visit_candidate_ranges(key, &mut |node| node.end.includes(key))
     }
 
     /// All watches.
     pub(super) fn into_watches(mut self) -> impl Iterator<Item = T> {
-        std::iter::from_fn(move || self.take_first()).flat_map(|node| node.watches)
+        std::iter::from_fn(move || self.take_lowest_node()).flat_map(|node| node.watches)
     }
 
     /// Calls `stops` for each range that begins at or before `key` and may contain it, until
     /// `stops` returns `true`. Returns whether it did.
-    fn search(&self, key: &[u8], stops: &mut impl FnMut(&Node<T>) -> bool) -> bool {
+    fn visit_candidate_ranges(&self, key: &[u8], stops: &mut impl FnMut(&Node<T>) -> bool) -> bool {
         let mut next = &self.0;
         while let Some(node) = next {
             #[cfg(test)]
             tests::count_visit();
-            if node.first > *key {
+            if node.first_key > *key {
                 next = &node.left.0;
-            } else if node.left.search_ends(key, stops) || stops(node) {
+            } else if node.left.visit_ranges_by_end(key, stops) || stops(node) {
                 return true;
             } else {
                 next = &node.right.0;
@@ -93,31 +95,38 @@ impl<T: Copy + Ord> Index<T> {
         false
     }
 
-    /// Like `search`, for a subtree whose ranges all begin at or before `key`, so that only their
-    /// ends need checking.
-    fn search_ends(&self, key: &[u8], stops: &mut impl FnMut(&Node<T>) -> bool) -> bool {
+    /// Like `visit_candidate_ranges`, for a subtree whose ranges all begin at or before `key`, so
+    /// that only their ends need checking.
+    fn visit_ranges_by_end(&self, key: &[u8], stops: &mut impl FnMut(&Node<T>) -> bool) -> bool {
         self.0.as_ref().is_some_and(|node| {
             #[cfg(test)]
             tests::count_visit();
-            node.max_end.includes(key)
-                && (node.left.search_ends(key, stops)
+            node.subtree_max_end.includes(key)
+                && (node.left.visit_ranges_by_end(key, stops)
                     || stops(node)
-                    || node.right.search_ends(key, stops))
+                    || node.right.visit_ranges_by_end(key, stops))
         })
     }
 
     /// Applies `change` to the watches of the range from `first` to `end`. Creates the range's node
     /// if necessary, and removes it when it has no watches left.
-    fn edit(&mut self, first: &Bytes, end: &End, change: impl FnOnce(&mut BTreeSet<T>) -> bool) {
+    fn edit_range_watches(
+        &mut self,
+        first: &Bytes,
+        end: &RangeEnd,
+        change: impl FnOnce(&mut BTreeSet<T>) -> bool,
+    ) {
         let mut node = self.0.take().unwrap_or_else(|| Node::leaf(first, end));
-        match (first, end).cmp(&(&node.first, &node.end)) {
-            Ordering::Less => node.left.edit(first, end, change),
-            Ordering::Greater => node.right.edit(first, end, change),
+        match (first, end).cmp(&(&node.first_key, &node.end)) {
+            Ordering::Less => node.left.edit_range_watches(first, end, change),
+            Ordering::Greater => node.right.edit_range_watches(first, end, change),
             Ordering::Equal => drop(change(&mut node.watches)),
         }
         if node.watches.is_empty() {
             // Replace the node with its successor, or with its left child if it has none.
-            let Some(mut successor) = node.right.take_first() else { return *self = node.left };
+            let Some(mut successor) = node.right.take_lowest_node() else {
+                return *self = node.left;
+            };
             successor.left = node.left;
             successor.right = node.right;
             node = successor;
@@ -126,9 +135,9 @@ impl<T: Copy + Ord> Index<T> {
     }
 
     /// Removes and returns the node with the lowest range.
-    fn take_first(&mut self) -> Option<Box<Node<T>>> {
+    fn take_lowest_node(&mut self) -> Option<Box<Node<T>>> {
         let mut node = self.0.take()?;
-        let Some(first) = node.left.take_first() else {
+        let Some(first) = node.left.take_lowest_node() else {
             self.0 = node.right.0.take();
             return Some(node);
         };
@@ -142,14 +151,14 @@ impl<T: Copy + Ord> Index<T> {
 }
 
 impl<T: Copy + Ord> Node<T> {
-    fn leaf(first: &Bytes, end: &End) -> Box<Self> {
+    fn leaf(first: &Bytes, end: &RangeEnd) -> Box<Self> {
         Box::new(Self {
-            first: first.clone(),
+            first_key: first.clone(),
             end: end.clone(),
             watches: BTreeSet::new(),
-            left: Index::default(),
-            right: Index::default(),
-            max_end: end.clone(),
+            left: WatchIndex::default(),
+            right: WatchIndex::default(),
+            subtree_max_end: end.clone(),
             height: 1,
         })
     }
@@ -171,33 +180,33 @@ impl<T: Copy + Ord> Node<T> {
             }
             return right.rotate_left(self);
         }
-        self.with_updated_summary()
+        self.with_updated_height_and_end()
     }
 
     /// Rotates left: this node was the right child of `parent`, which becomes its left child.
     fn rotate_left(mut self: Box<Self>, mut parent: Box<Self>) -> Box<Self> {
         parent.right.0 = self.left.0.take();
-        self.left.0 = Some(parent.with_updated_summary());
-        self.with_updated_summary()
+        self.left.0 = Some(parent.with_updated_height_and_end());
+        self.with_updated_height_and_end()
     }
 
     /// Rotates right: this node was the left child of `parent`, which becomes its right child.
     fn rotate_right(mut self: Box<Self>, mut parent: Box<Self>) -> Box<Self> {
         parent.left.0 = self.right.0.take();
-        self.right.0 = Some(parent.with_updated_summary());
-        self.with_updated_summary()
+        self.right.0 = Some(parent.with_updated_height_and_end());
+        self.with_updated_height_and_end()
     }
 
     /// Recomputes this node's height and highest end from its children.
-    fn with_updated_summary(mut self: Box<Self>) -> Box<Self> {
+    fn with_updated_height_and_end(mut self: Box<Self>) -> Box<Self> {
         self.height = 1 + self.left.height().max(self.right.height());
-        let below = self.left.0.iter().chain(&self.right.0).map(|node| &node.max_end);
-        self.max_end = below.fold(&self.end, Ord::max).clone();
+        let below = self.left.0.iter().chain(&self.right.0).map(|node| &node.subtree_max_end);
+        self.subtree_max_end = below.fold(&self.end, Ord::max).clone();
         self
     }
 }
 
-impl End {
+impl RangeEnd {
     fn of(keys: &KeyRange) -> Self {
         match keys {
             KeyRange::One(key) => Self::At { key: key.clone(), is_included: true },
@@ -235,7 +244,7 @@ mod tests {
             let ranges = ends.into_iter().map(|(key, end)| KeyRange::new(key.into(), end.into()));
             let ranges: Vec<(usize, KeyRange)> = ranges.enumerate().collect();
             let (removed, kept) = ranges.split_at(ranges.len() / 3);
-            let mut index = Index::default();
+            let mut index = WatchIndex::default();
             for (watch, keys) in &ranges {
                 index.insert(keys, *watch);
             }
@@ -271,7 +280,7 @@ mod tests {
         ];
         for shape in shapes {
             let [few, many] = [500, 5000].map(|count| {
-                let mut index = Index::default();
+                let mut index = WatchIndex::default();
                 (0..count).for_each(|watch| index.insert(&shape(watch), watch));
                 let keys = (0..count).map(|number| key("m", 2 * number + 1));
                 let visits = keys.map(|key| visits(&index, &key)).max().unwrap();
@@ -290,13 +299,13 @@ mod tests {
         VISITS.set(VISITS.get() + 1);
     }
 
-    fn visits(index: &Index<u32>, key: &[u8]) -> u32 {
+    fn visits(index: &WatchIndex<u32>, key: &[u8]) -> u32 {
         VISITS.set(0);
         assert!(!index.contains(key));
         VISITS.get()
     }
 
-    fn is_balanced<T: Copy + Ord>(index: &Index<T>) -> bool {
+    fn is_balanced<T: Copy + Ord>(index: &WatchIndex<T>) -> bool {
         index.0.iter().all(|node| {
             let (left, right) = (node.left.height(), node.right.height());
             left.abs_diff(right) <= 1

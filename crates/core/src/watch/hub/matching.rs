@@ -4,16 +4,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::index::Index;
+use super::index::WatchIndex;
 use super::stream::WatchKey;
 use super::transfer::Transfer;
 use super::{Effect, Hub};
 use crate::kv::{Changes, Event};
-use crate::watch::{ChannelId, Charge, FromHub, Match, StreamId, bytes};
+use crate::watch::{ChannelId, Charge, FromHub, Match, StreamId, length_as_u64};
 
 /// The events of a revision that one watch gets.
 #[derive(Debug, Default)]
-struct Selection {
+struct SelectedEvents {
     /// The positions of the selected events within the revision.
     positions: Vec<usize>,
     /// The credit that the selected events use, in bytes.
@@ -38,11 +38,11 @@ impl Hub {
     pub(super) fn send_revision(
         &mut self,
         changes: &Arc<Changes>,
-        index: &mut Index<WatchKey>,
+        index: &mut WatchIndex<WatchKey>,
         out: &mut Vec<Effect>,
     ) -> Vec<WatchKey> {
-        let (selections, too_large) = self.select(changes, index);
-        send_whole(&changes.events, selections, out);
+        let (selections, too_large) = self.select_events_and_charge(changes, index);
+        send_unsplit_events(&changes.events, selections, out);
         let mut stopped = Vec::new();
         for key in too_large {
             let Some(stream) = self.streams.get_mut(&key.stream) else { continue };
@@ -50,12 +50,12 @@ impl Hub {
             let Some(watcher) = stream.watchers.get_mut(&key.number) else { continue };
             if !can_start_revision {
                 // The stream has too little credit for a piece, or is busy with another transfer.
-                watcher.next = changes.revision;
+                watcher.next_revision = changes.revision;
                 stopped.push(key);
                 continue;
             }
             // The transfer delivers the whole revision, so the watch is not behind. Undo its
-            // removal by `select`.
+            // removal by `select_events_and_charge`.
             index.insert(&watcher.watch.keys, key);
             let (transfer, piece) =
                 Transfer::begin(key.number, &watcher.watch, changes, &self.settings);
@@ -69,12 +69,12 @@ impl Hub {
     /// Selects the events for each watch, and charges its stream. Also returns the watches whose
     /// events exceed the credit. Those are removed from `index` at once, so that a deletion of a
     /// million keys is not matched against them a million times.
-    fn select(
+    fn select_events_and_charge(
         &mut self,
         changes: &Changes,
-        index: &mut Index<WatchKey>,
-    ) -> (BTreeMap<WatchKey, Selection>, Vec<WatchKey>) {
-        let mut selections = BTreeMap::<WatchKey, Selection>::new();
+        index: &mut WatchIndex<WatchKey>,
+    ) -> (BTreeMap<WatchKey, SelectedEvents>, Vec<WatchKey>) {
+        let mut selections = BTreeMap::<WatchKey, SelectedEvents>::new();
         let mut too_large = Vec::new();
         let mut matching = Vec::new();
         for (position, event) in changes.events.iter().enumerate() {
@@ -83,13 +83,14 @@ impl Hub {
             for &key in &matching {
                 let Some(stream) = self.streams.get_mut(&key.stream) else { continue };
                 let Some(watcher) = stream.watchers.get(&key.number) else { continue };
-                if changes.revision < watcher.next || !watcher.watch.wants(&event.entry) {
+                if changes.revision < watcher.next_revision || !watcher.watch.wants(&event.entry) {
                     continue;
                 }
                 let with_previous = watcher.watch.with_previous;
-                let cost = bytes(if with_previous { event.bytes() } else { event.entry.bytes() });
-                if stream.can_take(cost) {
-                    stream.credit -= cost;
+                let cost =
+                    length_as_u64(if with_previous { event.bytes() } else { event.entry.bytes() });
+                if stream.can_send_unsplit(cost) {
+                    stream.credit_bytes -= cost;
                     let selection = selections.entry(key).or_default();
                     selection.positions.push(position);
                     selection.bytes += cost;
@@ -98,7 +99,7 @@ impl Hub {
                     // A watch gets all its events of a revision or none, so refund what was charged
                     // so far.
                     index.remove(&watcher.watch.keys, key);
-                    stream.credit += selections.remove(&key).map_or(0, |it| it.bytes);
+                    stream.credit_bytes += selections.remove(&key).map_or(0, |it| it.bytes);
                     too_large.push(key);
                 }
             }
@@ -108,7 +109,11 @@ impl Hub {
 }
 
 /// Sends one message on each channel. An event that matches several watches is included only once.
-fn send_whole(events: &[Event], selections: BTreeMap<WatchKey, Selection>, out: &mut Vec<Effect>) {
+fn send_unsplit_events(
+    events: &[Event],
+    selections: BTreeMap<WatchKey, SelectedEvents>,
+    out: &mut Vec<Effect>,
+) {
     let mut messages = BTreeMap::<ChannelId, EventsMessage>::new();
     for (key, selection) in selections {
         let message = messages.entry(key.stream.channel).or_default();

@@ -19,8 +19,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::Arc;
 
-use self::index::Index;
-use self::rounds::{Round, Rounds};
+use self::index::WatchIndex;
+use self::rounds::{QuorumRound, QuorumRounds};
 use self::stream::{RequestedWatch, Stream, StreamKey, WatchKey, Watcher};
 use super::{ChannelId, FromHub, History, Settings, ToHub};
 use crate::kv::Changes;
@@ -68,14 +68,14 @@ pub struct Hub {
     channels: BTreeMap<ChannelId, Channel>,
     streams: BTreeMap<StreamKey, Stream>,
     /// The watches that have caught up, and so receive each new revision as it is applied.
-    current: Index<WatchKey>,
+    caught_up_watches: WatchIndex<WatchKey>,
     /// The streams that the next flush must visit. A stream that only waits for credit is not
     /// included.
-    busy: BTreeSet<StreamKey>,
+    streams_to_flush: BTreeSet<StreamKey>,
     /// The first revision after the most recently read page of the history.
-    page_end: Revision,
-    rounds: Rounds,
-    heartbeat_at: Instant,
+    history_page_end: Revision,
+    quorum_rounds: QuorumRounds,
+    next_heartbeat_at: Instant,
 }
 
 /// What the hub has reported to one client node.
@@ -83,9 +83,9 @@ pub struct Hub {
 struct Channel {
     /// The next quorum round whose completion is reported to this client node. A round that began
     /// before the node connected does not count.
-    round: Round,
+    next_round_to_confirm: QuorumRound,
     /// The last revision that was announced.
-    announced: Revision,
+    announced_revision: Revision,
 }
 
 impl Hub {
@@ -102,11 +102,11 @@ impl Hub {
             revision: Revision::ZERO,
             channels: BTreeMap::new(),
             streams: BTreeMap::new(),
-            current: Index::default(),
-            busy: BTreeSet::new(),
-            page_end: Revision::ZERO,
-            rounds: Rounds::default(),
-            heartbeat_at: Instant::default(),
+            caught_up_watches: WatchIndex::default(),
+            streams_to_flush: BTreeSet::new(),
+            history_page_end: Revision::ZERO,
+            quorum_rounds: QuorumRounds::default(),
+            next_heartbeat_at: Instant::default(),
         }
     }
 
@@ -115,7 +115,10 @@ impl Hub {
     pub fn step(&mut self, input: Input, out: &mut Vec<Effect>) {
         match input {
             Input::Connected(id) => {
-                let channel = Channel { round: self.rounds.request(), announced: Revision::ZERO };
+                let channel = Channel {
+                    next_round_to_confirm: self.quorum_rounds.request_new_round(),
+                    announced_revision: Revision::ZERO,
+                };
                 self.channels.insert(id, channel);
             }
             Input::Disconnected(id) => self.on_disconnected(id),
@@ -125,7 +128,7 @@ impl Hub {
             // The channel has closed, and its streams have been removed.
             Input::Received(..) => {}
             Input::Applied(changes) => self.on_applied(changes, out),
-            Input::Confirmed => self.rounds.end(),
+            Input::Confirmed => self.quorum_rounds.complete_running_round(),
         }
     }
 
@@ -150,19 +153,19 @@ impl Hub {
         out: &mut Vec<Effect>,
     ) -> bool {
         assert!(store.revision() >= self.revision, "revisions only rise");
-        self.skip_to(store.revision(), out);
-        self.announce(store, out);
-        for key in self.busy.clone() {
+        self.skip_to_revision(store.revision(), out);
+        self.announce_revision_to_clients(store, out);
+        for key in self.streams_to_flush.clone() {
             self.create_watches(key, out);
         }
-        let has_postponed_page = self.catch_up(changes_max, store, out);
-        for key in mem::take(&mut self.busy) {
+        let has_postponed_page = self.catch_up_by_one_page(changes_max, store, out);
+        for key in mem::take(&mut self.streams_to_flush) {
             self.reply_to_progress_request(key, out);
-            if self.streams.get(&key).is_some_and(|stream| stream.is_busy(&self.settings)) {
-                self.busy.insert(key);
+            if self.streams.get(&key).is_some_and(|stream| stream.needs_flush(&self.settings)) {
+                self.streams_to_flush.insert(key);
             }
         }
-        if self.rounds.begin() {
+        if self.quorum_rounds.begin_if_requested() {
             out.push(Effect::Confirm);
         }
         has_postponed_page
@@ -170,54 +173,58 @@ impl Hub {
 
     /// Handles what is due at `now`. Call [`Hub::flush`] afterwards.
     pub fn tick(&mut self, now: Instant) {
-        if now < self.heartbeat_at || self.channels.is_empty() {
+        if now < self.next_heartbeat_at || self.channels.is_empty() {
             return;
         }
-        self.heartbeat_at = now + self.settings.heartbeat;
+        self.next_heartbeat_at = now + self.settings.heartbeat;
         if planted(Bug::ConfirmWhileCutOff) {
-            self.rounds.end();
+            self.quorum_rounds.complete_running_round();
         }
-        self.rounds.request();
+        self.quorum_rounds.request_new_round();
     }
 
     /// When to call [`Hub::tick`] next. This is in the past while watches can catch up.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
-        let mut busy = self.busy.iter().filter_map(|key| self.streams.get(key));
+        let mut busy = self.streams_to_flush.iter().filter_map(|key| self.streams.get(key));
         if busy.any(|stream| stream.can_catch_up(&self.settings)) {
             return Some(Instant::default());
         }
-        (!self.channels.is_empty()).then_some(self.heartbeat_at)
+        (!self.channels.is_empty()).then_some(self.next_heartbeat_at)
     }
 
     fn receive(&mut self, channel: ChannelId, message: ToHub, out: &mut Vec<Effect>) {
         let key = StreamKey { channel, id: message.stream() };
-        self.busy.insert(key);
+        self.streams_to_flush.insert(key);
         let stream = self.streams.entry(key).or_default();
         match message {
             ToHub::Create { id, watch, from } => {
                 // A watch without a start revision begins at the hub's revision. That must include
                 // every acknowledged write, so the watch waits for a new quorum round.
-                let round = if from.is_some() { Round::default() } else { self.rounds.request() };
-                stream.requested.push_back(RequestedWatch {
+                let round = if from.is_some() {
+                    QuorumRound::default()
+                } else {
+                    self.quorum_rounds.request_new_round()
+                };
+                stream.requested_watches.push_back(RequestedWatch {
                     number: id.number,
                     watch,
                     from,
-                    round,
+                    required_quorum_round: round,
                 });
             }
             ToHub::Cancel(id) => self.remove_watch(key.watch(id.number)),
             ToHub::Close(_) => self.remove_stream(key),
             ToHub::Credit(_, bytes) => {
-                stream.credit = stream.credit.saturating_add(bytes);
+                stream.credit_bytes = stream.credit_bytes.saturating_add(bytes);
                 stream.send_pieces(key, &self.settings, out);
             }
             ToHub::Reclaim(id, bytes) => {
-                let bytes = bytes.min(stream.credit);
-                stream.credit -= bytes;
+                let bytes = bytes.min(stream.credit_bytes);
+                stream.credit_bytes -= bytes;
                 out.push(key.send(FromHub::Returned(id, bytes)));
             }
-            ToHub::AskProgress(_, floor) => stream.progress_floor = Some(floor),
+            ToHub::AskProgress(_, floor) => stream.requested_progress_revision = Some(floor),
         }
     }
 
@@ -232,35 +239,35 @@ impl Hub {
     /// Sends a newly applied revision to the current watches. Those without credit fall behind.
     fn on_applied(&mut self, changes: Changes, out: &mut Vec<Effect>) {
         assert!(changes.revision > self.revision, "the hub gets each revision once");
-        self.skip_to(changes.revision.previous(), out);
+        self.skip_to_revision(changes.revision.previous(), out);
         if planted(Bug::CurrentReadsHistory) {
-            self.demote_all(&mut Vec::new());
+            self.mark_all_catching_up(&mut Vec::new());
         }
         self.revision = changes.revision;
-        if self.current.is_empty() {
+        if self.caught_up_watches.is_empty() {
             return;
         }
         // `send_revision` borrows the whole hub, so move the index out while it runs.
-        let mut current = mem::take(&mut self.current);
+        let mut current = mem::take(&mut self.caught_up_watches);
         let stopped = self.send_revision(&Arc::new(changes), &mut current, out);
-        self.current = current;
+        self.caught_up_watches = current;
         for key in stopped {
-            self.demote(key, self.revision, out);
+            self.mark_catching_up(key, self.revision, out);
         }
     }
 
     /// Advances to `revision` without having seen its changes. If that leaves a gap, all current
     /// watches must catch up from the history, which ends them if the gap is compacted.
-    fn skip_to(&mut self, revision: Revision, out: &mut Vec<Effect>) {
+    fn skip_to_revision(&mut self, revision: Revision, out: &mut Vec<Effect>) {
         if revision > self.revision && !planted(Bug::CurrentAcrossSnapshot) {
-            self.demote_all(out);
+            self.mark_all_catching_up(out);
         }
         self.revision = revision;
     }
 
-    fn demote_all(&mut self, out: &mut Vec<Effect>) {
-        for key in mem::take(&mut self.current).into_watches() {
-            self.demote(key, self.revision.next(), out);
+    fn mark_all_catching_up(&mut self, out: &mut Vec<Effect>) {
+        for key in mem::take(&mut self.caught_up_watches).into_watches() {
+            self.mark_catching_up(key, self.revision.next(), out);
         }
     }
 
@@ -269,18 +276,18 @@ impl Hub {
     /// Between rounds, sends `Announced` only if a compaction has passed the last announced
     /// revision. Without that, a failover would resume the client's watches at a compacted
     /// position, and end them.
-    fn announce(&mut self, store: &impl History, out: &mut Vec<Effect>) {
-        let ended = self.rounds.ended();
+    fn announce_revision_to_clients(&mut self, store: &impl History, out: &mut Vec<Effect>) {
+        let ended = self.quorum_rounds.last_completed();
         for (&id, channel) in &mut self.channels {
-            let message = if channel.round <= ended {
-                channel.round = ended.next();
+            let message = if channel.next_round_to_confirm <= ended {
+                channel.next_round_to_confirm = ended.next();
                 FromHub::Confirmed(self.revision)
-            } else if channel.announced.next() < store.compacted() {
+            } else if channel.announced_revision.next() < store.compacted() {
                 FromHub::Announced(self.revision)
             } else {
                 continue;
             };
-            channel.announced = self.revision;
+            channel.announced_revision = self.revision;
             out.push(Effect::Send(id, message));
         }
     }
@@ -288,16 +295,20 @@ impl Hub {
     /// Creates the requested watches of a stream in order, up to the first that still waits for its
     /// quorum round.
     fn create_watches(&mut self, key: StreamKey, out: &mut Vec<Effect>) {
-        let ended = self.rounds.ended();
+        let ended = self.quorum_rounds.last_completed();
         while let Some(stream) = self.streams.get_mut(&key)
-            && stream.requested.front().is_some_and(|requested| requested.round <= ended)
-            && let Some(RequestedWatch { number, watch, from, .. }) = stream.requested.pop_front()
+            && stream
+                .requested_watches
+                .front()
+                .is_some_and(|requested| requested.required_quorum_round <= ended)
+            && let Some(RequestedWatch { number, watch, from, .. }) =
+                stream.requested_watches.pop_front()
         {
             let next = from.unwrap_or(self.revision.next());
-            stream.watchers.insert(number, Watcher { watch, next });
-            stream.behind.insert(number);
+            stream.watchers.insert(number, Watcher { watch, next_revision: next });
+            stream.watches_catching_up.insert(number);
             out.push(key.send(FromHub::Created(key.watch(number).id(), self.revision)));
-            self.promote(key.watch(number), out);
+            self.mark_caught_up_if_complete(key.watch(number), out);
         }
     }
 
@@ -305,8 +316,12 @@ impl Hub {
     /// reached the requested revision.
     fn reply_to_progress_request(&mut self, key: StreamKey, out: &mut Vec<Effect>) {
         let Some(stream) = self.streams.get_mut(&key) else { return };
-        let is_current = stream.is_current() || planted(Bug::ProgressOvertakes);
-        if stream.progress_floor.take_if(|floor| is_current && *floor <= self.revision).is_some() {
+        let is_current = stream.has_sent_all_events() || planted(Bug::ProgressOvertakes);
+        if stream
+            .requested_progress_revision
+            .take_if(|floor| is_current && *floor <= self.revision)
+            .is_some()
+        {
             out.push(key.send(FromHub::Progress(key.id, self.revision)));
         }
     }
@@ -319,13 +334,13 @@ impl Hub {
         let removed =
             self.streams.get_mut(&key.stream).and_then(|stream| stream.remove(key.number));
         if let Some(watcher) = removed {
-            self.current.remove(&watcher.watch.keys, key);
+            self.caught_up_watches.remove(&watcher.watch.keys, key);
         }
     }
 
     fn remove_stream(&mut self, key: StreamKey) {
         for (number, watcher) in self.streams.remove(&key).unwrap_or_default().watchers {
-            self.current.remove(&watcher.watch.keys, key.watch(number));
+            self.caught_up_watches.remove(&watcher.watch.keys, key.watch(number));
         }
     }
 }

@@ -3,9 +3,9 @@
 /// The number of a round. The first round has number 1, so the default, 0, counts as completed from
 /// the start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub(super) struct Round(u64);
+pub(super) struct QuorumRound(u64);
 
-impl Round {
+impl QuorumRound {
     pub(super) const fn next(self) -> Self {
         Self(self.0 + 1)
     }
@@ -13,36 +13,37 @@ impl Round {
 
 /// The last round that was requested, the last that has begun, and the last that has completed.
 #[derive(Debug, Default)]
-pub(super) struct Rounds {
-    wanted: Round,
-    begun: Round,
-    ended: Round,
+pub(super) struct QuorumRounds {
+    highest_requested: QuorumRound,
+    last_begun: QuorumRound,
+    last_completed: QuorumRound,
 }
 
-impl Rounds {
+impl QuorumRounds {
     /// Requests a round that begins after this call, and returns its number. The round in progress
     /// does not qualify, because it may have missed a write.
-    pub(super) const fn request(&mut self) -> Round {
-        self.wanted = self.begun.next();
-        self.wanted
+    pub(super) const fn request_new_round(&mut self) -> QuorumRound {
+        self.highest_requested = self.last_begun.next();
+        self.highest_requested
     }
 
     /// Begins a round if one is requested and none is in progress. Returns whether a round began.
-    pub(super) fn begin(&mut self) -> bool {
-        let begins = self.wanted > self.begun && self.begun == self.ended;
+    pub(super) fn begin_if_requested(&mut self) -> bool {
+        let begins =
+            self.highest_requested > self.last_begun && self.last_begun == self.last_completed;
         if begins {
-            self.begun = self.wanted;
+            self.last_begun = self.highest_requested;
         }
         begins
     }
 
     /// Records that the round in progress has completed.
-    pub(super) const fn end(&mut self) {
-        self.ended = self.begun;
+    pub(super) const fn complete_running_round(&mut self) {
+        self.last_completed = self.last_begun;
     }
 
     /// The last round that has completed.
-    pub(super) const fn ended(&self) -> Round {
-        self.ended
+    pub(super) const fn last_completed(&self) -> QuorumRound {
+        self.last_completed
     }
 }

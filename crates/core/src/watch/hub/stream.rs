@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::Effect;
-use super::rounds::Round;
+use super::rounds::QuorumRound;
 use super::transfer::Transfer;
 use crate::kv::Watch;
 use crate::types::Revision;
@@ -47,7 +47,7 @@ pub(super) struct RequestedWatch {
     pub(super) watch: Watch,
     pub(super) from: Option<Revision>,
     /// The watch is created once this quorum round has completed.
-    pub(super) round: Round,
+    pub(super) required_quorum_round: QuorumRound,
 }
 
 /// A watch that the hub has created.
@@ -56,7 +56,7 @@ pub(super) struct Watcher {
     pub(super) watch: Watch,
     /// The first revision that the watch still needs. This is not advanced while the watch is
     /// current.
-    pub(super) next: Revision,
+    pub(super) next_revision: Revision,
 }
 
 /// The hub's state for one stream.
@@ -64,44 +64,47 @@ pub(super) struct Watcher {
 pub(super) struct Stream {
     /// The watches that wait to be created, in request order. Callers of etcd's API match responses
     /// to requests by that order.
-    pub(super) requested: VecDeque<RequestedWatch>,
+    pub(super) requested_watches: VecDeque<RequestedWatch>,
     pub(super) watchers: BTreeMap<u64, Watcher>,
     /// The numbers of the watchers that are catching up.
-    pub(super) behind: BTreeSet<u64>,
+    pub(super) watches_catching_up: BTreeSet<u64>,
     /// How many more bytes the hub may send on this stream.
-    pub(super) credit: u64,
+    pub(super) credit_bytes: u64,
     /// The revision that is being sent in pieces, if any.
     pub(super) transfer: Option<Transfer>,
     /// The minimum revision of the client's pending progress request, if any.
-    pub(super) progress_floor: Option<Revision>,
+    pub(super) requested_progress_revision: Option<Revision>,
 }
 
 impl Stream {
     /// Whether the stream can take `bytes` of whole events now.
-    pub(super) const fn can_take(&self, bytes: u64) -> bool {
-        self.transfer.is_none() && bytes <= self.credit
+    pub(super) const fn can_send_unsplit(&self, bytes: u64) -> bool {
+        self.transfer.is_none() && bytes <= self.credit_bytes
     }
 
     /// Whether the stream can start a revision of any size, in pieces if necessary.
     pub(super) const fn can_start_revision(&self, settings: &Settings) -> bool {
-        self.transfer.is_none() && self.credit >= settings.piece_bytes
+        self.transfer.is_none() && self.credit_bytes >= settings.piece_bytes
     }
 
     /// Whether some of the stream's watches can read from the history now.
     pub(super) fn can_catch_up(&self, settings: &Settings) -> bool {
-        !self.behind.is_empty() && self.can_start_revision(settings)
+        !self.watches_catching_up.is_empty() && self.can_start_revision(settings)
     }
 
     /// Whether all events of the stream through the hub's revision have been sent.
-    pub(super) fn is_current(&self) -> bool {
-        self.requested.is_empty() && self.behind.is_empty() && self.transfer.is_none()
+    pub(super) fn has_sent_all_events(&self) -> bool {
+        self.requested_watches.is_empty()
+            && self.watches_catching_up.is_empty()
+            && self.transfer.is_none()
     }
 
     /// Whether the stream can make progress without more credit, so that the next flush must visit
     /// it.
-    pub(super) fn is_busy(&self, settings: &Settings) -> bool {
-        let waits_for_revision = self.progress_floor.is_some() && self.is_current();
-        !self.requested.is_empty() || self.can_catch_up(settings) || waits_for_revision
+    pub(super) fn needs_flush(&self, settings: &Settings) -> bool {
+        let waits_for_revision =
+            self.requested_progress_revision.is_some() && self.has_sent_all_events();
+        !self.requested_watches.is_empty() || self.can_catch_up(settings) || waits_for_revision
     }
 
     /// Sends as many pieces of the current transfer as the credit allows.
@@ -113,15 +116,15 @@ impl Stream {
         out: &mut Vec<Effect>,
     ) {
         while let Some(transfer) = &mut self.transfer
-            && (self.credit >= settings.piece_bytes || transfer.is_sent())
+            && (self.credit_bytes >= settings.piece_bytes || transfer.has_sent_all_events())
         {
-            let id = key.watch(transfer.number()).id();
-            let is_last = transfer.is_sent();
+            let id = key.watch(transfer.watch_number()).id();
+            let is_last = transfer.has_sent_all_events();
             let piece = transfer.next_piece(settings.piece_bytes);
             // Keys are never split, so the header (`Outline`) of an event with a long key can be
             // larger than a piece.
             let charge = piece.bytes().min(settings.piece_bytes);
-            self.credit -= charge;
+            self.credit_bytes -= charge;
             out.push(key.send(FromHub::Piece { id, piece, charge }));
             if is_last {
                 self.transfer = None;
@@ -131,9 +134,9 @@ impl Stream {
 
     /// Removes a watch, along with its transfer. Returns the watcher if the watch had been created.
     pub(super) fn remove(&mut self, number: u64) -> Option<Watcher> {
-        self.requested.retain(|requested| requested.number != number);
-        self.behind.remove(&number);
-        self.transfer.take_if(|transfer| transfer.number() == number);
+        self.requested_watches.retain(|requested| requested.number != number);
+        self.watches_catching_up.remove(&number);
+        self.transfer.take_if(|transfer| transfer.watch_number() == number);
         self.watchers.remove(&number)
     }
 }

@@ -6,20 +6,20 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::kv::{Changes, Entry, Event, Watch};
-use crate::watch::{Outline, Piece, Settings, bytes};
+use crate::watch::{Outline, Piece, Settings, length_as_u64};
 
 /// A revision that is being sent in pieces. The transfer keeps the revision's events alive, so a
 /// compaction cannot interrupt it.
 #[derive(Debug)]
 pub(super) struct Transfer {
-    number: u64,
+    watch_number: u64,
     watch: Watch,
     changes: Arc<Changes>,
     /// The position in `changes` of the next event that the watch wants.
-    next: usize,
+    next_event_position: usize,
     /// The unsent bytes of the value and of the previous value, for an event that is too large for
     /// one piece.
-    values: VecDeque<Bytes>,
+    unsent_values: VecDeque<Bytes>,
 }
 
 /// Lets pieces share the memory of a value.
@@ -46,7 +46,7 @@ impl Transfer {
                 .filter(|event| watch.wants(&event.entry))
                 .map(|event| watch.view(event))
         };
-        let encoded_len = wanted().map(|event| bytes((settings.encoded_len)(&event))).sum();
+        let encoded_len = wanted().map(|event| length_as_u64((settings.encoded_len)(&event))).sum();
         let begin = Piece::Begin { revision: changes.revision, encoded_len };
         // If the watch wants less than half of the revision, copy its events. A stalled watch of
         // one key must not keep all values of a large deletion alive.
@@ -57,57 +57,64 @@ impl Transfer {
             Arc::clone(changes)
         };
         let watch = watch.clone();
-        let mut transfer = Self { number, watch, changes, next: 0, values: VecDeque::new() };
-        transfer.advance_to(0);
+        let mut transfer = Self {
+            watch_number: number,
+            watch,
+            changes,
+            next_event_position: 0,
+            unsent_values: VecDeque::new(),
+        };
+        transfer.advance_to_wanted_event(0);
         (transfer, begin)
     }
 
     /// The number of the watch that receives this transfer.
-    pub(super) const fn number(&self) -> u64 {
-        self.number
+    pub(super) const fn watch_number(&self) -> u64 {
+        self.watch_number
     }
 
     /// Whether only [`Piece::End`] is left.
-    pub(super) fn is_sent(&self) -> bool {
-        self.values.is_empty() && self.next == self.changes.events.len()
+    pub(super) fn has_sent_all_events(&self) -> bool {
+        self.unsent_values.is_empty() && self.next_event_position == self.changes.events.len()
     }
 
     /// Returns the next piece. It has at most `bytes_max` bytes, except for an outline with a
     /// longer key.
     pub(super) fn next_piece(&mut self, bytes_max: u64) -> Piece {
         let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
-        if let Some(value) = self.values.front_mut() {
+        if let Some(value) = self.unsent_values.front_mut() {
             let part = value.split_to(value.len().min(bytes_max));
-            self.values.retain(|value| !value.is_empty());
+            self.unsent_values.retain(|value| !value.is_empty());
             return Piece::Value(part);
         }
         let mut events = Vec::new();
         let mut left = bytes_max;
-        while let Some(event) = self.peek().filter(|event| event.bytes() <= left) {
+        while let Some(event) = self.peek_next_event().filter(|event| event.bytes() <= left) {
             left -= event.bytes();
             events.push(event);
-            self.advance_to(self.next + 1);
+            self.advance_to_wanted_event(self.next_event_position + 1);
         }
         if !events.is_empty() {
             return Piece::Events(events);
         }
         // No whole event fits, so send the next event as an outline, followed by its values.
-        let Some(event) = self.peek() else { return Piece::End };
-        self.advance_to(self.next + 1);
+        let Some(event) = self.peek_next_event() else { return Piece::End };
+        self.advance_to_wanted_event(self.next_event_position + 1);
         let outline = Outline::of(&event);
         let entries = [event.entry].into_iter().chain(event.previous);
         let values = entries.map(|entry| Bytes::from_owner(SharedValue(entry)));
-        self.values.extend(values.filter(|value| !value.is_empty()));
+        self.unsent_values.extend(values.filter(|value| !value.is_empty()));
         Piece::Outline(outline)
     }
 
-    fn peek(&self) -> Option<Event> {
-        self.changes.events.get(self.next).map(|event| self.watch.view(event))
+    fn peek_next_event(&self) -> Option<Event> {
+        self.changes.events.get(self.next_event_position).map(|event| self.watch.view(event))
     }
 
     /// Moves to the first wanted event from `start` on.
-    fn advance_to(&mut self, start: usize) {
+    fn advance_to_wanted_event(&mut self, start: usize) {
         let rest = self.changes.events.get(start..).unwrap_or_default();
-        self.next = start + rest.iter().take_while(|event| !self.watch.wants(&event.entry)).count();
+        self.next_event_position =
+            start + rest.iter().take_while(|event| !self.watch.wants(&event.entry)).count();
     }
 }

@@ -37,7 +37,7 @@ fn a_large_event_comes_in_pieces_although_it_is_compacted_meanwhile() {
     cluster.apply(&[put("b", 1), compact(4)]);
 
     let notices = cluster.read(stream);
-    let begin = Piece::Begin { revision, encoded_len: bytes(expected[0].bytes()) };
+    let begin = Piece::Begin { revision, encoded_len: length_as_u64(expected[0].bytes()) };
     assert_eq!(notices[0], Notice::Piece(id, begin));
     assert!(notices.iter().all(|notice| notice.bytes() <= 16 << 10));
     assert!(events_in(notices) == expected);
