@@ -65,8 +65,9 @@ pub(super) async fn admit(
         Err(denial) => Box::pin(reauthorize(shared, guards, route, request, denial)).await?,
     };
     read_options(shared, endpoint, &admission.caller, request)?;
-    // The lines of an NDJSON stream are not resubmitted with a newer pass after a refusal, so the
-    // users must be confirmed before the first line.
+    // If the learners refuse a line of an NDJSON stream because the user's permissions have
+    // changed, the line is not retried. So update this node's copy of the users before the first
+    // line.
     let is_line_stream = endpoint == Endpoint::Send && is_ndjson(request.headers());
     let check =
         if is_line_stream { RevocationCheck::Confirm } else { revocation_check_of(endpoint) };
@@ -86,7 +87,8 @@ pub(super) async fn admit(
         }
         admission.is_unchecked = is_unchecked(shared, route, &admission, request);
     } else if matches!(endpoint, Endpoint::LookUpKeys | Endpoint::ScanRange) {
-        // These lookups contain a pass, and only a node is trusted to supply one.
+        // These lookups state which user they are made for (by the user's pass), and only a node is
+        // trusted to state that.
         admission.is_unchecked = admission.caller != Caller::Node;
     }
     refuse_unchecked(shared, &admission)?;
@@ -138,8 +140,8 @@ impl RevocationCheck {
     }
 }
 
-/// Authorizes a refused call again with newer users. The caller may be a new user, or have a new
-/// login, that this node's copy does not contain yet.
+/// Updates this node's copy of the users, and authorizes a refused call again. The caller may be a
+/// new user, or have a new login, that the old copy does not contain.
 async fn reauthorize(
     shared: &Shared,
     guards: &mut Guards,

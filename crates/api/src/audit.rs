@@ -60,7 +60,8 @@ impl Audited {
         let mut origin = origin_of(endpoint, admission.caller.clone(), request);
         let may_be_refused = admission.scope.is_limited()
             || matches!(endpoint, Endpoint::Etcd(Rpc::UserGet | Rpc::RoleGet));
-        // Allocate the place where the handler names its object only if an entry may need it.
+        // The handler records the keys or the user that it acts on in `origin.object`. Allocate
+        // that field only if an audit entry may be written.
         origin.object = (action.is_some() || may_be_refused).then(Arc::default);
         Self { line: action.map(|action| origin.clone().line(action, None)), origin }
     }

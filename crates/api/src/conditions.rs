@@ -16,8 +16,8 @@ use serde_json::value::RawValue;
 use super::options::CONDITION;
 use super::request::raw_body;
 
-/// Field names that can be conditions, but are allowed in a body, where they may just as well
-/// describe the value.
+/// Names that count as conditions in a query, but are allowed as fields of a body, where they may
+/// simply be metadata of the value.
 const DESCRIPTIVE_FIELDS: [&str; 5] = ["revision", "rev", "index", "version", "etag"];
 
 /// The length of the shortest possible condition in a JSON object, including its comma.

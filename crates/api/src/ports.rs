@@ -109,8 +109,9 @@ pub fn start(
     Ok(())
 }
 
-/// Spawns the server for one listener. `place` is given only for a machine's port for callers,
-/// which closes and reopens when the machine starts or stops refusing callers.
+/// Spawns the server for one listener. `place` is the address at which to reopen the listener. It
+/// is given only for a machine's port for callers, which restarts whenever the machine starts or
+/// stops refusing callers.
 fn spawn(
     shared: &Arc<Shared>,
     port: Port,
@@ -305,8 +306,8 @@ impl PortService {
         (result, Some(admission))
     }
 
-    /// Handles a request that arrived at the client node's port, with this port's own
-    /// authorization. The future is boxed because `call` is recursive here.
+    /// Handles a request that the client node has passed on from its own port. This port still
+    /// authorizes the caller. The future is boxed because `call` is recursive here.
     fn call_boxed(
         self: Arc<Self>,
         request: Request<Incoming>,

@@ -66,11 +66,11 @@ async fn reopen(place: &Place) -> Listener {
     }
 }
 
-/// Returns the rejection of a call if this machine refuses callers, or `None` if the call may run.
+/// Returns the error response if this machine refuses callers, or `None` if the call may run.
 ///
-/// Such a machine still serves other nodes, probes, diagnostic calls and stale backups. It also
-/// serves the calls for a leader, because its proposer may still lead if the cluster has no member
-/// table.
+/// A refusing machine still serves other nodes, probes, diagnostic calls and stale backups. It also
+/// serves membership changes and leader transfers, because its proposer may still be the leader if
+/// the cluster has no member table.
 #[rustfmt::skip]
 pub(super) fn refusal(
     shared: &Shared,

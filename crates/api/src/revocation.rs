@@ -24,8 +24,8 @@ const GRACE: Duration = Duration::from_secs(1);
 /// The error text for a call or stream that ends because its caller was revoked.
 pub(super) const REVOKED: &str = "the permissions of the caller have changed";
 
-/// Completes when a new guard no longer allows `admission`. The guard that `guards` has seen last
-/// must allow it, because only later changes are checked.
+/// Completes when a new guard no longer allows `admission`. Only future changes are checked, so the
+/// caller must already have checked `admission` against the last value that `guards` has seen.
 async fn revoked(guards: &mut watch::Receiver<Arc<Guard>>, admission: &Admission) {
     if admission.is_lasting() {
         return pending().await;

@@ -187,8 +187,9 @@ impl UsersService {
             .map(|peer| is_older(peer.address.clone()))
             .collect();
         let are_older = join_all(queries).await;
-        // A client node that does not respond may be older. On a machine it is not, because it runs
-        // the same binary as its learner, which the format version covers.
+        // A client node that does not respond may be older. But if the cluster consists of
+        // machines, each client node runs the same binary as its machine's learner, so the format
+        // version already rules that out.
         are_older.contains(&Some(true))
             || are_older.contains(&None) && self.shared.config().machines.is_empty()
     }

@@ -154,8 +154,9 @@ impl ClusterId {
         self.epoch.read().as_ref().map(|(digest, _)| *digest)
     }
 
-    /// Returns this identity for a port that other nodes do not call. Calls there from another
-    /// cluster with the same name do not affect `was_called_by_same_name_cluster` of the original.
+    /// Returns a copy of this identity for a port that other nodes do not call. If another cluster
+    /// with the same name calls that port, the original's `was_called_by_same_name_cluster` is not
+    /// affected.
     #[doc(hidden)]
     #[must_use]
     pub fn ignoring_same_name_clusters(self) -> Self {

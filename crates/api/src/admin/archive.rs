@@ -82,11 +82,12 @@ impl ArchiveService {
         Ok(backup::respond(&self.streams, &self.local, permit, header, contents, source))
     }
 
-    /// Handles `GET /backup/increment`: streams a `Head`, followed by the slots after the end of
-    /// the archiver's chain, which `?after=` names.
+    /// Handles `GET /backup/increment`: streams a `Head`, followed by the slots that the archive
+    /// does not have yet. `?after=` identifies the end of the archive's current chain (a full
+    /// backup and its increments).
     ///
     /// Responds with 410 if this learner cannot continue that chain. The archiver must then start a
-    /// new chain with a base.
+    /// new chain with a full backup.
     pub(crate) async fn increment(&self, request: &Request<Incoming>) -> HttpResult {
         let query = Query::of(request.uri());
         let received_at_ms = self.clock.unix_ms();

@@ -147,8 +147,8 @@ pub(super) async fn stored_log_start(
     Ok(start)
 }
 
-/// Returns the source of a backup at the slot `last`: the snapshot `state` if there is one, or else
-/// the stored log through that slot.
+/// Returns the content of a backup at the slot `last`: the snapshot `state` if there is one, or
+/// else the stored log up to and including that slot.
 pub(super) async fn source(
     learner: &LearnerHandle,
     last: Slot,
@@ -216,8 +216,8 @@ async fn send_state(
     }
 }
 
-/// Sends the values of the list through the index `last`. `next_value` returns the first index at
-/// or after its argument that a restore has not skipped.
+/// Sends the values of the list up to and including the index `last`. A restore can leave gaps in
+/// the indices, so `next_value(i)` returns the first index at or after `i` that is not in a gap.
 async fn send_values(
     local: &LocalLearner,
     last: Index,
@@ -305,7 +305,7 @@ impl Throttle {
     }
 }
 
-/// Waits until all slots through `slot` are on disk. Fails after [`DISK_TIMEOUT`].
+/// Waits until all slots up to and including `slot` are on disk. Fails after [`DISK_TIMEOUT`].
 async fn wait_until_stored(learner: &LearnerHandle, slot: Slot) -> Result<(), Problem> {
     let started_at = Instant::now();
     while learner.ask(Call::Status).await.ok_or_else(stopping)?.durable_slot < slot {

@@ -194,8 +194,9 @@ impl AdminService {
         }
     }
 
-    /// Returns a `Brief` with only the leader, and the members of the newest epoch that this node
-    /// knows. Without a quorum, only acceptors and learners know an epoch, from their disks.
+    /// Returns a `Brief` in which only the leader and the cluster's members are filled in. The
+    /// members are those of the newest epoch (membership configuration) that this node knows.
+    /// Without a quorum, only acceptors and learners know an epoch, because they store it on disk.
     fn brief_of_members(&self) -> Brief {
         let current_leader = self.shared.leader_node().map(node_number);
         let epoch = self.shared.epoch.borrow();
@@ -231,8 +232,8 @@ impl AdminService {
                     || config.acceptors(),
                     |epoch| epoch.acceptors.into_keys().collect(),
                 );
-                // Only the leader receives replies from the acceptors. Other proposers go by their
-                // links.
+                // Only the leader receives replies from the acceptors. Any other proposer reports
+                // an acceptor as missing if its link to that acceptor is down.
                 let is_missing = |acceptor: &&AcceptorId| {
                     if status.is_leader {
                         status.missing.contains(acceptor)
@@ -299,8 +300,8 @@ impl AdminService {
         })
     }
 
-    /// Returns the last values through the index `newest`, shortened for display. The result is
-    /// empty if the learner fails or is too slow.
+    /// Returns the most recent values, up to and including the index `newest`, shortened for
+    /// display. The result is empty if the learner fails or is too slow.
     async fn truncated_values(&self, newest: Index) -> Vec<TruncatedValue> {
         let Some(learner) = &self.roles.learner else { return Vec::new() };
         let count = u64::try_from(VALUES_SHOWN).unwrap_or(u64::MAX);

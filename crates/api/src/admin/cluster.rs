@@ -113,7 +113,8 @@ async fn record_changes(
     loop {
         tokio::select! {
             Ok(()) = leader.changed() => {
-                // The same leader has only resumed after changing the member table.
+                // This is not a leader change: the same leader has resumed after it changed the
+                // member table.
                 if leader.borrow().is_some_and(|it| it.is_continued) {
                     continue;
                 }
@@ -203,8 +204,8 @@ fn target(node: &NodeStatus, name: String, scheme: &'static str) -> Target {
     }
 }
 
-/// Rewrites the addresses of an unlisted node to the shared ports of its machine, if `me` calls the
-/// node there. Otherwise returns `target` unchanged.
+/// If `me` reaches the unlisted node `target` through the shared ports of the target's machine,
+/// replaces the target's addresses with those ports. Otherwise returns `target` unchanged.
 fn with_machine_ports(target: Target, config: &Config, me: &NodeConfig) -> Target {
     let Address { host, port } = target.api.clone();
     let endpoint = config.peer_entrance(&me.host, &host, port);

@@ -138,9 +138,9 @@ impl MembersService {
         self.wait_for_change(epoch, &request.members, deadline).await
     }
 
-    /// Handles `POST /members/apply`: applies this leader's configuration file, even though too few
-    /// proposers of the previously recorded file report the new one. Responds when the change has
-    /// finished.
+    /// Handles `POST /members/apply`: forces the cluster to adopt the members in this leader's
+    /// configuration file. Normally the leader waits until enough proposers report the same file.
+    /// Responds when the change has finished.
     ///
     /// The caller does not choose the members, so the call needs no `api.admin_calls`.
     pub(crate) async fn apply_file(&self, request: Request<Incoming>) -> HttpResult {
@@ -173,8 +173,8 @@ impl MembersService {
             let started = self.proposer.follow_file(plan.confirmed()).await.ok_or_else(stopping)?;
             let Some(refusal) = started.err().filter(|_| !is_under_way) else {
                 if next == current {
-                    // The members stay the same, so no seal ends the epoch. The plan disappears
-                    // once the log has recorded the file.
+                    // The members stay the same, so there is no new epoch to wait for. Instead,
+                    // poll until the log has recorded the file, after which `plan` is `None`.
                     if Instant::now() >= deadline {
                         return Err(outcome_unknown("The log does not have the file yet"));
                     }

@@ -60,7 +60,8 @@ impl AdminService {
         let directory = self.shared.peers.directory();
         let learners = directory.borrow().with_role(Role::Learner).count();
         let current = status.current.as_ref();
-        // Only the leader receives replies from the acceptors. Other proposers go by their links.
+        // Only the leader receives replies from the acceptors. Any other proposer reports an
+        // acceptor as missing if its link to that acceptor is down.
         let is_missing = |acceptor: &AcceptorId| {
             if status.is_leader {
                 status.missing.contains(acceptor)

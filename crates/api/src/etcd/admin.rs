@@ -15,8 +15,8 @@ use super::{EtcdCall, storage_version, unexpected_result};
 const EMPTY_DB_BYTES: u64 = 4096;
 
 impl EtcdCall {
-    /// Handles `Status`. Slots stand in for Raft indices, and the size of the keys and their
-    /// history for the size of the database.
+    /// Handles `Status`. The response reports Paxos slots as Raft indices, and the size of the keys
+    /// and their history as the database size.
     pub(super) async fn status(&self) -> Result<StatusResponse, Error> {
         let found = self.look_up(Lookup::Size, false).await?;
         let LookupContent::Size(keys, history) = found.content else {

@@ -32,8 +32,9 @@ pub(super) struct Chunks {
 }
 
 impl Chunks {
-    /// Announces a revision that arrives in pieces, with its size in protobuf. Only such a revision
-    /// can make the text of a `send` end in the middle of a line.
+    /// Records the protobuf size of a large revision that is about to arrive in pieces, so that
+    /// enough memory can be reserved for its line. All other messages are passed to `send` as
+    /// complete lines.
     pub(super) fn announce_revision(&mut self, encoded_len: u64) {
         self.revision_bytes = usize::try_from(encoded_len).unwrap_or(usize::MAX);
     }

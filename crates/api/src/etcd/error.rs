@@ -34,10 +34,10 @@ pub(super) fn retryable_error(error: Error) -> Error {
     }
 }
 
-/// Makes a temporary login error retryable, by removing etcd's prefix from its text.
+/// Makes a temporary login error retryable, by removing the prefix `etcdserver: ` from its text.
 ///
-/// etcd's Go client logs in for each new stream, and there drops the code of any error that has one
-/// of etcd's own texts. The client would then close its watches for good.
+/// etcd's Go client logs in before each new stream. If that login fails with one of etcd's own
+/// error texts, the client discards the gRPC status code, and closes its watches permanently.
 pub(super) fn retryable_login_error(error: Error) -> Error {
     match error.text.strip_prefix("etcdserver: ") {
         Some(why) if matches!(error.code, Code::Unavailable | Code::ResourceExhausted) => {

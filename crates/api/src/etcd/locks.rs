@@ -116,7 +116,8 @@ impl EtcdCall {
     pub(super) async fn lock(&self, request: LockRequest) -> Result<LockResponse, Error> {
         let name = Bytes::copy_from_slice(&request.name);
         let lease = request.lease;
-        // The request holds memory of the budget for requests, and the caller may wait a long time.
+        // Release the request's permit of the memory budget, because the caller may wait a long
+        // time.
         drop(request);
         let (waiter, now) = self.acquire(&name, lease, None).await?;
         Ok(LockResponse { header: self.header(now), key: waiter.key.clone() })
@@ -134,8 +135,8 @@ impl EtcdCall {
     ) -> Result<CampaignResponse, Error> {
         let CampaignRequest { name: borrowed_name, lease, value } = request;
         let name = Bytes::copy_from_slice(&borrowed_name);
-        // The original name holds memory of the budget for requests, and the caller may wait a long
-        // time.
+        // The original name is a slice of the request body, and holds that body's permit of the
+        // memory budget. Release the permit, because the caller may wait a long time.
         drop(borrowed_name);
         let (waiter, now) = self.acquire(&name, lease, Some(value)).await?;
         let rev = revision_to_i64(waiter.created);

@@ -57,8 +57,8 @@ impl EtcdCall {
         Ok(AuthenticateResponse { header: self.header(Revision::ZERO), token })
     }
 
-    /// Handles `AuthStatus`. It also works without a quorum, if this node has a copy of the users
-    /// or other credentials to go by.
+    /// Handles `AuthStatus`. The call succeeds even without a quorum if this node has a copy of the
+    /// user table, or if its configuration already requires a token or a certificate.
     pub(super) async fn auth_status(&self) -> Result<AuthStatusResponse, Error> {
         let shared = &self.service.shared;
         let confirmed = if shared.access.obeys_users {

@@ -258,8 +258,8 @@ impl EtcdCall {
             | Rpc::RoleDelete
             | Rpc::RoleGrantPermission
             | Rpc::RoleRevokePermission => Box::pin(self.manage_users(rpc, format, body)).await?,
-            // `Lock` and `Campaign` may wait for hours, and must not hold memory of the budget for
-            // requests meanwhile.
+            // `Lock` and `Campaign` may wait for hours, so drop the message first to release its
+            // permit of the request memory budget.
             Rpc::Lock => {
                 let request = format.read(body)?;
                 drop(message);
@@ -289,16 +289,17 @@ impl EtcdCall {
     /// Rejects a call that reads or writes without the caller having that permission at all.
     fn check_permissions(&self, reads: bool, writes: bool) -> Result<(), Error> {
         let Admission { may_read, may_write, user_pass, .. } = self.caller;
-        // A user from the log is not rejected here. The check of its scope covers the same, and
-        // updates this node's copy of the users before it refuses.
+        // A user of the replicated user table is not rejected here. The later check of the accessed
+        // keys enforces the same permissions, and refreshes this node's copy of the table before it
+        // refuses.
         if (reads && !may_read || writes && !may_write) && user_pass.is_none() {
             return Err(Error::permission_denied());
         }
         Ok(())
     }
 
-    /// Checks the caller's permission for `keys`. This is for watches and lock queues, whose keys
-    /// no single change or lookup names.
+    /// Checks the caller's permission for `keys`. Watches and lock queues need this explicit check.
+    /// Other calls are checked as part of their change or lookup.
     async fn check_scope(
         &self,
         keys: &KeyRange,
@@ -342,7 +343,8 @@ impl EtcdCall {
         } else if rpc == Rpc::Snapshot {
             Box::pin(self.save(responses))
         } else {
-            // Copy the body, because the stream must not hold memory of the budget for requests.
+            // Copy the body to release its permit of the request memory budget, which a long-lived
+            // stream must not hold.
             let body = Bytes::copy_from_slice(&self.message(format, false, &mut request).await?.0);
             if rpc == Rpc::Observe {
                 Box::pin(self.observe(format.read(&body)?, responses))
@@ -352,8 +354,9 @@ impl EtcdCall {
                 Box::pin(self.watch_health(format.read(&body)?, responses))
             }
         };
-        // Other callers may stop reading for any time. But a snapshot or a range holds a copy of
-        // the store, so the server cancels it if its caller stalls.
+        // The caller of any other stream may pause reading indefinitely. But a snapshot or a range
+        // stream keeps a copy of the store in memory, so the server cancels it if its caller
+        // stalls.
         if !matches!(rpc, Rpc::Snapshot | Rpc::RangeStream) {
             response.extensions_mut().insert(MayWait);
         }

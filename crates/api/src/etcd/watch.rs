@@ -72,7 +72,7 @@ struct Stream {
     /// The next id to try for a watch whose caller did not choose one.
     next_id: i64,
     pending_creates: VecDeque<PendingCreate>,
-    /// When to check whether a watch is still not created because this node is cut off.
+    /// When to check next whether this node is cut off, while a create request is still pending.
     overdue_at: Instant,
     /// A request that must wait for an earlier response. No other request is read meanwhile.
     deferred: Option<WatchRequest>,
@@ -158,8 +158,8 @@ impl Stream {
                 self.on_request(deferred).await?;
             }
             self.write_refusals();
-            // The bytes hold the receipt, so the learner gets credit for more events only after the
-            // connection has taken them.
+            // Attach the batch's receipt to the bytes. Dropping the receipt lets the learner send
+            // more events, which must happen only after the connection has taken these bytes.
             let bytes = self.writer.take();
             match &mut self.chunks {
                 _ if bytes.is_empty() => {}

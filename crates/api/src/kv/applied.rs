@@ -127,9 +127,8 @@ fn is_once(uri: &Uri) -> bool {
     uri.path().starts_with(ONCE)
 }
 
-/// Derives the cluster-wide idempotency key from the request's header and the caller's identity. So
-/// each caller has its own keys, and the cryptographic hash prevents collisions with another
-/// caller's.
+/// Derives the cluster-wide idempotency key by hashing the request's header together with the
+/// caller's identity. The hash is cryptographic, so the keys of different callers cannot collide.
 fn idempotency_key<B>(
     caller: &Caller,
     request: &Request<B>,
@@ -142,8 +141,8 @@ fn idempotency_key<B>(
         };
         return if is_once(request.uri()) { Err(missing()) } else { Ok(None) };
     };
-    // Earlier releases accepted any header value here. So use a value that `/send` would reject as
-    // it is, instead of failing.
+    // Earlier releases accepted any header value here. So if the value is malformed by the rules of
+    // `/send`, use its raw bytes instead of failing.
     let key = idempotency_key_text(request.headers()).ok().flatten();
     let (kind, name) = match caller {
         Caller::Anybody => (0, ""),
@@ -155,7 +154,8 @@ fn idempotency_key<B>(
     Ok(digest.first_chunk().map(|half| IdempotencyKey(u128::from_le_bytes(*half))))
 }
 
-/// Returns the error for an append with a name, while the cluster's format version lacks names.
+/// Returns the error for an append that has a `key`, when the cluster's format version is too old
+/// to store named values.
 fn names_unsupported_error() -> Problem {
     Problem::unavailable("Not all nodes know this transaction yet", RETRY)
         .detail("an append with a `key` needs format version 10")

@@ -22,8 +22,9 @@ use crate::response::{HttpResult, finish_body};
 /// The maximum number of text chunks that are queued for the connection.
 const CHUNKS_MAX: usize = 1;
 
-/// A watch that a learner serves receives a notice at least about this often, unless it starts at a
-/// future revision. Longer silence makes the stream check whether this node is cut off.
+/// The approximate maximum interval between two notices from the learner for a watch, unless the
+/// watch starts at a future revision. After a longer silence, the stream checks whether this node
+/// is cut off.
 const NOTICE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The lowest and highest value of `?progress_ms=`, the minimum time between two progress events.

@@ -48,7 +48,8 @@ impl StoreService {
 
     /// Handles `POST /ranges`: streams a range of any size to a client node.
     pub(crate) async fn scan_range(&self, mut request: Request<Incoming>) -> HttpResult {
-        // Copy the body, because the scan must not hold memory of the budget for requests.
+        // Copy the body to release its permit of the request memory budget, which a long scan must
+        // not hold.
         let range = range_of(Bytes::copy_from_slice(
             &node_body(&self.settings.config(), &mut request).await?,
         ))?;

@@ -36,8 +36,8 @@ impl KvService {
             Ok(response) => return Ok(response),
             Err(use_http) => use_http,
         };
-        // A forwarded read carries no pass that the learner could check. So make sure here that the
-        // caller has not been revoked.
+        // The learner sees a forwarded read as this node's own, and cannot check the user's
+        // permissions. So make sure here that the caller has not been revoked.
         if is_linearizable(query).unwrap_or(true) {
             permissions.confirm().await?;
             permissions.check(|scope| check_uri(scope, request.uri()), |_| None).await?;

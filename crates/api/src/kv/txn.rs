@@ -82,7 +82,8 @@ struct Kinds {
 enum Kind {
     Put,
     Append,
-    /// The result depends on the keys. The cluster does not store it, so a retry gets `omitted`.
+    /// A `get` or a `delete`. Its result depends on the state of the keys and is not stored, so a
+    /// retried transaction reports it as `omitted`.
     GetOrDelete,
 }
 

@@ -105,7 +105,8 @@ impl KvService {
         let or_else = if is_unconditional { Vec::new() } else { vec![Op::Range(read)] };
         let txn = Txn { compares, then: vec![op], or_else };
         let applied = self.apply(caller, request, txn, Extras::default()).await?;
-        // If the result was lost, go by the revision: it rises only if the condition held.
+        // If the result was lost, infer it from the store's revision, which rises only if the
+        // condition held.
         if applied.succeeded.unwrap_or(is_unconditional || applied.after > applied.before) {
             return Ok(applied);
         }

@@ -139,9 +139,9 @@ impl ValuesService {
         self.stream(from, Some(params.wanted.clone())).await
     }
 
-    /// Returns the position in the current history at which the reader starts. The position steps
-    /// over indices that a restore has skipped. Fails if the reader has seen values that the
-    /// restore lost.
+    /// Returns the position in the list at which the reader starts. If a restore from a backup has
+    /// skipped the indices there, the position is moved past that gap. Fails if the reader has seen
+    /// values that the restore lost.
     async fn start_position(
         &self,
         params: &EventsRequest,
@@ -154,7 +154,7 @@ impl ValuesService {
         let next = params.from.or(params.cursor.map(|it| it.next)).unwrap_or(oldest);
         let mut start = Bookmark { next, history, last: 0 };
         match params.cursor.filter(|cursor| cursor.history != history) {
-            // The values are deleted. The read that follows reports this.
+            // The values at `next` are already deleted. The read that follows reports that error.
             Some(_) if next < oldest => return Ok(start),
             // A stream that has resumed with `Last-Event-ID` may be far beyond its original cursor,
             // whose values are deleted and cannot be verified.
@@ -174,8 +174,9 @@ impl ValuesService {
         Ok(Bookmark { next: gap.map_or(next, |gap| gap.until), ..start })
     }
 
-    /// Verifies a `cursor` from another history: fails with 410 unless the list still has the last
-    /// value that the cursor has passed. `end` is the position after the list's newest value.
+    /// Verifies a `cursor` from before a restore of the list. Fails with 410 unless the list still
+    /// contains the last value that the cursor's reader has seen. `end` is the position after the
+    /// list's newest value.
     async fn verify_cursor(
         &self,
         cursor: Bookmark,

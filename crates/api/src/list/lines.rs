@@ -223,8 +223,8 @@ impl Reader {
     /// were not processed.
     async fn run(mut self, first: Option<Bytes>) {
         let closing = self.service.streams.closing.clone();
-        // Nothing is awaited between submitting a line, queueing its reply and counting it. So
-        // cancellation never loses a line or counts it twice.
+        // There is no `await` between submitting a line, queueing its reply and advancing
+        // `next_line`. So cancellation never loses a line or reports it twice.
         let ended = closing.run_until_cancelled(self.submit_all(first)).await;
         let problem = match ended {
             Some(Ok(()) | Err(StopReason::Disconnected)) => return,

@@ -41,8 +41,8 @@ pub(crate) struct AcceptedBody {
 #[derive(Serialize)]
 pub(crate) struct WrittenBody {
     status: &'static str,
-    /// The proposer, the proposal number and the slot are unknown for a repeated request whose
-    /// value is deleted.
+    /// This field, `proposal_number` and `slot` are omitted if the request is a retry and its value
+    /// has since been deleted.
     #[serde(skip_serializing_if = "Option::is_none")]
     proposer_id: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -167,8 +167,8 @@ impl ListService {
     async fn write(&self, caller: &Admission, write: Write, status: &'static str) -> HttpResult {
         let is_list = write.is_list;
         let mut permissions = self.list.permissions(caller);
-        // A write that does not wait cannot be submitted again if learners refuse its pass. So
-        // bring the pass up to date first.
+        // With `wait=false`, the write cannot be retried if the learners find that it was
+        // authorized with outdated permissions. So refresh the user's permissions first.
         if !write.wait {
             permissions.confirm().await?;
             self.list.await_users().await;

@@ -39,17 +39,17 @@ pub(super) const CONFIRM_INTERVAL: Duration = Duration::from_secs(3);
 /// enough to outlast an election.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A stream of events that only skips values with other names sends its position at most this
-/// often.
+/// While an event stream only skips values whose names do not match, it reports its position to the
+/// caller at most once in this interval.
 const POSITION_INTERVAL: Duration = Duration::from_secs(1);
 
-/// After values that it did not select, a waiting reader pauses for this time. It then scans
-/// several new values at once.
+/// How long a waiting reader pauses after it has found no matching event. The pause lets its next
+/// scan handle several new values at once.
 pub(super) const BATCH_DELAY: Duration = Duration::from_millis(10);
 
 impl ValuesService {
-    /// Responds with `text`, which covers the values in `plan`. A long response is refused if it
-    /// gets no memory within `timeout`.
+    /// Returns a response with the values that `plan` selects, formatted by `text`. A long response
+    /// is streamed in pieces, and is refused if no memory becomes free within `timeout`.
     pub(crate) async fn respond_with(
         &self,
         mut text: Text,
@@ -165,8 +165,8 @@ impl ValuesService {
                 let found = text.found();
                 let Ok(piece) = self.learner.piece(&caller, text).await else { return };
                 unsent_position = None;
-                // A piece without a selected event has only the stream's position. Limit their
-                // rate.
+                // A piece without a matching event contains only the stream's position. Limit the
+                // rate of such pieces.
                 if found.is_some() && found == text.found() {
                     if Instant::now() < next_position_at && text.is_whole() {
                         // Keep a copy, because the next piece is produced only after this piece is

@@ -23,7 +23,8 @@ use crate::response::HttpResult;
 /// The default number of values on a page.
 const PAGE_DEFAULT: usize = 1000;
 
-/// How many of the newest values `/deliveries` searches for those that one gateway has written.
+/// `/deliveries` searches this many of the newest values for those that the requested gateway
+/// wrote.
 const DELIVERIES_SEARCHED: u64 = 10_000;
 
 /// The maximum total size of the values that `/deliveries` returns.
@@ -47,9 +48,9 @@ impl ValuesService {
         self.respond_with(Text::page(&plan).in_history(self.learner.history()), plan, timeout).await
     }
 
-    /// Converts the error of a read into an HTTP error, which distinguishes deleted values from
-    /// indices that a restore has skipped. The error names the skipped range, because only a reader
-    /// that stands at its start has missed nothing.
+    /// Converts the error of a read into an HTTP error. If the requested index lies in a gap that a
+    /// restore from a backup has left, the error includes the range of that gap. A reader whose
+    /// next index is the start of the gap then knows that it has missed no value.
     pub(super) fn read_error(&self, error: CallError) -> Problem {
         let CallError::Deleted { from, .. } = error else { return error.into() };
         let history = self.learner.history().map(|history| history.to_string());

@@ -69,8 +69,8 @@ impl Write {
             return Err(value_required());
         }
         check_values(limits, &given)?;
-        // Parse the body again only if it is longer than its values and their punctuation explain.
-        // The usual body has no space for a condition.
+        // Search the body for a condition only if it is long enough to contain one besides the
+        // values and their JSON punctuation. This spares the usual body a second parse.
         let punctuation_bytes = if is_list { r#"{"values":[}"# } else { r#"{"value":"# }.len();
         let explained_bytes =
             punctuation_bytes + given.iter().map(|value| value.get().len() + 1).sum::<usize>();

@@ -135,20 +135,21 @@ pub(super) const WRITE: Needs = Needs::OneOf(&[Permission::Write]);
 pub(super) const ADMINISTER: Needs = Needs::OneOf(&[Permission::Administer]);
 const METRICS: Needs = Needs::OneOf(&[Permission::Read, Permission::Monitor]);
 const ARCHIVE: Needs = Needs::OneOf(&[Permission::Backup, Permission::Administer]);
-/// The permission `read` is enough only until the cluster has users, because a backup then contains
-/// their password hashes. The learner checks that.
+/// The requirement for backups. The permission `read` is enough only until the cluster has users,
+/// because a backup then contains their password hashes. The learner checks that.
 const BACKUP: Needs = Needs::OneOf(&[Permission::Read, Permission::Backup, Permission::Administer]);
 
 // A caller that is limited to key prefixes may use only routes with `Needs::OnKeys`. Their handlers
 // check the keys.
 const READ_KEYS: Needs = Needs::OnKeys(&READ);
 const WRITE_KEYS: Needs = Needs::OnKeys(&WRITE);
-/// For transactions and locks, which both read and write.
+/// The requirement for transactions and locks, which both read and write.
 const READ_AND_WRITE: Needs = Needs::OnKeys(&Needs::AllOf(&[Permission::Read, Permission::Write]));
 const READ_OR_WRITE: Needs = Needs::OnKeys(&Needs::OneOf(&[Permission::Read, Permission::Write]));
-/// For the outcome of a write, which a caller that can only write must be able to query too.
+/// The requirement for querying the outcome of a write, which a write-only caller must meet too.
 const OUTCOME: Needs = READ_OR_WRITE;
-/// For reading users and roles. The handler limits a user to its own entry and its own roles.
+/// The requirement for reading users and roles. The handler limits a user to its own entry and its
+/// own roles.
 const OWN_PERMISSIONS: Needs =
     Needs::OnKeys(&Needs::OneOf(&[Permission::Read, Permission::Write, Permission::Administer]));
 

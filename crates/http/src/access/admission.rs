@@ -12,8 +12,8 @@ use crate::problem::Problem;
 
 const FULL_ACCESS: &[Permission] = &[Permission::Read, Permission::Write, Permission::Administer];
 
-/// The permissions of a certificate from the callers' CA while neither a token file nor the user
-/// table lists callers.
+/// The permissions of any certificate that the callers' CA has issued. They apply only while there
+/// is neither a token file nor a user table with individual permissions.
 const READ_AND_WRITE: &[Permission] = &[Permission::Read, Permission::Write];
 
 /// The result of admitting a request: who the caller is, and what it may do. For a long-running
@@ -68,8 +68,8 @@ pub(super) enum Identity<'a> {
     Token(&'a Account),
     /// An account that was identified by the common name of its certificate.
     Certificate(&'a Account),
-    /// The holder of a certificate from the callers' CA, while neither a token file nor the user
-    /// table lists callers. `name` is the common name.
+    /// The holder of a certificate that the callers' CA has issued, on a node with neither a token
+    /// file nor a user table in force. `name` is the certificate's common name.
     TrustedCertificate {
         name: &'a Arc<str>,
         is_root: bool,

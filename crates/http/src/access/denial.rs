@@ -11,7 +11,7 @@ pub enum Denial {
     NoTls,
     /// No caller has this common name.
     UnknownCertificate(Arc<str>),
-    /// Any other reason.
+    /// The call is refused for any other reason, which the problem describes.
     Other(Problem),
 }
 

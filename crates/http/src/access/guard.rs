@@ -30,8 +30,8 @@ pub struct Guard {
     pub issuers: Option<Issuers>,
     /// The nodes that the configuration lists.
     pub nodes: Vec<ListedNode>,
-    /// The hosts of the machines, if a certificate for the host alone is enough to identify a
-    /// machine. Otherwise empty.
+    /// The host names or addresses of the cluster's machines, if a certificate that names only such
+    /// a host is accepted as a node certificate. Otherwise empty.
     pub hosts: Vec<String>,
     /// The permissions of a node certificate whose node the configuration does not list.
     pub unlisted: UnlistedPermissions,
@@ -45,12 +45,12 @@ pub struct Guard {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum UnlistedPermissions {
-    /// Everything, because such nodes may join.
+    /// The node may make all calls, because unlisted nodes are allowed to join.
     #[default]
     All,
-    /// Only the calls between nodes, because an unlisted machine may still be a member.
+    /// The node may make only the calls between nodes, because its machine may still be a member.
     BetweenNodes,
-    /// Nothing.
+    /// The certificate is not accepted as that of a node.
     Nothing,
 }
 
@@ -321,8 +321,9 @@ impl Guard {
             UnlistedPermissions::BetweenNodes => needs == Needs::Node,
             UnlistedPermissions::Nothing => false,
         };
-        // The callers' CA may be an intermediate below the nodes' CA. So a certificate for a host
-        // alone identifies a machine only if the callers' CA has not issued it.
+        // The callers' CA may be an intermediate of the nodes' CA, so a caller's certificate can
+        // pass as a node's. A certificate that names only a machine's host therefore counts only at
+        // the peer port, or if the callers' CA has not issued it.
         let is_not_from_callers_ca =
             || self.issuers.as_ref().is_some_and(|ca| !ca.issued(certificate));
         certificate.has_names_of_a_node(&self.nodes)
@@ -337,9 +338,9 @@ impl Guard {
         self.nodes.iter().any(|node| certificate.is_of(&node.name))
     }
 
-    /// Returns whether `certificate` names the nodes of a machine that is not listed, such as a
-    /// removed machine. Another machine may have taken over its host, so the host alone must not
-    /// admit it.
+    /// Returns whether `certificate` was issued for the nodes of a machine that the configuration
+    /// does not list, such as a removed machine. Such a certificate must not be accepted for its
+    /// host name, because another machine may now use that host.
     fn names_unlisted_machine(&self, certificate: &Certificate) -> bool {
         let is_not_a_host =
             |name: &str| !self.hosts.iter().any(|host| host.eq_ignore_ascii_case(name));

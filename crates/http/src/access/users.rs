@@ -69,8 +69,9 @@ impl Users {
             let common_name = credential.common_name(name);
             index.by_common_name.extend(common_name.map(|name| (name.to_owned(), *generation)));
         }
-        // The version fails to rise only after a restore. An old login's generation may then belong
-        // to another user, so the cached logins must be dropped.
+        // A new table has a higher version, except after a restore from a backup. After a restore,
+        // the user id (generation) of a cached login may belong to another user, so the cached
+        // logins must be dropped.
         let version = |replica: &Replica| replica.table().map(|table| table.version);
         let is_restored = version(&replica) <= version(&self.replica);
         let logins = if is_restored { Arc::default() } else { self.logins.clone() };

@@ -62,8 +62,8 @@ pub struct Budgets {
     pub log_queue: PerNode,
 }
 
-/// The size of a budget that each node has for itself, so that a node with a slow disk or a slow
-/// peer does not block the other nodes of its process.
+/// The size of a budget that is created separately for each node, so that a node with a slow disk
+/// or a slow peer does not block the other nodes of its process.
 #[derive(Debug)]
 pub struct PerNode {
     bytes_max: usize,

@@ -58,8 +58,9 @@ const REQUESTS_MAX: u32 = 4096;
 /// handler reads them.
 const STREAM_WINDOW_BYTES: u32 = 64 << 10;
 
-/// The flow-control window of a request from a distant caller, for which each window costs a long
-/// round trip. The price is that fewer such bodies can wait for the memory budget.
+/// The flow-control window of a request from a caller with a long round-trip time, whose upload a
+/// small window would slow down. The drawback is that fewer such bodies can wait for the memory
+/// budget at once.
 const DISTANT_STREAM_WINDOW_BYTES: u32 = 1 << 20;
 
 tokio::task_local! {
@@ -67,9 +68,9 @@ tokio::task_local! {
     static WINDOW: u32;
 }
 
-/// Returns how many bytes to reserve for the data of a body of length `bytes` that can arrive
-/// before the current task reads it. The result lies between the default window and this request's
-/// window.
+/// Returns the memory to reserve for a request body of length `bytes` while the current task is not
+/// reading it. The caller can send one flow-control window meanwhile, so the result is `bytes`,
+/// clamped between the default window and this request's window.
 pub(super) fn unread_bytes_max(bytes: usize) -> usize {
     let window = WINDOW.try_with(|window| *window).unwrap_or(STREAM_WINDOW_BYTES);
     let bytes = u32::try_from(bytes).unwrap_or(window).clamp(STREAM_WINDOW_BYTES, window);
@@ -81,9 +82,9 @@ pub(super) fn unread_bytes_max(bytes: usize) -> usize {
 /// could then never finish.
 const CONNECTION_WINDOW_BYTES: u32 = REQUESTS_MAX * STREAM_WINDOW_BYTES;
 
-/// How many requests may arrive together with their cancellation, before the connection's task has
-/// accepted them. Above this limit, `h2` closes the connection. Its default is 20, but a node that
-/// was paused finds thousands.
+/// The maximum number of streams that a caller may open and reset before the connection's task has
+/// accepted them. Above this limit, `h2` closes the connection. The default is 20, but a node that
+/// resumes after a pause finds thousands of such streams.
 const PENDING_RESETS_MAX: usize = 1 << 16;
 
 /// How many streams `h2` may reset because of errors during the life of a connection, before it

@@ -25,8 +25,9 @@ const BATCH_FRAMES_MAX: usize = 1024;
 /// The maximum number of bytes queued for one peer. A single frame may be longer.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
 
-/// The number of bytes that may be queued for a peer even when the budget of all links is used up,
-/// so that a few slow peers do not block the rest. A leader's batches in flight fit, with one more.
+/// The number of bytes that may be queued for a peer even when the shared budget of all links is
+/// used up, so that a few slow peers do not block the rest. This is enough for all batches that a
+/// leader has in flight, plus one.
 const QUEUE_BYTES_MIN: usize = 20 << 20;
 
 /// Frames up to this size are copied together into one write. Larger frames are written without a
@@ -68,7 +69,8 @@ pub(super) struct Connection {
 /// The frames that are queued for a connection.
 struct SendQueue {
     batch: Batch,
-    /// Covers all frames that were queued and not yet written, including their length fields.
+    /// The memory permit for all frames that are queued and not yet written, including their length
+    /// fields.
     permit: OwnedPermit,
     /// The number of frames that a writer has taken, or `None` if no thread is writing.
     writing: Option<usize>,

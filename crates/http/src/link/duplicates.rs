@@ -51,8 +51,8 @@ pub(super) const DUPLICATE_REDIAL_PAUSE: Duration = Duration::from_secs(2);
 /// A duplicate process that has not called for this long is assumed to have stopped.
 const FORGET_AFTER: Duration = Duration::from_secs(7);
 
-/// How often a node's address is checked while a duplicate keeps calling. The address may lead to
-/// the duplicate by now.
+/// While a duplicate process keeps calling, how often to check which process responds at the node's
+/// address. The address may have been reassigned to the duplicate.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The maximum number of competing processes that are remembered for one node id.
@@ -181,7 +181,8 @@ impl DuplicateDetector {
                 .nodes
                 .get_mut(&node)
                 .map_or(Ok(()), |processes| processes.admit(caller, is_listed, now));
-            // Only a doubtful caller wakes the dialler, which then checks the node's address.
+            // Notify the dialler only if it is unclear whether the caller is the real node. The
+            // dialler then checks which process responds at the node's address.
             verdict == Err(Unwelcome::InDoubt)
         });
         verdict
@@ -303,7 +304,8 @@ impl DuplicateDetector {
         drop(changes.wait_for(ProcessTable::is_twin_itself).await);
     }
 
-    /// Returns whether a caller with the id `node` is waiting for the node's address to be checked.
+    /// Returns whether a process that claims the id `node` is not yet known to be either the real
+    /// node or a duplicate.
     pub(super) fn is_in_doubt(&self, node: NodeId) -> bool {
         self.0.table.borrow().nodes.get(&node).is_some_and(Processes::is_in_doubt)
     }

@@ -326,8 +326,8 @@ impl<D: Deliver> InboundLinks<D> {
                 ))
                 .hint(format!("run paxosd versions with the same {VERSION} on all nodes")));
         }
-        // An older release cannot distinguish this duplicate process from the real node, so it must
-        // not get a link.
+        // If this process is itself a duplicate, refuse links from older releases, which cannot
+        // distinguish it from the real node.
         if peer.format < DUPLICATE_DETECTION_FORMAT && self.duplicates.is_twin_itself() {
             return Err(Problem::conflict("Two processes").detail(format!(
                 "another process runs as node {}; correct its address in the configuration",
@@ -522,9 +522,9 @@ impl<D: Deliver> Listener for InboundLinks<D> {
         caller: &ConnectionInfo,
         link_receiver: LinkReceiver,
     ) -> bool {
-        // The nodes of a process may each have their own certificate, so the trunk's certificate
-        // need not cover this link. Refuse without a warning: the dialler then opens another
-        // connection.
+        // The nodes of the calling process may each have their own certificate, so the certificate
+        // of the shared connection may not be valid for this link's node. Refuse without a warning:
+        // the dialler then opens a separate connection.
         let is_covered = |node| self.is_certified(node, caller.secured.as_ref());
         if self.shutdown.is_cancelled() || !super::caller(headers).is_some_and(is_covered) {
             return false;

@@ -42,7 +42,7 @@ pub enum QuotaOwner {
 }
 
 impl QuotaOwner {
-    /// Returns the holder for `caller`, which is connected from the address `from`.
+    /// Returns the quota owner for `caller`, which is connected from the address `from`.
     #[must_use]
     pub fn of(caller: &Caller, from: Option<IpAddr>) -> Self {
         match caller {

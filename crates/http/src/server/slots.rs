@@ -20,8 +20,8 @@ use tokio::time::sleep;
 use super::quota::QuotaOwner;
 use crate::body::{Body, BodyError};
 
-/// One slot in this many is kept free for new callers, as long as there are idle connections to
-/// evict.
+/// The server keeps `1 / FREE_SLOTS_DIVISOR` of its connection slots free for new callers, as long
+/// as there are idle connections to evict.
 const FREE_SLOTS_DIVISOR: usize = 16;
 
 /// The most slots that are kept free.
@@ -31,8 +31,9 @@ const FREE_SLOTS_MAX: usize = 32;
 /// may be on its way. The newest connections get the same time for their first request.
 const GRACE_PERIOD: Duration = Duration::from_millis(200);
 
-/// How many connections above the limit are served, for callers that hold less than half of the
-/// limit. A port with a smaller limit reserves only as many slots as that limit.
+/// How many extra connections a full port still serves. They are reserved for callers that use less
+/// than half of the port's connection limit. If that limit is smaller than this number, the reserve
+/// is reduced to the limit.
 pub const RESERVED_CONNECTIONS: usize = 64;
 
 /// The connection slots of one port. Clones share them.

@@ -36,8 +36,8 @@ pub enum Outdated {
 #[derive(Debug, Clone, Default)]
 pub struct Tls {
     certificates: Arc<watch::Sender<Option<Arc<Certificates>>>>,
-    /// An address, and the host name that the certificate at that address is verified against
-    /// instead.
+    /// An address, and the host name that the certificate at that address must be valid for, in
+    /// place of the address itself.
     alias: Arc<Mutex<Option<(String, String)>>>,
 }
 

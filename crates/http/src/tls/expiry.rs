@@ -17,8 +17,8 @@ const DAYS_MIN: u64 = 30;
 /// renewals happen earlier: cert-manager renews when a third is left.
 const LIFETIME_DIVISOR: u64 = 5;
 
-/// The longest period before its expiry in which a certificate is due, so that a long-lived CA is
-/// not reported for years.
+/// A certificate becomes due for renewal at most this many days before it expires, so that a
+/// long-lived CA is not reported for years.
 const DUE_DAYS_MAX: u64 = 180;
 
 const DAY_S: u64 = 24 * 60 * 60;

@@ -22,12 +22,13 @@ static DAMAGED: Mutex<Option<(u64, Instant)>> = Mutex::new(None);
 /// The checks that a trunk uses. The variants are ordered, and each includes the previous one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::link) enum Checks {
-    /// No checks, because the other end runs paxosd 0.3.0.
+    /// The connection has neither keep-alives nor checksums, because the other end runs paxosd
+    /// 0.3.0.
     #[default]
     Nothing,
     /// ALIVE records detect a silent peer. TLS protects the bytes, so there are no checksums.
     KeepAlive,
-    /// ALIVE records, and a checksum on each record.
+    /// ALIVE records detect a silent peer, and each record has a checksum.
     All,
 }
 

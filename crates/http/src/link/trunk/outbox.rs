@@ -20,7 +20,7 @@ const LINK_SHARE_BYTES: usize = 64 << 10;
 /// shrink while the socket takes longer than this.
 const PIECE_TIME: Duration = Duration::from_millis(20);
 
-/// How often the piece size may be halved. The smallest piece has 4 KiB.
+/// How many times the piece size may be halved. The smallest piece has 4 KiB.
 const HALVINGS_MAX: u32 = 5;
 
 /// The outgoing side of a trunk, without any I/O. [`Outbox::push`] queues a frame, and
@@ -35,7 +35,7 @@ pub(super) struct Outbox {
     urgent: BytesMut,
     long: Option<LongFrame>,
     payload_cache: PayloadCache,
-    /// How often the piece size has been halved.
+    /// How many times the size of the pieces of a long frame has been halved.
     halvings: u32,
 }
 
@@ -45,8 +45,8 @@ struct Queue {
     frames: VecDeque<Parts>,
     /// Charges the `frames` to the node's memory budget.
     permit: OwnedPermit,
-    /// The cost of the frames that have been sent or begun, and for which the receiver has not
-    /// returned credit yet.
+    /// The bytes of the link's flow-control window that are in use: the `window_cost` of the frames
+    /// that were sent, fully or in part, and that the receiver has not credited yet.
     in_window: usize,
 }
 

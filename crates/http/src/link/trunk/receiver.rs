@@ -80,7 +80,8 @@ pub(in crate::link) struct LinkReceiver {
     link: u32,
     arrived: Arc<Mailbox<ReceivedFrames>>,
     replies: Arc<Replies>,
-    /// The cost of the frames that were taken since the last credit.
+    /// The flow-control credit, in bytes, for frames that were consumed but not yet reported to the
+    /// sender.
     taken: usize,
 }
 
@@ -115,8 +116,9 @@ struct Receiver {
     links: BTreeMap<u32, Arc<Mailbox<ReceivedFrames>>>,
     replies: Arc<Replies>,
     progress: Arc<Progress>,
-    /// The maximum cost of the frames queued for a link: its window and the frame that fills it,
-    /// with a margin. A peer that exceeds this is violating flow control.
+    /// The maximum total `window_cost`, in bytes, of the frames queued for a link. It allows for a
+    /// full window, one frame of the maximum size, and a margin. A peer that exceeds this is
+    /// violating flow control.
     cost_max: usize,
 }
 
