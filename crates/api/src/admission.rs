@@ -35,7 +35,7 @@ use super::{audit, options};
 pub(super) const USERS_REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Receives a new `Guard` whenever the tokens, certificates or users change.
-type Guards = watch::Receiver<Arc<Guard>>;
+type GuardReceiver = watch::Receiver<Arc<Guard>>;
 
 /// How a call is protected against a revoked user whom this node's copy of the users still lists.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -54,7 +54,7 @@ enum RevocationCheck {
 /// the request's query canonical. Logs and audits a refusal by the guard.
 pub(super) async fn admit(
     shared: &Shared,
-    guards: &mut Guards,
+    guards: &mut GuardReceiver,
     route @ RouteTarget { needs, endpoint }: RouteTarget,
     request: &mut Request<Incoming>,
 ) -> Result<Admission, Denial> {
@@ -62,9 +62,11 @@ pub(super) async fn admit(
     let mut admission = match authorized {
         Ok(admission) => admission,
         // The rare paths are boxed, so that they do not enlarge the future of every call.
-        Err(denial) => Box::pin(reauthorize(shared, guards, route, request, denial)).await?,
+        Err(denial) => {
+            Box::pin(retry_denied_with_newer_users(shared, guards, route, request, denial)).await?
+        }
     };
-    read_options(shared, endpoint, &admission.caller, request)?;
+    canonicalize_and_check_options(shared, endpoint, &admission.caller, request)?;
     // If the learners refuse a line of an NDJSON stream because the user's permissions have
     // changed, the line is not retried. So update this node's copy of the users before the first
     // line.
@@ -74,8 +76,8 @@ pub(super) async fn admit(
     if matches!(check, RevocationCheck::Confirm | RevocationCheck::ConfirmUnlessStale)
         && !needs.is_open()
     {
-        if shared.access.depends_on_users(&admission) && !check.uses_local_users(request) {
-            match Box::pin(confirm_and_authorize(shared, guards, route, request)).await {
+        if shared.access.depends_on_users(&admission) && !check.skips_users_refresh(request) {
+            match Box::pin(refresh_users_and_authorize(shared, guards, route, request)).await {
                 // Recovery from a lost quorum starts with a snapshot. So a node that is cut off
                 // serves the snapshot as a stale read, with the users that it knows.
                 Err(Denial::Other(problem))
@@ -85,13 +87,13 @@ pub(super) async fn admit(
                 confirmed => admission = confirmed?,
             }
         }
-        admission.is_unchecked = is_unchecked(shared, route, &admission, request);
+        admission.is_unchecked = was_user_check_skipped(shared, route, &admission, request);
     } else if matches!(endpoint, Endpoint::LookUpKeys | Endpoint::ScanRange) {
         // These lookups state which user they are made for (by the user's pass), and only a node is
         // trusted to state that.
         admission.is_unchecked = admission.caller != Caller::Node;
     }
-    refuse_unchecked(shared, &admission)?;
+    refuse_if_user_check_skipped(shared, &admission)?;
     if needs == ADMINISTER && admission.caller != Caller::Anybody {
         let token = if let Caller::Named(name) = &admission.caller {
             name
@@ -134,7 +136,7 @@ const fn revocation_check_of(endpoint: Endpoint) -> RevocationCheck {
 impl RevocationCheck {
     /// Returns whether `request` is authorized by the local copy of the users, without confirming
     /// it.
-    fn uses_local_users(self, request: &Request<Incoming>) -> bool {
+    fn skips_users_refresh(self, request: &Request<Incoming>) -> bool {
         let is_stale = || matches!(is_linearizable(Query::of(request.uri())), Ok(false));
         self == Self::LocalCopy || self == Self::ConfirmUnlessStale && is_stale()
     }
@@ -142,9 +144,9 @@ impl RevocationCheck {
 
 /// Updates this node's copy of the users, and authorizes a refused call again. The caller may be a
 /// new user, or have a new login, that the old copy does not contain.
-async fn reauthorize(
+async fn retry_denied_with_newer_users(
     shared: &Shared,
-    guards: &mut Guards,
+    guards: &mut GuardReceiver,
     route @ RouteTarget { needs, endpoint }: RouteTarget,
     request: &mut Request<Incoming>,
     denial: Denial,
@@ -153,8 +155,8 @@ async fn reauthorize(
     if matches!(denial, Denial::NoTls) || !guard.could_admit(needs, request) {
         return Err(report_denial(shared, route, request, denial).await);
     }
-    if !revocation_check_of(endpoint).uses_local_users(request) {
-        return confirm_and_authorize(shared, guards, route, request).await;
+    if !revocation_check_of(endpoint).skips_users_refresh(request) {
+        return refresh_users_and_authorize(shared, guards, route, request).await;
     }
     // The call must work without a quorum, so wait only briefly. A failed update is an error only
     // if the old copy cannot judge the caller.
@@ -162,17 +164,16 @@ async fn reauthorize(
         confirm_users(shared, guard.unknown_login(request), USERS_REFRESH_TIMEOUT).await;
     let guard = guards.borrow_and_update().clone();
     if guard.table().is_none() || guard.unknown_login(request).is_some() {
-        confirmed
-            .map_err(|error| unconfirmed_users_error(shared, error, route.endpoint, request))?;
+        confirmed.map_err(|error| users_refresh_error(shared, error, route.endpoint, request))?;
     }
-    authorize_or_report(shared, &guard, route, request).await
+    authorize_or_report_denial(shared, &guard, route, request).await
 }
 
 /// Updates this node's copy of the users with every change that has completed so far, and then
 /// authorizes the call.
-async fn confirm_and_authorize(
+async fn refresh_users_and_authorize(
     shared: &Shared,
-    guards: &mut Guards,
+    guards: &mut GuardReceiver,
     route: RouteTarget,
     request: &mut Request<Incoming>,
 ) -> Result<Admission, Denial> {
@@ -182,14 +183,14 @@ async fn confirm_and_authorize(
     let waits_out_outage = matches!(route.endpoint, Endpoint::Etcd(_))
         && !demands_leader(Format::of(request.headers()), request.headers());
     let confirmed = confirm_users_patiently(shared, (login, wait_max), waits_out_outage).await;
-    confirmed.map_err(|error| unconfirmed_users_error(shared, error, route.endpoint, request))?;
+    confirmed.map_err(|error| users_refresh_error(shared, error, route.endpoint, request))?;
     let guard = guards.borrow_and_update().clone();
-    authorize_or_report(shared, &guard, route, request).await
+    authorize_or_report_denial(shared, &guard, route, request).await
 }
 
 /// Returns the error for a call whose users could not be confirmed. A call of etcd's API gets
 /// etcd's own error text, by which clients decide whether to retry, and where.
-fn unconfirmed_users_error(
+fn users_refresh_error(
     shared: &Shared,
     error: CallError,
     endpoint: Endpoint,
@@ -204,7 +205,7 @@ fn unconfirmed_users_error(
 }
 
 /// Makes the final decision with `guard`, and reports a refusal.
-async fn authorize_or_report(
+async fn authorize_or_report_denial(
     shared: &Shared,
     guard: &Guard,
     route: RouteTarget,
@@ -220,7 +221,10 @@ async fn authorize_or_report(
 /// node without `api.users` must not become a way around authentication.
 ///
 /// Repeat this check after a read, because the learner may have learned of `auth enable` meanwhile.
-pub(super) fn refuse_unchecked(shared: &Shared, admission: &Admission) -> Result<(), Problem> {
+pub(super) fn refuse_if_user_check_skipped(
+    shared: &Shared,
+    admission: &Admission,
+) -> Result<(), Problem> {
     let are_enabled = || log_demands_users(shared) || shared.access.guard().are_users_enabled();
     if admission.is_unchecked && are_enabled() {
         Err(refused(Refusal::NotAdmitted))
@@ -232,7 +236,7 @@ pub(super) fn refuse_unchecked(shared: &Shared, admission: &Admission) -> Result
 /// Returns whether the original caller was not checked against the table of users: either this node
 /// runs without `api.users`, or the node that forwards the call to this learner does. A caller from
 /// the token file needs no such check.
-fn is_unchecked(
+fn was_user_check_skipped(
     shared: &Shared,
     RouteTarget { needs, endpoint }: RouteTarget,
     admission: &Admission,
@@ -259,13 +263,13 @@ async fn report_denial(
     }
     // Nodes retry their links and their gossip constantly, which would flood the audit trail.
     if !matches!(endpoint, Endpoint::Peer | Endpoint::Gossip) {
-        audit::refused(&shared.access, route, request, &denial).await;
+        audit::record_denial(&shared.access, route, request, &denial).await;
     }
     denial
 }
 
 /// Makes the query canonical, and rejects options that `endpoint` would ignore (ADR 0050).
-fn read_options(
+fn canonicalize_and_check_options(
     shared: &Shared,
     endpoint: Endpoint,
     caller: &Caller,

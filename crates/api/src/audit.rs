@@ -13,25 +13,26 @@ use paxosd_node::audit::{Line, Origin, quoted};
 use percent_encoding::percent_decode_str;
 
 use super::etcd;
-use super::kv::ONCE;
-use super::response::{HttpResult, counted_status};
-use super::revocation::REVOKED;
+use super::kv::IDEMPOTENT_PATH_PREFIX;
+use super::response::{HttpResult, status_for_metrics};
+use super::revocation::REVOKED_ERROR_TEXT;
 use super::routes::{ADMINISTER, Endpoint, RouteTarget};
 
 /// The audit trail's explanation for a `MemberList` call that was refused for lack of a login.
-const MEMBER_LIST_HINT: &str = "it lists the members without a login; `api.open_member_list: true` \
-                           allows that, for Patroni up to 4.1.0 and `etcdctl --cluster`";
+const ANONYMOUS_MEMBER_LIST_HINT: &str = "\
+    it lists the members without a login; `api.open_member_list: true` allows that, for Patroni \
+    up to 4.1.0 and `etcdctl --cluster`";
 
 /// The audit state of an admitted call. Call `begin` before the handler runs, and `end` after.
-pub(super) struct Audited {
+pub(super) struct AuditedCall {
     /// Who made the call, and by which route.
     pub(super) origin: Origin,
     /// The call's audit entry, which is written when it is dropped. `None` if the call is audited
     /// only when it is refused.
-    line: Option<Box<Line>>,
+    audit_entry: Option<Box<Line>>,
 }
 
-impl Audited {
+impl AuditedCall {
     /// Starts to audit a call. `audits_writes` returns the setting `api.audit_writes`. It is a
     /// closure because most calls do not need to read the configuration.
     pub(super) fn begin<B>(
@@ -57,20 +58,20 @@ impl Audited {
             let appends = matches!(endpoint, Endpoint::Send | Endpoint::Propose);
             (appends && audits_writes()).then_some("write")
         };
-        let mut origin = origin_of(endpoint, admission.caller.clone(), request);
+        let mut origin = audit_origin_of(endpoint, admission.caller.clone(), request);
         let may_be_refused = admission.scope.is_limited()
             || matches!(endpoint, Endpoint::Etcd(Rpc::UserGet | Rpc::RoleGet));
         // The handler records the keys or the user that it acts on in `origin.object`. Allocate
         // that field only if an audit entry may be written.
         origin.object = (action.is_some() || may_be_refused).then(Arc::default);
-        Self { line: action.map(|action| origin.clone().line(action, None)), origin }
+        Self { audit_entry: action.map(|action| origin.clone().line(action, None)), origin }
     }
 
     /// Records the outcome of the call. A call without its own entry is recorded only if the
     /// handler refused it, or if its caller was revoked while it ran.
     pub(super) fn end(self, access: &Access, uri: &Uri, result: &HttpResult) {
-        let status = result.as_ref().map_or_else(Problem::status, counted_status);
-        if let Some(mut line) = self.line {
+        let status = result.as_ref().map_or_else(Problem::status, status_for_metrics);
+        if let Some(mut line) = self.audit_entry {
             let continues_later = |response: &Response<Body>| {
                 response.body().is_stream() || status == StatusCode::ACCEPTED
             };
@@ -83,39 +84,48 @@ impl Audited {
             };
         } else if status == StatusCode::FORBIDDEN {
             let why = "the request goes beyond the caller's permissions or prefixes";
-            access.audit_refusal(Some(self.origin.or_about(object_in(uri))), "call", why);
+            access.audit_refusal(Some(self.origin.or_about(audit_object_in_uri(uri))), "call", why);
         } else if status == StatusCode::UNAUTHORIZED {
-            access.audit_refusal(Some(self.origin.or_about(object_in(uri))), "call", REVOKED);
+            access.audit_refusal(
+                Some(self.origin.or_about(audit_object_in_uri(uri))),
+                "call",
+                REVOKED_ERROR_TEXT,
+            );
         }
     }
 }
 
 /// Records in the audit trail that the guard has refused `request`.
-pub(super) async fn refused(
+pub(super) async fn record_denial(
     access: &Access,
     RouteTarget { needs, endpoint }: RouteTarget,
     request: &mut Request<Incoming>,
     denial: &Denial,
 ) {
-    let origin = origin_of(endpoint, access.guard().caller_of(needs, request), request);
+    let origin = audit_origin_of(endpoint, access.guard().caller_of(needs, request), request);
     let problem = Problem::from(denial.clone());
     let is_member_list_before_login =
         endpoint == Endpoint::Etcd(Rpc::MemberList) && problem.status() == StatusCode::UNAUTHORIZED;
-    let why =
-        if is_member_list_before_login { MEMBER_LIST_HINT.to_owned() } else { problem.to_string() };
+    let why = if is_member_list_before_login {
+        ANONYMOUS_MEMBER_LIST_HINT.to_owned()
+    } else {
+        problem.to_string()
+    };
     // Read the body only if the caller is authenticated.
     let object = match (endpoint, &origin.caller) {
-        (Endpoint::Etcd(rpc), Caller::Named(_)) => etcd::object_in(rpc, request).await,
-        (Endpoint::AddUser, Caller::Named(_)) => etcd::object_in(Rpc::UserAdd, request).await,
-        _ => object_in(request.uri()),
+        (Endpoint::Etcd(rpc), Caller::Named(_)) => etcd::audit_object_in_body(rpc, request).await,
+        (Endpoint::AddUser, Caller::Named(_)) => {
+            etcd::audit_object_in_body(Rpc::UserAdd, request).await
+        }
+        _ => audit_object_in_uri(request.uri()),
     };
     access.audit_refusal(Some(origin.or_about(object)), "call", &why);
 }
 
 /// Returns the user, key or prefix that `uri` names, formatted for the audit trail.
-fn object_in(uri: &Uri) -> Option<String> {
+fn audit_object_in_uri(uri: &Uri) -> Option<String> {
     let after = |route| {
-        let path = uri.path().strip_prefix(ONCE).unwrap_or(uri.path());
+        let path = uri.path().strip_prefix(IDEMPOTENT_PATH_PREFIX).unwrap_or(uri.path());
         let rest = path.strip_prefix(route).filter(|rest| !rest.is_empty())?;
         Some(quoted(&percent_decode_str(rest).collect::<Vec<_>>()))
     };
@@ -125,7 +135,7 @@ fn object_in(uri: &Uri) -> Option<String> {
         .or_else(|| after("/users/").map(|user| format!("user {user}")))
 }
 
-fn origin_of<B>(endpoint: Endpoint, caller: Caller, request: &Request<B>) -> Origin {
+fn audit_origin_of<B>(endpoint: Endpoint, caller: Caller, request: &Request<B>) -> Origin {
     let address = called_from().map(|address| address.to_canonical());
     Origin {
         caller,

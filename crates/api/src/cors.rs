@@ -11,14 +11,14 @@ use hyper::header::{
 use hyper::{Method, Request, Response, StatusCode};
 use paxosd_http::Body;
 
-const METHODS: HeaderValue = HeaderValue::from_static("GET, HEAD, POST, PUT, DELETE");
+const ALLOWED_METHODS: HeaderValue = HeaderValue::from_static("GET, HEAD, POST, PUT, DELETE");
 
 /// The response headers that a page may read, in addition to those that CORS always allows.
-const EXPOSED: HeaderValue =
+const EXPOSED_HEADERS: HeaderValue =
     HeaderValue::from_static("ETag, Retry-After, Paxos-Served-By, Paxos-Progress-Ms");
 
 /// How long a browser may cache the response to a preflight request, in seconds.
-const MAX_AGE_S: u32 = 600;
+const PREFLIGHT_MAX_AGE_S: u32 = 600;
 
 /// The `Origin` header of a request from a website that `api.cors_origins` lists.
 pub(super) struct ListedOrigin(HeaderValue);
@@ -32,7 +32,7 @@ impl ListedOrigin {
 
     /// Returns the response if `request` is a preflight request. A browser sends no token with a
     /// preflight request, so this must run before authorization.
-    pub(super) fn preflight<B>(&self, request: &Request<B>) -> Option<Response<Body>> {
+    pub(super) fn preflight_response<B>(&self, request: &Request<B>) -> Option<Response<Body>> {
         let request_headers = request.headers();
         if request.method() != Method::OPTIONS
             || !request_headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD)
@@ -42,19 +42,19 @@ impl ListedOrigin {
         let mut response = Response::new(Body::empty());
         *response.status_mut() = StatusCode::NO_CONTENT;
         let headers = response.headers_mut();
-        headers.insert(ACCESS_CONTROL_ALLOW_METHODS, METHODS);
-        headers.insert(ACCESS_CONTROL_MAX_AGE, MAX_AGE_S.into());
+        headers.insert(ACCESS_CONTROL_ALLOW_METHODS, ALLOWED_METHODS);
+        headers.insert(ACCESS_CONTROL_MAX_AGE, PREFLIGHT_MAX_AGE_S.into());
         for names in request_headers.get_all(ACCESS_CONTROL_REQUEST_HEADERS) {
             headers.append(ACCESS_CONTROL_ALLOW_HEADERS, names.clone());
         }
-        self.allow(headers);
+        self.add_cors_headers(headers);
         Some(response)
     }
 
     /// Adds the response headers that allow the page to read the response.
-    pub(super) fn allow(&self, headers: &mut HeaderMap) {
+    pub(super) fn add_cors_headers(&self, headers: &mut HeaderMap) {
         headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, self.0.clone());
-        headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, EXPOSED);
+        headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, EXPOSED_HEADERS);
         headers.append(VARY, ORIGIN.into());
     }
 }

@@ -22,7 +22,7 @@ use tracing::{Instrument as _, Span, error_span, info};
 use crate::{App, OtherRoles};
 
 /// The log target of this module. It keeps the name from earlier releases, which `RUST_LOG` uses.
-const TARGET: &str = "paxosd::daemon";
+const LOG_TARGET: &str = "paxosd::daemon";
 
 /// Starts a runtime, and blocks on [`run`] in it.
 ///
@@ -38,7 +38,7 @@ pub fn run_blocking(
     huge_pages: HugePages,
 ) -> anyhow::Result<()> {
     crate::files::raise_limit();
-    let runtime = runtime(&config).context("start the runtime")?;
+    let runtime = build_runtime(&config).context("start the runtime")?;
     runtime.spawn(huge_pages.allow_when_useful());
     let outcome = runtime.block_on(run(config, nodes, log));
     // A read that hangs on a broken disk must not keep the process alive.
@@ -78,7 +78,7 @@ pub async fn run(
         let span = if is_alone {
             Span::none()
         } else {
-            error_span!(target: TARGET, "node", name = %me.name)
+            error_span!(target: LOG_TARGET, "node", name = %me.name)
         };
         let node = (!is_alone).then(|| me.name.clone());
         let failed = Failure { to: failed.clone(), node };
@@ -107,14 +107,14 @@ pub async fn run(
     };
     match outcome {
         Ok(why) => {
-            info!(target: TARGET, why, "stopping");
+            info!(target: LOG_TARGET, why, "stopping");
             let barrier = Arc::new(Barrier::new(neighbours.count()));
             let stopping = started.into_iter().map(|node| {
                 let span = node.span.clone();
                 node.stop(barrier.clone()).instrument(span)
             });
             stopping.collect::<JoinSet<_>>().join_all().await;
-            info!(target: TARGET, "stopped");
+            info!(target: LOG_TARGET, "stopped");
             Ok(())
         }
         // A failed disk allows no orderly shutdown. The process ends, and the next start replays
@@ -125,9 +125,9 @@ pub async fn run(
 
 /// Builds the runtime. With one thread, it is tokio's current-thread runtime, which runs tasks in
 /// the order in which they were woken. A role then handles all newly arrived input as one batch.
-fn runtime(config: &Config) -> std::io::Result<tokio::runtime::Runtime> {
+fn build_runtime(config: &Config) -> std::io::Result<tokio::runtime::Runtime> {
     let threads = config.limits.threads.and_then(|threads| threads.try_into().ok());
-    match threads.unwrap_or_else(workers) {
+    match threads.unwrap_or_else(default_worker_threads) {
         1 => tokio::runtime::Builder::new_current_thread().enable_all().build(),
         workers => {
             tokio::runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build()
@@ -138,10 +138,10 @@ fn runtime(config: &Config) -> std::io::Result<tokio::runtime::Runtime> {
 /// Returns the default of `limits.threads`: half of the processors that this process may use.
 /// Waking a second thread costs more than handling one message, and the machine also runs other
 /// nodes and the kernel's share of the work.
-fn workers() -> usize {
-    const WORKERS_MAX: usize = 8;
+fn default_worker_threads() -> usize {
+    const DEFAULT_WORKER_THREADS_MAX: usize = 8;
     let processors = thread::available_parallelism().map_or(1, usize::from);
-    (processors / 2).clamp(1, WORKERS_MAX)
+    (processors / 2).clamp(1, DEFAULT_WORKER_THREADS_MAX)
 }
 
 /// Starts the nodes concurrently. The first error aborts the others.
@@ -182,9 +182,9 @@ async fn start(
     let peer = config.machine_of(&me.name).and_then(MachineConfig::open_peer_port);
     if let Some(machine) = config.machine_of(&me.name).filter(|_| config.callers.separate) {
         let callers = config.client_urls(machine).first().map(ToString::to_string);
-        info!(target: TARGET, node = %me.name, role = %me.role, callers, peer, "serving");
+        info!(target: LOG_TARGET, node = %me.name, role = %me.role, callers, peer, "serving");
     } else {
-        info!(target: TARGET, node = %me.name, role = %me.role, api, monitor, peer, "serving");
+        info!(target: LOG_TARGET, node = %me.name, role = %me.role, api, monitor, peer, "serving");
     }
     readiness::announce(shared, roles);
     reload::start(shared, reloads);

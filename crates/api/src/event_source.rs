@@ -22,7 +22,7 @@ pub(super) fn is_resumed_watch<B>(request: &Request<B>) -> bool {
 
 /// Replaces a temporary error (5xx or 429) with a stream that ends at once, and tells the browser
 /// to retry in a second. Returns any other response unchanged.
-pub(super) fn error_to_retry(response: Response<Body>) -> Response<Body> {
+pub(super) fn temporary_error_to_retry_stream(response: Response<Body>) -> Response<Body> {
     let status = response.status();
     if !status.is_server_error() && status != StatusCode::TOO_MANY_REQUESTS {
         return response;

@@ -10,15 +10,15 @@ use tracing::warn;
 
 /// Open files that are reserved for the disk, the configuration file, name lookups, listeners,
 /// timers and the log.
-const RESERVED_FILES: usize = 64;
+const FILES_RESERVED_FOR_NON_CONNECTIONS: usize = 64;
 
 /// Open files that are reserved for each other node: a link in each direction, and a second link
 /// while it replaces the first.
-const FILES_PER_PEER: usize = 4;
+const FILES_RESERVED_PER_PEER: usize = 4;
 
 /// Each port gets at least this many connections, however low the limit is. Without any, an
 /// operator could not ask the node what is wrong.
-const CONNECTIONS_MIN: usize = 8;
+const CONNECTIONS_PER_PORT_MIN: usize = 8;
 
 /// One of the two ports of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,12 +46,13 @@ pub fn raise_limit() {
 pub(super) fn connections_max(port: Port, role: Role, peers: usize, local_nodes: usize) -> usize {
     let limit = getrlimit(Resource::Nofile).current;
     let limit = limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
-    port_connections(limit / local_nodes.max(1), port, role, peers)
+    connections_for_file_limit(limit / local_nodes.max(1), port, role, peers)
 }
 
 /// Returns how many connections `port` may have if its node may open `limit` files.
-fn port_connections(limit: usize, port: Port, role: Role, peers: usize) -> usize {
-    let reserved = RESERVED_FILES + FILES_PER_PEER * peers + 2 * REFUSALS_MAX;
+fn connections_for_file_limit(limit: usize, port: Port, role: Role, peers: usize) -> usize {
+    let reserved =
+        FILES_RESERVED_FOR_NON_CONNECTIONS + FILES_RESERVED_PER_PEER * peers + 2 * REFUSALS_MAX;
     let files_per_connection = match role {
         Role::Acceptor => 1,
         // Serving a caller may open a segment, or a connection to another node.
@@ -66,7 +67,7 @@ fn port_connections(limit: usize, port: Port, role: Role, peers: usize) -> usize
         Port::Api => callers - monitor,
         Port::Monitor => monitor,
     };
-    port_connections.max(CONNECTIONS_MIN)
+    port_connections.max(CONNECTIONS_PER_PORT_MIN)
 }
 
 #[cfg(test)]
@@ -77,11 +78,18 @@ mod tests {
     fn callers_of_both_ports_leave_the_files_that_a_node_needs() {
         for role in [Role::Acceptor, Role::Learner, Role::Client, Role::Proposer] {
             for limit in [256, 1024, 4096, 1 << 20] {
-                let [api, monitor] =
-                    [Port::Api, Port::Monitor].map(|it| port_connections(limit, it, role, 9));
-                assert!(monitor >= CONNECTIONS_MIN && api > monitor, "{role} with {limit}");
+                let [api, monitor] = [Port::Api, Port::Monitor]
+                    .map(|it| connections_for_file_limit(limit, it, role, 9));
                 assert!(
-                    api + monitor + RESERVED_FILES + 9 * FILES_PER_PEER + 2 * REFUSALS_MAX <= limit
+                    monitor >= CONNECTIONS_PER_PORT_MIN && api > monitor,
+                    "{role} with {limit}"
+                );
+                assert!(
+                    api + monitor
+                        + FILES_RESERVED_FOR_NON_CONNECTIONS
+                        + 9 * FILES_RESERVED_PER_PEER
+                        + 2 * REFUSALS_MAX
+                        <= limit
                 );
             }
         }
@@ -94,14 +102,23 @@ mod tests {
             let text = testkit::documents::read(&format!("packaging/{unit}"));
             let limit = text.lines().find_map(|line| line.strip_prefix("LimitNOFILE=")).unwrap();
             let each = limit.parse::<usize>().unwrap() / 4;
-            assert!(port_connections(each, Port::Api, Role::Client, 98) >= wanted, "{unit}");
+            assert!(
+                connections_for_file_limit(each, Port::Api, Role::Client, 98) >= wanted,
+                "{unit}"
+            );
         }
     }
 
     #[test]
     fn a_tiny_limit_leaves_a_few_connections() {
-        assert_eq!(port_connections(64, Port::Api, Role::Acceptor, 9), CONNECTIONS_MIN);
-        assert_eq!(port_connections(64, Port::Monitor, Role::Acceptor, 9), CONNECTIONS_MIN);
+        assert_eq!(
+            connections_for_file_limit(64, Port::Api, Role::Acceptor, 9),
+            CONNECTIONS_PER_PORT_MIN
+        );
+        assert_eq!(
+            connections_for_file_limit(64, Port::Monitor, Role::Acceptor, 9),
+            CONNECTIONS_PER_PORT_MIN
+        );
     }
 
     #[test]

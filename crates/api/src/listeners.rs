@@ -8,17 +8,17 @@ use paxosd_node::Shared;
 use tracing::info;
 
 use super::files::Port;
-use super::machine::Audience;
+use super::machine::PortAudience;
 
 /// The open listeners of a node, each with its address, its URL and the service behind it. [`bind`]
 /// opens them, and [`start`](crate::start) serves them.
 #[derive(Debug)]
-pub struct Listeners(pub(super) Vec<((Listener, Place), Url, Destination)>);
+pub struct Listeners(pub(super) Vec<((Listener, BindAddress), Url, ListenerTarget)>);
 
 /// The address at which a listener accepts connections. It is kept so that the listener can be
 /// opened again.
 #[derive(Debug)]
-pub(super) enum Place {
+pub(super) enum BindAddress {
     /// This TCP port on all interfaces.
     Everywhere(u16),
     /// One TCP address.
@@ -29,11 +29,11 @@ pub(super) enum Place {
 
 /// Which nodes a listener serves.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Destination {
+pub(super) enum ListenerTarget {
     /// Only this node.
     Own(Port),
     /// All nodes of the machine. The prefix of a request's path selects the node.
-    Shared(Audience),
+    Shared(PortAudience),
 }
 
 /// Opens the ports of a node. Call this before starting the node, so that a port in use is reported
@@ -45,7 +45,7 @@ pub async fn bind(shared: &Shared) -> anyhow::Result<Listeners> {
     let config = shared.config();
     let host = config.listen_host(&shared.me);
     let mut listeners = Vec::new();
-    for (destination, port, listen_urls) in ports(&config, &shared.me) {
+    for (destination, port, listen_urls) in ports_to_open(&config, &shared.me) {
         let default_url = port.filter(|_| listen_urls.is_empty()).map(|port| Url {
             is_https: config.callers_encrypt(),
             host: host.unwrap_or("::").to_owned(),
@@ -56,9 +56,9 @@ pub async fn bind(shared: &Shared) -> anyhow::Result<Listeners> {
             let is_wildcard =
                 if listen_urls.is_empty() { host.is_none() } else { url.is_wildcard() };
             let place = if is_wildcard {
-                Place::Everywhere(url.port)
+                BindAddress::Everywhere(url.port)
             } else {
-                Place::At(Address::new(&url.host, url.port))
+                BindAddress::At(Address::new(&url.host, url.port))
             };
             let listener = place
                 .open()
@@ -68,10 +68,10 @@ pub async fn bind(shared: &Shared) -> anyhow::Result<Listeners> {
         }
     }
     for path in config.callers.sockets.iter().filter(|_| shared.me.role == Role::Client) {
-        let place = Place::Socket(path.clone());
+        let place = BindAddress::Socket(path.clone());
         let listener = place.open().await.with_context(|| format!("listen at {path}"))?;
         let url = Url { is_https: false, host: "localhost".to_owned(), port: 0 };
-        listeners.push(((listener, place), url, Destination::Shared(Audience::Callers)));
+        listeners.push(((listener, place), url, ListenerTarget::Shared(PortAudience::Callers)));
     }
     let is_guarded = shared.access.guard().is_on() || config.api.users;
     let is_exposed = |(_, url, _): &(_, Url, _)| !url.is_loopback();
@@ -83,16 +83,20 @@ pub async fn bind(shared: &Shared) -> anyhow::Result<Listeners> {
 
 /// Returns the ports of `me`. Each entry has the service behind the port, the port number (`None`
 /// if this node does not open the port), and the configured listen URLs that override the number.
-fn ports<'c>(config: &'c Config, me: &NodeConfig) -> Vec<(Destination, Option<u16>, &'c [String])> {
+fn ports_to_open<'c>(
+    config: &'c Config,
+    me: &NodeConfig,
+) -> Vec<(ListenerTarget, Option<u16>, &'c [String])> {
     let sharing = config.sharing_machine(&me.name);
-    let own = |port, number| (Destination::Own(port), sharing.is_none().then_some(number), &[][..]);
+    let own =
+        |port, number| (ListenerTarget::Own(port), sharing.is_none().then_some(number), &[][..]);
     let monitor = own(Port::Monitor, me.monitor_port);
     if me.role != Role::Client {
         return vec![own(Port::Api, me.api_port), monitor];
     }
     // Treat a client node's API port as shared even without machines, because a later version of
     // the configuration file may list machines.
-    let callers = Destination::Shared(Audience::Callers);
+    let callers = ListenerTarget::Shared(PortAudience::Callers);
     let Some(machine) = config.machine_of(&me.name) else {
         return vec![(callers, Some(me.api_port), &[]), monitor];
     };
@@ -104,19 +108,19 @@ fn ports<'c>(config: &'c Config, me: &NodeConfig) -> Vec<(Destination, Option<u1
         ),
         monitor,
         (
-            Destination::Shared(Audience::Machines),
+            ListenerTarget::Shared(PortAudience::Machines),
             machine.open_peer_port(),
             &machine.peer_listen_urls,
         ),
         (
-            Destination::Shared(Audience::Monitoring),
+            ListenerTarget::Shared(PortAudience::Monitoring),
             machine.monitor_port,
             &machine.monitor_listen_urls,
         ),
     ]
 }
 
-impl Place {
+impl BindAddress {
     pub(super) async fn open(&self) -> anyhow::Result<Listener> {
         Ok(match self {
             Self::Everywhere(port) => Listener::Tcp(paxosd_http::bind_all(*port).await?),
@@ -126,13 +130,13 @@ impl Place {
     }
 }
 
-impl Destination {
+impl ListenerTarget {
     /// Returns the name of the port in error messages.
     const fn name(self) -> &'static str {
         match self {
-            Self::Own(Port::Api) | Self::Shared(Audience::Callers) => "api",
-            Self::Own(Port::Monitor) | Self::Shared(Audience::Monitoring) => "monitor",
-            Self::Shared(Audience::Machines) => "peer",
+            Self::Own(Port::Api) | Self::Shared(PortAudience::Callers) => "api",
+            Self::Own(Port::Monitor) | Self::Shared(PortAudience::Monitoring) => "monitor",
+            Self::Shared(PortAudience::Machines) => "peer",
         }
     }
 }

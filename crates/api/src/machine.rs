@@ -17,10 +17,10 @@ use paxosd_node::Shared;
 use tracing::{Instrument as _, Span};
 
 use super::ports::PortService;
-use super::separate::Separation;
+use super::separate::PortAccessRules;
 
 /// The `Retry-After` time for a request to a node that is still loading its directory.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_AFTER_WHILE_STARTING: Duration = Duration::from_secs(1);
 
 /// The services of a node's API port and monitor port.
 pub(super) struct NodeServices {
@@ -70,7 +70,7 @@ impl OtherRoles {
 
 /// The kind of caller that a shared port is meant for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Audience {
+pub(super) enum PortAudience {
     /// Applications. The port serves the API routes, except those that only nodes may call.
     Callers,
     /// Other machines. The port serves all API routes.
@@ -81,19 +81,19 @@ pub(super) enum Audience {
 
 /// Dispatches the requests of one shared port to the nodes of the machine.
 pub(super) struct MachinePort {
-    pub(super) audience: Audience,
+    pub(super) audience: PortAudience,
     /// The port's own rules, if `callers.separate` is set.
-    pub(super) separation: Option<Separation>,
+    pub(super) access_rules: Option<PortAccessRules>,
     pub(super) shared: Arc<Shared>,
     /// The client node's service, which handles all paths without a role prefix.
-    pub(super) client: Arc<OfCluster<PortService>>,
+    pub(super) client_node_service: Arc<OfCluster<PortService>>,
     pub(super) other_roles: OtherRoles,
 }
 
 impl Service for MachinePort {
     async fn call(self: Arc<Self>, mut request: Request<Incoming>) -> Response<Body> {
         let prefixed = split_role_prefix(request.uri());
-        if let Some(rules) = &self.separation
+        if let Some(rules) = &self.access_rules
             && let Err(problem) =
                 rules.admit(&mut request, prefixed.as_ref().map(|(_, uri)| uri.path()))
         {
@@ -102,26 +102,28 @@ impl Service for MachinePort {
         match prefixed {
             // Boxed, so that the future of a call to the client node need not hold a second
             // service's future.
-            Some((role, uri)) => Box::pin(self.dispatch(role, uri, request)).await,
-            None => self.client.clone().call(request).await,
+            Some((role, uri)) => Box::pin(self.dispatch_to_role(role, uri, request)).await,
+            None => self.client_node_service.clone().call(request).await,
         }
     }
 
     fn tls(&self) -> Tls {
-        self.separation.as_ref().map_or_else(|| self.shared.access.tls(), |rules| rules.tls.clone())
+        self.access_rules
+            .as_ref()
+            .map_or_else(|| self.shared.access.tls(), |rules| rules.tls.clone())
     }
 
     /// A gRPC client keeps calling any server that accepts its connection. So a machine that
     /// refuses callers also refuses HTTP/2, which makes such clients move on.
     fn takes_http2(&self) -> bool {
-        self.audience != Audience::Callers || self.shared.life.refusal().is_none()
+        self.audience != PortAudience::Callers || self.shared.life.refusal().is_none()
     }
 }
 
 impl MachinePort {
     /// Passes `request` to the node with `role`, with `uri` as its path. That node authorizes the
     /// caller itself.
-    async fn dispatch(
+    async fn dispatch_to_role(
         &self,
         role: Role,
         uri: Uri,
@@ -129,9 +131,9 @@ impl MachinePort {
     ) -> Response<Body> {
         let Some(node) = self.other_roles.on_machine_of(&self.shared, role) else {
             if self.shared.config().sharing_machine(&self.shared.me.name).is_none() {
-                return self.client.clone().call(request).await;
+                return self.client_node_service.clone().call(request).await;
             }
-            return Problem::unavailable("This node is starting", RETRY)
+            return Problem::unavailable("This node is starting", RETRY_AFTER_WHILE_STARTING)
                 .detail(format!("the {role} of this machine still reads its directory"))
                 .member("starting", true)
                 .into_response();
@@ -139,11 +141,11 @@ impl MachinePort {
         let is_for_nodes = || node.api.service().is_node_only(request.method(), uri.path());
         let service = match self.audience {
             // Hide the route: the client node responds that the path does not exist.
-            Audience::Callers if is_for_nodes() == Some(true) => {
-                return self.client.clone().call(request).await;
+            PortAudience::Callers if is_for_nodes() == Some(true) => {
+                return self.client_node_service.clone().call(request).await;
             }
-            Audience::Callers | Audience::Machines => &node.api,
-            Audience::Monitoring => &node.monitor,
+            PortAudience::Callers | PortAudience::Machines => &node.api,
+            PortAudience::Monitoring => &node.monitor,
         };
         *request.uri_mut() = uri;
         service.clone().call(request).instrument(node.span.clone()).await

@@ -7,11 +7,11 @@ use paxosd_core::types::Role;
 use paxosd_http::{Missed, Problem};
 use paxosd_survey::Target;
 
-use super::routes::{role_routes, table};
+use super::routes::{build_router, role_routes};
 
 /// Returns the error for a request for which `me` has no route. If another node or port serves the
 /// path, the error's hint gives that URL.
-pub(super) fn problem(
+pub(super) fn no_route_error(
     missed: Missed,
     config: &Config,
     me: &NodeConfig,
@@ -39,8 +39,9 @@ fn node_serving<'c>(
     method: &Method,
     path: &str,
 ) -> Option<&'c NodeConfig> {
-    let has_route =
-        |role| table(role_routes(role)).is_ok_and(|router| router.find(method, path).is_ok());
+    let has_route = |role| {
+        build_router(role_routes(role)).is_ok_and(|router| router.find(method, path).is_ok())
+    };
     if has_route(me.role) {
         return Some(me);
     }
@@ -61,7 +62,7 @@ mod tests {
         let config = Config::parse("cluster.yaml".to_owned(), text, &Env::new()).unwrap();
         let hint = |me: &str, method: Method, path: &str| {
             let me = config.named(me).unwrap();
-            let body = problem(Missed::Path, &config, me, &method, path).to_json();
+            let body = no_route_error(Missed::Path, &config, me, &method, path).to_json();
             let problem: serde_json::Value = serde_json::from_slice(&body).unwrap();
             problem["hint"].as_str().map(str::to_owned)
         };

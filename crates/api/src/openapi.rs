@@ -13,8 +13,8 @@ use paxosd_http::body::json_bytes;
 use paxosd_http::{Body, Needs};
 use serde_json::{Map, Value, json};
 
-use super::kv::ONCE;
-use super::routes::{EVERY_ROLE, Endpoint, MONITOR, Route, role_routes};
+use super::kv::IDEMPOTENT_PATH_PREFIX;
+use super::routes::{Endpoint, MONITOR_ROUTES, ROUTES_OF_EVERY_ROLE, Route, role_routes};
 
 /// The parsed content of `openapi.yaml`.
 static OPENAPI_YAML: LazyLock<Map<String, Value>> = LazyLock::new(|| {
@@ -27,14 +27,14 @@ pub(super) fn serve(config: &Config, me: &NodeConfig) -> Response<Body> {
     let is_machine = me.role == Role::Client && config.machine_of(&me.name).is_some();
     let roles: &[Role] =
         if is_machine { &[Role::Client, Role::Learner, Role::Proposer] } else { &[me.role] };
-    json_bytes(StatusCode::OK, describe(roles).to_string().into())
+    json_bytes(StatusCode::OK, openapi_document(roles).to_string().into())
 }
 
 /// Returns the API description for a port that serves the routes of `roles`.
-fn describe(roles: &[Role]) -> Value {
+fn openapi_document(roles: &[Role]) -> Value {
     let mut paths = Map::new();
-    for route @ (method, path, needs, _) in routes(roles) {
-        let Some(Value::Object(mut operation)) = operation(route) else { continue };
+    for route @ (method, path, needs, _) in public_routes(roles) {
+        let Some(Value::Object(mut operation)) = describe_operation(route) else { continue };
         if needs.is_open() {
             operation.insert("security".to_owned(), json!([]));
         }
@@ -51,9 +51,9 @@ fn describe(roles: &[Role]) -> Value {
     description.into()
 }
 
-fn routes(roles: &[Role]) -> impl Iterator<Item = &'static Route> {
+fn public_routes(roles: &[Role]) -> impl Iterator<Item = &'static Route> {
     let own = roles.iter().copied().flat_map(role_routes);
-    MONITOR.iter().chain(EVERY_ROLE).chain(own).filter(|route| !is_internal(route))
+    MONITOR_ROUTES.iter().chain(ROUTES_OF_EVERY_ROLE).chain(own).filter(|route| !is_internal(route))
 }
 
 /// Returns whether only paxosd's own nodes and commands make this call.
@@ -63,18 +63,18 @@ fn is_internal((_, _, needs, endpoint): &Route) -> bool {
 }
 
 /// Returns the description of one route, or `None` if the route is not documented.
-fn operation((method, path, _, endpoint): &Route) -> Option<Value> {
+fn describe_operation((method, path, _, endpoint): &Route) -> Option<Value> {
     if let Endpoint::Etcd(rpc) = endpoint {
         return (path.starts_with("/v3/") && *rpc != Rpc::Unknown).then(|| etcd_operation(*rpc));
     }
-    let plain = path.strip_prefix(ONCE);
+    let plain = path.strip_prefix(IDEMPOTENT_PATH_PREFIX);
     let item = OPENAPI_YAML.get("paths")?.get(plain.unwrap_or(path).replace('*', ""))?;
     let operation = item.get(method.as_str().to_ascii_lowercase())?.clone();
-    if plain.is_some() { once_variant(operation) } else { Some(operation) }
+    if plain.is_some() { with_required_idempotency_key(operation) } else { Some(operation) }
 }
 
 /// Converts `operation` into its variant below `/once`, which requires an `Idempotency-Key`.
-fn once_variant(mut operation: Value) -> Option<Value> {
+fn with_required_idempotency_key(mut operation: Value) -> Option<Value> {
     for (field, suffix) in [("operationId", "Once"), ("summary", ", safe to retry at any node")] {
         let text = operation.get_mut(field)?;
         *text = format!("{}{suffix}", text.as_str()?).into();
@@ -145,8 +145,9 @@ mod tests {
 
     #[test]
     fn the_description_has_exactly_the_routes_for_callers() {
-        let in_table = routes(&ROLES).map(|it| format!("{} {}", it.0, it.1.replace('*', "")));
-        let mut described = calls(&describe(&ROLES)["paths"]);
+        let in_table =
+            public_routes(&ROLES).map(|it| format!("{} {}", it.0, it.1.replace('*', "")));
+        let mut described = calls(&openapi_document(&ROLES)["paths"]);
         described.extend(calls(&OPENAPI_YAML["paths"]));
         assert!(UNDOCUMENTED.iter().all(|call| described.insert((*call).to_owned())));
         assert_same("crates/api/src/openapi.yaml", &in_table.collect(), &described);
@@ -154,14 +155,14 @@ mod tests {
 
     #[test]
     fn a_port_describes_only_what_it_serves() {
-        let of_client = calls(&describe(&[Role::Client])["paths"]);
+        let of_client = calls(&openapi_document(&[Role::Client])["paths"]);
         assert!(of_client.contains("POST /once/txn"));
         assert!(of_client.contains("PUT /keys/{key}") && !of_client.contains("GET /backup"));
     }
 
     #[test]
     fn every_reference_leads_somewhere() {
-        let description = describe(&ROLES);
+        let description = openapi_document(&ROLES);
         let text = description.to_string();
         let pointers = text.split("\"$ref\":\"#").skip(1).filter_map(|it| it.split('"').next());
         assert!(pointers.clone().count() > 100);

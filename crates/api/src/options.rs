@@ -9,56 +9,61 @@ use hyper::header::{CONTENT_RANGE, IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE}
 use paxosd_core::paxos::state_machine::Outcome;
 use paxosd_http::{Problem, Query};
 
-use super::kv::{Overview, key_in};
+use super::kv::{Overview, key_in_path};
 use super::routes::Endpoint;
 
 // Each of the following constants lists option names, separated by spaces. The names are in lower
 // case, without `_` and `-`. An entry that ends in `=false` matches only a false value.
 
 /// Options that make a write conditional.
-pub(super) const CONDITION: &str = "\
+pub(super) const CONDITION_OPTIONS: &str = "\
     cas prevvalue previndex prevexist prevexists prevrevision revision rev modrevision \
     createrevision createdrevision modifyindex index version etag if ifmatch ifnonematch \
     ifrevision ifversion ifvalue ifabsent ifexists ifnotexists exists absent nx xx expected \
     expectedrevision expectedversion expectedindex compare ifindex overwrite=false replace=false \
     create=false prevrev modrev ifmodrevision modifiedindex iflastindex expectedlastindex";
 /// Options with which Consul takes and releases locks.
-const LOCK: &str = "acquire release session";
+const CONSUL_LOCK_OPTIONS: &str = "acquire release session";
 /// Options that give a key a lifetime.
-const LIFETIME: &str = "ttl ttlms ttls ttlseconds lease leaseid expire expires expiry expiration \
-                        expireat expiresat expirein expiresin ex px maxage lifetime refresh \
-                        expirationttl keeplease keepttl ignorelease ttlsec ttlsecs";
+const LIFETIME_OPTIONS: &str = "\
+    ttl ttlms ttls ttlseconds lease leaseid expire expires expiry expiration expireat expiresat \
+    expirein expiresin ex px maxage lifetime refresh expirationttl keeplease keepttl ignorelease \
+    ttlsec ttlsecs";
 /// Options that address many keys instead of one.
-const MANY_KEYS: &str = "prefix prefixes recurse recursive dir keys separator delimiter rangeend \
-                         fromkey all";
+const MANY_KEYS_OPTIONS: &str = "\
+    prefix prefixes recurse recursive dir keys separator delimiter rangeend fromkey all";
 /// Options that select some of many keys or values.
-const SELECTION: &str = "\
+const SELECTION_OPTIONS: &str = "\
     key keybase64 prefixbase64 start startkey startafter startswith from after \
     since offset skip page cursor continue end endkey to until before limit max \
     count match pattern glob filter";
 /// Options that choose an order, or the end to start from.
-const ORDER: &str = "order orderby sort sortby sortorder sorttarget reverse desc descending last \
-                     tail newest latest";
+const ORDER_OPTIONS: &str = "\
+    order orderby sort sortby sortorder sorttarget reverse desc descending last tail newest \
+    latest";
 /// Options that filter keys by the revision of their creation or last change.
-const REVISION_FILTER: &str = "\
+const REVISION_FILTER_OPTIONS: &str = "\
     minmodrevision maxmodrevision mincreaterevision maxcreaterevision minrevision maxrevision";
 /// Options that select an earlier revision.
-const PAST_REVISION: &str = "revision rev modrevision startrevision fromrevision at asof";
+const PAST_REVISION_OPTIONS: &str = "revision rev modrevision startrevision fromrevision at asof";
 /// Options that make a read wait for a change.
-const WAIT: &str = "wait waitindex index watch";
+const WAIT_OPTIONS: &str = "wait waitindex index watch";
 
-const USE_HEADERS: &str = "send the header If-Match: \"REVISION\", or If-None-Match: * to only \
-                           create a key; POST /txn also compares values";
-const USE_LEASE: &str = "create a lease with POST /leases and {\"ttl\": SECONDS}, and write the \
-                         key with ?lease=ID";
-const USE_TXN: &str = "put conditions, prefixes and leases into the body of POST /txn";
-const USE_WATCH: &str = "GET /watch/keys waits for changes";
-const USE_PAGES: &str = "choose keys with prefix=TEXT, after=KEY, limit=N and folders=true";
-const USE_NAMES: &str = "choose events with key=NAME or prefix=TEXT, and from=INDEX or cursor=";
-const USE_VERSIONS: &str = "choose versions with key=KEY, before=REVISION and limit=N";
+const HINT_USE_IF_MATCH: &str = "\
+    send the header If-Match: \"REVISION\", or If-None-Match: * to only create a key; POST /txn \
+    also compares values";
+const HINT_USE_LEASE: &str = "\
+    create a lease with POST /leases and {\"ttl\": SECONDS}, and write the key with ?lease=ID";
+const HINT_USE_TXN: &str = "put conditions, prefixes and leases into the body of POST /txn";
+const HINT_USE_WATCH: &str = "GET /watch/keys waits for changes";
+const HINT_KEY_PAGE_OPTIONS: &str =
+    "choose keys with prefix=TEXT, after=KEY, limit=N and folders=true";
+const HINT_EVENT_OPTIONS: &str =
+    "choose events with key=NAME or prefix=TEXT, and from=INDEX or cursor=";
+const HINT_HISTORY_OPTIONS: &str = "choose versions with key=KEY, before=REVISION and limit=N";
 
 /// Which query options one call supports, and which it rejects.
-struct Rules {
+struct OptionRules {
     /// The options that the call supports, in their exact spelling. They take precedence over
     /// `rejected`.
     supported: &'static [&'static str],
@@ -67,20 +72,23 @@ struct Rules {
 }
 
 /// The rules that apply to every write, in addition to its own.
-const ANY_WRITE: Rules = Rules {
+const ANY_WRITE_RULES: OptionRules = OptionRules {
     supported: &[],
     rejected: &[("dryrun dry validateonly", "writes have no dry run; read the data first")],
 };
 
-const PUT_KEY: Rules = Rules {
+const PUT_KEY_RULES: OptionRules = OptionRules {
     supported: &["lease"],
     rejected: &[
-        (CONDITION, USE_HEADERS),
-        (REVISION_FILTER, USE_HEADERS),
-        (LOCK, "take a lock by writing a key with ?lease=ID and the header If-None-Match: *"),
-        (LIFETIME, USE_LEASE),
+        (CONDITION_OPTIONS, HINT_USE_IF_MATCH),
+        (REVISION_FILTER_OPTIONS, HINT_USE_IF_MATCH),
         (
-            MANY_KEYS,
+            CONSUL_LOCK_OPTIONS,
+            "take a lock by writing a key with ?lease=ID and the header If-None-Match: *",
+        ),
+        (LIFETIME_OPTIONS, HINT_USE_LEASE),
+        (
+            MANY_KEYS_OPTIONS,
             "this call writes one key, and keys need no directories; POST /txn writes several",
         ),
         ("value", "send the value as the body"),
@@ -88,169 +96,190 @@ const PUT_KEY: Rules = Rules {
     ],
 };
 
-const DELETE_KEY: Rules = Rules {
+const DELETE_KEY_RULES: OptionRules = OptionRules {
     supported: &[],
     rejected: &[
-        (CONDITION, USE_HEADERS),
-        (REVISION_FILTER, USE_HEADERS),
-        ("value", USE_HEADERS),
-        (LOCK, USE_HEADERS),
-        (LIFETIME, "DELETE /leases/ID deletes the keys of a lease; this call deletes at once"),
-        (MANY_KEYS, "DELETE /keys?prefix=TEXT deletes all keys with a prefix"),
+        (CONDITION_OPTIONS, HINT_USE_IF_MATCH),
+        (REVISION_FILTER_OPTIONS, HINT_USE_IF_MATCH),
+        ("value", HINT_USE_IF_MATCH),
+        (CONSUL_LOCK_OPTIONS, HINT_USE_IF_MATCH),
+        (
+            LIFETIME_OPTIONS,
+            "DELETE /leases/ID deletes the keys of a lease; this call deletes at once",
+        ),
+        (MANY_KEYS_OPTIONS, "DELETE /keys?prefix=TEXT deletes all keys with a prefix"),
         ("end endkey to until", "DELETE /keys?prefix=TEXT deletes all keys with a prefix"),
     ],
 };
 
-const DELETE_KEYS: Rules = Rules {
+const DELETE_KEYS_RULES: OptionRules = OptionRules {
     supported: &["prefix"],
     rejected: &[
-        (CONDITION, USE_TXN),
-        (REVISION_FILTER, USE_TXN),
-        (ORDER, USE_TXN),
-        (LIFETIME, "DELETE /leases/ID deletes the keys of a lease; this call deletes at once"),
-        (SELECTION, "this call deletes all keys with prefix=TEXT; POST /txn deletes chosen ones"),
-        ("prefix rangeend fromkey folders separator delimiter value suffix", USE_TXN),
+        (CONDITION_OPTIONS, HINT_USE_TXN),
+        (REVISION_FILTER_OPTIONS, HINT_USE_TXN),
+        (ORDER_OPTIONS, HINT_USE_TXN),
+        (
+            LIFETIME_OPTIONS,
+            "DELETE /leases/ID deletes the keys of a lease; this call deletes at once",
+        ),
+        (
+            SELECTION_OPTIONS,
+            "this call deletes all keys with prefix=TEXT; POST /txn deletes chosen ones",
+        ),
+        ("prefix rangeend fromkey folders separator delimiter value suffix", HINT_USE_TXN),
         ("recursive=false recurse=false", "DELETE /keys/KEY deletes one key"),
     ],
 };
 
-const GET_KEY: Rules = Rules {
+const GET_KEY_RULES: OptionRules = OptionRules {
     supported: &["revision", "raw"],
     rejected: &[
-        (PAST_REVISION, "write revision=N"),
+        (PAST_REVISION_OPTIONS, "write revision=N"),
         ("version", "write revision=N"),
-        (WAIT, USE_WATCH),
-        (MANY_KEYS, "GET /keys?prefix=TEXT lists all keys with a prefix"),
+        (WAIT_OPTIONS, HINT_USE_WATCH),
+        (MANY_KEYS_OPTIONS, "GET /keys?prefix=TEXT lists all keys with a prefix"),
         ("raw", "write raw"),
     ],
 };
 
-const GET_KEYS: Rules = Rules {
+const GET_KEYS_RULES: OptionRules = OptionRules {
     supported: &["prefix", "after", "limit", "revision"],
     rejected: &[
-        (PAST_REVISION, "write revision=N"),
-        (WAIT, USE_WATCH),
-        (SELECTION, USE_PAGES),
-        ("prefix prefixes separator delimiter rangeend fromkey lease suffix value", USE_PAGES),
-        (ORDER, "keys come in the order of their bytes; etcd's API can sort"),
-        (REVISION_FILTER, "etcd's API chooses keys by their revisions"),
+        (PAST_REVISION_OPTIONS, "write revision=N"),
+        (WAIT_OPTIONS, HINT_USE_WATCH),
+        (SELECTION_OPTIONS, HINT_KEY_PAGE_OPTIONS),
+        (
+            "prefix prefixes separator delimiter rangeend fromkey lease suffix value",
+            HINT_KEY_PAGE_OPTIONS,
+        ),
+        (ORDER_OPTIONS, "keys come in the order of their bytes; etcd's API can sort"),
+        (REVISION_FILTER_OPTIONS, "etcd's API chooses keys by their revisions"),
         ("raw", "GET /keys/KEY?raw returns the value of one key; this path has no key"),
     ],
 };
 
-const WATCH_KEYS: Rules = Rules {
+const WATCH_KEYS_RULES: OptionRules = OptionRules {
     supported: &["key", "prefix", "from"],
     rejected: &[
-        (PAST_REVISION, "write from=REVISION, the first revision to get"),
+        (PAST_REVISION_OPTIONS, "write from=REVISION, the first revision to get"),
         ("index waitindex lasteventid", "write from=REVISION, the first revision to get"),
-        (MANY_KEYS, "write key=KEY or prefix=TEXT"),
-        (SELECTION, "choose changes with key=KEY or prefix=TEXT, and from=REVISION"),
+        (MANY_KEYS_OPTIONS, "write key=KEY or prefix=TEXT"),
+        (SELECTION_OPTIONS, "choose changes with key=KEY or prefix=TEXT, and from=REVISION"),
     ],
 };
 
-const TXN: Rules = Rules {
-    supported: &[],
-    rejected: &[(CONDITION, USE_TXN), (LIFETIME, USE_TXN), (MANY_KEYS, USE_TXN)],
-};
-
-const GRANT_LEASE: Rules =
-    Rules { supported: &[], rejected: &[(LIFETIME, "send the body {\"ttl\": SECONDS}")] };
-
-const CHANGE_LEASE: Rules = Rules {
+const TXN_RULES: OptionRules = OptionRules {
     supported: &[],
     rejected: &[
-        (LIFETIME, "a lease keeps its ttl; create another one with POST /leases"),
-        (CONDITION, "calls for a lease have no conditions"),
+        (CONDITION_OPTIONS, HINT_USE_TXN),
+        (LIFETIME_OPTIONS, HINT_USE_TXN),
+        (MANY_KEYS_OPTIONS, HINT_USE_TXN),
     ],
 };
 
-const LEASES: Rules = Rules {
+const GRANT_LEASE_RULES: OptionRules = OptionRules {
+    supported: &[],
+    rejected: &[(LIFETIME_OPTIONS, "send the body {\"ttl\": SECONDS}")],
+};
+
+const CHANGE_LEASE_RULES: OptionRules = OptionRules {
     supported: &[],
     rejected: &[
-        (SELECTION, "GET /store/leases takes prefix=TEXT, after=ID and limit=N"),
+        (LIFETIME_OPTIONS, "a lease keeps its ttl; create another one with POST /leases"),
+        (CONDITION_OPTIONS, "calls for a lease have no conditions"),
+    ],
+};
+
+const LIST_LEASES_RULES: OptionRules = OptionRules {
+    supported: &[],
+    rejected: &[
+        (SELECTION_OPTIONS, "GET /store/leases takes prefix=TEXT, after=ID and limit=N"),
         ("prefix", "GET /store/leases takes prefix=TEXT, after=ID and limit=N"),
     ],
 };
 
-const OVERVIEW: Rules = Rules {
+const STORE_OVERVIEW_RULES: OptionRules = OptionRules {
     supported: &["prefix", "after", "limit"],
     rejected: &[
-        (PAST_REVISION, "this call shows only the present"),
-        (SELECTION, "choose with prefix=TEXT, after= and limit=N"),
+        (PAST_REVISION_OPTIONS, "this call shows only the present"),
+        (SELECTION_OPTIONS, "choose with prefix=TEXT, after= and limit=N"),
         ("prefix name", "choose with prefix=TEXT, after= and limit=N"),
     ],
 };
 
-const HISTORY: Rules = Rules {
+const KEY_HISTORY_RULES: OptionRules = OptionRules {
     supported: &["key", "before", "limit"],
     rejected: &[
-        (PAST_REVISION, USE_VERSIONS),
-        (SELECTION, USE_VERSIONS),
-        (MANY_KEYS, "this call shows one key; GET /watch/keys has the changes of a prefix"),
-        (ORDER, "the newest version comes first"),
+        (PAST_REVISION_OPTIONS, HINT_HISTORY_OPTIONS),
+        (SELECTION_OPTIONS, HINT_HISTORY_OPTIONS),
+        (MANY_KEYS_OPTIONS, "this call shows one key; GET /watch/keys has the changes of a prefix"),
+        (ORDER_OPTIONS, "the newest version comes first"),
     ],
 };
 
-const WHOLE_STORE: Rules = Rules {
+const WHOLE_STORE_RULES: OptionRules = OptionRules {
     supported: &[],
     rejected: &[
-        (MANY_KEYS, "this call always covers all keys"),
-        (PAST_REVISION, "this call takes no revision in its query"),
+        (MANY_KEYS_OPTIONS, "this call always covers all keys"),
+        (PAST_REVISION_OPTIONS, "this call takes no revision in its query"),
     ],
 };
 
-const APPEND: Rules = Rules {
+const APPEND_TO_LIST_RULES: OptionRules = OptionRules {
     supported: &[],
     rejected: &[
         (
-            CONDITION,
+            CONDITION_OPTIONS,
             "POST /txn appends on a condition; the header Idempotency-Key makes a retry safe",
         ),
         ("idempotencykey key requestid", "send Idempotency-Key as a header"),
         ("after before at", "this call appends at the end of the list"),
-        (LIFETIME, "values of the list have no lifetime of their own; keys have leases"),
+        (LIFETIME_OPTIONS, "values of the list have no lifetime of their own; keys have leases"),
     ],
 };
 
-const READ_LIST: Rules = Rules {
+const READ_LIST_RULES: OptionRules = OptionRules {
     supported: &["from", "after", "limit"],
     rejected: &[
-        (SELECTION, "choose values with from=INDEX and limit=N"),
+        (SELECTION_OPTIONS, "choose values with from=INDEX and limit=N"),
         ("index fromindex firstindex nextindex", "choose values with from=INDEX and limit=N"),
-        (ORDER, "values come in the order of the list; choose them with from=INDEX and limit=N"),
-        (PAST_REVISION, "the list has indices, not revisions; write from=INDEX"),
+        (
+            ORDER_OPTIONS,
+            "values come in the order of the list; choose them with from=INDEX and limit=N",
+        ),
+        (PAST_REVISION_OPTIONS, "the list has indices, not revisions; write from=INDEX"),
         ("waitindex watch", "after=INDEX waits for a value, and GET /watch follows the list"),
     ],
 };
 
-const CHANGE_USER: Rules = Rules {
+const CHANGE_USER_RULES: OptionRules = OptionRules {
     supported: &[],
     rejected: &[
-        (LIFETIME, "a user lasts until DELETE /users/NAME revokes it"),
-        (MANY_KEYS, "the body of POST /users has the `prefixes` of one user"),
+        (LIFETIME_OPTIONS, "a user lasts until DELETE /users/NAME revokes it"),
+        (MANY_KEYS_OPTIONS, "the body of POST /users has the `prefixes` of one user"),
     ],
 };
 
-const WATCH_LIST: Rules = Rules {
+const WATCH_LIST_RULES: OptionRules = OptionRules {
     supported: &["from"],
     rejected: &[
-        (SELECTION, "write from=INDEX, the first value to get; the stream has no end"),
+        (SELECTION_OPTIONS, "write from=INDEX, the first value to get; the stream has no end"),
         ("index fromindex waitindex lasteventid", "write from=INDEX, the first value to get"),
-        (ORDER, "write from=INDEX, the first value to get"),
-        (MANY_KEYS, "this call follows the list; GET /watch/keys follows keys"),
-        (PAST_REVISION, "this call follows the list; GET /watch/keys follows keys"),
+        (ORDER_OPTIONS, "write from=INDEX, the first value to get"),
+        (MANY_KEYS_OPTIONS, "this call follows the list; GET /watch/keys follows keys"),
+        (PAST_REVISION_OPTIONS, "this call follows the list; GET /watch/keys follows keys"),
     ],
 };
 
-const EVENTS: Rules = Rules {
+const READ_EVENTS_RULES: OptionRules = OptionRules {
     supported: &["key", "prefix", "from", "cursor", "limit"],
     rejected: &[
-        (SELECTION, USE_NAMES),
-        (MANY_KEYS, USE_NAMES),
-        ("name names fromindex nextindex lasteventid", USE_NAMES),
-        (ORDER, "events come in the order of the list"),
-        (PAST_REVISION, "the list has indices, not revisions; write from=INDEX"),
-        (WAIT, "wait_ms=N waits for an event, and stream=true follows them"),
+        (SELECTION_OPTIONS, HINT_EVENT_OPTIONS),
+        (MANY_KEYS_OPTIONS, HINT_EVENT_OPTIONS),
+        ("name names fromindex nextindex lasteventid", HINT_EVENT_OPTIONS),
+        (ORDER_OPTIONS, "events come in the order of the list"),
+        (PAST_REVISION_OPTIONS, "the list has indices, not revisions; write from=INDEX"),
+        (WAIT_OPTIONS, "wait_ms=N waits for an event, and stream=true follows them"),
     ],
 };
 
@@ -268,46 +297,46 @@ pub(super) fn check<B>(endpoint: Endpoint, request: &Request<B>) -> Result<(), P
     if !is_write {
         return checked;
     }
-    let checked = checked.and_then(|()| ANY_WRITE.check(Query::of(request.uri())));
-    let checked = checked.and_then(|()| check_headers(endpoint, request));
+    let checked = checked.and_then(|()| ANY_WRITE_RULES.check(Query::of(request.uri())));
+    let checked = checked.and_then(|()| reject_ignored_conditional_headers(endpoint, request));
     checked.map_err(|problem| problem.outcome(Outcome::NotApplied))
 }
 
 /// Returns the rules for `endpoint`, or `None` if its options are not checked.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the other calls touch no keys and no values")]
-fn rules_of<B>(endpoint: Endpoint, request: &Request<B>) -> Option<&'static Rules> {
+fn rules_of<B>(endpoint: Endpoint, request: &Request<B>) -> Option<&'static OptionRules> {
     Some(match endpoint {
-        Endpoint::PutKey => &PUT_KEY,
-        Endpoint::DeleteKey => &DELETE_KEY,
-        Endpoint::DeleteKeys => &DELETE_KEYS,
-        Endpoint::Key => &GET_KEY,
-        Endpoint::ReadKeys if !key_in(request.uri()).is_empty() => &GET_KEY,
-        Endpoint::Keys | Endpoint::ReadKeys => &GET_KEYS,
-        Endpoint::KeyEvents => &WATCH_KEYS,
-        Endpoint::Txn => &TXN,
-        Endpoint::GrantLease => &GRANT_LEASE,
-        Endpoint::RenewLease | Endpoint::RevokeLease => &CHANGE_LEASE,
-        Endpoint::Leases => &LEASES,
+        Endpoint::PutKey => &PUT_KEY_RULES,
+        Endpoint::DeleteKey => &DELETE_KEY_RULES,
+        Endpoint::DeleteKeys => &DELETE_KEYS_RULES,
+        Endpoint::Key => &GET_KEY_RULES,
+        Endpoint::ReadKeys if !key_in_path(request.uri()).is_empty() => &GET_KEY_RULES,
+        Endpoint::Keys | Endpoint::ReadKeys => &GET_KEYS_RULES,
+        Endpoint::KeyEvents => &WATCH_KEYS_RULES,
+        Endpoint::Txn => &TXN_RULES,
+        Endpoint::GrantLease => &GRANT_LEASE_RULES,
+        Endpoint::RenewLease | Endpoint::RevokeLease => &CHANGE_LEASE_RULES,
+        Endpoint::Leases => &LIST_LEASES_RULES,
         Endpoint::Overview(Overview::Size)
         | Endpoint::ReadOverview(Overview::Size)
         | Endpoint::Compact
         | Endpoint::RaiseRevision
         | Endpoint::PruneLeases
-        | Endpoint::Backup => &WHOLE_STORE,
+        | Endpoint::Backup => &WHOLE_STORE_RULES,
         Endpoint::Overview(Overview::History) | Endpoint::ReadOverview(Overview::History) => {
-            &HISTORY
+            &KEY_HISTORY_RULES
         }
-        Endpoint::Overview(_) | Endpoint::ReadOverview(_) => &OVERVIEW,
-        Endpoint::AddUser | Endpoint::RevokeUser | Endpoint::RotateToken => &CHANGE_USER,
-        Endpoint::Send | Endpoint::Propose => &APPEND,
-        Endpoint::Read | Endpoint::GetValues => &READ_LIST,
-        Endpoint::Watch | Endpoint::ForwardWatch => &WATCH_LIST,
-        Endpoint::Events => &EVENTS,
+        Endpoint::Overview(_) | Endpoint::ReadOverview(_) => &STORE_OVERVIEW_RULES,
+        Endpoint::AddUser | Endpoint::RevokeUser | Endpoint::RotateToken => &CHANGE_USER_RULES,
+        Endpoint::Send | Endpoint::Propose => &APPEND_TO_LIST_RULES,
+        Endpoint::Read | Endpoint::GetValues => &READ_LIST_RULES,
+        Endpoint::Watch | Endpoint::ForwardWatch => &WATCH_LIST_RULES,
+        Endpoint::Events => &READ_EVENTS_RULES,
         _ => return None,
     })
 }
 
-impl Rules {
+impl OptionRules {
     /// Rejects the first option that `rejected` lists, or a supported option with two different
     /// values.
     fn check(&self, query: Query<'_>) -> Result<(), Problem> {
@@ -328,8 +357,11 @@ impl Rules {
             // Clients of etcd v2 send `dir=false` or an empty `ttl=` to request nothing, so these
             // pass. But for a condition or a selection, as in `prevExist=false`, `false` is a real
             // value.
-            let takes_any_text =
-                || [CONDITION, SELECTION, "prefix suffix value"].into_iter().any(is_listed_in);
+            let takes_any_text = || {
+                [CONDITION_OPTIONS, SELECTION_OPTIONS, "prefix suffix value"]
+                    .into_iter()
+                    .any(is_listed_in)
+            };
             let is_switched_off = value.eq_ignore_ascii_case("false") && !takes_any_text()
                 || value.is_empty() && is_listed_in("ttl");
             let is_false = ["false", "no", "0"].iter().any(|word| value.eq_ignore_ascii_case(word));
@@ -354,7 +386,10 @@ impl Rules {
 
 /// Rejects conditional headers that the call would ignore. Only a write of a single key supports
 /// `If-Match` and `If-None-Match`.
-fn check_headers<B>(endpoint: Endpoint, request: &Request<B>) -> Result<(), Problem> {
+fn reject_ignored_conditional_headers<B>(
+    endpoint: Endpoint,
+    request: &Request<B>,
+) -> Result<(), Problem> {
     let is_single_key = matches!(endpoint, Endpoint::PutKey | Endpoint::DeleteKey);
     let elsewhere = "only PUT and DELETE of one key take it; POST /txn has conditions in its body";
     for (name, is_supported, alternative) in [

@@ -23,22 +23,22 @@ use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 use tracing::{Instrument as _, Span};
 
-use super::admission::{admit, refuse_unchecked};
-use super::audit::Audited;
+use super::admission::{admit, refuse_if_user_check_skipped};
+use super::audit::AuditedCall;
 use super::cors::ListedOrigin;
 use super::files::Port;
-use super::listeners::{Destination, Listeners, Place};
-use super::machine::{Audience, MachinePort, NodeServices, OtherRoles};
-use super::response::{HttpResult, counted_status};
-use super::routes::{ADMINISTER, Endpoint, MONITOR, RouteTarget, api_routes, table};
-use super::separate::Separation;
+use super::listeners::{BindAddress, ListenerTarget, Listeners};
+use super::machine::{MachinePort, NodeServices, OtherRoles, PortAudience};
+use super::response::{HttpResult, status_for_metrics};
+use super::routes::{ADMINISTER, Endpoint, MONITOR_ROUTES, RouteTarget, api_routes, build_router};
+use super::separate::PortAccessRules;
 use super::services::Services;
 use super::{App, etcd, event_source, files, misdirected, release, revocation};
 
 /// How long an idle connection stays open. A request that arrives while the server closes the
 /// connection gets no response, so callers and proxies must close first. nginx and most load
 /// balancers do so after 60 s, Go and Rust clients after 90 s, and others after 120 s.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(125);
+const IDLE_CONNECTION_TIMEOUT: Duration = Duration::from_secs(125);
 
 /// Spawns the tasks that serve `listeners` until the node closes. A node other than a client node
 /// also registers itself in `other_roles`, so that its machine's shared ports reach it.
@@ -75,31 +75,37 @@ pub fn start(
         write_path,
         is_client.then(|| other_roles.clone()),
     );
-    let monitor =
-        service(cluster.ignoring_same_name_clusters(), table(MONITOR.iter())?, None, None);
+    let monitor = service(
+        cluster.ignoring_same_name_clusters(),
+        build_router(MONITOR_ROUTES.iter())?,
+        None,
+        None,
+    );
     for ((listener, place), url, destination) in listeners.0 {
         let port = match destination {
-            Destination::Own(port) => port,
-            Destination::Shared(Audience::Callers | Audience::Machines) => Port::Api,
-            Destination::Shared(Audience::Monitoring) => Port::Monitor,
+            ListenerTarget::Own(port) => port,
+            ListenerTarget::Shared(PortAudience::Callers | PortAudience::Machines) => Port::Api,
+            ListenerTarget::Shared(PortAudience::Monitoring) => Port::Monitor,
         };
         let own = if port == Port::Api { api.clone() } else { monitor.clone() };
         match destination {
-            Destination::Own(_) => spawn(&shared, port, listener, None, own, tracker),
-            Destination::Shared(audience) => {
+            ListenerTarget::Own(_) => {
+                spawn_port_server(&shared, port, listener, None, own, tracker);
+            }
+            ListenerTarget::Shared(audience) => {
                 let other_roles = other_roles.clone();
-                let separation =
-                    Separation::of(&shared.config(), &shared.access, audience, url.is_https);
+                let access_rules =
+                    PortAccessRules::of(&shared.config(), &shared.access, audience, url.is_https);
                 let machine_port = MachinePort {
                     audience,
-                    separation,
+                    access_rules,
                     shared: shared.clone(),
-                    client: own,
+                    client_node_service: own,
                     other_roles,
                 };
                 let is_machine = shared.config().sharing_machine(&shared.me.name).is_some();
-                let place = (is_machine && audience == Audience::Callers).then_some(place);
-                spawn(&shared, port, listener, place, Arc::new(machine_port), tracker);
+                let place = (is_machine && audience == PortAudience::Callers).then_some(place);
+                spawn_port_server(&shared, port, listener, place, Arc::new(machine_port), tracker);
             }
         }
     }
@@ -112,11 +118,11 @@ pub fn start(
 /// Spawns the server for one listener. `place` is the address at which to reopen the listener. It
 /// is given only for a machine's port for callers, which restarts whenever the machine starts or
 /// stops refusing callers.
-fn spawn(
+fn spawn_port_server(
     shared: &Arc<Shared>,
     port: Port,
     listener: Listener,
-    place: Option<Place>,
+    place: Option<BindAddress>,
     service: Arc<impl Service>,
     tracker: &TaskTracker,
 ) {
@@ -125,7 +131,7 @@ fn spawn(
     let number = listener.port();
     let reported_max = shared.ports.add(number, slots.clone());
     let limits = move || {
-        let limits = limits(&node, port);
+        let limits = port_limits(&node, port);
         reported_max.store(limits.connections_max, Ordering::Relaxed);
         limits
     };
@@ -139,18 +145,18 @@ fn spawn(
     };
     let Some(place) = place else { return serve(listener, closing) };
     let shared = shared.clone();
-    let run = async move { release::run_port(&shared, listener, place, serve).await };
+    let run = async move { release::run_callers_port(&shared, listener, place, serve).await };
     tracker.spawn(closing.run_until_cancelled_owned(run).in_current_span());
 }
 
 /// Returns the limits of `port`, from the current configuration and the limit on open files.
-fn limits(shared: &Shared, port: Port) -> ServerLimits {
+fn port_limits(shared: &Shared, port: Port) -> ServerLimits {
     let peers = shared.peers.known().0.len();
     let allowed_by_files =
         files::connections_max(port, shared.me.role, peers, shared.neighbours.count());
     ServerLimits {
         connections_max: shared.config().limits.connections_max.min(allowed_by_files),
-        header_read_timeout: IDLE_TIMEOUT,
+        header_read_timeout: IDLE_CONNECTION_TIMEOUT,
         stall_timeout: Duration::from_secs(30),
         drain_timeout: Duration::from_secs(3),
     }
@@ -158,7 +164,7 @@ fn limits(shared: &Shared, port: Port) -> ServerLimits {
 
 /// Returns whether a call is served even when the port has no connection slot left for its caller.
 /// This applies to probes, to the calls of `paxosd why`, and to administrative calls.
-fn is_urgent(needs: Needs, endpoint: Endpoint, query: Query<'_>) -> bool {
+fn is_exempt_from_connection_limit(needs: Needs, endpoint: Endpoint, query: Query<'_>) -> bool {
     use Endpoint::{Cluster, Health, Livez, Members, Metrics, Readyz, ViewLogs};
     needs == ADMINISTER
         || matches!(endpoint, Health | Livez | Readyz | Metrics | Cluster | Members)
@@ -187,7 +193,7 @@ impl Service for PortService {
         let origin = origin_header
             .and_then(|header| ListedOrigin::of(header, &self.shared.config().api.cors_origins));
         if let Some(listed) = &origin {
-            if let Some(response) = listed.preflight(&request) {
+            if let Some(response) = listed.preflight_response(&request) {
                 return response;
             }
             request.extensions_mut().insert(ListedWebsite);
@@ -203,34 +209,45 @@ impl Service for PortService {
                 {
                     return other.call_boxed(request).await;
                 }
-                let problem =
-                    misdirected::problem(missed, &shared.config(), &shared.me, &method, &path);
+                let problem = misdirected::no_route_error(
+                    missed,
+                    &shared.config(),
+                    &shared.me,
+                    &method,
+                    &path,
+                );
                 ("none", (Err(problem), None))
             }
             Ok(found) => {
-                let route = self.with_configured_needs(*found.endpoint, &request);
+                let route = self.with_configured_permissions(*found.endpoint, &request);
                 let param =
                     ["id", "index", "client", "file"].iter().find_map(|name| found.param(name));
-                let served =
-                    self.serve(route, &uri, param.unwrap_or(""), &mut guards, request).await;
+                let served = self
+                    .authorize_and_handle(route, &uri, param.unwrap_or(""), &mut guards, request)
+                    .await;
                 (route.endpoint.label(), served)
             }
         };
         let mut response = result.unwrap_or_else(Problem::into_response);
         if is_resumed_watch {
-            response = event_source::error_to_retry(response);
+            response = event_source::temporary_error_to_retry_stream(response);
         }
         if uri.query().is_some() && Query::of(&uri).flag("pretty", false).unwrap_or(true) {
             response = pretty(response);
         }
         let mut response = within_budget(response);
         if let Some(admission) = admitted {
-            revocation::guard_stream(&mut response, guards, admission, &self.shared.tracker);
+            revocation::end_stream_when_revoked(
+                &mut response,
+                guards,
+                admission,
+                &self.shared.tracker,
+            );
         }
         if let Some(origin) = origin {
-            origin.allow(response.headers_mut());
+            origin.add_cors_headers(response.headers_mut());
         }
-        self.shared.metrics.request(route, counted_status(&response).as_u16());
+        self.shared.metrics.request(route, status_for_metrics(&response).as_u16());
         response
     }
 
@@ -249,7 +266,7 @@ impl PortService {
     /// Authorizes the caller of `route`, and calls the handler. `param` is the route's path
     /// parameter, or empty. Also returns the admission if the handler ran, so that a streamed
     /// response can be ended when the admission is revoked.
-    async fn serve(
+    async fn authorize_and_handle(
         &self,
         route: RouteTarget,
         uri: &Uri,
@@ -258,7 +275,9 @@ impl PortService {
         mut request: Request<Incoming>,
     ) -> (HttpResult, Option<Admission>) {
         let RouteTarget { needs, endpoint } = route;
-        if let Some(refusal) = release::refusal(&self.shared, route, &request) {
+        if let Some(refusal) =
+            release::error_if_machine_refuses_callers(&self.shared, route, &request)
+        {
             return (refusal, None);
         }
         let is_etcd = matches!(endpoint, Endpoint::Etcd(_));
@@ -271,14 +290,16 @@ impl PortService {
                 let refusal = self.services.etcd().refuse_range(request.headers(), &denial);
                 return (Ok(Box::pin(refusal).await), None);
             }
-            Err(denial) if is_etcd => return (Ok(etcd::refused(request.headers(), &denial)), None),
+            Err(denial) if is_etcd => {
+                return (Ok(etcd::denied_call_response(request.headers(), &denial)), None);
+            }
             Err(denial) => return (Err(denial.into()), None),
         };
         // The caller is known now, so the connection can be counted against its share of the port.
         if let Some(claim) = request.extensions().get::<Claim>()
             && let Some(refusal) =
                 claim.charge_or_refuse((!needs.is_open()).then_some(&admission.caller))
-            && !is_urgent(needs, endpoint, Query::of(request.uri()))
+            && !is_exempt_from_connection_limit(needs, endpoint, Query::of(request.uri()))
         {
             return (Ok(refusal), None);
         }
@@ -288,20 +309,25 @@ impl PortService {
         }
         let format = is_etcd.then(|| etcd::Format::of(request.headers()));
         let audits_writes = || self.shared.config().api.audit_writes;
-        let audited = Audited::begin(route, &admission, &request, audits_writes);
+        let audited = AuditedCall::begin(route, &admission, &request, audits_writes);
         let call = self.services.call(endpoint, param, self.write_path, &admission, request);
         let result = tokio::select! {
             biased;
             result = Origin::within(Some(audited.origin.clone()), call) => result,
-            () = revocation::grace_expired(guards, &admission) => {
-                format.map(etcd::revoked).ok_or_else(|| revocation::problem(&audited.origin.method))
+            () = revocation::until_revoked_call_must_abort(guards, &admission) => {
+                format
+                    .map(etcd::revoked_caller_response)
+                    .ok_or_else(|| revocation::revoked_call_error(&audited.origin.method))
             }
         };
         // Authentication may have been enabled while a read ran. A write is not checked again,
         // because it may have been applied.
         let is_read = needs == Needs::Node || audited.origin.method.is_safe();
-        let result =
-            if is_read { refuse_unchecked(&self.shared, &admission).and(result) } else { result };
+        let result = if is_read {
+            refuse_if_user_check_skipped(&self.shared, &admission).and(result)
+        } else {
+            result
+        };
         audited.end(&self.shared.access, uri, &result);
         (result, Some(admission))
     }
@@ -318,7 +344,7 @@ impl PortService {
     /// Returns `route` with the permissions that the current settings require.
     /// `api.open_member_list` opens `MemberList`, and `callers.separate` opens `/metrics` on the
     /// ports for callers.
-    fn with_configured_needs(
+    fn with_configured_permissions(
         &self,
         route: RouteTarget,
         request: &Request<Incoming>,
@@ -342,6 +368,6 @@ mod tests {
         let config = paxosd_config::Config::load(&shipped, &paxosd_config::Env::new()).unwrap();
         let ours = paxosd_node::start::client_limits(&config).idle_timeout;
         // An older node closes after 60 s.
-        assert!(ours < Duration::from_secs(60) && ours < IDLE_TIMEOUT);
+        assert!(ours < Duration::from_secs(60) && ours < IDLE_CONNECTION_TIMEOUT);
     }
 }

@@ -16,22 +16,22 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use super::etcd::Format;
-use super::listeners::Place;
+use super::listeners::BindAddress;
 use super::response::HttpResult;
 use super::routes::{Endpoint, RouteTarget};
 
 /// The `Retry-After` time for rejected calls, and the pause between attempts to reopen a port.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Runs a machine's port for callers until the node closes. `serve` starts a server that stops when
 /// its token is cancelled.
 ///
 /// Whenever the machine starts or stops refusing callers, a new server replaces the old one. This
 /// closes the old server's connections and streams.
-pub(super) async fn run_port(
+pub(super) async fn run_callers_port(
     shared: &Shared,
     listener: Listener,
-    place: Place,
+    place: BindAddress,
     serve: impl Fn(Listener, CancellationToken),
 ) {
     let mut open = Some(listener);
@@ -45,7 +45,7 @@ pub(super) async fn run_port(
         } else {
             let listener = match open.take() {
                 Some(listener) => listener,
-                None => reopen(&place).await,
+                None => reopen_with_retries(&place).await,
             };
             open = listener.try_clone().ok();
             serve(listener, stop_server.clone());
@@ -56,13 +56,13 @@ pub(super) async fn run_port(
 }
 
 /// Opens the listener at `place`, and retries until that succeeds.
-async fn reopen(place: &Place) -> Listener {
+async fn reopen_with_retries(place: &BindAddress) -> Listener {
     loop {
         match place.open().await {
             Ok(listener) => return listener,
             Err(error) => warn!("cannot open the port for callers again: {error:#}"),
         }
-        sleep(RETRY).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 
@@ -72,7 +72,7 @@ async fn reopen(place: &Place) -> Listener {
 /// serves membership changes and leader transfers, because its proposer may still be the leader if
 /// the cluster has no member table.
 #[rustfmt::skip]
-pub(super) fn refusal(
+pub(super) fn error_if_machine_refuses_callers(
     shared: &Shared,
     RouteTarget { needs, endpoint }: RouteTarget,
     request: &Request<Incoming>,
@@ -92,7 +92,7 @@ pub(super) fn refusal(
     } else if matches!(endpoint, E::Etcd(_)) {
         Some(Ok(Format::of(request.headers()).error_response(&Error::unavailable(why))))
     } else {
-        let problem = Problem::unavailable("This machine is not listed", RETRY).detail(why);
+        let problem = Problem::unavailable("This machine is not listed", RETRY_DELAY).detail(why);
         Some(Err(problem.outcome(Outcome::NotApplied).hint("call another machine")))
     }
 }

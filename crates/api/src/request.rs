@@ -16,13 +16,13 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 /// How long a body may take to arrive.
-const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+const BODY_READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The longest timeout that a caller can request. A longer one is probably in the wrong unit.
-const TIMEOUT_MS_MAX: u64 = 3_600_000;
+const REQUESTED_TIMEOUT_MS_MAX: u64 = 3_600_000;
 
 /// Reads the body of a request that must be declared as JSON, up to `limits.request_bytes`.
-pub(super) async fn json_body(
+pub(super) async fn read_json_body(
     config: &Config,
     request: &mut Request<Incoming>,
 ) -> Result<Bytes, Problem> {
@@ -31,7 +31,7 @@ pub(super) async fn json_body(
 }
 
 /// Reads the body of a request with any content type, up to `limits.request_bytes`.
-pub(super) async fn raw_body(
+pub(super) async fn read_raw_body(
     config: &Config,
     request: &mut Request<Incoming>,
 ) -> Result<Bytes, Problem> {
@@ -40,7 +40,7 @@ pub(super) async fn raw_body(
 }
 
 /// Reads the body of a call from another node, which may be larger than a caller's.
-pub(super) async fn node_body(
+pub(super) async fn read_node_call_body(
     config: &Config,
     request: &mut Request<Incoming>,
 ) -> Result<Bytes, Problem> {
@@ -48,7 +48,7 @@ pub(super) async fn node_body(
     let limit = BodyLimit {
         name: "limits.frame_bytes_max",
         bytes_max: node_call_bytes_max(config),
-        read_timeout: BODY_TIMEOUT,
+        read_timeout: BODY_READ_TIMEOUT,
     };
     read(request, &limit).await
 }
@@ -57,7 +57,7 @@ const fn body_limit(config: &Config) -> BodyLimit {
     BodyLimit {
         name: "limits.request_bytes",
         bytes_max: config.limits.request_bytes,
-        read_timeout: BODY_TIMEOUT,
+        read_timeout: BODY_READ_TIMEOUT,
     }
 }
 
@@ -94,7 +94,7 @@ pub(super) fn parse_request_id(id: &str) -> Result<CommandId, Problem> {
 
 /// Returns the error for a request without a required field. Older callers compare the `error`
 /// text, so it must not change.
-pub(super) fn missing_information(what: &str) -> Problem {
+pub(super) fn missing_field_error(what: &str) -> Problem {
     Problem::bad_request("Missing required information").detail(format!("`{what}` is missing"))
 }
 
@@ -156,9 +156,10 @@ pub(super) fn timeout_of(config: &Config, query: Query<'_>) -> Result<Duration, 
     Ok(timeout_or_default(millis_option(query, "timeout_ms")?, config.client.timeout_ms))
 }
 
-/// Returns the requested timeout or the default, limited to between 1 ms and [`TIMEOUT_MS_MAX`].
+/// Returns the requested timeout or the default, limited to between 1 ms and
+/// [`REQUESTED_TIMEOUT_MS_MAX`].
 pub(super) fn timeout_or_default(requested_ms: Option<u64>, default_ms: u64) -> Duration {
-    Duration::from_millis(requested_ms.unwrap_or(default_ms).clamp(1, TIMEOUT_MS_MAX))
+    Duration::from_millis(requested_ms.unwrap_or(default_ms).clamp(1, REQUESTED_TIMEOUT_MS_MAX))
 }
 
 #[cfg(test)]

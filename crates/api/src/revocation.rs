@@ -19,14 +19,14 @@ use tokio_util::task::TaskTracker;
 
 /// How long a running call may continue after its caller was revoked. Most writes finish within
 /// this time, so their outcome is not left unknown.
-const GRACE: Duration = Duration::from_secs(1);
+const TIME_TO_FINISH_AFTER_REVOCATION: Duration = Duration::from_secs(1);
 
 /// The error text for a call or stream that ends because its caller was revoked.
-pub(super) const REVOKED: &str = "the permissions of the caller have changed";
+pub(super) const REVOKED_ERROR_TEXT: &str = "the permissions of the caller have changed";
 
 /// Completes when a new guard no longer allows `admission`. Only future changes are checked, so the
 /// caller must already have checked `admission` against the last value that `guards` has seen.
-async fn revoked(guards: &mut watch::Receiver<Arc<Guard>>, admission: &Admission) {
+async fn until_revoked(guards: &mut watch::Receiver<Arc<Guard>>, admission: &Admission) {
     if admission.is_lasting() {
         return pending().await;
     }
@@ -42,25 +42,28 @@ async fn revoked(guards: &mut watch::Receiver<Arc<Guard>>, admission: &Admission
     pending::<()>().await;
 }
 
-/// Completes [`GRACE`] after `admission` was revoked. A call that is still running then must be
-/// aborted.
-pub(super) async fn grace_expired(guards: &mut watch::Receiver<Arc<Guard>>, admission: &Admission) {
-    revoked(guards, admission).await;
+/// Completes [`TIME_TO_FINISH_AFTER_REVOCATION`] after `admission` was revoked. A call that is
+/// still running then must be aborted.
+pub(super) async fn until_revoked_call_must_abort(
+    guards: &mut watch::Receiver<Arc<Guard>>,
+    admission: &Admission,
+) {
+    until_revoked(guards, admission).await;
     // Boxed, so that the timer does not enlarge the future of every call.
-    Box::pin(sleep(GRACE)).await;
+    Box::pin(sleep(TIME_TO_FINISH_AFTER_REVOCATION)).await;
 }
 
 /// Returns the error for a call that was aborted: 503 for a read, or 504 for a write, whose outcome
 /// is unknown.
-pub(super) fn problem(method: &Method) -> Problem {
+pub(super) fn revoked_call_error(method: &Method) -> Problem {
     if method.is_safe() {
-        return Problem::unavailable("Rights changed", RETRY).detail(REVOKED);
+        return Problem::unavailable("Rights changed", RETRY).detail(REVOKED_ERROR_TEXT);
     }
-    Problem::gateway_timeout("The outcome is unknown").detail(REVOKED)
+    Problem::gateway_timeout("The outcome is unknown").detail(REVOKED_ERROR_TEXT)
 }
 
 /// If `response` is a stream, ends it when `admission` is no longer valid.
-pub(super) fn guard_stream(
+pub(super) fn end_stream_when_revoked(
     response: &mut Response<Body>,
     mut guards: watch::Receiver<Arc<Guard>>,
     admission: Admission,
@@ -72,11 +75,11 @@ pub(super) fn guard_stream(
     let is_grpc = grpc::is_declared(response.headers());
     let (interrupter, disconnected) = response.body_mut().interrupter();
     tracker.spawn(disconnected.run_until_cancelled_owned(async move {
-        revoked(&mut guards, &admission).await;
+        until_revoked(&mut guards, &admission).await;
         interrupter.end(if is_grpc {
-            Ok(grpc::failure(Code::Unavailable.number(), REVOKED))
+            Ok(grpc::failure(Code::Unavailable.number(), REVOKED_ERROR_TEXT))
         } else {
-            Err(BodyError::Abandoned(REVOKED.to_owned()))
+            Err(BodyError::Abandoned(REVOKED_ERROR_TEXT.to_owned()))
         });
     }));
 }

@@ -9,14 +9,14 @@ use paxosd_http::tls::Secured;
 use paxosd_http::{Problem, Tls, grpc};
 use paxosd_node::access::Access;
 
-use super::machine::Audience;
+use super::machine::PortAudience;
 
 /// The only paths that a monitoring port serves. The port may be open to anyone, so it must not
 /// reveal keys or values.
-const PROBES: [&str; 4] = ["/health", "/livez", "/readyz", "/metrics"];
+const PROBE_PATHS: [&str; 4] = ["/health", "/livez", "/readyz", "/metrics"];
 
 /// The TLS settings and the access rules of one listener.
-pub(super) struct Separation {
+pub(super) struct PortAccessRules {
     pub(super) tls: Tls,
     /// Added to each request, so that the guard knows at which kind of port it arrived.
     port: SeparatePort,
@@ -31,32 +31,32 @@ enum ServedCalls {
     All,
     /// All calls except etcd's JSON gateway. etcd's API is then served only over gRPC.
     NoJsonGateway,
-    /// Only the paths in [`PROBES`].
+    /// Only the paths in [`PROBE_PATHS`].
     Probes,
 }
 
-impl Separation {
+impl PortAccessRules {
     /// Returns the rules for a listener, or `None` if `callers.separate` is off and all ports have
     /// the same rules.
     pub(super) fn of(
         config: &Config,
         access: &Access,
-        audience: Audience,
+        audience: PortAudience,
         is_https: bool,
     ) -> Option<Self> {
         let callers = &config.callers;
         let of_callers = SeparatePort::Callers { common_names: callers.common_names };
         let (port, tls, needs_tls) = match (audience, is_https) {
             // On the peer port, the guard enforces TLS itself.
-            (Audience::Machines, _) => (SeparatePort::Peers, access.tls(), false),
+            (PortAudience::Machines, _) => (SeparatePort::Peers, access.tls(), false),
             (_, true) => (of_callers, access.callers_tls.clone(), true),
             (_, false) => (of_callers, Tls::default(), false),
         };
         let needs_certificate = needs_tls && !callers.ca_file.is_empty();
         let served_calls = match audience {
-            Audience::Monitoring => ServedCalls::Probes,
-            Audience::Callers if callers.only_grpc => ServedCalls::NoJsonGateway,
-            Audience::Callers | Audience::Machines => ServedCalls::All,
+            PortAudience::Monitoring => ServedCalls::Probes,
+            PortAudience::Callers if callers.only_grpc => ServedCalls::NoJsonGateway,
+            PortAudience::Callers | PortAudience::Machines => ServedCalls::All,
         };
         callers.separate.then_some(Self { tls, port, needs_tls, needs_certificate, served_calls })
     }
@@ -85,9 +85,9 @@ impl Separation {
             return Err(Problem::forbidden("Not allowed")
                 .detail("this port serves etcd's API only over gRPC"));
         }
-        if self.served_calls == ServedCalls::Probes && !PROBES.contains(&path) {
+        if self.served_calls == ServedCalls::Probes && !PROBE_PATHS.contains(&path) {
             return Err(Problem::forbidden("Not allowed")
-                .detail(format!("this port serves only {}", PROBES.join(", "))));
+                .detail(format!("this port serves only {}", PROBE_PATHS.join(", "))));
         }
         request.extensions_mut().insert(self.port);
         Ok(())

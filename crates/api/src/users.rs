@@ -22,12 +22,12 @@ use serde_json::{Value, json};
 
 use super::admission::USERS_REFRESH_TIMEOUT;
 use super::kv::prefixes_of;
-use super::request::json_body;
+use super::request::read_json_body;
 use super::response::HttpResult;
 
 /// The maximum number of key prefixes of a new user. Each of the user's requests that involves a
 /// lease carries all prefixes in the log.
-const PREFIXES_MAX: usize = 1000;
+const PREFIXES_PER_USER_MAX: usize = 1000;
 
 /// Serves the users on a client node.
 #[derive(Debug, Clone)]
@@ -39,7 +39,7 @@ pub(super) struct UsersService {
 /// The body of `POST /users/{id}/token`. It must have exactly one of the two fields.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Rotation {
+struct TokenRotationBody {
     /// Starts a rotation: the hash of the new token. Both tokens are valid until it finishes.
     sha256: Option<String>,
     /// Finishes the rotation, which invalidates the old token.
@@ -83,7 +83,7 @@ impl UsersService {
 
     /// Handles `GET /users`: lists the users in the log, and the names in the token file.
     pub(super) async fn list(&self) -> HttpResult {
-        let guard = self.confirmed_guard().await?;
+        let guard = self.guard_with_fresh_users().await?;
         let all = |table: &Table| {
             table.users.iter().map(|user| user_json(table, user)).collect::<Value>()
         };
@@ -102,11 +102,13 @@ impl UsersService {
         caller: &Admission,
         mut request: Request<Incoming>,
     ) -> HttpResult {
-        let entry: Entry = parse_json(&json_body(&self.shared.config(), &mut request).await?)?;
+        let entry: Entry = parse_json(&read_json_body(&self.shared.config(), &mut request).await?)?;
         let name = entry.name.clone();
         let wrong = |why| Problem::bad_request("Bad user").detail(why);
-        if entry.prefixes.iter().chain(&entry.read_prefixes).flatten().count() > PREFIXES_MAX {
-            return Err(wrong(format!("a user can have at most {PREFIXES_MAX} prefixes")));
+        if entry.prefixes.iter().chain(&entry.read_prefixes).flatten().count()
+            > PREFIXES_PER_USER_MAX
+        {
+            return Err(wrong(format!("a user can have at most {PREFIXES_PER_USER_MAX} prefixes")));
         }
         let edit = entry.into_edit().map_err(|error| wrong(error.to_string()))?;
         if self.is_in_token_file(&name) {
@@ -131,15 +133,15 @@ impl UsersService {
     }
 
     /// Handles `POST /users/{id}/token`: starts or finishes the rotation of a user's token.
-    pub(super) async fn rotate(
+    pub(super) async fn rotate_token(
         &self,
         caller: &Admission,
         name: &str,
         mut request: Request<Incoming>,
     ) -> HttpResult {
         let name = percent_decode_str(name).decode_utf8_lossy();
-        let Rotation { sha256, finish } =
-            parse_json(&json_body(&self.shared.config(), &mut request).await?)?;
+        let TokenRotationBody { sha256, finish } =
+            parse_json(&read_json_body(&self.shared.config(), &mut request).await?)?;
         let new = match (sha256.as_deref().map(Entry::parse_hash), finish) {
             (Some(new @ Some(_)), false) => new,
             (None, true) => None,
@@ -148,7 +150,7 @@ impl UsersService {
                 return Err(Problem::bad_request("Bad user").detail(why));
             }
         };
-        let edited = if new.is_some() && self.has_older_client().await {
+        let edited = if new.is_some() && self.may_have_client_without_rotation().await {
             Err(UsersError::OldFormat)
         } else {
             self.edit(caller, Edit::Rotate(name.to_string(), new)).await
@@ -171,7 +173,7 @@ impl UsersService {
 
     /// Returns whether some client node may be too old to read a user with two tokens. The format
     /// version cannot show this, because it rises without waiting for client nodes.
-    async fn has_older_client(&self) -> bool {
+    async fn may_have_client_without_rotation(&self) -> bool {
         // `None` if the node does not respond.
         let is_older = async |to: Address| {
             let reply =
@@ -207,7 +209,7 @@ impl UsersService {
     }
 
     /// Returns the guard, once it reflects every change of the users that was confirmed before.
-    pub(super) async fn confirmed_guard(&self) -> Result<Arc<Guard>, UsersError> {
+    pub(super) async fn guard_with_fresh_users(&self) -> Result<Arc<Guard>, UsersError> {
         check_users_supported(&self.shared.access)?;
         self.kv.confirm_users().await?;
         Ok(self.shared.access.guard())
@@ -221,7 +223,7 @@ impl UsersService {
         edit: Edit,
     ) -> Result<Revision, UsersError> {
         check_users_supported(&self.shared.access)?;
-        if edit == Edit::Enable(true) && !self.confirmed_guard().await?.are_users_enabled() {
+        if edit == Edit::Enable(true) && !self.guard_with_fresh_users().await?.are_users_enabled() {
             self.check_all_support_users().await?;
         }
         let change = Change::Users(Box::new(edit));
@@ -297,7 +299,7 @@ impl UsersService {
 
 /// Handles `GET /peer/users`, which another node calls before it enables authentication. Fails
 /// unless this node runs with `api.users`.
-pub(super) async fn report_support(shared: &Shared) -> HttpResult {
+pub(super) async fn report_users_support(shared: &Shared) -> HttpResult {
     check_users_supported(&shared.access)?;
     // Refresh the user table now, so that token-file callers are ready when auth is enabled.
     confirm_users(shared, None, USERS_REFRESH_TIMEOUT).await.ok();

@@ -52,7 +52,7 @@ impl Address {
     /// # Errors
     /// When the name does not resolve, or no address accepts.
     pub async fn connect(&self, time_limit: Duration) -> io::Result<TcpStream> {
-        connect(&self.resolve().await?, time_limit).await
+        connect_to_first_reachable(&self.resolve().await?, time_limit).await
     }
 }
 
@@ -60,7 +60,7 @@ impl Address {
 ///
 /// Each address but the last gets only a share of `time_limit`. An address may never respond, as
 /// happens when a router drops IPv6, and there must be time left for the next address.
-pub(crate) async fn connect(
+pub(crate) async fn connect_to_first_reachable(
     addresses: &[SocketAddr],
     time_limit: Duration,
 ) -> io::Result<TcpStream> {
@@ -128,7 +128,8 @@ mod tests {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let after = Duration::from_secs(1);
-        let dialled = timeout(after, connect(&[silent_address, address], after)).await;
+        let dialled =
+            timeout(after, connect_to_first_reachable(&[silent_address, address], after)).await;
         assert_eq!(dialled.unwrap().unwrap().peer_addr().unwrap(), address);
     }
 

@@ -28,7 +28,7 @@ use super::tls::{Secured, Tls};
 pub const PATH: &str = "/peer/watches";
 
 /// The value of the `Upgrade` header for a [`Duplex`] connection.
-const PROTOCOL: HeaderValue = HeaderValue::from_static("paxosd-watches/1");
+const UPGRADE_PROTOCOL: HeaderValue = HeaderValue::from_static("paxosd-watches/1");
 
 /// The space reserved for each read, and the number of buffered bytes that triggers a write.
 const BUFFER_BYTES: usize = 64 << 10;
@@ -55,7 +55,7 @@ pub struct FrameReader {
 pub struct FrameWriter {
     stream: WriteHalf<Stream>,
     tls: Tls,
-    secured: Option<Secured>,
+    peer_tls: Option<Secured>,
 }
 
 impl Duplex {
@@ -68,8 +68,8 @@ impl Duplex {
         request: &mut Request<Incoming>,
         tls: Tls,
     ) -> Result<(Response<Body>, impl Future<Output = io::Result<Self>> + use<>), Problem> {
-        if request.headers().get(UPGRADE) != Some(&PROTOCOL) {
-            return Err(Problem::upgrade_required(PROTOCOL));
+        if request.headers().get(UPGRADE) != Some(&UPGRADE_PROTOCOL) {
+            return Err(Problem::upgrade_required(UPGRADE_PROTOCOL));
         }
         let mut response = Response::new(Body::empty());
         *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
@@ -94,7 +94,7 @@ impl Duplex {
         let (reader, writer) = tokio::io::split(stream);
         Self {
             reader: FrameReader { stream: reader, codec: codec(0), buffer: already_read.into() },
-            writer: FrameWriter { stream: writer, tls, secured },
+            writer: FrameWriter { stream: writer, tls, peer_tls: secured },
         }
     }
 }
@@ -133,7 +133,7 @@ impl FrameWriter {
         queue: &mut mpsc::Receiver<Vec<T>>,
         encode: fn(&T) -> Bytes,
     ) -> io::Result<()> {
-        let Self { mut stream, tls, secured } = self;
+        let Self { mut stream, tls, peer_tls: secured } = self;
         let write = async {
             let mut codec = codec(usize::MAX);
             let mut buffer = BytesMut::new();
@@ -165,5 +165,5 @@ impl FrameWriter {
 /// Adds the `Connection` and `Upgrade` headers, which both the request and the response need.
 pub(super) fn add_upgrade_headers(headers: &mut HeaderMap) {
     headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
-    headers.insert(UPGRADE, PROTOCOL);
+    headers.insert(UPGRADE, UPGRADE_PROTOCOL);
 }

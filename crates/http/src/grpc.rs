@@ -22,20 +22,20 @@ pub const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 /// The header in which a caller sends its timeout.
 pub const TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 
-const STATUS: HeaderName = HeaderName::from_static("grpc-status");
-const MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
+const STATUS_HEADER: HeaderName = HeaderName::from_static("grpc-status");
+const MESSAGE_HEADER: HeaderName = HeaderName::from_static("grpc-message");
 
 /// The characters that are percent-encoded in `grpc-message`.
-const PERCENT_ENCODED: &AsciiSet = &CONTROLS.add(b'%');
+const CHARS_ESCAPED_IN_MESSAGE: &AsciiSet = &CONTROLS.add(b'%');
 
 /// The length of the prefix of a message: one byte of flags, and the message's length in four
 /// bytes.
-const PREFIX_BYTES: usize = 5;
+const MESSAGE_PREFIX_BYTES: usize = 5;
 
 /// How long a message may wait for the memory budget. The timeout is long because clients start
 /// thousands of calls at once, and expect them to queue. A client that cannot wait that long sets
 /// its own timeout.
-const MEMORY_TIMEOUT: Duration = Duration::from_secs(60);
+const MEMORY_WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns whether the `Content-Type` in `headers` is gRPC.
 #[must_use]
@@ -47,7 +47,7 @@ pub fn is_declared(headers: &HeaderMap) -> bool {
 #[must_use]
 pub fn success() -> HeaderMap {
     let mut trailers = HeaderMap::new();
-    trailers.insert(STATUS, const { HeaderValue::from_static("0") });
+    trailers.insert(STATUS_HEADER, const { HeaderValue::from_static("0") });
     trailers
 }
 
@@ -55,10 +55,11 @@ pub fn success() -> HeaderMap {
 #[must_use]
 pub fn failure(code: u16, text: &str) -> HeaderMap {
     let mut trailers = HeaderMap::new();
-    trailers.insert(STATUS, code.into());
-    if let Ok(text) = HeaderValue::try_from(utf8_percent_encode(text, PERCENT_ENCODED).to_string())
+    trailers.insert(STATUS_HEADER, code.into());
+    if let Ok(text) =
+        HeaderValue::try_from(utf8_percent_encode(text, CHARS_ESCAPED_IN_MESSAGE).to_string())
     {
-        trailers.insert(MESSAGE, text);
+        trailers.insert(MESSAGE_HEADER, text);
     }
     trailers
 }
@@ -77,7 +78,7 @@ pub fn refusal(code: u16, text: &str) -> Response<Body> {
 /// code, or an error about the media type.
 pub(super) fn convert_http_error(mut response: Response<Body>) -> Response<Body> {
     #[derive(Deserialize)]
-    struct Explanation {
+    struct ProblemExplanation {
         detail: String,
         hint: Option<String>,
     }
@@ -88,8 +89,8 @@ pub(super) fn convert_http_error(mut response: Response<Body>) -> Response<Body>
     }
     let problem = body::take_complete_bytes(response.body_mut());
     let text = match problem.and_then(|json| serde_json::from_slice(&json).ok()) {
-        Some(Explanation { detail, hint: Some(hint) }) => format!("{detail}; {hint}"),
-        Some(Explanation { detail, hint: None }) => detail,
+        Some(ProblemExplanation { detail, hint: Some(hint) }) => format!("{detail}; {hint}"),
+        Some(ProblemExplanation { detail, hint: None }) => detail,
         None => status.to_string(),
     };
     refusal(grpc_code_for(status), &text)
@@ -138,20 +139,21 @@ where
     B: HttpBody<Data = Bytes> + Unpin,
     B::Error: std::fmt::Display,
 {
-    let start = read_at_least(Bytes::new(), PREFIX_BYTES, body, limit).await?;
+    let start = read_at_least(Bytes::new(), MESSAGE_PREFIX_BYTES, body, limit).await?;
     let Some(&[_, a, b, c, d]) = start.first_chunk() else { return Ok(start) };
     let announced = u32::from_be_bytes([a, b, c, d]);
     let length = usize::try_from(announced).unwrap_or(usize::MAX);
     let bytes_max = u64::try_from(limit.bytes_max).unwrap_or(u64::MAX);
     let problem = if length > limit.bytes_max {
         Problem::payload_too_large(limit.name, bytes_max, Some(announced.into()))
-    } else if start.len() >= PREFIX_BYTES + length {
+    } else if start.len() >= MESSAGE_PREFIX_BYTES + length {
         return Ok(start);
     } else {
         // The futures are boxed to keep this function's future small for short messages.
-        match Box::pin(body::reserve_message(length, MEMORY_TIMEOUT)).await {
+        match Box::pin(body::reserve_message(length, MEMORY_WAIT_TIMEOUT)).await {
             Ok(permit) => {
-                let message = read_at_least(start, PREFIX_BYTES + length, body, limit).await?;
+                let message =
+                    read_at_least(start, MESSAGE_PREFIX_BYTES + length, body, limit).await?;
                 return Ok(hold(message, permit));
             }
             Err(problem) => problem,
@@ -245,8 +247,8 @@ mod tests {
             convert_http_error(Problem::not_found("/é").hint("ask client1").into_response());
         assert_eq!(response.status(), StatusCode::OK);
         assert!(is_declared(response.headers()) && response.body().is_end_stream());
-        assert_eq!(response.headers()[STATUS], "12");
-        assert_eq!(response.headers()[MESSAGE], "there is nothing at /%C3%A9; ask client1");
+        assert_eq!(response.headers()[STATUS_HEADER], "12");
+        assert_eq!(response.headers()[MESSAGE_HEADER], "there is nothing at /%C3%A9; ask client1");
     }
 
     async fn read_in_parts(bytes: &'static [u8], size: usize) -> Result<Bytes, Problem> {

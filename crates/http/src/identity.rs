@@ -36,15 +36,15 @@ use super::tls::{Secured, Tls};
 pub(super) const CLUSTER: HeaderName = HeaderName::from_static("paxos-cluster");
 
 /// The header with the digest of the cluster's first epoch.
-const EPOCH: HeaderName = HeaderName::from_static("paxos-epoch");
+const EPOCH_HEADER: HeaderName = HeaderName::from_static("paxos-epoch");
 
 /// The headers that identify a cluster. They are meant for the direct caller, so a proxied response
 /// omits them.
-pub(super) const CLUSTER_HEADERS: [HeaderName; 2] = [CLUSTER, EPOCH];
+pub(super) const CLUSTER_HEADERS: [HeaderName; 2] = [CLUSTER, EPOCH_HEADER];
 
 /// The maximum number of characters of a foreign cluster name in error messages. No valid name is
 /// longer.
-const NAME_CHARS_MAX: usize = 63;
+const CLUSTER_NAME_CHARS_MAX: usize = 63;
 
 /// The paths that a duplicate process may still call, so that `paxosd why` can detect the duplicate
 /// even when it queries the duplicate itself.
@@ -58,7 +58,7 @@ pub struct ClusterId {
     /// The digest of the first epoch, as a number and as a header value. `None` until it is known.
     epoch: Arc<RwLock<Option<(EpochDigest, HeaderValue)>>>,
     /// The tracker of duplicate processes. `None` unless the caller is a node.
-    duplicates: Option<DuplicateDetector>,
+    duplicate_detector: Option<DuplicateDetector>,
     /// When a node of another cluster with the same name last called this node.
     same_name_cluster_called_at: Arc<Mutex<Option<Instant>>>,
 }
@@ -118,7 +118,7 @@ impl ClusterId {
         Self {
             name,
             epoch: Arc::default(),
-            duplicates: None,
+            duplicate_detector: None,
             same_name_cluster_called_at: Arc::default(),
         }
     }
@@ -127,7 +127,7 @@ impl ClusterId {
     /// that `duplicates` has detected.
     #[must_use]
     pub fn with_twins(self, duplicates: DuplicateDetector) -> Self {
-        Self { duplicates: Some(duplicates), ..self }
+        Self { duplicate_detector: Some(duplicates), ..self }
     }
 
     /// Records the epoch that the cluster was formed with.
@@ -184,7 +184,7 @@ impl ClusterId {
     /// of its process.
     pub fn write(&self, headers: &mut HeaderMap) {
         self.write_cluster_headers(headers);
-        if let Some(duplicates) = &self.duplicates {
+        if let Some(duplicates) = &self.duplicate_detector {
             duplicates.write(headers);
         }
     }
@@ -192,8 +192,8 @@ impl ClusterId {
     fn write_cluster_headers(&self, headers: &mut HeaderMap) {
         headers.insert(CLUSTER, self.name.clone());
         match self.epoch() {
-            Some(epoch) => headers.insert(EPOCH, epoch),
-            None => headers.remove(EPOCH),
+            Some(epoch) => headers.insert(EPOCH_HEADER, epoch),
+            None => headers.remove(EPOCH_HEADER),
         };
     }
 
@@ -203,7 +203,7 @@ impl ClusterId {
     /// When the response comes from another cluster.
     pub(super) fn check_response(&self, headers: &HeaderMap) -> Result<(), OtherCluster> {
         let Some(found) = headers.get(CLUSTER) else { return Ok(()) };
-        compare((found, headers.get(EPOCH)), (&self.name, self.epoch().as_ref()))
+        check_same_cluster((found, headers.get(EPOCH_HEADER)), (&self.name, self.epoch().as_ref()))
     }
 
     /// On the calling side, checks the cluster name `found` of a node whose epoch is unknown.
@@ -214,19 +214,22 @@ impl ClusterId {
         if self.name == found {
             return Ok(());
         }
-        Err(OtherCluster::Name { found: truncate_name(found), wanted: header_text(&self.name) })
+        Err(OtherCluster::Name {
+            found: truncate_name(found),
+            wanted: truncated_header_text(&self.name),
+        })
     }
 
     /// On the called node, checks the cluster that a request names, if it names one.
-    fn check_request(&self, headers: &HeaderMap) -> Result<(), OtherCluster> {
+    fn check_request_cluster(&self, headers: &HeaderMap) -> Result<(), OtherCluster> {
         let Some(wanted) = headers.get(CLUSTER) else { return Ok(()) };
-        compare((&self.name, self.epoch().as_ref()), (wanted, headers.get(EPOCH)))
+        check_same_cluster((&self.name, self.epoch().as_ref()), (wanted, headers.get(EPOCH_HEADER)))
     }
 
     /// Returns the error for `request` if it comes from a duplicate process or a removed machine,
     /// unless its path is open to them.
     fn duplicate_process_error<B>(&self, request: &Request<B>) -> Option<Problem> {
-        let refusal = self.duplicates.as_ref()?.refusal(request.headers())?;
+        let refusal = self.duplicate_detector.as_ref()?.refusal(request.headers())?;
         (!PATHS_OPEN_TO_DUPLICATES.contains(&request.uri().path())).then_some(refusal)
     }
 }
@@ -240,7 +243,7 @@ pub(super) fn has_cluster_header(headers: &HeaderMap) -> bool {
 /// a cluster.
 #[must_use]
 pub fn epoch_of(headers: &HeaderMap) -> Option<String> {
-    headers.get(EPOCH).map(header_text)
+    headers.get(EPOCH_HEADER).map(truncated_header_text)
 }
 
 /// The header values with a cluster's name and, if known, its epoch.
@@ -248,32 +251,35 @@ type ClusterHeaders<'h> = (&'h HeaderValue, Option<&'h HeaderValue>);
 
 /// Compares the cluster of the called node (`found`) with that of the caller (`wanted`). The epochs
 /// are compared only if both are known.
-fn compare(found: ClusterHeaders<'_>, wanted: ClusterHeaders<'_>) -> Result<(), OtherCluster> {
+fn check_same_cluster(
+    found: ClusterHeaders<'_>,
+    wanted: ClusterHeaders<'_>,
+) -> Result<(), OtherCluster> {
     let (found_name, found_epoch) = found;
     let (wanted_name, wanted_epoch) = wanted;
     if found_name != wanted_name {
         return Err(OtherCluster::Name {
-            found: header_text(found_name),
-            wanted: header_text(wanted_name),
+            found: truncated_header_text(found_name),
+            wanted: truncated_header_text(wanted_name),
         });
     }
     match (found_epoch, wanted_epoch) {
         (Some(found), Some(wanted)) if found != wanted => Err(OtherCluster::Epoch {
-            name: header_text(found_name),
-            found: header_text(found),
-            wanted: header_text(wanted),
+            name: truncated_header_text(found_name),
+            found: truncated_header_text(found),
+            wanted: truncated_header_text(wanted),
         }),
         (Some(_) | None, Some(_) | None) => Ok(()),
     }
 }
 
 /// Converts a header value into text of limited length for an error message.
-fn header_text(value: &HeaderValue) -> String {
+fn truncated_header_text(value: &HeaderValue) -> String {
     truncate_name(&String::from_utf8_lossy(value.as_bytes()))
 }
 
 fn truncate_name(name: &str) -> String {
-    name.chars().take(NAME_CHARS_MAX).collect()
+    name.chars().take(CLUSTER_NAME_CHARS_MAX).collect()
 }
 
 /// Wraps a service so that it refuses callers of other clusters. Callers that name no cluster are
@@ -304,7 +310,7 @@ impl<S: Service> Service for OfCluster<S> {
             return service.call(request).await;
         }
         let is_link = request.uri().path() == link::PATH;
-        let mut response = match self.cluster.check_request(request.headers()) {
+        let mut response = match self.cluster.check_request_cluster(request.headers()) {
             // The link handshake compares cluster names itself, and its error names both nodes.
             Err(OtherCluster::Name { .. }) if is_link => service.call(request).await,
             Err(other) => {

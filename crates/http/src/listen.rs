@@ -12,7 +12,7 @@ use tracing::debug;
 use super::address::Address;
 
 /// The number of connections that the kernel queues until the node accepts them.
-const BACKLOG: i32 = 1024;
+const ACCEPT_BACKLOG: i32 = 1024;
 
 /// How long a connection may be idle before the kernel sends a TCP keep-alive probe, and the time
 /// between probes.
@@ -118,12 +118,12 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     }
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
-    socket.listen(BACKLOG)?;
+    socket.listen(ACCEPT_BACKLOG)?;
     TcpListener::from_std(socket.into())
 }
 
 /// Sets the socket options of an accepted connection. A failure is only logged.
-pub(super) fn set_options(stream: &TcpStream, stall_timeout: Duration) {
+pub(super) fn set_socket_options(stream: &TcpStream, stall_timeout: Duration) {
     if let Err(error) = stream.set_nodelay(true) {
         debug!(%error, "cannot set TCP_NODELAY");
     }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 /// The deepest nesting level that is indented. Deeper levels stay on one line, because callers
 /// control the depth of their values, and the total indentation would grow quadratically with it.
-const DEPTH_MAX: usize = 16;
+const INDENTED_DEPTH_MAX: usize = 16;
 
 /// Returns `json` with each field and element on its own line, indented by two spaces for each
 /// level. The order of the fields is preserved. `json` must be valid.
@@ -21,7 +21,7 @@ pub(super) fn indented(json: &[u8]) -> Bytes {
             text.push(byte);
             continue;
         }
-        let breaks_lines = depth <= DEPTH_MAX;
+        let breaks_lines = depth <= INDENTED_DEPTH_MAX;
         match byte {
             // Drop the existing whitespace: stored values keep whatever formatting their writer
             // sent.
@@ -29,17 +29,19 @@ pub(super) fn indented(json: &[u8]) -> Bytes {
             b'}' | b']' => {
                 depth -= 1;
                 if breaks_lines && !matches!(previous_byte, b'{' | b'[') {
-                    new_line(&mut text, depth);
+                    push_newline_and_indent(&mut text, depth);
                 }
             }
-            _ if breaks_lines && matches!(previous_byte, b'{' | b'[') => new_line(&mut text, depth),
+            _ if breaks_lines && matches!(previous_byte, b'{' | b'[') => {
+                push_newline_and_indent(&mut text, depth);
+            }
             _ => {}
         }
         text.push(byte);
         match byte {
             b'"' => in_string = true,
             b'{' | b'[' => depth += 1,
-            b',' if breaks_lines => new_line(&mut text, depth),
+            b',' if breaks_lines => push_newline_and_indent(&mut text, depth),
             b':' => text.push(b' '),
             _ => {}
         }
@@ -48,7 +50,7 @@ pub(super) fn indented(json: &[u8]) -> Bytes {
     text.into()
 }
 
-fn new_line(text: &mut Vec<u8>, depth: usize) {
+fn push_newline_and_indent(text: &mut Vec<u8>, depth: usize) {
     text.push(b'\n');
     text.resize(text.len() + 2 * depth, b' ');
 }
@@ -84,7 +86,7 @@ mod tests {
             assert_eq!(pretty.replace([' ', '\n'], ""), text);
             pretty.len() - text.len()
         };
-        assert_eq!(added(1000), added(DEPTH_MAX));
+        assert_eq!(added(1000), added(INDENTED_DEPTH_MAX));
     }
 
     proptest! {

@@ -44,16 +44,16 @@ enum Leader {
 /// Each constructor is one row of the table of errors in the documentation. Methods that return
 /// `Self` add details.
 #[derive(Debug, Clone)]
-pub struct Problem(Box<Document>);
+pub struct Problem(Box<ProblemDocument>);
 
 /// The JSON form of a [`Problem`], and the headers of its response.
 #[derive(Debug, Clone, Serialize)]
-struct Document {
+struct ProblemDocument {
     /// Always false. Successful responses have `true` here.
     ok: bool,
     r#type: String,
     title: &'static str,
-    #[serde(serialize_with = "status_number")]
+    #[serde(serialize_with = "serialize_status_as_number")]
     status: StatusCode,
     detail: String,
     error: String,
@@ -77,7 +77,10 @@ struct Document {
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde's signature")]
-fn status_number<S: Serializer>(status: &StatusCode, to: S) -> Result<S::Ok, S::Error> {
+fn serialize_status_as_number<S: Serializer>(
+    status: &StatusCode,
+    to: S,
+) -> Result<S::Ok, S::Error> {
     to.serialize_u16(status.as_u16())
 }
 
@@ -93,7 +96,7 @@ impl Problem {
         error: impl Into<String>,
     ) -> Self {
         let error = error.into();
-        Self(Box::new(Document {
+        Self(Box::new(ProblemDocument {
             ok: false,
             r#type: format!("urn:paxosd:problem:{kind}"),
             title,

@@ -10,7 +10,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_e
 use super::problem::Problem;
 
 /// The characters that the canonical form of a query percent-encodes.
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+const CHARS_ESCAPED_IN_CANONICAL_FORM: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'_')
     .remove(b'.')
@@ -71,7 +71,7 @@ impl<'a> Query<'a> {
         // corrupt keys that are not UTF-8.
         let recode = |text: &str| {
             let bytes: Vec<u8> = percent_decode_str(&text.replace('+', " ")).collect();
-            percent_encode(&bytes, ESCAPED).to_string()
+            percent_encode(&bytes, CHARS_ESCAPED_IN_CANONICAL_FORM).to_string()
         };
         let pair = |(name, value)| format!("{}={}", recode(name), recode(value));
         let pairs: Vec<String> = query.options().map(pair).collect();

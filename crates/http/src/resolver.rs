@@ -18,23 +18,23 @@ use tokio::time::timeout;
 
 /// How long the result of a lookup is reused. This limits the rate of lookups while many links
 /// redial a machine that is down.
-const CACHE_TTL: Duration = Duration::from_millis(100);
+const LOOKUP_CACHE_TTL: Duration = Duration::from_millis(100);
 
 /// Once a lookup has run for this long, its callers fall back to the last successful result.
-const FALLBACK_AFTER: Duration = Duration::from_millis(500);
+const USE_CACHED_ADDRESSES_AFTER: Duration = Duration::from_millis(500);
 
 /// A lookup that takes longer than this is considered slow: it has waited for a dead name server.
-const SLOW_THRESHOLD: Duration = Duration::from_secs(2);
+const SLOW_LOOKUP_THRESHOLD: Duration = Duration::from_secs(2);
 
 /// How long to wait for a first lookup. The system resolver gives each name server 5 s, so this
 /// leaves time to reach the second server.
 pub const LOOKUP_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// How long a name is still reported as slow after a slow lookup has finished.
-const SLOW_REPORT_WINDOW: Duration = Duration::from_secs(30);
+const SLOW_LOOKUP_REPORT_WINDOW: Duration = Duration::from_secs(30);
 
 /// Above this many cached names, the resolver evicts those that have not been looked up recently.
-const NAMES_MAX: usize = 1024;
+const CACHED_NAMES_MAX: usize = 1024;
 
 /// The resolver of this process.
 pub static RESOLVER: Resolver = Resolver::with_lookup(system_lookup);
@@ -60,13 +60,13 @@ struct LookupFailure {
 struct NameState {
     /// The last successful result. If it is empty, `failure` has the reason.
     addresses: Vec<SocketAddr>,
-    failure: String,
+    last_error: String,
     /// When the current lookup began, or `None` if no lookup is running.
-    running_since: Option<Instant>,
+    lookup_running_since: Option<Instant>,
     /// When the last lookup finished.
-    ended_at: Option<Instant>,
+    last_lookup_ended_at: Option<Instant>,
     /// How long the last lookup took.
-    last_duration: Duration,
+    last_lookup_duration: Duration,
 }
 
 impl Resolver {
@@ -87,13 +87,14 @@ impl Resolver {
             // Read both values under one borrow. A second, overlapping borrow could deadlock with
             // the lookup thread, which needs the write lock.
             let known = name.borrow();
-            (known.ended_at, known.wait_limit())
+            (known.last_lookup_ended_at, known.wait_before_fallback())
         };
-        let has_ended =
-            |state: &NameState| state.running_since.is_none() || state.ended_at != ended_at;
+        let has_ended = |state: &NameState| {
+            state.lookup_running_since.is_none() || state.last_lookup_ended_at != ended_at
+        };
         // After a timeout, the code below falls back to the last successful result.
         drop(timeout(wait_limit, name.wait_for(has_ended)).await);
-        let NameState { addresses, failure, .. } = &*name.borrow();
+        let NameState { addresses, last_error: failure, .. } = &*name.borrow();
         if addresses.is_empty() {
             return Err(io::Error::new(io::ErrorKind::NotFound, failure.clone()));
         }
@@ -128,12 +129,12 @@ impl Resolver {
     /// for the state of that name.
     fn start_lookup(&self, host: &str) -> watch::Receiver<NameState> {
         let mut names = self.names();
-        if names.len() > NAMES_MAX {
-            names.retain(|_, state| state.borrow().is_active_within(SLOW_REPORT_WINDOW));
+        if names.len() > CACHED_NAMES_MAX {
+            names.retain(|_, state| state.borrow().was_looked_up_within(SLOW_LOOKUP_REPORT_WINDOW));
         }
         let name = names.entry(host.to_owned()).or_default();
-        if !name.borrow().is_active_within(CACHE_TTL) {
-            name.send_modify(|state| state.running_since = Some(Instant::now()));
+        if !name.borrow().was_looked_up_within(LOOKUP_CACHE_TTL) {
+            name.send_modify(|state| state.lookup_running_since = Some(Instant::now()));
             let look_up = self.look_up;
             let host = host.to_owned();
             let sender = name.clone();
@@ -142,11 +143,11 @@ impl Resolver {
             let spawned =
                 std::thread::Builder::new().name("resolver".to_owned()).spawn(move || {
                     let found = look_up(&host);
-                    sender.send_modify(|state| state.on_result(found));
+                    sender.send_modify(|state| state.on_lookup_result(found));
                 });
             if let Err(error) = spawned {
                 let failure = LookupFailure { text: error.to_string(), is_no_such_name: false };
-                name.send_modify(|state| state.on_result(Err(failure)));
+                name.send_modify(|state| state.on_lookup_result(Err(failure)));
             }
         }
         name.subscribe()
@@ -158,14 +159,14 @@ impl Resolver {
 }
 
 impl NameState {
-    fn on_result(&mut self, found: LookupResult) {
-        self.last_duration = self.running_for();
-        self.ended_at = Some(Instant::now());
-        self.running_since = None;
+    fn on_lookup_result(&mut self, found: LookupResult) {
+        self.last_lookup_duration = self.current_lookup_duration();
+        self.last_lookup_ended_at = Some(Instant::now());
+        self.lookup_running_since = None;
         match found {
             Ok(addresses) => self.addresses = addresses,
             Err(LookupFailure { text, is_no_such_name }) => {
-                self.failure = text;
+                self.last_error = text;
                 // A temporary failure keeps the last successful result as a fallback.
                 self.addresses.retain(|_| !is_no_such_name);
             }
@@ -174,31 +175,32 @@ impl NameState {
 
     /// Returns how long a caller should wait for the running lookup before it falls back to the
     /// cached addresses. Without cached addresses, the wait is unlimited.
-    fn wait_limit(&self) -> Duration {
+    fn wait_before_fallback(&self) -> Duration {
         if self.addresses.is_empty() {
             Duration::MAX
         } else if self.is_slow() {
             Duration::ZERO
         } else {
-            FALLBACK_AFTER.saturating_sub(self.running_for())
+            USE_CACHED_ADDRESSES_AFTER.saturating_sub(self.current_lookup_duration())
         }
     }
 
-    fn running_for(&self) -> Duration {
-        self.running_since.map_or(Duration::ZERO, |it| it.elapsed())
+    fn current_lookup_duration(&self) -> Duration {
+        self.lookup_running_since.map_or(Duration::ZERO, |it| it.elapsed())
     }
 
-    fn has_ended_within(&self, span: Duration) -> bool {
-        self.ended_at.is_some_and(|ended_at| ended_at.elapsed() < span)
+    fn has_lookup_ended_within(&self, span: Duration) -> bool {
+        self.last_lookup_ended_at.is_some_and(|ended_at| ended_at.elapsed() < span)
     }
 
-    fn is_active_within(&self, span: Duration) -> bool {
-        self.running_since.is_some() || self.has_ended_within(span)
+    fn was_looked_up_within(&self, span: Duration) -> bool {
+        self.lookup_running_since.is_some() || self.has_lookup_ended_within(span)
     }
 
     fn is_slow(&self) -> bool {
-        self.running_for() > SLOW_THRESHOLD
-            || self.last_duration > SLOW_THRESHOLD && self.has_ended_within(SLOW_REPORT_WINDOW)
+        self.current_lookup_duration() > SLOW_LOOKUP_THRESHOLD
+            || self.last_lookup_duration > SLOW_LOOKUP_THRESHOLD
+                && self.has_lookup_ended_within(SLOW_LOOKUP_REPORT_WINDOW)
     }
 }
 
@@ -237,7 +239,7 @@ mod tests {
             for found in join_all([(); 5].map(|()| resolver.resolve("a.test", 80))).await {
                 assert_eq!(found.ok(), wanted);
             }
-            tokio::time::sleep(CACHE_TTL).await;
+            tokio::time::sleep(LOOKUP_CACHE_TTL).await;
         }
         assert_eq!(LOOKUPS.load(Ordering::Relaxed), 7);
     }

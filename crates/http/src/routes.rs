@@ -13,14 +13,14 @@ use super::problem::Problem;
 /// A path matches with or without a trailing slash. HEAD requests use the endpoint of GET.
 #[derive(Debug, Clone)]
 pub struct Router<T> {
-    paths: matchit::Router<Methods<T>>,
+    paths: matchit::Router<PathEndpoints<T>>,
 }
 
 /// The endpoints of one path pattern, and the `Allow` header that lists their methods.
 #[derive(Debug, Clone)]
-struct Methods<T> {
+struct PathEndpoints<T> {
     endpoints: Vec<(Method, T)>,
-    allow: HeaderValue,
+    allow_header: HeaderValue,
 }
 
 /// An endpoint, and the parameters that its pattern found in the path.
@@ -81,7 +81,7 @@ impl<T> Router<T> {
         for (path, endpoints) in by_path {
             let allow = allow_header(&endpoints);
             paths
-                .insert(path, Methods { endpoints, allow })
+                .insert(path, PathEndpoints { endpoints, allow_header: allow })
                 .map_err(|source| RouteError::Pattern { path, source })?;
         }
         Ok(Self { paths })
@@ -108,7 +108,7 @@ impl<T> Router<T> {
         let endpoint = matched.value.endpoints.iter().find(|(other, _)| other == wanted);
         match endpoint {
             Some((_, endpoint)) => Ok(RouteMatch { endpoint, params: matched.params }),
-            None => Err(Missed::Method(matched.value.allow.clone())),
+            None => Err(Missed::Method(matched.value.allow_header.clone())),
         }
     }
 }

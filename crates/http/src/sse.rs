@@ -32,7 +32,7 @@ const CHUNK_BYTES: usize = 16 << 10;
 
 /// The header that tells nginx to forward each chunk immediately. Otherwise nginx buffers several
 /// kilobytes.
-const ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
+const NGINX_BUFFERING_HEADER: HeaderName = HeaderName::from_static("x-accel-buffering");
 
 /// One event.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -81,7 +81,13 @@ pub fn respond(events: mpsc::Receiver<Event>, shutdown: &CancellationToken) -> R
     heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let shutdown = Box::pin(shutdown.clone().cancelled_owned());
     let chunk_permits = PollSemaphore::new(Arc::new(Semaphore::new(1)));
-    stream(Body::events(EventStream { events, heartbeat, shutdown, chunk_permits, permit: None }))
+    stream(Body::events(EventStream {
+        events,
+        heartbeat,
+        shutdown,
+        chunk_permits,
+        next_chunk_permit: None,
+    }))
 }
 
 /// Returns an event-stream response with `body`, which must consist of encoded events.
@@ -97,7 +103,7 @@ pub fn stream(body: Body) -> Response<Body> {
 /// Adds the header that tells proxies to forward each chunk of `response` immediately.
 #[must_use]
 pub fn unbuffered(mut response: Response<Body>) -> Response<Body> {
-    response.headers_mut().insert(ACCEL_BUFFERING, HeaderValue::from_static("no"));
+    response.headers_mut().insert(NGINX_BUFFERING_HEADER, HeaderValue::from_static("no"));
     response
 }
 
@@ -109,18 +115,18 @@ pub fn last_event_id(headers: &HeaderMap) -> Option<u64> {
 
 /// The longest event that [`Reader`] accepts, in bytes. Stored values are shorter, unless
 /// `limits.frame_bytes_max` is raised.
-const READ_BYTES_MAX: usize = 16 << 20;
+const EVENT_BYTES_MAX: usize = 16 << 20;
 
 /// The error for an event that is longer than [`Reader`] accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("an event has more than {READ_BYTES_MAX} bytes")]
+#[error("an event has more than {EVENT_BYTES_MAX} bytes")]
 pub struct TooLong;
 
 /// Parses a stream of events, regardless of chunk boundaries.
 #[derive(Debug, Default)]
 pub struct Reader {
     /// The line that is not complete yet.
-    line: Vec<u8>,
+    partial_line: Vec<u8>,
     /// The data of the event that is not complete yet.
     data: Option<String>,
 }
@@ -131,7 +137,7 @@ impl Reader {
     /// # Errors
     /// When an event is too long. The rest of the stream cannot be read then.
     pub fn read(&mut self, bytes: &[u8]) -> Result<Vec<String>, TooLong> {
-        self.read_with_limit(bytes, READ_BYTES_MAX)
+        self.read_with_limit(bytes, EVENT_BYTES_MAX)
     }
 
     /// Like [`Reader::read`], but without a limit on the length of an event. One revision can
@@ -146,13 +152,13 @@ impl Reader {
         for &byte in bytes {
             if byte != b'\n' {
                 let data_bytes = self.data.as_ref().map_or(0, String::len);
-                if self.line.len() + data_bytes >= bytes_max {
+                if self.partial_line.len() + data_bytes >= bytes_max {
                     return Err(TooLong);
                 }
-                self.line.push(byte);
+                self.partial_line.push(byte);
                 continue;
             }
-            let line = std::mem::take(&mut self.line);
+            let line = std::mem::take(&mut self.partial_line);
             let line = String::from_utf8_lossy(&line);
             if line.is_empty() {
                 events.extend(self.data.take());
@@ -181,7 +187,7 @@ pub(super) struct EventStream {
     /// most one chunk is in memory at a time.
     chunk_permits: PollSemaphore,
     /// The permit for the next chunk, kept here while no event is queued.
-    permit: Option<OwnedSemaphorePermit>,
+    next_chunk_permit: Option<OwnedSemaphorePermit>,
 }
 
 impl EventStream {
@@ -190,7 +196,7 @@ impl EventStream {
         if self.shutdown.as_mut().poll(cx).is_ready() {
             return Poll::Ready(None);
         }
-        let permit = match self.permit.take() {
+        let permit = match self.next_chunk_permit.take() {
             None => ready!(self.chunk_permits.poll_acquire(cx)),
             permit => permit,
         };
@@ -203,7 +209,7 @@ impl EventStream {
                 Poll::Ready(None) => break,
                 Poll::Pending if !text.is_empty() => break,
                 Poll::Pending => {
-                    self.permit = Some(permit);
+                    self.next_chunk_permit = Some(permit);
                     ready!(self.heartbeat.poll_tick(cx));
                     return Poll::Ready(Some(HEARTBEAT_TEXT));
                 }
@@ -237,7 +243,7 @@ mod tests {
         let (sender, receiver) = mpsc::channel(4);
         let mut response = respond(receiver, &CancellationToken::new());
         assert_eq!(response.headers()[CONTENT_TYPE], "text/event-stream");
-        assert_eq!(response.headers()[ACCEL_BUFFERING], "no");
+        assert_eq!(response.headers()[NGINX_BUFFERING_HEADER], "no");
         sender.send(event(1, "a")).await.unwrap();
         sender.send(event(2, "b\nc")).await.unwrap();
         drop(sender);
@@ -285,7 +291,7 @@ mod tests {
                 heartbeat: tokio::time::interval(Duration::from_millis(5)),
                 shutdown: Box::pin(CancellationToken::new().cancelled_owned()),
                 chunk_permits: PollSemaphore::new(Arc::new(Semaphore::new(1))),
-                permit: None,
+                next_chunk_permit: None,
             };
             let chunk = std::future::poll_fn(|cx| stream.poll_next(cx)).await.unwrap();
             assert_eq!(chunk, ": still here\n\n");
@@ -305,7 +311,7 @@ mod tests {
             assert_eq!(read, ["{\"größer\":1}", "two\nlines", ""]);
         }
         let mut reader = Reader::default();
-        assert!(reader.read(&vec![b'x'; READ_BYTES_MAX]).is_ok());
+        assert!(reader.read(&vec![b'x'; EVENT_BYTES_MAX]).is_ok());
         assert_eq!(reader.read(b"x"), Err(TooLong));
     }
 

@@ -32,7 +32,7 @@ use super::backup::{self, BackupParts, backup_unavailable};
 use crate::response::HttpResult;
 
 /// The maximum number of archive increments that a learner sends at the same time.
-const INCREMENTS_MAX: usize = 4;
+const CONCURRENT_INCREMENTS_MAX: usize = 4;
 
 /// Serves `/backup` and the paths below it, on a learner.
 #[derive(Debug)]
@@ -41,9 +41,9 @@ pub(crate) struct ArchiveService {
     streams: Streams,
     clock: Clock,
     metrics: Metrics,
-    local: LocalLearner,
+    local_learner: LocalLearner,
     /// Has one permit for each increment that is being sent.
-    increments: Arc<Semaphore>,
+    increment_permits: Arc<Semaphore>,
 }
 
 impl ArchiveService {
@@ -54,8 +54,15 @@ impl ArchiveService {
         metrics: Metrics,
         local: LocalLearner,
     ) -> Self {
-        let increments = Arc::new(Semaphore::new(INCREMENTS_MAX));
-        Self { settings, streams, clock, metrics, local, increments }
+        let increments = Arc::new(Semaphore::new(CONCURRENT_INCREMENTS_MAX));
+        Self {
+            settings,
+            streams,
+            clock,
+            metrics,
+            local_learner: local,
+            increment_permits: increments,
+        }
     }
 
     /// Handles `GET /backup`: streams a full backup.
@@ -64,22 +71,29 @@ impl ArchiveService {
         caller: &Admission,
         request: &Request<Incoming>,
     ) -> HttpResult {
-        backup::backup(&self.settings, &self.streams, &self.local, caller, request).await
+        backup::backup(&self.settings, &self.streams, &self.local_learner, caller, request).await
     }
 
     /// Handles `GET /backup/base`: streams the base of a new archive chain, which is a `Head`
     /// followed by an ordinary backup.
-    pub(crate) async fn base(&self) -> HttpResult {
+    pub(crate) async fn stream_chain_base(&self) -> HttpResult {
         let learner = self.caught_up_learner().await?;
-        let permit = backup::acquire_permit(&self.local, learner)?;
-        let (head, contents, state) = backup::head(learner, true).await?;
+        let permit = backup::acquire_backup_permit(&self.local_learner, learner)?;
+        let (head, contents, state) = backup::current_position_and_snapshot(learner, true).await?;
         if contents.format < FormatVersion::VOLUMES {
             return Err(backup_unavailable("an archive needs format version 7"));
         }
         let head = read_stored_log(learner, contents.slot, |log| head.anchored(log)).await?;
-        let source = backup::source(learner, contents.slot, state).await?;
+        let source = backup::backup_parts_at(learner, contents.slot, state).await?;
         let header = [head.to_part(), contents.to_bytes()].concat();
-        Ok(backup::respond(&self.streams, &self.local, permit, header, contents, source))
+        Ok(backup::stream_backup_response(
+            &self.streams,
+            &self.local_learner,
+            permit,
+            header,
+            contents,
+            source,
+        ))
     }
 
     /// Handles `GET /backup/increment`: streams a `Head`, followed by the slots that the archive
@@ -88,7 +102,7 @@ impl ArchiveService {
     ///
     /// Responds with 410 if this learner cannot continue that chain. The archiver must then start a
     /// new chain with a full backup.
-    pub(crate) async fn increment(&self, request: &Request<Incoming>) -> HttpResult {
+    pub(crate) async fn stream_chain_increment(&self, request: &Request<Incoming>) -> HttpResult {
         let query = Query::of(request.uri());
         let received_at_ms = self.clock.unix_ms();
         let tip: Tip = query.get("after").and_then(|text| text.parse().ok()).ok_or_else(|| {
@@ -96,10 +110,10 @@ impl ArchiveService {
         })?;
         let age_ms: Option<u64> = query.parse("age_ms")?;
         let learner = self.caught_up_learner().await?;
-        let permit = self.increments.clone().try_acquire_owned();
+        let permit = self.increment_permits.clone().try_acquire_owned();
         let permit =
             permit.map_err(|_| backup_unavailable("it is serving too many archivers at once"))?;
-        let (head, contents, _) = backup::head(learner, false).await?;
+        let (head, contents, _) = backup::current_position_and_snapshot(learner, false).await?;
         let continuation = read_stored_log(learner, contents.slot, move |log| {
             let head = head.anchored(log)?;
             Ok(head.follows(tip, log)?.then(|| (head, log.start.marks.before(tip.slot.next()))))
@@ -121,11 +135,18 @@ impl ArchiveService {
             spawn_blocking(move || reports.save());
         }
         let source = BackupParts::Increment(PartsLeft::new(tip.slot.next(), contents.slot, mark));
-        Ok(backup::respond(&self.streams, &self.local, permit, head.to_part(), contents, source))
+        Ok(backup::stream_backup_response(
+            &self.streams,
+            &self.local_learner,
+            permit,
+            head.to_part(),
+            contents,
+            source,
+        ))
     }
 
     /// Handles `DELETE /backup/reports`: discards the progress that archivers have reported.
-    pub(crate) async fn retire(&self) -> HttpResult {
+    pub(crate) async fn discard_archiver_reports(&self) -> HttpResult {
         let reports = self.metrics.archive().clone();
         reports.retire(self.clock.unix_ms());
         spawn_blocking(move || reports.save()).await.map_err(|_| stopping())?;
@@ -136,8 +157,8 @@ impl ArchiveService {
     /// Waits until the learner has applied every write that was confirmed before this call, and
     /// returns its handle.
     async fn caught_up_learner(&self) -> Result<&LearnerHandle, Problem> {
-        self.local.store(true, self.settings.client_timeout()).await?;
-        Ok(self.local.serving()?)
+        self.local_learner.store(true, self.settings.client_timeout()).await?;
+        Ok(self.local_learner.serving()?)
     }
 }
 
@@ -145,9 +166,9 @@ impl ArchiveService {
 async fn read_stored_log<T: Send + 'static>(
     learner: &LearnerHandle,
     last: Slot,
-    read: impl FnOnce(&Log) -> io::Result<T> + Send + 'static,
+    read: impl FnOnce(&LearnerLogFiles) -> io::Result<T> + Send + 'static,
 ) -> Result<T, Problem> {
-    let log = Log {
+    let log = LearnerLogFiles {
         start: backup::stored_log_start(learner, last).await?,
         reader: learner.reader.clone(),
     };
@@ -156,12 +177,12 @@ async fn read_stored_log<T: Send + 'static>(
 }
 
 /// A learner's log files, as the archive code of the core reads them.
-struct Log {
+struct LearnerLogFiles {
     start: Start,
     reader: Reader,
 }
 
-impl StoredLog for Log {
+impl StoredLog for LearnerLogFiles {
     fn deleted(&self) -> Slot {
         self.start.deleted.slot
     }

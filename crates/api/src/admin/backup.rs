@@ -27,21 +27,21 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
-use crate::list::read_query;
-use crate::response::{HttpResult, finish_body};
+use crate::list::parse_read_query;
+use crate::response::{HttpResult, abort_body_if_incomplete};
 
 /// While clients write, the backup pauses after each part for this multiple of the time that the
 /// part took to produce. The backup then works for only a tenth of the time.
-const PAUSE_FACTOR: u32 = 9;
+const PAUSE_TO_WORK_RATIO: u32 = 9;
 
 /// How long a backup waits for the newest delivered slots to reach the disk.
-const DISK_TIMEOUT: Duration = Duration::from_secs(5);
+const DURABILITY_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often a backup checks whether the slots that it waits for are on disk.
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
+const DURABILITY_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// How many parts of a snapshot one blocking task encodes. Each part has about 256 KiB.
-const PARTS_PER_BATCH: usize = 8;
+const SNAPSHOT_PARTS_PER_BATCH: usize = 8;
 
 /// The data that a backup sends after its header.
 pub(super) enum BackupParts {
@@ -63,23 +63,23 @@ pub(super) async fn backup(
     caller: &Admission,
     request: &Request<Incoming>,
 ) -> HttpResult {
-    let (reading, timeout) = read_query(&settings.config(), Query::of(request.uri()))?;
+    let (reading, timeout) = parse_read_query(&settings.config(), Query::of(request.uri()))?;
     local.plan(reading, timeout).await?;
     let learner = local.serving()?;
-    let permit = acquire_permit(local, learner)?;
-    let (_, contents, state) = head(learner, true).await?;
-    let source = source(learner, contents.slot, state).await?;
+    let permit = acquire_backup_permit(local, learner)?;
+    let (_, contents, state) = current_position_and_snapshot(learner, true).await?;
+    let source = backup_parts_at(learner, contents.slot, state).await?;
     // Check for users only after the backup's last slot is fixed. A user who was added in any slot
     // of the backup is then noticed, and the password hashes do not leak.
     if !caller.may_read_user_hashes && local.store(false, timeout).await?.users().is_used() {
         return Err(user_hashes_forbidden_error());
     }
-    Ok(respond(streams, local, permit, contents.to_bytes(), contents, source))
+    Ok(stream_backup_response(streams, local, permit, contents.to_bytes(), contents, source))
 }
 
 /// Acquires the permit to make a backup. A learner makes only one backup at a time, and none while
 /// it is missing values.
-pub(super) fn acquire_permit(
+pub(super) fn acquire_backup_permit(
     local: &LocalLearner,
     learner: &LearnerHandle,
 ) -> Result<OwnedSemaphorePermit, Problem> {
@@ -95,7 +95,7 @@ pub(super) fn acquire_permit(
 
 /// Returns the learner's current position, as an archive `Head` and as a backup's `Contents`. With
 /// `with_snapshot`, also returns a snapshot of the state, if the cluster has keys.
-pub(super) async fn head(
+pub(super) async fn current_position_and_snapshot(
     learner: &LearnerHandle,
     with_snapshot: bool,
 ) -> Result<(Head, Contents, Option<Snapshot>), Problem> {
@@ -105,7 +105,7 @@ pub(super) async fn head(
 
 /// Returns a response that streams `header`, and then the parts of `source`. A background task
 /// sends the body, and holds `permit` until it has finished.
-pub(super) fn respond(
+pub(super) fn stream_backup_response(
     streams: &Streams,
     local: &LocalLearner,
     permit: OwnedSemaphorePermit,
@@ -119,12 +119,12 @@ pub(super) fn respond(
     streams.tracker.spawn(async move {
         let _permit = permit;
         let sent = closing.run_until_cancelled(async {
-            send(&mut sender, header).await?;
+            send_part(&mut sender, header).await?;
             send_backup(&local, &contents, source, &mut sender).await
         });
         let is_complete =
             disconnected.run_until_cancelled(sent).await.flatten().flatten().is_some();
-        finish_body(is_complete, sender);
+        abort_body_if_incomplete(is_complete, sender);
     });
     let mut response = Response::new(body);
     let binary = HeaderValue::from_static("application/octet-stream");
@@ -149,7 +149,7 @@ pub(super) async fn stored_log_start(
 
 /// Returns the content of a backup at the slot `last`: the snapshot `state` if there is one, or
 /// else the stored log up to and including that slot.
-pub(super) async fn source(
+pub(super) async fn backup_parts_at(
     learner: &LearnerHandle,
     last: Slot,
     state: Option<Snapshot>,
@@ -183,7 +183,7 @@ async fn send_backup(
             // memory for as long as it exists.
             let parts = snapshot_parts(&contents.epoch, &state);
             drop(state);
-            send_state(parts, sender).await?;
+            send_snapshot_parts(parts, sender).await?;
             send_values(local, contents.index, |index| gaps.next_value(index), sender).await?;
         }
         BackupParts::Log(parts) => send_log(local, parts, true, sender).await?,
@@ -191,18 +191,19 @@ async fn send_backup(
     }
     // A learner that has stopped serving in the meantime must not mark the backup as complete.
     local.serving().ok()?;
-    send(sender, end_part()).await
+    send_part(sender, end_part()).await
 }
 
 /// Encodes the `parts` of a snapshot in a blocking thread, and sends them. Returns `None` if that
 /// fails.
-async fn send_state(
+async fn send_snapshot_parts(
     mut parts: impl Iterator<Item = Vec<u8>> + Send + 'static,
     sender: &mut BodySender,
 ) -> Option<()> {
     loop {
         let encoding = tokio::task::spawn_blocking(move || {
-            let batch = parts.by_ref().take(PARTS_PER_BATCH).map(|part| snapshot_part(&part));
+            let batch =
+                parts.by_ref().take(SNAPSHOT_PARTS_PER_BATCH).map(|part| snapshot_part(&part));
             (batch.collect::<Vec<_>>(), parts)
         });
         let batch;
@@ -211,7 +212,7 @@ async fn send_state(
             return Some(());
         }
         for part in batch {
-            send(sender, part).await?;
+            send_part(sender, part).await?;
         }
     }
 }
@@ -232,8 +233,8 @@ async fn send_values(
         match learner.list_entries(next, last).await? {
             Ok((entries, through)) => {
                 let part = tokio::task::spawn_blocking(move || values_part(&entries)).await.ok()?;
-                throttle.wait(learner).await;
-                send(sender, part).await?;
+                throttle.pause_if_clients_write(learner).await;
+                send_part(sender, part).await?;
                 next = next_value(through.next());
                 has_begun = true;
             }
@@ -275,44 +276,46 @@ async fn send_log(
             .ok()?;
         let Some(part) = part else { return Some(()) };
         if is_throttled {
-            throttle.wait(learner).await;
+            throttle.pause_if_clients_write(learner).await;
         }
-        send(sender, part).await?;
+        send_part(sender, part).await?;
     }
 }
 
-async fn send(sender: &mut BodySender, part: Vec<u8>) -> Option<()> {
+async fn send_part(sender: &mut BodySender, part: Vec<u8>) -> Option<()> {
     sender.send_data(Bytes::from(part)).await.ok()
 }
 
-/// Slows down a backup while clients write. Call `begin` before producing a part, and `wait` after.
+/// Slows down a backup while clients write. Call `begin` before producing a part, and
+/// `pause_if_clients_write` after.
 struct Throttle {
     started_at: Instant,
     /// The learner's newest index when the part was started.
-    delivered: Index,
+    delivered_at_start: Index,
 }
 
 impl Throttle {
     fn begin(learner: &LearnerHandle) -> Self {
-        Self { started_at: Instant::now(), delivered: *learner.delivered.borrow() }
+        Self { started_at: Instant::now(), delivered_at_start: *learner.delivered.borrow() }
     }
 
     /// Sleeps if a value was delivered since `begin`. An idle learner does not pause.
-    async fn wait(self, learner: &LearnerHandle) {
-        if *learner.delivered.borrow() > self.delivered {
-            sleep(self.started_at.elapsed() * PAUSE_FACTOR).await;
+    async fn pause_if_clients_write(self, learner: &LearnerHandle) {
+        if *learner.delivered.borrow() > self.delivered_at_start {
+            sleep(self.started_at.elapsed() * PAUSE_TO_WORK_RATIO).await;
         }
     }
 }
 
-/// Waits until all slots up to and including `slot` are on disk. Fails after [`DISK_TIMEOUT`].
+/// Waits until all slots up to and including `slot` are on disk. Fails after
+/// [`DURABILITY_WAIT_TIMEOUT`].
 async fn wait_until_stored(learner: &LearnerHandle, slot: Slot) -> Result<(), Problem> {
     let started_at = Instant::now();
     while learner.ask(Call::Status).await.ok_or_else(stopping)?.durable_slot < slot {
-        if started_at.elapsed() > DISK_TIMEOUT {
+        if started_at.elapsed() > DURABILITY_WAIT_TIMEOUT {
             return Err(backup_unavailable("its disk is too slow"));
         }
-        sleep(POLL_INTERVAL).await;
+        sleep(DURABILITY_POLL_INTERVAL).await;
     }
     Ok(())
 }

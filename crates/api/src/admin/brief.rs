@@ -29,23 +29,23 @@ use tokio::time::{sleep, timeout};
 
 use super::AdminService;
 use crate::request::millis_option;
-use crate::response::Fields;
+use crate::response::RawJsonFields;
 
 /// How many of its newest values a learner includes in a brief response.
-const VALUES_SHOWN: usize = 10;
+const NEWEST_VALUES_SHOWN: usize = 10;
 
 /// The maximum total size of the values in a brief response. The newest value is always included.
-const VALUES_BYTES_MAX: usize = 64 << 10;
+const SHOWN_VALUES_BYTES_MAX: usize = 64 << 10;
 
 /// If a busy learner needs longer than this to find its newest values, it responds without them. A
 /// survey would consider the learner dead after one second.
-const VALUES_TIMEOUT: Duration = Duration::from_millis(500);
+const NEWEST_VALUES_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The number of events in a response, unless `?limit=` sets another.
-const EVENTS_DEFAULT: usize = 100;
+const DEFAULT_EVENT_LIMIT: usize = 100;
 
 /// The upper limit of `?wait_ms=`, the time that a request waits for a new event.
-const WAIT_MAX: Duration = Duration::from_secs(10);
+const EVENT_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// How long a waiting request collects further events after the first one has arrived.
 const EVENT_BATCH_DELAY: Duration = Duration::from_millis(20);
@@ -71,17 +71,17 @@ impl TruncatedValue {
 impl AdminService {
     /// Returns a response with only events (`?state=false`), or with events and a short state
     /// (`?brief=true`). Returns `None` if the query requests neither form.
-    pub(super) async fn brief_logs(
+    pub(super) async fn short_logs_response(
         &self,
         query: Query<'_>,
         since: Option<u64>,
         limit: Option<usize>,
     ) -> Result<Option<Response<Body>>, Problem> {
         let state = if !query.flag("state", true)? {
-            Fields::of(json!({}))
+            RawJsonFields::of(json!({}))
         } else if query.flag("brief", false)? {
-            let brief = self.brief().await.ok_or_else(stopping)?;
-            let mut state = Fields::of(json!(brief));
+            let brief = self.brief_status().await.ok_or_else(stopping)?;
+            let mut state = RawJsonFields::of(json!(brief));
             if let Some(newest) = brief.delivered_index.map(Index::new) {
                 state = state.with("recent_learned_values", &self.truncated_values(newest).await);
             }
@@ -89,8 +89,9 @@ impl AdminService {
             if let Some(fields) = credentials.as_object_mut() {
                 fields.insert("users_enabled".to_owned(), log_demands_users(&self.shared).into());
             }
-            let state =
-                state.with("credentials", &credentials).with("checks", &self.checks().await);
+            let state = state
+                .with("credentials", &credentials)
+                .with("checks", &self.role_health_checks().await);
             let ends_s = self.shared.access.certificate_ends_s();
             self.shared.metrics.gauges().certificate_ends.set(ends_s);
             if query.flag("typed", false)? {
@@ -103,13 +104,13 @@ impl AdminService {
         };
         let wanted = Sample {
             since,
-            limit: limit.unwrap_or(EVENTS_DEFAULT),
+            limit: limit.unwrap_or(DEFAULT_EVENT_LIMIT),
             from_slot: query.parse("from_slot")?.unwrap_or(0),
             every: query.parse("every")?.unwrap_or(1).max(1),
         };
-        let wait =
-            Duration::from_millis(millis_option(query, "wait_ms")?.unwrap_or(0)).min(WAIT_MAX);
-        let events = self.next_events(&wanted, wait).await;
+        let wait = Duration::from_millis(millis_option(query, "wait_ms")?.unwrap_or(0))
+            .min(EVENT_WAIT_MAX);
+        let events = self.wait_for_events(&wanted, wait).await;
         let lines: Vec<_> = events.iter().map(Entry::line).collect();
         let body = state.with("name", &self.shared.me.name).with("events", &lines);
         Ok(Some(json_response(StatusCode::OK, &body)))
@@ -117,9 +118,9 @@ impl AdminService {
 
     /// Returns the part of this node's state that cluster surveys use. Returns `None` if the role's
     /// task does not respond.
-    async fn brief(&self) -> Option<Brief> {
+    async fn brief_status(&self) -> Option<Brief> {
         let shared = &self.shared;
-        let role_fields = self.brief_of_role().await?;
+        let role_fields = self.brief_with_role_fields().await?;
         let pending_edit = file::pending(shared, &self.roles, &self.gossip).await;
         let pending_edit = pending_edit.or(report::pending_edit(shared, &self.gossip).await);
         let capacity = capacity(shared, &self.roles).await;
@@ -145,7 +146,7 @@ impl AdminService {
             archive_max_age_s: shared.config().backup.max_age_s,
             capacity,
             files,
-            limits: self.limits(),
+            limits: self.shared_limit_usage(),
             sync_ms: ms(shared.metrics.sync_time()),
             backlog_ms,
             round_trips_us: shared.metrics.round_trips().micros(),
@@ -157,7 +158,7 @@ impl AdminService {
 
     /// Returns the usage of the limits that all callers share: the connections of each port, and on
     /// a client node the watches.
-    pub(super) fn limits(&self) -> Vec<Used> {
+    pub(super) fn shared_limit_usage(&self) -> Vec<Used> {
         let mut all = self.shared.ports.used();
         all.extend((self.shared.me.role == Role::Client).then(watches_used));
         all
@@ -170,7 +171,7 @@ impl AdminService {
     }
 
     /// Returns the `wanted` events. If there are none yet, waits up to `wait` for new ones.
-    async fn next_events(&self, wanted: &Sample, wait: Duration) -> Vec<Entry> {
+    async fn wait_for_events(&self, wanted: &Sample, wait: Duration) -> Vec<Entry> {
         let ring = &self.shared.ring;
         if wait.is_zero() {
             return ring.sampled(wanted);
@@ -197,7 +198,7 @@ impl AdminService {
     /// Returns a `Brief` in which only the leader and the cluster's members are filled in. The
     /// members are those of the newest epoch (membership configuration) that this node knows.
     /// Without a quorum, only acceptors and learners know an epoch, because they store it on disk.
-    fn brief_of_members(&self) -> Brief {
+    fn brief_with_membership(&self) -> Brief {
         let current_leader = self.shared.leader_node().map(node_number);
         let epoch = self.shared.epoch.borrow();
         let Some(epoch) = epoch.as_ref() else {
@@ -220,9 +221,9 @@ impl AdminService {
         }
     }
 
-    /// Returns the fields of `brief_of_members`, together with those of this node's role. Returns
-    /// `None` if the role's task does not respond.
-    async fn brief_of_role(&self) -> Option<Brief> {
+    /// Returns the fields of `brief_with_membership`, together with those of this node's role.
+    /// Returns `None` if the role's task does not respond.
+    async fn brief_with_role_fields(&self) -> Option<Brief> {
         let name_of = |node| self.shared.name_of(node);
         Some(match self.shared.me.role {
             Role::Proposer => {
@@ -249,7 +250,7 @@ impl AdminService {
                     first_unchosen_slot: Some(status.first_unchosen.get()),
                     listed: Some(config.nodes.iter().map(|node| node.id.get()).collect()),
                     missing_acceptors: missing.map(|acceptor| name_of(acceptor.node())).collect(),
-                    ..self.brief_of_members()
+                    ..self.brief_with_membership()
                 }
             }
             Role::Acceptor => {
@@ -269,7 +270,7 @@ impl AdminService {
                         .iter()
                         .map(|learner| name_of(learner.node()))
                         .collect(),
-                    ..self.brief_of_members()
+                    ..self.brief_with_membership()
                 }
             }
             Role::Learner => {
@@ -290,12 +291,12 @@ impl AdminService {
                         .join_marker
                         .get()
                         .map(|path| path.display().to_string()),
-                    ..self.brief_of_members()
+                    ..self.brief_with_membership()
                 }
             }
             Role::Client => {
                 let in_flight = self.roles.gateway_status().await?.gateway.in_flight;
-                Brief { in_flight: u64::try_from(in_flight).ok(), ..self.brief_of_members() }
+                Brief { in_flight: u64::try_from(in_flight).ok(), ..self.brief_with_membership() }
             }
         })
     }
@@ -304,14 +305,14 @@ impl AdminService {
     /// display. The result is empty if the learner fails or is too slow.
     async fn truncated_values(&self, newest: Index) -> Vec<TruncatedValue> {
         let Some(learner) = &self.roles.learner else { return Vec::new() };
-        let count = u64::try_from(VALUES_SHOWN).unwrap_or(u64::MAX);
+        let count = u64::try_from(NEWEST_VALUES_SHOWN).unwrap_or(u64::MAX);
         let wanted = Wanted {
             from: Index::new(newest.get().saturating_sub(count)).next(),
             origin: None,
-            count_max: VALUES_SHOWN,
-            bytes_max: VALUES_BYTES_MAX,
+            count_max: NEWEST_VALUES_SHOWN,
+            bytes_max: SHOWN_VALUES_BYTES_MAX,
         };
-        let values = timeout(VALUES_TIMEOUT, learner.newest(wanted)).await.ok().flatten();
+        let values = timeout(NEWEST_VALUES_TIMEOUT, learner.newest(wanted)).await.ok().flatten();
         let values = values.and_then(Result::ok).unwrap_or_default();
         values.iter().map(TruncatedValue::of).collect()
     }

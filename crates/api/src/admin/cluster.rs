@@ -21,13 +21,13 @@ use tokio::time::sleep;
 use crate::response::HttpResult;
 
 /// The period over which a survey counts restarts and leader changes.
-const RECENT_PERIOD: Duration = Duration::from_secs(600);
+const RECENT_CHANGES_WINDOW: Duration = Duration::from_secs(600);
 
 /// How often the incarnations in the gossip view are checked, to detect restarts.
-const POLL_INTERVAL: Duration = Duration::from_secs(5);
+const RESTART_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The maximum number of restart times that are stored for each node, and of leader change times.
-const TIMES_MAX: usize = 100;
+const STORED_CHANGE_TIMES_MAX: usize = 100;
 
 /// Runs this node's surveys of the cluster, and shares their results among concurrent requests.
 pub type LiveCluster = Arc<Live<Nodes>>;
@@ -60,16 +60,16 @@ impl RecentChanges {
                 self.restarts.entry(node).or_insert((incarnation, VecDeque::new()));
             if *last_seen != incarnation {
                 *last_seen = incarnation;
-                push_time(times, now);
+                push_time_dropping_oldest(times, now);
             }
         }
     }
 
     /// Returns the number of restarts of each node, and the number of leader changes, within the
-    /// last [`RECENT_PERIOD`].
+    /// last [`RECENT_CHANGES_WINDOW`].
     fn recent_counts(&self, now: Instant) -> (BTreeMap<NodeId, u64>, u64) {
         let count = |times: &VecDeque<Instant>| {
-            let recent = times.iter().filter(|at| now.since(**at) < RECENT_PERIOD).count();
+            let recent = times.iter().filter(|at| now.since(**at) < RECENT_CHANGES_WINDOW).count();
             u64::try_from(recent).unwrap_or(u64::MAX)
         };
         let restarts = self.restarts.iter().map(|(node, (_, times))| (*node, count(times)));
@@ -78,8 +78,8 @@ impl RecentChanges {
 }
 
 /// Appends `now` to `times`, and drops the oldest entry if there are too many.
-fn push_time(times: &mut VecDeque<Instant>, now: Instant) {
-    if times.len() == TIMES_MAX {
+fn push_time_dropping_oldest(times: &mut VecDeque<Instant>, now: Instant) {
+    if times.len() == STORED_CHANGE_TIMES_MAX {
         times.pop_front();
     }
     times.push_back(now);
@@ -98,13 +98,18 @@ pub(crate) fn start_surveys(shared: &Arc<Shared>, gossip: &GossipHandle) -> Live
     let task_gossip = gossip.clone();
     let stop = shared.stop.clone();
     shared.tracker.spawn(async move {
-        stop.run_until_cancelled(record_changes(&task_shared, &task_gossip, &recent_changes)).await;
+        stop.run_until_cancelled(record_restarts_and_leader_changes(
+            &task_shared,
+            &task_gossip,
+            &recent_changes,
+        ))
+        .await;
     });
     Live::new(nodes, shared.http.clone(), shared.closing.clone(), (*shared.tracker).clone())
 }
 
 /// Records leader changes and restarts in `recent_changes`, until the gossip task stops.
-async fn record_changes(
+async fn record_restarts_and_leader_changes(
     shared: &Shared,
     gossip: &GossipHandle,
     recent_changes: &Mutex<RecentChanges>,
@@ -119,9 +124,9 @@ async fn record_changes(
                     continue;
                 }
                 let mut recent_changes = recent_changes.lock();
-                push_time(&mut recent_changes.leader_changes, shared.clock.now());
+                push_time_dropping_oldest(&mut recent_changes.leader_changes, shared.clock.now());
             }
-            () = sleep(POLL_INTERVAL) => {
+            () = sleep(RESTART_POLL_INTERVAL) => {
                 let Some(view) = gossip.ask(Call::View).await else { return };
                 let heard = view.nodes.iter().filter(|node| node.age.is_some());
                 let incarnations = heard.map(|node| (node.member.id, node.incarnation));
@@ -161,8 +166,9 @@ impl Source for Nodes {
                 }
             }
             let others = unlisted_nodes(&view, |node| config.node(node).is_some());
-            let named =
-                |node: &NodeStatus| target(node, shared.name_of(node.member.id), config.scheme());
+            let named = |node: &NodeStatus| {
+                survey_target_from_gossip(node, shared.name_of(node.member.id), config.scheme())
+            };
             plan.nodes.extend(
                 others.map(named).map(|target| with_machine_ports(target, &config, &shared.me)),
             );
@@ -185,7 +191,7 @@ fn unlisted_nodes(
 }
 
 /// Returns the survey target for a node that is known only from gossip.
-fn target(node: &NodeStatus, name: String, scheme: &'static str) -> Target {
+fn survey_target_from_gossip(node: &NodeStatus, name: String, scheme: &'static str) -> Target {
     let member = &node.member;
     let at = |port: std::num::NonZeroU16| Address::new(member.address.host.as_str(), port.get());
     let api = at(member.address.port);
@@ -268,7 +274,7 @@ mod tests {
             recent_changes
                 .observe_incarnations(at(second), [(node, incarnation), (other, 1)].into_iter());
         }
-        push_time(&mut recent_changes.leader_changes, at(0));
+        push_time_dropping_oldest(&mut recent_changes.leader_changes, at(0));
         assert_eq!(
             recent_changes.recent_counts(at(500)),
             (BTreeMap::from([(node, 2), (other, 0)]), 1)

@@ -5,24 +5,33 @@ use hyper::Response;
 use hyper::header::{ACCEPT, CONTENT_TYPE, HeaderMap, HeaderValue, VARY};
 use paxosd_http::Body;
 
-const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
+const OPEN_METRICS_CONTENT_TYPE: &str =
+    "application/openmetrics-text; version=1.0.0; charset=utf-8";
+const PROMETHEUS_TEXT_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Returns a response with `metrics`, which must be in the `OpenMetrics` format. Converts them to
 /// the text format if the `Accept` header prefers that.
 ///
-/// A caller without a preference gets `OpenMetrics`, as from older nodes. With `as_etcd`, when the
-/// node also exports etcd's metrics, such a caller gets the text format.
-pub(super) fn respond(request: &HeaderMap, metrics: String, as_etcd: bool) -> Response<Body> {
-    let text_quality = quality(request, "text/plain");
-    let open_metrics_quality = quality(request, "application/openmetrics-text");
-    let prefers_text = if as_etcd {
+/// A caller without a preference gets `OpenMetrics`, as from older nodes. With
+/// `defaults_to_text_format`, when the node also exports etcd's metrics, such a caller gets the
+/// text format.
+pub(super) fn metrics_response(
+    request: &HeaderMap,
+    metrics: String,
+    defaults_to_text_format: bool,
+) -> Response<Body> {
+    let text_quality = accept_quality(request, "text/plain");
+    let open_metrics_quality = accept_quality(request, "application/openmetrics-text");
+    let prefers_text = if defaults_to_text_format {
         text_quality >= open_metrics_quality
     } else {
         text_quality > open_metrics_quality
     };
-    let (kind, text) =
-        if prefers_text { (TEXT, to_text_format(&metrics)) } else { (OPEN_METRICS, metrics) };
+    let (kind, text) = if prefers_text {
+        (PROMETHEUS_TEXT_CONTENT_TYPE, to_text_format(&metrics))
+    } else {
+        (OPEN_METRICS_CONTENT_TYPE, metrics)
+    };
     let mut response = Response::new(Body::full(text));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));
     response.headers_mut().insert(VARY, HeaderValue::from(ACCEPT));
@@ -31,7 +40,7 @@ pub(super) fn respond(request: &HeaderMap, metrics: String, as_etcd: bool) -> Re
 
 /// Returns the quality (`q=`) that the `Accept` header gives to `media_type`, from 0 to 1. `text/*`
 /// matches all text types, but `*/*` is ignored.
-fn quality(headers: &HeaderMap, media_type: &str) -> f32 {
+fn accept_quality(headers: &HeaderMap, media_type: &str) -> f32 {
     let family =
         media_type.split_once('/').map(|(family, _)| format!("{family}/*")).unwrap_or_default();
     let accepted = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
@@ -75,15 +84,15 @@ mod tests {
         let prometheus = "application/openmetrics-text;version=1.0.0;q=0.5,\
                           text/plain;version=0.0.4;q=0.3,*/*;q=0.2";
         for (accept, kind) in [
-            ("text/plain;version=0.0.4", TEXT),
-            ("text/plain;version=0.0.4;q=1,*/*;q=0.1", TEXT),
-            ("application/openmetrics-text; q=0.2, text/*", TEXT),
-            (prometheus, OPEN_METRICS),
-            ("text/plain;q=0", OPEN_METRICS),
-            ("*/*", OPEN_METRICS),
+            ("text/plain;version=0.0.4", PROMETHEUS_TEXT_CONTENT_TYPE),
+            ("text/plain;version=0.0.4;q=1,*/*;q=0.1", PROMETHEUS_TEXT_CONTENT_TYPE),
+            ("application/openmetrics-text; q=0.2, text/*", PROMETHEUS_TEXT_CONTENT_TYPE),
+            (prometheus, OPEN_METRICS_CONTENT_TYPE),
+            ("text/plain;q=0", OPEN_METRICS_CONTENT_TYPE),
+            ("*/*", OPEN_METRICS_CONTENT_TYPE),
         ] {
             let headers = [(ACCEPT, HeaderValue::from_static(accept))].into_iter().collect();
-            let response = respond(&headers, String::new(), false);
+            let response = metrics_response(&headers, String::new(), false);
             assert_eq!(response.headers()[CONTENT_TYPE], kind, "{accept}");
         }
     }

@@ -9,7 +9,7 @@ use paxosd_node::client::problem::stopping;
 use paxosd_node::gossip;
 
 use super::AdminService;
-use crate::request::node_body;
+use crate::request::read_node_call_body;
 use crate::response::HttpResult;
 
 impl AdminService {
@@ -17,7 +17,7 @@ impl AdminService {
     /// reply.
     pub(crate) async fn gossip(&self, request: &mut Request<Incoming>) -> HttpResult {
         check_json(request.headers())?;
-        let body = node_body(&self.shared.config(), request).await?;
+        let body = read_node_call_body(&self.shared.config(), request).await?;
         let refuse = |refusal: paxosd_core::gossip::Refusal| {
             let status = StatusCode::from_u16(refusal.status()).unwrap_or(StatusCode::BAD_REQUEST);
             json_response(status, &refusal.body())

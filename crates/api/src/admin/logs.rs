@@ -12,11 +12,11 @@ use super::AdminService;
 use crate::response::HttpResult;
 
 /// The number of events on one page of `/view-logs`, unless the caller sets a limit.
-const EVENTS_DEFAULT: usize = 100;
+const DEFAULT_EVENT_LIMIT: usize = 100;
 
 /// How many events are copied out of the ring buffer at a time for `?follow`. The limit keeps the
 /// memory of a slow reader small.
-const EVENTS_PAGE: usize = 64;
+const FOLLOWED_EVENTS_PER_BATCH: usize = 64;
 
 impl AdminService {
     /// Handles `GET /view-logs`: returns the state and a page of events, or with `?follow` a stream
@@ -25,16 +25,18 @@ impl AdminService {
         let query = Query::of(request.uri());
         let ring = &self.shared.ring;
         let since = query.parse("since")?.map(|since| ring.seen(since));
-        let limit = query.parse("limit")?.unwrap_or(EVENTS_DEFAULT);
+        let limit = query.parse("limit")?.unwrap_or(DEFAULT_EVENT_LIMIT);
         if query.flag("follow", false)? {
             let last = sse::last_event_id(request.headers()).map(|last| ring.seen(last));
             let last = last.or(since);
             return Ok(self.follow_events(last));
         }
-        if let Some(response) = self.brief_logs(query, since, query.parse("limit")?).await? {
+        if let Some(response) =
+            self.short_logs_response(query, since, query.parse("limit")?).await?
+        {
             return Ok(response);
         }
-        let state = self.state().await.ok_or_else(stopping)?;
+        let state = self.role_state().await.ok_or_else(stopping)?;
         let events = since.map_or_else(|| ring.newest(limit), |since| ring.since(since, limit));
         let lines: Vec<_> = events.iter().map(Entry::line).collect();
         let body = state.with("name", &self.shared.me.name).with("events", &lines);
@@ -50,8 +52,8 @@ impl AdminService {
         let mut seen = last.unwrap_or(*newest.borrow());
         self.shared.tracker.spawn(async move {
             loop {
-                let page = shared.ring.since(seen, EVENTS_PAGE);
-                let has_more = page.len() == EVENTS_PAGE;
+                let page = shared.ring.since(seen, FOLLOWED_EVENTS_PER_BATCH);
+                let has_more = page.len() == FOLLOWED_EVENTS_PER_BATCH;
                 for entry in page {
                     seen = entry.seq;
                     let data = serde_json::to_string(&entry.line()).unwrap_or_default();

@@ -26,13 +26,15 @@ use paxosd_storage::member_table::TableEpoch;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::members::{TIMEOUT_MS, outcome_unknown};
+use super::members::{DEFAULT_CHANGE_TIMEOUT_MS, outcome_unknown};
 use super::{AdminService, MembersService};
-use crate::request::{json_body, millis_option, node_body, parse_object, timeout_or_default};
+use crate::request::{
+    millis_option, parse_object, read_json_body, read_node_call_body, timeout_or_default,
+};
 use crate::response::HttpResult;
 
 /// The body limit for join requests. It is small, because unauthenticated callers may send them.
-const JOIN_LIMIT: BodyLimit = BodyLimit {
+const JOIN_BODY_LIMIT: BodyLimit = BodyLimit {
     name: "the limit of this call",
     bytes_max: 4096,
     read_timeout: joins::CALL_TIMEOUT,
@@ -47,24 +49,26 @@ impl MembersService {
     /// Handles `POST /members/machines`: reads or changes the member table. Any proposer accepts
     /// the call, and forwards it to the leader.
     pub(crate) async fn change_machines(&self, mut request: Request<Incoming>) -> HttpResult {
-        let timeout =
-            timeout_or_default(millis_option(Query::of(request.uri()), "timeout_ms")?, TIMEOUT_MS);
+        let timeout = timeout_or_default(
+            millis_option(Query::of(request.uri()), "timeout_ms")?,
+            DEFAULT_CHANGE_TIMEOUT_MS,
+        );
         let body: CallRequest =
-            parse_object(&json_body(&self.shared.config(), &mut request).await?)?;
+            parse_object(&read_json_body(&self.shared.config(), &mut request).await?)?;
         Origin::name_object(Some(body.call.to_string()));
         let mut files_agree = self.shared.config().lines().is_some();
         match &body.call {
             // These calls need no `api.admin_calls`, because the caller does not choose the
             // members.
             MemberCall::Read | MemberCall::Arrive(..) => {}
-            MemberCall::Start(_, name) => check_name(name.as_deref())?,
+            MemberCall::Start(_, name) => check_machine_name(name.as_deref())?,
             MemberCall::Edit(epoch, edit) => {
-                files_agree = self.is_edit_confirmed(*epoch, edit).await;
+                files_agree = self.do_enough_machines_report_edit(*epoch, edit).await;
             }
             MemberCall::Add(_)
             | MemberCall::Promote(_)
             | MemberCall::Update(..)
-            | MemberCall::Remove(_) => self.check_admin_calls(&request)?,
+            | MemberCall::Remove(_) => self.check_admin_call_allowed(&request)?,
         }
         // The call may remove this machine. The guard keeps the machine serving until it has
         // responded.
@@ -76,7 +80,7 @@ impl MembersService {
         } else if body.has_begun.is_some() {
             // Another node has forwarded the call to this node as the leader. Do not forward it
             // again.
-            self.run(body, timeout).await?
+            self.run_member_call_locally(body, timeout).await?
         } else {
             ask_leader(&self.shared, body.call, timeout).await
         };
@@ -90,14 +94,15 @@ impl MembersService {
 
     /// Applies the member changes in this leader's configuration file, on an operator's request,
     /// even though too few machines report the same file.
-    pub(super) async fn apply_edit(
+    pub(super) async fn force_config_file_edit(
         &self,
         member_table: LocalMemberTable,
         timeout: Duration,
     ) -> HttpResult {
         let call = MemberCall::Edit(member_table.epoch().number(), member_table.edit().clone());
         Origin::name_object(Some(call.to_string()));
-        let response = self.run(CallRequest { call, has_begun: None }, timeout).await?;
+        let response =
+            self.run_member_call_locally(CallRequest { call, has_begun: None }, timeout).await?;
         match response.result {
             Ok(_)
                 if self.shared.member_table().is_some_and(|current| !current.edit().is_empty()) =>
@@ -116,8 +121,8 @@ impl MembersService {
     /// Handles `POST /members/join`: responds to a machine that wants to join the cluster.
     pub(crate) async fn join(&self, mut request: Request<Incoming>) -> HttpResult {
         self.check_caller_is_machine(&request)?;
-        let body: JoinRequest = parse_object(&read_json(&mut request, &JOIN_LIMIT).await?)?;
-        check_name(body.name.as_deref())?;
+        let body: JoinRequest = parse_object(&read_json(&mut request, &JOIN_BODY_LIMIT).await?)?;
+        check_machine_name(body.name.as_deref())?;
         Ok(json_response(StatusCode::OK, &joins::answer(&self.shared, &body).await))
     }
 
@@ -130,7 +135,7 @@ impl MembersService {
             Err(problem) if certificate.is_none() => return Err(problem),
             caller => caller.ok(),
         };
-        let limit = BodyLimit { bytes_max: 64 << 10, ..JOIN_LIMIT };
+        let limit = BodyLimit { bytes_max: 64 << 10, ..JOIN_BODY_LIMIT };
         let KnownEpoch { epoch } = parse_object(&read_json(&mut request, &limit).await?)?;
         let matches_certificate = |entry: &Entry| {
             certificate.as_ref().is_some_and(|shown| shown.is_of(&entry.machine.address.host))
@@ -167,7 +172,11 @@ impl MembersService {
     }
 
     /// Runs a member call on this node's proposer, without forwarding it.
-    async fn run(&self, request: CallRequest, timeout: Duration) -> Result<CallResponse, Problem> {
+    async fn run_member_call_locally(
+        &self,
+        request: CallRequest,
+        timeout: Duration,
+    ) -> Result<CallResponse, Problem> {
         run_here((&self.shared, &self.proposer, &self.gossip), request, timeout)
             .await
             .ok_or_else(stopping)
@@ -176,7 +185,7 @@ impl MembersService {
     /// Returns whether enough machines report a configuration file with `edit`. The leader counts
     /// these reports itself, and does not trust the caller. An edit for an earlier epoch passes,
     /// because it changes nothing.
-    async fn is_edit_confirmed(&self, epoch: u64, edit: &FileEdit) -> bool {
+    async fn do_enough_machines_report_edit(&self, epoch: u64, edit: &FileEdit) -> bool {
         let known = self.gossip.ask(Call::View).await.zip(self.shared.member_table());
         known.is_some_and(|(view, member_table)| {
             epoch < member_table.epoch().number()
@@ -189,9 +198,9 @@ impl MembersService {
 impl AdminService {
     /// Handles `POST /peer/epoch`, by which another machine sends its epoch to this learner. The
     /// learner accepts only an epoch of the cluster whose data it has on disk.
-    pub(crate) async fn take_epoch(&self, mut request: Request<Incoming>) -> HttpResult {
+    pub(crate) async fn receive_epoch(&self, mut request: Request<Incoming>) -> HttpResult {
         let EpochBody { epoch } =
-            parse_object(&node_body(&self.shared.config(), &mut request).await?)?;
+            parse_object(&read_node_call_body(&self.shared.config(), &mut request).await?)?;
         let own_epoch = self.shared.epoch.borrow().as_ref().map(Epoch::id);
         if !own_epoch.is_some_and(|own| own.shares_cluster(&epoch.epoch().id())) {
             return Err(Problem::conflict("This learner has no data of that cluster"));
@@ -202,7 +211,7 @@ impl AdminService {
 }
 
 /// Rejects a machine name that is too long, or contains control characters.
-fn check_name(name: Option<&str>) -> Result<(), Problem> {
+fn check_machine_name(name: Option<&str>) -> Result<(), Problem> {
     if name.is_some_and(|name| name.len() > NAME_BYTES_MAX || name.contains(char::is_control)) {
         return Err(Problem::unprocessable("No machine can have this name")
             .detail(format!("A name has at most {NAME_BYTES_MAX} printable bytes")));

@@ -25,18 +25,18 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use crate::request::{json_body, millis_option, parse_object, timeout_or_default};
+use crate::request::{millis_option, parse_object, read_json_body, timeout_or_default};
 use crate::response::HttpResult;
 
 /// How often a handler polls the proposer while it waits for a change to start or finish.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+const PROPOSER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How long a request waits for this proposer to be elected and to learn the format version. The
 /// request fails at once if another proposer leads.
-const ELECTION_MAX: Duration = Duration::from_secs(2);
+const ELECTION_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// How long a request waits for a membership change, unless `?timeout_ms=` sets another time.
-pub(super) const TIMEOUT_MS: u64 = 30_000;
+pub(super) const DEFAULT_CHANGE_TIMEOUT_MS: u64 = 30_000;
 
 /// The body of `POST /members`.
 #[derive(Debug, Deserialize)]
@@ -83,35 +83,37 @@ impl MembersService {
 
     /// Handles `GET /members`: returns the members, and the progress of a running change.
     pub(crate) async fn members(&self) -> HttpResult {
-        let (epoch, status) = self.membership().await?;
+        let (epoch, status) = self.epoch_and_status().await?;
         Ok(json_response(StatusCode::OK, &self.members_body(&epoch, &status).await))
     }
 
     /// Handles `POST /members`: changes the members, and responds when the change has finished.
     pub(crate) async fn change_members(&self, mut request: Request<Incoming>) -> HttpResult {
-        self.check_admin_calls(&request)?;
+        self.check_admin_call_allowed(&request)?;
         let timeout_ms = millis_option(Query::of(request.uri()), "timeout_ms")?;
-        let deadline = Instant::now() + timeout_or_default(timeout_ms, TIMEOUT_MS);
-        let body = json_body(&self.shared.config(), &mut request).await?;
+        let deadline = Instant::now() + timeout_or_default(timeout_ms, DEFAULT_CHANGE_TIMEOUT_MS);
+        let body = read_json_body(&self.shared.config(), &mut request).await?;
         let wanted: MembersBody = parse_object(&body)?;
-        let (current, status) = self.membership().await?;
+        let (current, status) = self.epoch_and_status().await?;
         let acceptors = |names: &[String]| {
-            let ids = self.resolve(Role::Acceptor, names, &current)?;
+            let ids = self.resolve_node_names(Role::Acceptor, names, &current)?;
             Ok::<_, Problem>(ids.into_iter().map(AcceptorId).collect::<BTreeSet<_>>())
         };
         let learners = match &wanted.learners {
-            Some(names) => {
-                self.resolve(Role::Learner, names, &current)?.into_iter().map(LearnerId).collect()
-            }
+            Some(names) => self
+                .resolve_node_names(Role::Learner, names, &current)?
+                .into_iter()
+                .map(LearnerId)
+                .collect(),
             None => current.learners.clone(),
         };
         let members = Members { acceptors: acceptors(&wanted.acceptors)?, learners };
         let renewed = acceptors(&wanted.renewed)?;
         let epoch = wanted.epoch.unwrap_or_else(|| current.number());
 
-        self.audit(&Members::of(&current), &members, &renewed);
+        self.audit_member_change(&Members::of(&current), &members, &renewed);
         let request = ChangeMembers { epoch, members, renewed };
-        let election_deadline = deadline.min(Instant::now() + ELECTION_MAX);
+        let election_deadline = deadline.min(Instant::now() + ELECTION_WAIT_MAX);
         loop {
             let started = self.proposer.change(request.clone()).await.ok_or_else(stopping)?;
             let Err(refusal) = started else { break };
@@ -127,13 +129,13 @@ impl MembersService {
             if !is_transient || Instant::now() >= election_deadline {
                 let problem = self.refusal_error(&refusal);
                 return Err(if refusal == ChangeRefusal::Busy {
-                    let waits = self.describe_wait(&status);
+                    let waits = self.describe_blocking_nodes(&status);
                     problem.detail(format!("another change is under way, and {waits}"))
                 } else {
                     problem
                 });
             }
-            sleep(POLL_INTERVAL).await;
+            sleep(PROPOSER_POLL_INTERVAL).await;
         }
         self.wait_for_change(epoch, &request.members, deadline).await
     }
@@ -143,19 +145,22 @@ impl MembersService {
     /// Responds when the change has finished.
     ///
     /// The caller does not choose the members, so the call needs no `api.admin_calls`.
-    pub(crate) async fn apply_file(&self, request: Request<Incoming>) -> HttpResult {
+    pub(crate) async fn apply_config_file(&self, request: Request<Incoming>) -> HttpResult {
         check_json(request.headers())?;
         let timeout_ms = millis_option(Query::of(request.uri()), "timeout_ms")?;
-        let deadline = Instant::now() + timeout_or_default(timeout_ms, TIMEOUT_MS);
-        let start_deadline = deadline.min(Instant::now() + ELECTION_MAX);
+        let deadline = Instant::now() + timeout_or_default(timeout_ms, DEFAULT_CHANGE_TIMEOUT_MS);
+        let start_deadline = deadline.min(Instant::now() + ELECTION_WAIT_MAX);
         loop {
-            let (epoch, status) = self.membership().await?;
+            let (epoch, status) = self.epoch_and_status().await?;
             if !status.is_leader {
                 return Err(self.refusal_error(&ChangeRefusal::NotLeader));
             }
             if let Some(member_table) = self.shared.member_table() {
                 return self
-                    .apply_edit(member_table, timeout_or_default(timeout_ms, TIMEOUT_MS))
+                    .force_config_file_edit(
+                        member_table,
+                        timeout_or_default(timeout_ms, DEFAULT_CHANGE_TIMEOUT_MS),
+                    )
                     .await;
             }
             let plan = file::plan(&self.shared, &self.proposer, &self.gossip, &epoch).await;
@@ -166,7 +171,7 @@ impl MembersService {
                 return self.members().await;
             };
             let Edit { next, waits_for } = plan.edit.clone();
-            self.audit(&current, &next, &BTreeSet::new());
+            self.audit_member_change(&current, &next, &BTreeSet::new());
             let is_under_way =
                 status.change.is_some_and(|change| !change.is_over && change.members == next)
                     && next != current;
@@ -178,21 +183,21 @@ impl MembersService {
                     if Instant::now() >= deadline {
                         return Err(outcome_unknown("The log does not have the file yet"));
                     }
-                    sleep(POLL_INTERVAL).await;
+                    sleep(PROPOSER_POLL_INTERVAL).await;
                     continue;
                 }
                 return self.wait_for_change(epoch.number(), &next, deadline).await;
             };
             // Retry for a moment: the other proposers report their files only once a second.
             if Instant::now() < start_deadline {
-                sleep(POLL_INTERVAL).await;
+                sleep(PROPOSER_POLL_INTERVAL).await;
             } else if waits_for.is_empty() {
                 return Err(self.refusal_error(&refusal));
             } else {
                 return Err(Problem::conflict("The file cannot be applied yet")
                     .detail(format!(
                         "it waits for {}",
-                        self.names(waits_for.into_iter()).join(", ")
+                        self.node_names(waits_for.into_iter()).join(", ")
                     ))
                     .hint("give all nodes the same file, and start those that it lists"));
             }
@@ -202,11 +207,11 @@ impl MembersService {
     /// Handles `POST /members/leader`: hands the leadership to another proposer, and responds when
     /// that proposer leads.
     pub(crate) async fn move_leader(&self, mut request: Request<Incoming>) -> HttpResult {
-        self.check_admin_calls(&request)?;
+        self.check_admin_call_allowed(&request)?;
         let timeout_ms = millis_option(Query::of(request.uri()), "timeout_ms")?;
-        let deadline = Instant::now() + timeout_or_default(timeout_ms, TIMEOUT_MS);
+        let deadline = Instant::now() + timeout_or_default(timeout_ms, DEFAULT_CHANGE_TIMEOUT_MS);
         let LeaderBody { leader } =
-            parse_object(&json_body(&self.shared.config(), &mut request).await?)?;
+            parse_object(&read_json_body(&self.shared.config(), &mut request).await?)?;
         let successor = self.find_proposer(&leader)?;
         let name = self.shared.name_of(successor);
         Origin::name_object(Some(self.names_with_machines([successor].into_iter())));
@@ -236,12 +241,12 @@ impl MembersService {
                     .detail(format!("{name} was asked to lead, and does not"))
                     .hint(format!("`paxosd logs {name}` shows whether it reaches the acceptors")));
             }
-            sleep(POLL_INTERVAL).await;
+            sleep(PROPOSER_POLL_INTERVAL).await;
         }
     }
 
     /// Records in the audit trail which members the current call adds, removes or renews.
-    fn audit(&self, old: &Members, new: &Members, renewed: &BTreeSet<AcceptorId>) {
+    fn audit_member_change(&self, old: &Members, new: &Members, renewed: &BTreeSet<AcceptorId>) {
         let only_in = |one: &Members, other: &Members| {
             let acceptors = one.acceptors.difference(&other.acceptors).map(|it| it.node());
             self.names_with_machines(
@@ -267,7 +272,7 @@ impl MembersService {
         let is_match =
             |node: &NodeId| self.shared.name_of(*node) == wanted || id == Some(node.get());
         known.iter().copied().find(is_match).ok_or_else(|| {
-            let known = self.names(known.into_iter()).join(", ");
+            let known = self.node_names(known.into_iter()).join(", ");
             Problem::unprocessable("There is no such proposer").detail(format!(
                 "there is no proposer or machine `{name}`; this node knows {known}"
             ))
@@ -278,7 +283,7 @@ impl MembersService {
     /// Fails if the new members are not `next`, or if the leader abandons the change.
     async fn wait_for_change(&self, epoch: u64, next: &Members, deadline: Instant) -> HttpResult {
         loop {
-            let (current, status) = self.membership().await?;
+            let (current, status) = self.epoch_and_status().await?;
             if current.number() > epoch && Members::of(&current) != *next {
                 return Err(self.refusal_error(&ChangeRefusal::OtherEpoch(current.number())));
             }
@@ -289,22 +294,25 @@ impl MembersService {
                 ));
             }
             match &status.change {
-                Some(change) if change.is_over => return Err(self.abandoned_error(change)),
+                Some(change) if change.is_over => return Err(self.abandoned_change_error(change)),
                 None if !status.is_leader => {
                     return Err(outcome_unknown("This proposer no longer leads"));
                 }
                 Some(_) | None if Instant::now() >= deadline => {
                     return Err(outcome_unknown("The change is not over yet")
-                        .detail(self.describe_wait(&status)));
+                        .detail(self.describe_blocking_nodes(&status)));
                 }
-                Some(_) | None => sleep(POLL_INTERVAL).await,
+                Some(_) | None => sleep(PROPOSER_POLL_INTERVAL).await,
             }
         }
     }
 
     /// Rejects an anonymous caller unless `api.admin_calls` is set. Without tokens, anyone who
     /// reaches the port could otherwise take the cluster apart.
-    pub(super) fn check_admin_calls(&self, request: &Request<Incoming>) -> Result<(), Problem> {
+    pub(super) fn check_admin_call_allowed(
+        &self,
+        request: &Request<Incoming>,
+    ) -> Result<(), Problem> {
         let is_authenticated =
             request.extensions().get().is_some_and(|caller: &Caller| *caller != Caller::Anybody);
         if is_authenticated || self.shared.config().api.admin_calls {
@@ -315,7 +323,7 @@ impl MembersService {
     }
 
     /// Returns the proposer's epoch and status. Fails with 503 before the cluster has formed.
-    async fn membership(&self) -> Result<(Epoch, ProposerStatus), Problem> {
+    async fn epoch_and_status(&self) -> Result<(Epoch, ProposerStatus), Problem> {
         let (epoch, status) = self.proposer.members().await.ok_or_else(stopping)?;
         let epoch = epoch.ok_or_else(|| {
             Problem::unavailable("The cluster is not formed yet", Duration::from_secs(1))
@@ -328,14 +336,15 @@ impl MembersService {
         let edits = self.proposer.edits().await;
         let plan = file::plan(&self.shared, &self.proposer, &self.gossip, epoch).await;
         let edit = plan.as_ref().map(|plan| &plan.edit);
-        let (unused, waiting) = self.other_acceptors(epoch, status, edits.as_ref(), edit).await;
+        let (unused, waiting) =
+            self.former_and_joining_acceptors(epoch, status, edits.as_ref(), edit).await;
         let edit = plan.and_then(|plan| file::shown(&self.shared, &plan, epoch));
         let edit = edit.or(report::pending_edit(&self.shared, &self.gossip).await);
         let change = status.change.as_ref().map(|change| {
             json!({
-                "acceptors": self.names(change.members.acceptors.iter().map(|it| it.node())),
-                "learners": self.names(change.members.learners.iter().map(|it| it.node())),
-                "waits_for": self.names(blocking_nodes(change)),
+                "acceptors": self.node_names(change.members.acceptors.iter().map(|it| it.node())),
+                "learners": self.node_names(change.members.learners.iter().map(|it| it.node())),
+                "waits_for": self.node_names(blocking_nodes(change)),
                 "given_up": change.is_over,
             })
         });
@@ -350,12 +359,13 @@ impl MembersService {
         json!({
             "unlisted": self.shared.unlisted(members.chain(known.0.keys().copied())),
             "epoch": epoch.number(),
-            "unused_acceptors": are_members_final.then(|| self.names(unused.into_iter())),
-            "waiting_acceptors": self.names(waiting.into_iter()),
-            "other_learners": self.names(learners.difference(&epoch.learners).map(|it| it.node())),
+            "unused_acceptors": are_members_final.then(|| self.node_names(unused.into_iter())),
+            "waiting_acceptors": self.node_names(waiting.into_iter()),
+            "other_learners":
+                self.node_names(learners.difference(&epoch.learners).map(|it| it.node())),
             "leader": self.shared.leader_node().map(|node| self.shared.name_of(node)),
-            "acceptors": self.names(epoch.acceptors.keys().map(|it| it.node())),
-            "learners": self.names(epoch.learners.iter().map(|it| it.node())),
+            "acceptors": self.node_names(epoch.acceptors.keys().map(|it| it.node())),
+            "learners": self.node_names(epoch.learners.iter().map(|it| it.node())),
             "is_leader": status.is_leader,
             "change": change,
             "file": edit,
@@ -365,7 +375,7 @@ impl MembersService {
 
     /// Returns the known acceptors that do not vote in `epoch`, in two groups: those that have
     /// left, and those that may be about to join.
-    async fn other_acceptors(
+    async fn former_and_joining_acceptors(
         &self,
         epoch: &Epoch,
         status: &ProposerStatus,
@@ -394,13 +404,13 @@ impl MembersService {
         })
     }
 
-    fn names(&self, nodes: impl Iterator<Item = NodeId>) -> Vec<String> {
+    fn node_names(&self, nodes: impl Iterator<Item = NodeId>) -> Vec<String> {
         nodes.map(|node| self.shared.name_of(node)).collect()
     }
 
     /// Resolves node names or ids to ids. The nodes must have this `role`. A member of `epoch` is
     /// found even if no configuration lists it any more.
-    fn resolve(
+    fn resolve_node_names(
         &self,
         role: Role,
         names: &[String],
@@ -419,7 +429,7 @@ impl MembersService {
                 self.shared.name_of(**node) == *name || id == Some(node.get().into())
             };
             known.iter().find(is_match).copied().ok_or_else(|| {
-                let known = self.names(known.iter().copied()).join(", ");
+                let known = self.node_names(known.iter().copied()).join(", ");
                 Problem::unprocessable(format!("There is no {} `{name}`", role.as_str()))
                     .detail(format!("there is no {role} `{name}`; this node knows {known}"))
                     .hint("add the node to the configuration, and start it")
@@ -465,7 +475,7 @@ impl MembersService {
     }
 
     /// Returns the error for a change that the leader abandoned because acceptors did not reply.
-    fn abandoned_error(&self, change: &ChangeStatus) -> Problem {
+    fn abandoned_change_error(&self, change: &ChangeStatus) -> Problem {
         let silent = self.names_with_machines(change.silent.iter().map(|it| it.node()));
         Problem::unavailable("The members have not changed", Duration::from_secs(1))
             .detail(format!("these acceptors do not answer: {silent}"))
@@ -473,7 +483,7 @@ impl MembersService {
     }
 
     /// Describes which nodes the running change waits for.
-    fn describe_wait(&self, status: &ProposerStatus) -> String {
+    fn describe_blocking_nodes(&self, status: &ProposerStatus) -> String {
         let waits = status.change.iter().flat_map(blocking_nodes);
         match self.names_with_machines(waits) {
             nodes if nodes.is_empty() => "the leader is completing it".to_owned(),
@@ -495,7 +505,7 @@ impl MembersService {
     fn names_with_machines(&self, nodes: impl Iterator<Item = NodeId>) -> String {
         let config = self.shared.config();
         let names_with_machines =
-            self.names(nodes).into_iter().map(|name| match config.machine_of(&name) {
+            self.node_names(nodes).into_iter().map(|name| match config.machine_of(&name) {
                 Some(machine) => format!("{name} on {}", machine.name),
                 None => name,
             });

@@ -25,7 +25,9 @@ impl AdminService {
         gauges.cut_off.set(i64::from(self.shared.is_cut_off()));
         gauges.refuses_callers.set(i64::from(self.shared.life.refusal().is_some()));
         gauges.detours.set(u64::try_from(self.shared.peers.detours().len()).unwrap_or(u64::MAX));
-        gauges.limit_used.set(self.limits().iter().map(Used::percent).max().unwrap_or(0));
+        gauges
+            .limit_used
+            .set(self.shared_limit_usage().iter().map(Used::percent).max().unwrap_or(0));
         gauges.certificate_ends.set(self.shared.access.certificate_ends_s());
         gauges.certificate_due.set(self.shared.access.certificate_due_s());
         if let Some(table) = self.shared.access.guard().table() {
@@ -83,6 +85,6 @@ impl AdminService {
         {
             text.insert_str(0, &etcd_text(&self.shared, &self.roles).await);
         }
-        exposition::respond(request, text, config.etcd.metrics)
+        exposition::metrics_response(request, text, config.etcd.metrics)
     }
 }

@@ -34,11 +34,11 @@ pub(super) struct AdminService {
     gossip: GossipHandle,
     /// On a client node: the highest format version that a learner has reported, or 0 before the
     /// first report.
-    reported_format: AtomicU32,
+    highest_learner_format_version: AtomicU32,
 }
 
 impl AdminService {
     pub(super) const fn new(shared: Arc<Shared>, roles: Roles, gossip: GossipHandle) -> Self {
-        Self { shared, roles, gossip, reported_format: AtomicU32::new(0) }
+        Self { shared, roles, gossip, highest_learner_format_version: AtomicU32::new(0) }
     }
 }

@@ -8,14 +8,14 @@ use super::AdminService;
 
 impl AdminService {
     /// Handles `GET /scrub`: returns the disk report.
-    pub(crate) fn files(&self) -> Response<Body> {
+    pub(crate) fn disk_report(&self) -> Response<Body> {
         json(StatusCode::OK, &*self.shared.disk.report())
     }
 
     /// Handles `POST /scrub`: requests a scrub pass, and returns the disk report without waiting.
     /// The pass has finished when `scrub.ended` in the report reaches `scrub.wanted`.
-    pub(crate) fn scrub(&self) -> Response<Body> {
+    pub(crate) fn start_scrub(&self) -> Response<Body> {
         self.shared.disk.scrub_now();
-        self.files()
+        self.disk_report()
     }
 }

@@ -14,30 +14,30 @@ use tokio::time::timeout;
 
 use super::AdminService;
 use crate::list::{ResponseBody, ValueBody, raw_json, render_values};
-use crate::response::Fields;
+use crate::response::RawJsonFields;
 
 /// How many of the newest values or responses are shown with all their details.
-const DETAILED_COUNT: usize = 10;
+const ENTRIES_SHOWN_IN_DETAIL: usize = 10;
 
 /// How many of the newest values a learner shows without details.
-const SHARED_DATA_COUNT: usize = 100;
+const NEWEST_VALUES_SHOWN: usize = 100;
 
 /// The maximum total size of the values that a learner shows. The newest value is always shown.
-const SHOWN_BYTES_MAX: usize = 256 << 10;
+const SHOWN_VALUES_BYTES_MAX: usize = 256 << 10;
 
 /// How long a learner may take to find the values that it shows.
-const SHOWN_TIMEOUT: Duration = Duration::from_secs(1);
+const NEWEST_VALUES_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// An acceptor's newest accepted proposal in `/view-logs`. Both fields are null if there is none.
 #[derive(Serialize)]
-struct ProposalBody {
+struct AcceptedProposalBody {
     number: Option<u64>,
     value: Option<Box<RawValue>>,
 }
 
 /// The proposal in flight, as `/view-logs` shows it.
 #[derive(Serialize)]
-struct InFlightBody {
+struct InFlightProposalBody {
     number: Option<u64>,
     value: Option<Box<RawValue>>,
     accepted_count: usize,
@@ -46,7 +46,7 @@ struct InFlightBody {
 
 impl AdminService {
     /// Returns the role's state for `/view-logs`, or `None` if the role's task does not respond.
-    pub(super) async fn state(&self) -> Option<Fields> {
+    pub(super) async fn role_state(&self) -> Option<RawJsonFields> {
         match self.shared.me.role {
             Role::Proposer => self.proposer_state().await,
             Role::Acceptor => self.acceptor_state(),
@@ -55,7 +55,7 @@ impl AdminService {
         }
     }
 
-    async fn proposer_state(&self) -> Option<Fields> {
+    async fn proposer_state(&self) -> Option<RawJsonFields> {
         let status = self.roles.proposer_status().await?;
         let directory = self.shared.peers.directory();
         let learners = directory.borrow().with_role(Role::Learner).count();
@@ -69,7 +69,7 @@ impl AdminService {
                 !self.shared.peers.is_up(acceptor.node())
             }
         };
-        let state = Fields::of(json!({
+        let state = RawJsonFields::of(json!({
             "id": self.shared.me.id.get(),
             "role": Role::Proposer.as_str(),
             "is_leader": status.is_leader,
@@ -78,7 +78,7 @@ impl AdminService {
             "proposal_counter": status.highest_round,
             "acceptors_count": status.acceptors,
             "learners_count": learners,
-            "known_nodes_count": self.known_nodes(),
+            "known_nodes_count": self.known_node_count(),
             "epoch": status.epoch.map(|epoch| epoch.to_string()),
             "first_unchosen_slot": status.first_unchosen.get(),
             "slots_in_flight": status.in_flight,
@@ -92,7 +92,7 @@ impl AdminService {
                 .map(|acceptor| self.shared.name_of(acceptor.node()))
                 .collect::<Vec<_>>(),
         }));
-        let proposal = InFlightBody {
+        let proposal = InFlightProposalBody {
             number: current.map(|current| current.ballot.proposal_number()),
             value: current.and_then(|current| render_values(&current.batch)),
             accepted_count: current.map_or(0, |current| current.votes),
@@ -101,17 +101,17 @@ impl AdminService {
         Some(state.with("current_proposal", &proposal))
     }
 
-    fn acceptor_state(&self) -> Option<Fields> {
+    fn acceptor_state(&self) -> Option<RawJsonFields> {
         let status = self.roles.acceptor.as_ref()?.status();
         let directory = self.shared.peers.directory();
         let learners = directory.borrow().with_role(Role::Learner).count();
         let newest = status.newest_vote.as_ref();
-        let state = Fields::of(json!({
+        let state = RawJsonFields::of(json!({
             "id": self.shared.me.id.get(),
             "role": Role::Acceptor.as_str(),
             "highest_promised_number": status.promised.map_or(0, Ballot::proposal_number),
             "learners_count": learners,
-            "known_nodes_count": self.known_nodes(),
+            "known_nodes_count": self.known_node_count(),
             "current_leader": self.shared.leader_node().map(NodeId::get),
             "voted_slot": status.highest_voted.get(),
             "durable_slot": status.highest_voted.get(),
@@ -125,29 +125,29 @@ impl AdminService {
                 .map(|learner| self.shared.name_of(learner.node()))
                 .collect::<Vec<_>>(),
         }));
-        let accepted = ProposalBody {
+        let accepted = AcceptedProposalBody {
             number: newest.map(|vote| vote.ballot.proposal_number()),
             value: newest.and_then(|vote| render_values(&vote.batch)),
         };
         Some(state.with("accepted_proposal", &accepted))
     }
 
-    async fn learner_state(&self) -> Option<Fields> {
+    async fn learner_state(&self) -> Option<RawJsonFields> {
         let status = self.roles.learner_status().await?;
         // A learner with a fault shows no values, but its state says why.
         let newest = self.newest_values().await.unwrap_or_default();
-        let older = newest.len().saturating_sub(DETAILED_COUNT);
+        let older = newest.len().saturating_sub(ENTRIES_SHOWN_IN_DETAIL);
         let recent: Vec<_> = newest.iter().skip(older).map(ValueBody::of).collect();
         let values: Vec<_> = newest.iter().filter_map(raw_json).collect();
         let fault = self.roles.learner.as_ref().and_then(|learner| learner.fault.borrow().clone());
         let directory = self.shared.peers.directory();
         let clients = directory.borrow().with_role(Role::Client).count();
-        let state = Fields::of(json!({
+        let state = RawJsonFields::of(json!({
             "id": self.shared.me.id.get(),
             "role": Role::Learner.as_str(),
             "learned_values_count": status.delivered_index.get(),
             "clients_count": clients,
-            "known_nodes_count": self.known_nodes(),
+            "known_nodes_count": self.known_node_count(),
             "current_leader": self.shared.leader_node().map(NodeId::get),
             "seen_slot": status.highest_seen.get(),
             "chosen_slot": status.highest_seen.get(),
@@ -165,20 +165,20 @@ impl AdminService {
         Some(state.with("recent_learned_values", &recent).with("shared_data", &values))
     }
 
-    async fn client_state(&self) -> Option<Fields> {
+    async fn client_state(&self) -> Option<RawJsonFields> {
         let status = self.roles.gateway_status().await?;
         let responses = self.roles.gateway.as_ref()?.ask(gateway::Call::Responses).await?;
-        let older = responses.len().saturating_sub(DETAILED_COUNT);
+        let older = responses.len().saturating_sub(ENTRIES_SHOWN_IN_DETAIL);
         let recent: Vec<_> = responses.iter().skip(older).map(ResponseBody::of).collect();
         let directory = self.shared.peers.directory();
         let proposers = directory.borrow().with_role(Role::Proposer).count();
         let leader = status.gateway.leader.map(|ballot| ballot.proposer.node().get());
-        let state = Fields::of(json!({
+        let state = RawJsonFields::of(json!({
             "id": self.shared.me.id.get(),
             "role": Role::Client.as_str(),
             "proposers_count": proposers,
             "responses_count": status.responses,
-            "known_nodes_count": self.known_nodes(),
+            "known_nodes_count": self.known_node_count(),
             "current_leader": leader,
             "in_flight": status.gateway.in_flight,
         }));
@@ -189,18 +189,18 @@ impl AdminService {
     async fn newest_values(&self) -> Option<Vec<ValueAt>> {
         let learner =
             self.roles.learner.as_ref().filter(|learner| learner.fault.borrow().is_none())?;
-        let count = u64::try_from(SHARED_DATA_COUNT).unwrap_or(u64::MAX);
+        let count = u64::try_from(NEWEST_VALUES_SHOWN).unwrap_or(u64::MAX);
         let wanted = Wanted {
             from: Index::new(learner.delivered.borrow().get().saturating_sub(count)).next(),
             origin: None,
-            count_max: SHARED_DATA_COUNT,
-            bytes_max: SHOWN_BYTES_MAX,
+            count_max: NEWEST_VALUES_SHOWN,
+            bytes_max: SHOWN_VALUES_BYTES_MAX,
         };
-        timeout(SHOWN_TIMEOUT, learner.newest(wanted)).await.ok()??.ok()
+        timeout(NEWEST_VALUES_TIMEOUT, learner.newest(wanted)).await.ok()??.ok()
     }
 
     /// Returns the number of nodes that gossip knows, including this node.
-    fn known_nodes(&self) -> usize {
+    fn known_node_count(&self) -> usize {
         self.shared.peers.known().0.len() + 1
     }
 }

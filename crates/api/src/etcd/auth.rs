@@ -18,24 +18,24 @@ use paxosd_http::{Body, Caller};
 use paxosd_node::access::PASSWORD_BYTES_MAX;
 use paxosd_node::audit::Origin;
 
-use super::object::named_object;
-use super::{EtcdCall, Format, unexpected_result};
+use super::object::describe_user_or_role;
+use super::{EtcdCall, Format, unexpected_result_error};
 
 impl EtcdCall {
     /// Handles the calls of etcd's Auth service that read or change users and roles.
-    pub(super) async fn manage_users(
+    pub(super) async fn handle_auth_call(
         &self,
         rpc: Rpc,
         format: Format,
         body: &Bytes,
     ) -> Result<Response<Body>, Error> {
-        let guard = self.service.users.confirmed_guard().await?;
-        if let Some(edit) = self.edit_of(rpc, format, body).await? {
+        let guard = self.service.users.guard_with_fresh_users().await?;
+        if let Some(edit) = self.parse_user_edit(rpc, format, body).await? {
             let revision = self.service.users.edit(&self.caller, edit).await?;
-            return Ok(format.respond(&EditResponse { header: self.header(revision) }));
+            return Ok(format.respond(&EditResponse { header: self.response_header(revision) }));
         }
-        let table = guard.table().ok_or_else(unexpected_result)?;
-        let header = self.header(self.revision().await?);
+        let table = guard.table().ok_or_else(unexpected_result_error)?;
+        let header = self.response_header(self.stale_revision().await?);
         Ok(match rpc {
             Rpc::UserGet => {
                 let roles = self.roles_of(table, &format.read::<NameRequest>(body)?.name)?;
@@ -59,7 +59,12 @@ impl EtcdCall {
 
     /// Parses a call into the edit of the users that it requests. Returns `None` if the call only
     /// reads.
-    async fn edit_of(&self, rpc: Rpc, format: Format, body: &Bytes) -> Result<Option<Edit>, Error> {
+    async fn parse_user_edit(
+        &self,
+        rpc: Rpc,
+        format: Format,
+        body: &Bytes,
+    ) -> Result<Option<Edit>, Error> {
         Ok(Some(match rpc {
             Rpc::AuthEnable => Edit::Enable(true),
             Rpc::AuthDisable => Edit::Enable(false),
@@ -120,7 +125,7 @@ impl EtcdCall {
     /// Returns the roles of `user`. Only an administrator and that user may read them.
     fn roles_of(&self, table: &Table, user: &str) -> Result<Vec<String>, Error> {
         if !self.caller.may_administer && self.user_name() != Some(user) {
-            Origin::name_object(Some(named_object("user", user)));
+            Origin::name_object(Some(describe_user_or_role("user", user)));
             return Err(Error::permission_denied());
         }
         let user = table.users.get(user).ok_or(Refusal::UserNotFound)?;
@@ -132,7 +137,7 @@ impl EtcdCall {
     fn permissions_of(&self, table: &Table, name: &str) -> Result<Vec<Permission>, Error> {
         let user = self.user_name().and_then(|user_name| table.users.get(user_name));
         if !self.caller.may_administer && !user.is_some_and(|user| user.roles.contains(name)) {
-            Origin::name_object(Some(named_object("role", name)));
+            Origin::name_object(Some(describe_user_or_role("role", name)));
             return Err(Error::permission_denied());
         }
         let role = table.roles.get(name).ok_or(Refusal::RoleNotFound)?;

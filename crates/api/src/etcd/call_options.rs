@@ -10,23 +10,24 @@ use paxosd_http::grpc;
 use paxosd_node::{Break, Shared};
 use tokio::time::{Instant, sleep_until};
 
-use super::admin::NO_LEADER;
+use super::admin::NO_LEADER_ERROR_TEXT;
 use super::error::{retryable_error, retryable_login_error};
 use super::format::Format;
 
 /// The header by which a call requires a leader, instead of waiting for one.
-const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
+const REQUIRE_LEADER_HEADER: HeaderName = HeaderName::from_static("hasleader");
 
 /// The `hasleader` header, as etcd's JSON gateway names it.
-const HAS_LEADER_IN_JSON: HeaderName = HeaderName::from_static("grpc-metadata-hasleader");
+const REQUIRE_LEADER_JSON_HEADER: HeaderName = HeaderName::from_static("grpc-metadata-hasleader");
 
 /// etcd's error text for a write that was in flight when the server lost contact with the cluster.
-const CONNECTION_LOST: &str = "etcdserver: request timed out, possibly due to connection lost";
+const CONNECTION_LOST_ERROR_TEXT: &str =
+    "etcdserver: request timed out, possibly due to connection lost";
 
 /// The deadline of one call, and whether it requires a leader.
 ///
-/// Call `check` before the handler runs, race the handler against `aborted`, and pass any error
-/// through `map_error`.
+/// Call `check` before the handler runs, race the handler against `until_aborted`, and pass any
+/// error through `map_error`.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct CallOptions {
     rpc: Rpc,
@@ -51,7 +52,7 @@ impl CallOptions {
 
     /// Returns how long this node must be cut off from the leader before the call is aborted, or
     /// `None` if the call is never aborted for that reason.
-    fn fatal_outage(&self) -> Option<Break> {
+    fn outage_that_aborts_call(&self) -> Option<Break> {
         if self.needs_leader {
             return Some(Break::Short);
         }
@@ -65,8 +66,8 @@ impl CallOptions {
     /// # Errors
     /// When the node is cut off for too long, or the deadline has passed. Nothing was changed then.
     pub(super) fn check(&self, shared: &Shared) -> Result<(), Error> {
-        if self.fatal_outage().is_some_and(|outage| shared.is_in_break(outage)) {
-            return Err(Error::unavailable(NO_LEADER));
+        if self.outage_that_aborts_call().is_some_and(|outage| shared.is_in_break(outage)) {
+            return Err(Error::unavailable(NO_LEADER_ERROR_TEXT));
         }
         if self.time_left().is_some_and(|left| left.is_zero()) {
             return Err(deadline_exceeded());
@@ -80,14 +81,14 @@ impl CallOptions {
     }
 
     /// Completes when the call must be aborted, and returns the error for the caller.
-    pub(super) async fn aborted(&self, shared: &Shared) -> Error {
+    pub(super) async fn until_aborted(&self, shared: &Shared) -> Error {
         let deadline_passed = async {
             match self.deadline {
                 Some(deadline) => sleep_until(deadline).await,
                 None => pending().await,
             }
         };
-        let Some(outage) = self.fatal_outage() else {
+        let Some(outage) = self.outage_that_aborts_call() else {
             deadline_passed.await;
             return deadline_exceeded();
         };
@@ -97,7 +98,11 @@ impl CallOptions {
             // Callers take "no leader" to mean that nothing was written, but the outcome of a write
             // in flight is unknown.
             () = shared.until_break(outage) => {
-                Error::unavailable(if is_write(self.rpc) { CONNECTION_LOST } else { NO_LEADER })
+                Error::unavailable(if is_write(self.rpc) {
+                    CONNECTION_LOST_ERROR_TEXT
+                } else {
+                    NO_LEADER_ERROR_TEXT
+                })
             }
         }
     }
@@ -112,7 +117,7 @@ impl CallOptions {
         let is_late = self.time_left().is_some_and(|left| left.is_zero());
         if is_late && error.code == Code::Unavailable {
             deadline_exceeded()
-        } else if is_write(self.rpc) || self.needs_leader && error.text == NO_LEADER {
+        } else if is_write(self.rpc) || self.needs_leader && error.text == NO_LEADER_ERROR_TEXT {
             error
         } else if self.rpc == Rpc::Authenticate {
             retryable_login_error(error)
@@ -125,7 +130,7 @@ impl CallOptions {
 /// Returns whether a call with these `headers` requires a leader, instead of waiting for one.
 pub(crate) fn demands_leader(format: Format, headers: &HeaderMap) -> bool {
     let is_set = |name| headers.get(name).is_some_and(|value| value != "false");
-    is_set(HAS_LEADER) || format == Format::Json && is_set(HAS_LEADER_IN_JSON)
+    is_set(REQUIRE_LEADER_HEADER) || format == Format::Json && is_set(REQUIRE_LEADER_JSON_HEADER)
 }
 
 /// Returns whether the call is a single write, which could do harm if its caller repeats it.

@@ -11,19 +11,19 @@ use super::format::ResponseStream;
 
 /// The longest message that is buffered into one chunk. A longer message is sent in several chunks,
 /// which only clients that split the stream at newlines can read.
-const MESSAGE_BYTES_MAX: usize = 32 << 20;
+const SINGLE_CHUNK_BYTES_MAX: usize = 32 << 20;
 
 /// An upper estimate of how many times longer a revision's events are in JSON than in protobuf.
-const JSON_GROWTH: usize = 6;
+const JSON_TO_PROTOBUF_SIZE_RATIO: usize = 6;
 
 /// How long a message waits for buffer memory. After this time, it is sent in several chunks.
-const MEMORY_TIMEOUT: Duration = Duration::from_secs(5);
+const MEMORY_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Splits and joins the text of a watch stream, so that each HTTP chunk is exactly one line.
 #[derive(Debug, Default)]
-pub(super) struct Chunks {
+pub(super) struct LineChunker {
     /// The protobuf size of the last revision that arrived in pieces.
-    revision_bytes: usize,
+    announced_revision_bytes: usize,
     /// Whether the text so far ends in the middle of a line.
     is_inside_line: bool,
     /// The unfinished line, with its memory permit. `None` if there is no such line, or if it is
@@ -31,12 +31,12 @@ pub(super) struct Chunks {
     partial_line: Option<(Vec<u8>, Permit)>,
 }
 
-impl Chunks {
+impl LineChunker {
     /// Records the protobuf size of a large revision that is about to arrive in pieces, so that
     /// enough memory can be reserved for its line. All other messages are passed to `send` as
     /// complete lines.
     pub(super) fn announce_revision(&mut self, encoded_len: u64) {
-        self.revision_bytes = usize::try_from(encoded_len).unwrap_or(usize::MAX);
+        self.announced_revision_bytes = usize::try_from(encoded_len).unwrap_or(usize::MAX);
     }
 
     /// Sends the lines that `text` completes, and buffers the rest.
@@ -45,7 +45,8 @@ impl Chunks {
             let end = text.iter().position(|byte| *byte == b'\n');
             let part = text.split_to(end.map_or(text.len(), |at| at + 1));
             if end.is_none() && !self.is_inside_line {
-                self.partial_line = self.reserve().await.map(|permit| (Vec::new(), permit));
+                self.partial_line =
+                    self.reserve_line_memory().await.map(|permit| (Vec::new(), permit));
             }
             self.is_inside_line = end.is_none();
             let Some((mut line, mut permit)) = self.partial_line.take() else {
@@ -65,12 +66,13 @@ impl Chunks {
 
     /// Reserves the memory for a whole line at once, because streams that each held a part could
     /// deadlock. Returns `None` if the line is too long, or if no memory becomes free in time.
-    async fn reserve(&self) -> Option<Permit> {
-        if self.revision_bytes > MESSAGE_BYTES_MAX {
+    async fn reserve_line_memory(&self) -> Option<Permit> {
+        if self.announced_revision_bytes > SINGLE_CHUNK_BYTES_MAX {
             return None;
         }
-        let bytes = (JSON_GROWTH * self.revision_bytes).min(MESSAGE_BYTES_MAX);
-        timeout(MEMORY_TIMEOUT, Budgets::of_process().range_texts.take(bytes)).await.ok()
+        let bytes = (JSON_TO_PROTOBUF_SIZE_RATIO * self.announced_revision_bytes)
+            .min(SINGLE_CHUNK_BYTES_MAX);
+        timeout(MEMORY_WAIT_TIMEOUT, Budgets::of_process().range_texts.take(bytes)).await.ok()
     }
 }
 
@@ -88,7 +90,7 @@ mod tests {
         let (mut responses, _disconnected, response) =
             ResponseStream::begin(Format::Json, CountedCall::default());
         let write = async {
-            let mut chunks = Chunks::default();
+            let mut chunks = LineChunker::default();
             chunks.announce_revision(encoded_len);
             for text in texts {
                 chunks.send(Bytes::from_static(text.as_bytes()), &mut responses).await;

@@ -8,7 +8,7 @@ use paxosd_http::access::Denial;
 use paxosd_node::client::etcd_error::{denied, too_many_requests};
 
 use super::format::Format;
-use crate::revocation::REVOKED;
+use crate::revocation::REVOKED_ERROR_TEXT;
 use crate::users::UsersError;
 
 impl From<UsersError> for Error {
@@ -48,13 +48,13 @@ pub(super) fn retryable_login_error(error: Error) -> Error {
 }
 
 /// Returns the response to a call that the guard refused, before its message was read.
-pub(crate) fn refused(headers: &HeaderMap, denial: &Denial) -> Response<Body> {
+pub(crate) fn denied_call_response(headers: &HeaderMap, denial: &Denial) -> Response<Body> {
     Format::of(headers).error_response(&denied(denial, headers.contains_key(AUTHORIZATION)))
 }
 
 /// Returns the response to a call that was aborted because its caller lost the permission for it.
-pub(crate) fn revoked(format: Format) -> Response<Body> {
-    format.error_response(&Error::unavailable(REVOKED))
+pub(crate) fn revoked_caller_response(format: Format) -> Response<Body> {
+    format.error_response(&Error::unavailable(REVOKED_ERROR_TEXT))
 }
 
 #[cfg(test)]

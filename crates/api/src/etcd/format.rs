@@ -23,10 +23,10 @@ use serde_json::json;
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use crate::response::CountedAs;
+use crate::response::StatusForMetrics;
 
 /// The initial capacity of a buffer for JSON. Most messages fit, so the buffer need not grow.
-const JSON_CAPACITY_BYTES: usize = 512;
+const INITIAL_JSON_BUFFER_BYTES: usize = 512;
 
 /// The encoding of a request's messages. The response uses the same encoding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -92,7 +92,7 @@ impl Format {
             Self::Json => json_bytes(status, to_json(&error.to_json()).into()),
             Self::Grpc => {
                 let mut response = grpc::refusal(error.code.number(), &error.text);
-                response.extensions_mut().insert(CountedAs(status));
+                response.extensions_mut().insert(StatusForMetrics(status));
                 response
             }
         }
@@ -100,74 +100,88 @@ impl Format {
 }
 
 fn to_json(value: &impl Serialize) -> Vec<u8> {
-    let mut text = Vec::with_capacity(JSON_CAPACITY_BYTES);
+    let mut text = Vec::with_capacity(INITIAL_JSON_BUFFER_BYTES);
     serde_json::to_writer(&mut text, value).expect("messages have only texts and numbers");
     text
 }
 
 /// Returns a complete JSON response with one line for each message, in the form of a stream.
 pub(super) fn json_stream<T: Serialize>(messages: &[T]) -> Response<Body> {
-    let lines = messages.iter().flat_map(|message| json_line(&json_result(message)));
+    let lines = messages.iter().flat_map(|message| json_line(&wrap_in_result_field(message)));
     json_bytes(StatusCode::OK, lines.collect())
 }
 
 /// The maximum number of requests in the JSON body of one streaming call.
-const JSON_REQUESTS_MAX: usize = 1000;
+const JSON_REQUESTS_PER_BODY_MAX: usize = 1000;
 
 /// Reads the requests of a streaming call. JSON requests are all parsed at the start, and gRPC
 /// requests as they arrive.
 #[derive(Debug)]
-pub(super) struct Requests<T> {
+pub(super) struct RequestStream<T> {
     /// Parsed JSON requests that `next` has not returned yet.
-    waiting: VecDeque<T>,
+    parsed_json_requests: VecDeque<T>,
     /// Received gRPC bytes that are not decoded yet.
-    frames: Frames,
+    undecoded_grpc_frames: Frames,
     /// The maximum length of one message.
     bytes_max: usize,
     /// The gRPC body, until it ends.
-    body: Option<Incoming>,
+    grpc_body: Option<Incoming>,
 }
 
-impl<T: Message + Default + DeserializeOwned> Requests<T> {
+impl<T: Message + Default + DeserializeOwned> RequestStream<T> {
     /// Parses `body`, which is a sequence of JSON objects.
     pub(super) fn of_json(body: &[u8]) -> Result<Self, Error> {
         let requests = serde_json::Deserializer::from_slice(body).into_iter();
         let mut waiting = VecDeque::new();
         for request in requests {
-            if waiting.len() == JSON_REQUESTS_MAX {
+            if waiting.len() == JSON_REQUESTS_PER_BODY_MAX {
                 return Err(Error::invalid("too many requests in one body"));
             }
             waiting.push_back(request.map_err(|error| Error::invalid(error.to_string()))?);
         }
-        Ok(Self { waiting, frames: Frames::default(), bytes_max: body.len(), body: None })
+        Ok(Self {
+            parsed_json_requests: waiting,
+            undecoded_grpc_frames: Frames::default(),
+            bytes_max: body.len(),
+            grpc_body: None,
+        })
     }
 
     /// Prepares to read gRPC messages from `body`, which the caller is still sending.
     pub(super) fn of_grpc(body: Incoming, bytes_max: usize) -> Self {
-        Self { waiting: VecDeque::new(), frames: Frames::default(), bytes_max, body: Some(body) }
+        Self {
+            parsed_json_requests: VecDeque::new(),
+            undecoded_grpc_frames: Frames::default(),
+            bytes_max,
+            grpc_body: Some(body),
+        }
     }
 
     /// Returns the next request, or `None` if the caller sends no more. This is cancel-safe.
     pub(super) async fn next(&mut self) -> Result<Option<T>, Error> {
         loop {
-            if let Some(next) = self.waiting.pop_front() {
+            if let Some(next) = self.parsed_json_requests.pop_front() {
                 return Ok(Some(next));
             }
-            if self.frames.next_length().is_some_and(|length| length > self.bytes_max) {
+            if self
+                .undecoded_grpc_frames
+                .next_length()
+                .is_some_and(|length| length > self.bytes_max)
+            {
                 return Err(Error::too_large());
             }
-            if let Some(next) = self.frames.take()? {
+            if let Some(next) = self.undecoded_grpc_frames.take()? {
                 return Ok(Some(next));
             }
-            let Some(body) = &mut self.body else { return Ok(None) };
+            let Some(body) = &mut self.grpc_body else { return Ok(None) };
             match body.frame().await {
                 Some(Ok(frame)) => {
                     if let Ok(data) = frame.into_data() {
                         GRPC_RECEIVED.add(data.len());
-                        self.frames.add(&data);
+                        self.undecoded_grpc_frames.add(&data);
                     }
                 }
-                Some(Err(_)) | None => self.body = None,
+                Some(Err(_)) | None => self.grpc_body = None,
             }
         }
     }
@@ -191,8 +205,8 @@ pub(super) struct ResponseStream {
 struct OpenResponse {
     sender: BodySender,
     /// Whether the bytes sent so far end with a newline. A JSON error can follow only then.
-    has_ended_line: bool,
-    counted: CountedCall,
+    ends_with_newline: bool,
+    call_metrics: CountedCall,
 }
 
 impl ResponseStream {
@@ -211,8 +225,8 @@ impl ResponseStream {
                 format,
                 sender: Arc::new(Mutex::new(Some(OpenResponse {
                     sender,
-                    has_ended_line: true,
-                    counted,
+                    ends_with_newline: true,
+                    call_metrics: counted,
                 }))),
             },
             disconnected,
@@ -227,17 +241,17 @@ impl ResponseStream {
     /// Sends a message. A failure is ignored: if the caller has disconnected, the stream's task is
     /// cancelled soon.
     pub(super) async fn send(&mut self, message: &(impl Message + Serialize)) {
-        self.send_holding(message, ()).await;
+        self.send_with_permit(message, ()).await;
     }
 
     /// Sends a message, and keeps `permit` until the connection has taken the message's bytes.
-    pub(super) async fn send_holding(
+    pub(super) async fn send_with_permit(
         &mut self,
         message: &(impl Message + Serialize),
         permit: impl Send + 'static,
     ) {
         let bytes = match self.format {
-            Format::Json => json_line(&json_result(message)),
+            Format::Json => json_line(&wrap_in_result_field(message)),
             Format::Grpc => frame(message),
         };
         self.send_encoded(hold(bytes, permit)).await;
@@ -246,7 +260,10 @@ impl ResponseStream {
     /// Sends bytes that are already encoded in the format of this response.
     pub(super) async fn send_encoded(&mut self, bytes: Bytes) {
         let mut open = self.sender.lock().await;
-        let Some(OpenResponse { sender, has_ended_line, .. }) = &mut *open else { return };
+        let Some(OpenResponse { sender, ends_with_newline: has_ended_line, .. }) = &mut *open
+        else {
+            return;
+        };
         if self.format == Format::Grpc {
             GRPC_SENT.add(bytes.len());
         }
@@ -257,8 +274,11 @@ impl ResponseStream {
 
     /// Ends the response, with the error in `result` if there is one.
     pub(super) async fn end(self, result: Result<(), Error>) {
-        let Some(OpenResponse { mut sender, has_ended_line, counted }) =
-            self.sender.lock().await.take()
+        let Some(OpenResponse {
+            mut sender,
+            ends_with_newline: has_ended_line,
+            call_metrics: counted,
+        }) = self.sender.lock().await.take()
         else {
             return;
         };
@@ -279,7 +299,7 @@ impl ResponseStream {
 }
 
 /// Wraps a message of a stream in `{"result": ...}`, as etcd's JSON gateway does.
-fn json_result(message: &impl Serialize) -> impl Serialize {
+fn wrap_in_result_field(message: &impl Serialize) -> impl Serialize {
     #[derive(Serialize)]
     struct Body<T> {
         result: T,

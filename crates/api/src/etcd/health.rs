@@ -8,10 +8,10 @@ use tokio::time::sleep;
 
 use super::EtcdCall;
 use super::format::ResponseStream;
-use super::lease::server_stopped;
+use super::lease::server_stopped_error;
 
 /// The service names that a caller can query. The empty name means the whole server.
-const SERVICES: [&str; 9] = [
+const KNOWN_SERVICE_NAMES: [&str; 9] = [
     "",
     "etcdserverpb.KV",
     "etcdserverpb.Watch",
@@ -24,14 +24,14 @@ const SERVICES: [&str; 9] = [
 ];
 
 /// How often a stream checks whether the status has changed.
-const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 impl EtcdCall {
     pub(super) fn check_health(
         &self,
         request: &HealthCheckRequest,
     ) -> Result<HealthCheckResponse, Error> {
-        let status = self.serving_status(SERVICES.contains(&request.service.as_str()));
+        let status = self.serving_status(KNOWN_SERVICE_NAMES.contains(&request.service.as_str()));
         if status == ServingStatus::ServiceUnknown {
             return Err(Error::new(Code::NotFound, "unknown service"));
         }
@@ -44,27 +44,27 @@ impl EtcdCall {
         request: HealthCheckRequest,
         mut responses: ResponseStream,
     ) {
-        let is_known = SERVICES.contains(&request.service.as_str());
+        let is_known_service = KNOWN_SERVICE_NAMES.contains(&request.service.as_str());
         drop(request);
         let closing = &self.service.shared.closing;
         let mut sent = None;
         loop {
             // Read the flag before the status, so that the last status sent is `NotServing`.
             let is_closing = closing.is_cancelled();
-            let status = self.serving_status(is_known);
+            let status = self.serving_status(is_known_service);
             if sent.replace(status) != Some(status) {
                 responses.send(&HealthCheckResponse { status }).await;
             }
             if is_closing {
-                return responses.end(Err(server_stopped())).await;
+                return responses.end(Err(server_stopped_error())).await;
             }
-            closing.run_until_cancelled(sleep(CHECK_INTERVAL)).await;
+            closing.run_until_cancelled(sleep(STATUS_POLL_INTERVAL)).await;
         }
     }
 
-    fn serving_status(&self, is_known: bool) -> ServingStatus {
+    fn serving_status(&self, is_known_service: bool) -> ServingStatus {
         let shared = &self.service.shared;
-        if !is_known {
+        if !is_known_service {
             ServingStatus::ServiceUnknown
         } else if shared.closing.is_cancelled() || shared.is_cut_off() {
             ServingStatus::NotServing

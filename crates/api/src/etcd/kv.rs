@@ -15,15 +15,15 @@ use paxosd_etcd::messages::{
 use paxosd_node::client::Changed;
 use prost::Message as _;
 
-use super::{EtcdCall, unexpected_result};
+use super::{EtcdCall, unexpected_result_error};
 
 impl EtcdCall {
     pub(super) async fn put(&self, request: PutRequest) -> Result<PutResponse, Error> {
         let wants_previous = request.prev_kv;
         self.check_permissions(wants_previous, true)?;
-        self.check_length(request.encoded_len())?;
-        let (result, after) = self.apply(Op::Put(request.try_into()?)).await?;
-        let header = self.header(after);
+        self.check_write_size(request.encoded_len())?;
+        let (result, after) = self.apply_single_op(Op::Put(request.try_into()?)).await?;
+        let header = self.response_header(after);
         match result {
             Some(OpResult::Put(previous)) => Ok(PutResponse { header, ..previous.into() }),
             // The result is lost, but the key was written, and the caller needs nothing else.
@@ -37,15 +37,15 @@ impl EtcdCall {
         request: DeleteRangeRequest,
     ) -> Result<DeleteRangeResponse, Error> {
         self.check_permissions(request.prev_kv, true)?;
-        let (result, after) = self.apply(Op::Delete(request.into())).await?;
+        let (result, after) = self.apply_single_op(Op::Delete(request.into())).await?;
         let Some(OpResult::Delete(result)) = result else { return Err(Error::timed_out()) };
-        Ok(DeleteRangeResponse { header: self.header(after), ..result.into() })
+        Ok(DeleteRangeResponse { header: self.response_header(after), ..result.into() })
     }
 
     /// Applies one operation as a transaction. Returns its result, or `None` if that was lost, and
     /// the revision after it.
-    async fn apply(&self, op: Op) -> Result<(Option<OpResult>, Revision), Error> {
-        let changed = self.change(Change::Txn(Txn::of(vec![op]))).await?;
+    async fn apply_single_op(&self, op: Op) -> Result<(Option<OpResult>, Revision), Error> {
+        let changed = self.apply_change(Change::Txn(Txn::of(vec![op]))).await?;
         let result = match changed.answer {
             Some(RequestResult::Txn(TxnResult { mut answers, .. })) => answers.pop(),
             Some(_) | None => None,
@@ -55,26 +55,28 @@ impl EtcdCall {
 
     /// Handles `Txn`. A transaction that only reads does not go through the log.
     pub(super) async fn txn(&self, request: TxnRequest) -> Result<TxnResponse, Error> {
-        self.check_length(request.encoded_len())?;
-        let is_linearizable = !is_serializable(&request);
+        self.check_write_size(request.encoded_len())?;
+        let is_linearizable = !has_only_serializable_reads(&request);
         let txn = Txn::try_from(request)?;
         self.check_permissions(txn.reads(), !txn.is_read_only())?;
         let (result, before, after) = if txn.is_read_only() {
             if !is_linearizable {
-                self.service.first_read.cancelled().await;
+                self.service.stale_reads_allowed.cancelled().await;
             }
             let found = self.look_up(Lookup::Txn(txn), is_linearizable).await?;
-            let LookupContent::Txn(result) = found.content else { return Err(unexpected_result()) };
+            let LookupContent::Txn(result) = found.content else {
+                return Err(unexpected_result_error());
+            };
             (result, found.revision, found.revision)
         } else {
-            match self.change(Change::Txn(txn)).await? {
+            match self.apply_change(Change::Txn(txn)).await? {
                 Changed { answer: Some(RequestResult::Txn(result)), before, after } => {
                     (result, before, after)
                 }
                 Changed { .. } => return Err(Error::timed_out()),
             }
         };
-        let header = self.header_of_read(!is_linearizable, after);
+        let header = self.read_response_header(!is_linearizable, after);
         Ok(TxnResponse { header, ..TxnResponse::new(result, before) })
     }
 
@@ -83,7 +85,7 @@ impl EtcdCall {
         request: &CompactionRequest,
     ) -> Result<CompactionResponse, Error> {
         let to = Revision::new(u64::try_from(request.revision).unwrap_or(0));
-        let revision = match self.change(Change::Compact(to)).await {
+        let revision = match self.apply_change(Change::Compact(to)).await {
             // A new etcd accepts a compaction at revision 0, because it starts as compacted at -1.
             // This store starts at 0, so accept the call if nothing has been compacted yet.
             Err(error) if request.revision == 0 && error == Refusal::Compacted.into() => {
@@ -92,16 +94,16 @@ impl EtcdCall {
             }
             changed => changed?.after,
         };
-        Ok(CompactionResponse { header: self.header(revision) })
+        Ok(CompactionResponse { header: self.response_header(revision) })
     }
 }
 
 /// Returns whether the caller accepts a stale result, which it does if every operation of the
 /// transaction is a `serializable` read.
-fn is_serializable(request: &TxnRequest) -> bool {
+fn has_only_serializable_reads(request: &TxnRequest) -> bool {
     let accepts_stale = |op: &RequestOp| match op {
         RequestOp { request_range: Some(range), .. } => range.serializable,
-        RequestOp { request_txn: Some(txn), .. } => is_serializable(txn),
+        RequestOp { request_txn: Some(txn), .. } => has_only_serializable_reads(txn),
         RequestOp { .. } => false,
     };
     let mut ops = request.success.iter().chain(&request.failure);

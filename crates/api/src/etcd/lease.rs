@@ -16,12 +16,12 @@ use paxosd_http::Body;
 use paxosd_node::client::Changed;
 
 use super::format::Format;
-use super::{EtcdCall, unexpected_result};
-use crate::response::{build_response, is_short};
+use super::{EtcdCall, unexpected_result_error};
+use crate::response::{build_inline_or_on_blocking_thread, is_quick_to_build};
 
 /// The minimum TTL of a lease, in seconds. Shorter TTLs are raised to it, so that the holder has
 /// time to renew the lease.
-const TTL_MIN: i64 = 2;
+const LEASE_TTL_SECONDS_MIN: i64 = 2;
 
 impl EtcdCall {
     /// Handles `LeaseGrant`. If the request has no id, this node chooses one.
@@ -31,9 +31,9 @@ impl EtcdCall {
     ) -> Result<LeaseGrantResponse, Error> {
         let received_at = self.service.shared.clock.uptime();
         let lease = LeaseId::new(request.ID).unwrap_or_else(|| self.random_lease_id());
-        let ttl = u64::try_from(request.TTL.max(TTL_MIN)).unwrap_or_default();
-        let changed = self.change(Change::Grant(Grant { lease, ttl })).await?;
-        let header = self.header(changed.after);
+        let ttl = u64::try_from(request.TTL.max(LEASE_TTL_SECONDS_MIN)).unwrap_or_default();
+        let changed = self.apply_change(Change::Grant(Grant { lease, ttl })).await?;
+        let header = self.response_header(changed.after);
         // The lease exists now, so any error must be a timeout. Other errors would tell the caller
         // that nothing was written.
         let ttl = self.ttl_to_report(lease, &changed, received_at).await.ok();
@@ -66,7 +66,7 @@ impl EtcdCall {
             return Ok(ttl);
         }
         let received_at = self.service.shared.clock.uptime();
-        let renewed = Box::pin(self.change(Change::Renew(lease))).await?;
+        let renewed = Box::pin(self.apply_change(Change::Renew(lease))).await?;
         self.remaining_ttl(&renewed, received_at).ok_or_else(Error::timed_out)
     }
 
@@ -84,8 +84,8 @@ impl EtcdCall {
         request: &LeaseRevokeRequest,
     ) -> Result<LeaseRevokeResponse, Error> {
         let lease = LeaseId::new(request.ID).ok_or(Refusal::LeaseNotFound)?;
-        let changed = self.change(Change::Revoke(lease)).await?;
-        Ok(LeaseRevokeResponse { header: self.header(changed.after) })
+        let changed = self.apply_change(Change::Revoke(lease)).await?;
+        Ok(LeaseRevokeResponse { header: self.response_header(changed.after) })
     }
 
     pub(super) async fn time_to_live(
@@ -94,16 +94,16 @@ impl EtcdCall {
         format: Format,
     ) -> Result<Response<Body>, Error> {
         let (revision, status) = match LeaseId::new(request.ID) {
-            None => (self.revision().await?, None),
+            None => (self.stale_revision().await?, None),
             Some(lease) => {
                 let found = self.look_up(Lookup::Lease(lease), true).await?;
                 let LookupContent::Lease(status) = found.content else {
-                    return Err(unexpected_result());
+                    return Err(unexpected_result_error());
                 };
                 (found.revision, status)
             }
         };
-        let header = self.header(revision);
+        let header = self.response_header(revision);
         let id = request.ID;
         let Some(status) = status else {
             // This is how etcd reports an expired lease.
@@ -111,35 +111,44 @@ impl EtcdCall {
             return Ok(format.respond(&expired));
         };
         let wants_keys = request.keys;
-        build_response(is_short(status.keys.iter().map(|key| key.as_bytes().len())), move || {
-            let seconds = |seconds| i64::try_from(seconds).unwrap_or(i64::MAX);
-            let keys = status.keys.iter().map(|key| Bytes::copy_from_slice(key.as_bytes()));
-            format.respond(&LeaseTimeToLiveResponse {
-                header,
-                ID: id,
-                TTL: seconds(status.left),
-                grantedTTL: seconds(status.ttl),
-                keys: if wants_keys { keys.collect() } else { Vec::new() },
-            })
-        })
+        build_inline_or_on_blocking_thread(
+            is_quick_to_build(status.keys.iter().map(|key| key.as_bytes().len())),
+            move || {
+                let seconds = |seconds| i64::try_from(seconds).unwrap_or(i64::MAX);
+                let keys = status.keys.iter().map(|key| Bytes::copy_from_slice(key.as_bytes()));
+                format.respond(&LeaseTimeToLiveResponse {
+                    header,
+                    ID: id,
+                    TTL: seconds(status.left),
+                    grantedTTL: seconds(status.ttl),
+                    keys: if wants_keys { keys.collect() } else { Vec::new() },
+                })
+            },
+        )
         .await
-        .ok_or_else(server_stopped)
+        .ok_or_else(server_stopped_error)
     }
 
     pub(super) async fn leases(&self, format: Format) -> Result<Response<Body>, Error> {
         let found = self.look_up(Lookup::Leases, true).await?;
-        let LookupContent::Leases(leases) = found.content else { return Err(unexpected_result()) };
-        let header = self.header(found.revision);
-        build_response(is_short(leases.iter().map(size_of_val)), move || {
-            let leases = leases.into_iter().map(|lease| LeaseStatus { ID: lease.get() }).collect();
-            format.respond(&LeaseLeasesResponse { header, leases })
-        })
+        let LookupContent::Leases(leases) = found.content else {
+            return Err(unexpected_result_error());
+        };
+        let header = self.response_header(found.revision);
+        build_inline_or_on_blocking_thread(
+            is_quick_to_build(leases.iter().map(size_of_val)),
+            move || {
+                let leases =
+                    leases.into_iter().map(|lease| LeaseStatus { ID: lease.get() }).collect();
+                format.respond(&LeaseLeasesResponse { header, leases })
+            },
+        )
         .await
-        .ok_or_else(server_stopped)
+        .ok_or_else(server_stopped_error)
     }
 }
 
 /// Returns the error for a call or stream that ends because the node is stopping.
-pub(super) fn server_stopped() -> Error {
+pub(super) fn server_stopped_error() -> Error {
     Error::unavailable("etcdserver: server stopped")
 }

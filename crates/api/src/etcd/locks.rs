@@ -39,70 +39,72 @@ use paxosd_node::client::CallError;
 use tokio::time::sleep;
 
 use super::format::ResponseStream;
-use super::lease::server_stopped;
-use super::{EtcdCall, unexpected_result};
+use super::lease::server_stopped_error;
+use super::{EtcdCall, unexpected_result_error};
 
 /// The TTL, in seconds, of the lease that is created for a caller that brings none.
-const DEFAULT_TTL_S: i64 = 60;
+const IMPLICIT_LEASE_TTL_S: i64 = 60;
 
 /// How many times a node tries to delete the key of a caller that has disconnected.
-const LEAVE_ATTEMPTS_MAX: usize = 300;
+const KEY_CLEANUP_ATTEMPTS_MAX: usize = 300;
 /// The pause between two attempts to delete the key of a caller that has disconnected.
-const LEAVE_PAUSE: Duration = Duration::from_secs(1);
+const KEY_CLEANUP_RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// The maximum number of entries in [`GRANTED`].
-const GRANTED_MAX: usize = 4096;
+/// The maximum number of entries in [`ACQUIRED_LOCKS`].
+const ACQUIRED_LOCKS_CACHED_MAX: usize = 4096;
 
 /// The waiters that acquired their lock through this process. Maps the hash of a waiter's key to
 /// the revision that created the key.
 ///
 /// This cache only saves a write: like etcd, a node does not write for a caller that already holds
 /// the lock. So entries can be evicted at any time.
-static GRANTED: Mutex<BTreeMap<u128, Revision>> = Mutex::new(BTreeMap::new());
+static ACQUIRED_LOCKS: Mutex<BTreeMap<u128, Revision>> = Mutex::new(BTreeMap::new());
 
-/// One call's place in the queue of a lock. Dropping a waiter before `grant` means that its caller
-/// has disconnected, and removes the key from the queue.
-struct Waiter {
+/// One call's place in the queue of a lock. Dropping a waiter before `mark_acquired` means that its
+/// caller has disconnected, and removes the key from the queue.
+struct LockWaiter {
     etcd: EtcdCall,
     key: Bytes,
     lease: LeaseId,
     /// Whether the lease was created only for this waiter. Leaving then revokes the lease.
     owns_lease: bool,
     /// The revision that created the key, which determines its position in the queue.
-    created: Revision,
+    create_revision: Revision,
     /// The key's modification revision after this call had written or found it.
-    last_written: Revision,
+    last_seen_mod_revision: Revision,
     /// Whether the key was first in the queue when this call wrote or found it.
-    was_first: bool,
+    was_first_in_queue: bool,
     /// Whether dropping the waiter removes its key from the queue.
-    leaves_on_drop: bool,
+    deletes_key_on_drop: bool,
 }
 
-impl Waiter {
+impl LockWaiter {
     /// Records that the caller has acquired the lock, so that its key stays when the waiter is
     /// dropped.
-    fn grant(&mut self) {
-        self.leaves_on_drop = false;
-        let mut granted = granted();
-        if granted.len() >= GRANTED_MAX {
+    fn mark_acquired(&mut self) {
+        self.deletes_key_on_drop = false;
+        let mut granted = acquired_locks();
+        if granted.len() >= ACQUIRED_LOCKS_CACHED_MAX {
             granted.pop_first();
         }
-        granted.insert(xxh3_128(&self.key), self.created);
+        granted.insert(xxh3_128(&self.key), self.create_revision);
     }
 }
 
-impl Drop for Waiter {
+impl Drop for LockWaiter {
     fn drop(&mut self) {
-        if !self.leaves_on_drop {
+        if !self.deletes_key_on_drop {
             return;
         }
         let change = if self.owns_lease {
             Change::Revoke(self.lease)
         } else {
             // Rule 1: keep the key if another call has written it since.
-            let is_unchanged =
-                compare_equal(&self.key, Target::Modified(revision_to_i64(self.last_written)));
-            let then = vec![delete(self.key.clone())];
+            let is_unchanged = compare_equal(
+                &self.key,
+                Target::Modified(revision_to_i64(self.last_seen_mod_revision)),
+            );
+            let then = vec![delete_key_op(self.key.clone())];
             Change::Txn(Txn { compares: vec![is_unchanged], then, or_else: Vec::new() })
         };
         let leaving =
@@ -119,13 +121,14 @@ impl EtcdCall {
         // Release the request's permit of the memory budget, because the caller may wait a long
         // time.
         drop(request);
-        let (waiter, now) = self.acquire(&name, lease, None).await?;
-        Ok(LockResponse { header: self.header(now), key: waiter.key.clone() })
+        let (waiter, now) = self.enqueue_and_wait_for_lock(&name, lease, None).await?;
+        Ok(LockResponse { header: self.response_header(now), key: waiter.key.clone() })
     }
 
     pub(super) async fn unlock(&self, request: UnlockRequest) -> Result<UnlockResponse, Error> {
-        let changed = self.change(Change::Txn(Txn::of(vec![delete(request.key)]))).await?;
-        Ok(UnlockResponse { header: self.header(changed.after) })
+        let changed =
+            self.apply_change(Change::Txn(Txn::of(vec![delete_key_op(request.key)]))).await?;
+        Ok(UnlockResponse { header: self.response_header(changed.after) })
     }
 
     /// Handles `Campaign`: waits until the caller is the leader of the election.
@@ -138,11 +141,11 @@ impl EtcdCall {
         // The original name is a slice of the request body, and holds that body's permit of the
         // memory budget. Release the permit, because the caller may wait a long time.
         drop(borrowed_name);
-        let (waiter, now) = self.acquire(&name, lease, Some(value)).await?;
-        let rev = revision_to_i64(waiter.created);
+        let (waiter, now) = self.enqueue_and_wait_for_lock(&name, lease, Some(value)).await?;
+        let rev = revision_to_i64(waiter.create_revision);
         let lease = waiter.lease.get();
         let leader = Some(LeaderKey { name, key: waiter.key.clone(), rev, lease });
-        Ok(CampaignResponse { header: self.header(now), leader })
+        Ok(CampaignResponse { header: self.response_header(now), leader })
     }
 
     /// Handles `Proclaim`: changes the leader's value, if the leader's key still exists.
@@ -158,43 +161,45 @@ impl EtcdCall {
         if !was_leader {
             return Err(Error::new(Code::Unknown, "election: not leader"));
         }
-        Ok(ProclaimResponse { header: self.header(now) })
+        Ok(ProclaimResponse { header: self.response_header(now) })
     }
 
     pub(super) async fn resign(&self, request: ResignRequest) -> Result<ResignResponse, Error> {
         let leader = request.leader.ok_or_else(missing_leader_error)?;
         let created = Revision::new(u64::try_from(leader.rev).unwrap_or(0));
-        let (_, now) =
-            self.apply_if_created_at(leader.key.clone(), created, delete(leader.key)).await?;
-        Ok(ResignResponse { header: self.header(now) })
+        let (_, now) = self
+            .apply_if_created_at(leader.key.clone(), created, delete_key_op(leader.key))
+            .await?;
+        Ok(ResignResponse { header: self.response_header(now) })
     }
 
     pub(super) async fn leader(&self, request: &LeaderRequest) -> Result<LeaderResponse, Error> {
-        let (leader, now) = self.read_first(oldest_key_range(&request.name)).await?;
+        let (leader, now) = self.read_first_entry(oldest_key_range(&request.name)).await?;
         let leader = leader.ok_or_else(|| Error::new(Code::Unknown, "election: no leader"))?;
-        Ok(LeaderResponse { header: self.header(now), kv: Some(KeyValue::from(&leader)) })
+        Ok(LeaderResponse { header: self.response_header(now), kv: Some(KeyValue::from(&leader)) })
     }
 
     /// Handles `Observe`: sends the current leader, and then every change of the leader or its
     /// value.
     pub(super) async fn observe(self, request: LeaderRequest, mut responses: ResponseStream) {
         let closing = self.service.shared.closing.clone();
-        let observed =
-            closing.run_until_cancelled(self.send_leaders(&request.name, &mut responses));
-        let observed = observed.await.unwrap_or_else(|| Err(server_stopped()));
+        let observed = closing.run_until_cancelled(
+            self.send_current_leader_and_changes(&request.name, &mut responses),
+        );
+        let observed = observed.await.unwrap_or_else(|| Err(server_stopped_error()));
         responses.end(self.audit_if_denied(observed)).await;
     }
 
-    async fn send_leaders(
+    async fn send_current_leader_and_changes(
         &self,
         name: &Bytes,
         responses: &mut ResponseStream,
     ) -> Result<(), Error> {
         let mut leader = None;
         loop {
-            let (first, now) = self.read_first(oldest_key_range(name)).await?;
+            let (first, now) = self.read_first_entry(oldest_key_range(name)).await?;
             self.send_leader_if_changed(&mut leader, first, now, responses).await;
-            match self.follow_leaders(name, &mut leader, now, responses).await {
+            match self.send_leader_changes(name, &mut leader, now, responses).await {
                 // The watch has fallen behind a compaction, so those changes are lost. Start again
                 // with the current leader.
                 Err(error) if error == Refusal::Compacted.into() => {}
@@ -205,7 +210,7 @@ impl EtcdCall {
 
     /// Sends every change of the leader or its value after the revision `after`. Returns only with
     /// an error. `leader` is the leader that was seen last, and is kept up to date.
-    async fn follow_leaders(
+    async fn send_leader_changes(
         &self,
         name: &Bytes,
         leader: &mut Option<Entry>,
@@ -226,7 +231,7 @@ impl EtcdCall {
             let first = if leader.is_some() && !change.is_deletion() {
                 Some(change.clone())
             } else {
-                self.read_first(Range { at: Some(at), ..oldest_key_range(name) }).await?.0
+                self.read_first_entry(Range { at: Some(at), ..oldest_key_range(name) }).await?.0
             };
             self.send_leader_if_changed(leader, first, at, responses).await;
         }
@@ -243,47 +248,49 @@ impl EtcdCall {
     ) {
         if first.is_some() && first != *last_seen {
             let kv = first.as_ref().map(KeyValue::from);
-            responses.send(&LeaderResponse { header: self.header(at), kv }).await;
+            responses.send(&LeaderResponse { header: self.response_header(at), kv }).await;
         }
         *last_seen = first;
     }
 
     /// Joins the queue `name`, and waits until the caller is first. Returns the waiter, and a
     /// revision at which it was first. If `value` is `None`, an existing key keeps its value.
-    async fn acquire(
+    async fn enqueue_and_wait_for_lock(
         &self,
         name: &Bytes,
         lease: i64,
         value: Option<Bytes>,
-    ) -> Result<(Waiter, Revision), Error> {
+    ) -> Result<(LockWaiter, Revision), Error> {
         // Check the permissions first, so that no lease is created for a refused caller.
         let queue = KeyRange::prefix(queue_prefix(name));
         self.check_scope(&queue, |scope, keys| scope.check_write(keys).and(scope.check_read(keys)))
             .await?;
         // Enqueue in a separate task. If the caller disconnects meanwhile, the key is written all
-        // the same, and the task must live to drop the `Waiter`, which deletes the key.
-        let entering =
-            Origin::within(Origin::current(), self.clone().enqueue(name.clone(), lease, value));
+        // the same, and the task must live to drop the `LockWaiter`, which deletes the key.
+        let entering = Origin::within(
+            Origin::current(),
+            self.clone().enqueue_waiter(name.clone(), lease, value),
+        );
         let entered = self.service.shared.tracker.spawn(entering).await;
-        let (mut waiter, mut now) = entered.map_err(|_| server_stopped())??;
-        if !waiter.was_first {
+        let (mut waiter, mut now) = entered.map_err(|_| server_stopped_error())??;
+        if !waiter.was_first_in_queue {
             now = self.wait_for_turn(&waiter, name).await?;
         }
-        waiter.grant();
+        waiter.mark_acquired();
         Ok((waiter, now))
     }
 
     /// Writes the caller's key into the queue, and creates a lease first if `lease` is 0. If the
     /// lease already has a key in the queue, that key keeps its position.
-    async fn enqueue(
+    async fn enqueue_waiter(
         self,
         name: Bytes,
         lease: i64,
         value: Option<Bytes>,
-    ) -> Result<(Waiter, Revision), Error> {
+    ) -> Result<(LockWaiter, Revision), Error> {
         let owns_lease = lease == 0;
         let lease = if owns_lease {
-            self.grant(&LeaseGrantRequest { TTL: DEFAULT_TTL_S, ID: 0 }).await?.ID
+            self.grant(&LeaseGrantRequest { TTL: IMPLICIT_LEASE_TTL_S, ID: 0 }).await?.ID
         } else {
             lease
         };
@@ -296,84 +303,93 @@ impl EtcdCall {
             own,
             read(oldest_key_range(&name)),
         ]);
-        let changed = self.change(Change::Txn(txn)).await?;
+        let changed = self.apply_change(Change::Txn(txn)).await?;
         let Some(RequestResult::Txn(TxnResult { answers, .. })) = changed.answer else {
             return Err(Error::timed_out());
         };
         let [_, OpResult::Range(own), OpResult::Range(first)] = &answers[..] else {
-            return Err(unexpected_result());
+            return Err(unexpected_result_error());
         };
-        let own = own.entries.first().ok_or_else(unexpected_result)?;
-        let was_first = first.entries.first().is_some_and(|first| first.key() == own.key());
+        let own = own.entries.first().ok_or_else(unexpected_result_error)?;
+        let was_first_in_queue =
+            first.entries.first().is_some_and(|first| first.key() == own.key());
         let created = own.head().created;
         let last_written = own.modified();
         // Rule 2: an existing key that is first may hold the lock for another call.
-        let leaves_on_drop = created > changed.before || !was_first;
-        let waiter = Waiter {
+        let deletes_key_on_drop = created > changed.before || !was_first_in_queue;
+        let waiter = LockWaiter {
             etcd: self,
             key,
             lease,
             owns_lease,
-            created,
-            last_written,
-            was_first,
-            leaves_on_drop,
+            create_revision: created,
+            last_seen_mod_revision: last_written,
+            was_first_in_queue,
+            deletes_key_on_drop,
         };
         Ok((waiter, changed.after))
     }
 
     /// Waits until no key is ahead of `waiter`, and returns a revision at which that was so. Fails
     /// if the waiter's own key has been deleted meanwhile.
-    async fn wait_for_turn(&self, waiter: &Waiter, name: &Bytes) -> Result<Revision, Error> {
+    async fn wait_for_turn(&self, waiter: &LockWaiter, name: &Bytes) -> Result<Revision, Error> {
         let closing = self.service.shared.closing.clone();
         let turn = async {
             loop {
                 let predecessor = Range {
                     limit: Some(1),
                     sort: Some(Sort { by: SortBy::Created, is_descending: true }),
-                    created: Window { first: None, last: Some(waiter.created.previous()) },
+                    created: Window { first: None, last: Some(waiter.create_revision.previous()) },
                     content: Content::Keys,
                     ..Range::of(KeyRange::prefix(queue_prefix(name)))
                 };
-                let (predecessor, now) = self.read_first(predecessor).await?;
+                let (predecessor, now) = self.read_first_entry(predecessor).await?;
                 let Some(predecessor) = predecessor else { return Ok(now) };
                 let key = Bytes::copy_from_slice(predecessor.key().as_bytes());
                 let deletion = Watch { puts: false, ..Watch::of(KeyRange::One(key)) };
                 self.wait_for_change(deletion, now).await?;
             }
         };
-        let now =
-            closing.run_until_cancelled(turn).await.unwrap_or_else(|| Err(server_stopped()))?;
+        let now = closing
+            .run_until_cancelled(turn)
+            .await
+            .unwrap_or_else(|| Err(server_stopped_error()))?;
         let own = Range { content: Content::Keys, ..Range::of(KeyRange::One(waiter.key.clone())) };
-        let (own, _) = self.read_first(own).await?;
-        let exists = match own.filter(|own| own.head().created == waiter.created) {
+        let (own, _) = self.read_first_entry(own).await?;
+        let exists = match own.filter(|own| own.head().created == waiter.create_revision) {
             None => false,
-            Some(own) if own.modified() == waiter.last_written => true,
+            Some(own) if own.modified() == waiter.last_seen_mod_revision => true,
             // Rule 3: a later call has written the key, and would delete it if that call were
             // cancelled. Write the key again to prevent this.
             Some(_) => {
                 let rewrite =
                     Put { value: None, lease: Attach::Keep, ..Put::new(waiter.key.clone(), "") };
-                self.apply_if_created_at(waiter.key.clone(), waiter.created, Op::Put(rewrite))
-                    .await?
-                    .0
+                self.apply_if_created_at(
+                    waiter.key.clone(),
+                    waiter.create_revision,
+                    Op::Put(rewrite),
+                )
+                .await?
+                .0
             }
         };
         if exists { Ok(now) } else { Err(Error::new(Code::Unknown, "mutex: session is expired")) }
     }
 
     /// Retries an idempotent `change` until the cluster applies or refuses it, up to
-    /// [`LEAVE_ATTEMPTS_MAX`] times. A key that stays in the queue would block all other waiters
-    /// for as long as its lease is renewed.
+    /// [`KEY_CLEANUP_ATTEMPTS_MAX`] times. A key that stays in the queue would block all other
+    /// waiters for as long as its lease is renewed.
     async fn retry_until_applied(self, change: Change) {
         let closing = &self.service.shared.closing;
         // Write with this node's own permissions, because the caller may have been revoked since it
         // joined the queue. The lease is still checked against the caller's scope.
         let change = self.caller.scope.with_lease_check(change);
-        for _ in 0..LEAVE_ATTEMPTS_MAX {
+        for _ in 0..KEY_CLEANUP_ATTEMPTS_MAX {
             let changed = self.service.kv.change(change.clone(), self.timeout()).await;
             let has_failed = !matches!(changed, Ok(_) | Err(CallError::Refused(_)));
-            if !has_failed || closing.run_until_cancelled(sleep(LEAVE_PAUSE)).await.is_none() {
+            if !has_failed
+                || closing.run_until_cancelled(sleep(KEY_CLEANUP_RETRY_PAUSE)).await.is_none()
+            {
                 return;
             }
         }
@@ -381,10 +397,10 @@ impl EtcdCall {
 
     /// Reads `range` linearizably. Returns the one entry that it selects, if any, and the store's
     /// revision.
-    async fn read_first(&self, range: Range) -> Result<(Option<Entry>, Revision), Error> {
+    async fn read_first_entry(&self, range: Range) -> Result<(Option<Entry>, Revision), Error> {
         let found = self.look_up(Lookup::Range(range), true).await?;
         let LookupContent::Range(mut result) = found.content else {
-            return Err(unexpected_result());
+            return Err(unexpected_result_error());
         };
         Ok((result.entries.pop(), found.revision))
     }
@@ -408,7 +424,7 @@ impl EtcdCall {
     ) -> Result<(bool, Revision), Error> {
         let is_same_key = compare_equal(&key, Target::Created(revision_to_i64(created)));
         let txn = Txn { compares: vec![is_same_key], then: vec![op], or_else: Vec::new() };
-        let changed = self.change(Change::Txn(txn)).await?;
+        let changed = self.apply_change(Change::Txn(txn)).await?;
         // `op` always changes the key, so the revision rises exactly if the condition held.
         Ok((changed.after > changed.before, changed.after))
     }
@@ -428,7 +444,7 @@ fn enqueue_txn(key: &Bytes, lease: LeaseId, value: Option<Bytes>) -> Txn {
         let compares = vec![compare_equal(key, Target::Created(0))];
         Txn { compares, then: put(Some(Bytes::new())), or_else: put(None) }
     };
-    let Some(created) = granted().get(&xxh3_128(key)).copied() else { return write };
+    let Some(created) = acquired_locks().get(&xxh3_128(key)).copied() else { return write };
     let unchanged =
         [Target::Created(revision_to_i64(created)), Target::Lease(lease.get())].into_iter();
     let compares = unchanged
@@ -438,8 +454,8 @@ fn enqueue_txn(key: &Bytes, lease: LeaseId, value: Option<Bytes>) -> Txn {
     Txn { compares, then: Vec::new(), or_else: vec![Op::Txn(write)] }
 }
 
-fn granted() -> MutexGuard<'static, BTreeMap<u128, Revision>> {
-    GRANTED.lock()
+fn acquired_locks() -> MutexGuard<'static, BTreeMap<u128, Revision>> {
+    ACQUIRED_LOCKS.lock()
 }
 
 /// Returns the range that reads the first key of the queue `name`, which is the oldest key.
@@ -456,7 +472,7 @@ fn compare_equal(key: &Bytes, target: Target) -> Compare {
     Compare { keys: KeyRange::One(key.clone()), relation: Relation::Equal, target }
 }
 
-fn delete(key: Bytes) -> Op {
+fn delete_key_op(key: Bytes) -> Op {
     Op::Delete(Delete { keys: KeyRange::One(key), returns_previous: false })
 }
 

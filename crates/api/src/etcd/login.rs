@@ -14,7 +14,7 @@ use paxosd_node::client::confirm_users;
 use uuid::Uuid;
 
 use super::EtcdCall;
-use super::object::named_object;
+use super::object::describe_user_or_role;
 use crate::admission::USERS_REFRESH_TIMEOUT;
 
 impl EtcdCall {
@@ -29,7 +29,7 @@ impl EtcdCall {
         let access = &self.service.shared.access;
         let mut guard = access.guard();
         if access.obeys_users && guard.log_in(&request.password).is_none() {
-            guard = self.service.users.confirmed_guard().await?;
+            guard = self.service.users.guard_with_fresh_users().await?;
         }
         let token = match (guard.log_in(&request.password), guard.users_in_force()) {
             (None, Some(users)) => self.log_in(users, &request).await?,
@@ -47,14 +47,14 @@ impl EtcdCall {
                 guard.table().is_some_and(|table| table.users.contains_key(&request.name));
             let whose =
                 if is_user { format!(" of {}", request.name) } else { " or name".to_owned() };
-            let object = is_user.then(|| named_object("user", &request.name));
+            let object = is_user.then(|| describe_user_or_role("user", &request.name));
             let origin = Origin::current().map(|origin| origin.or_about(object));
             access.audit_refusal(origin, "login", &format!("wrong password{whose}"));
             let address = Origin::current().and_then(|origin| origin.address);
             access.login_failures.add(is_user.then_some(request.name), address, Instant::now());
             return Err(Refusal::WrongPassword.into());
         };
-        Ok(AuthenticateResponse { header: self.header(Revision::ZERO), token })
+        Ok(AuthenticateResponse { header: self.response_header(Revision::ZERO), token })
     }
 
     /// Handles `AuthStatus`. The call succeeds even without a quorum if this node has a copy of the
@@ -75,7 +75,7 @@ impl EtcdCall {
         let enabled =
             if guard.users.is_some() { guard.users_in_force().is_some() } else { guard.is_on() };
         Ok(AuthStatusResponse {
-            header: self.header(Revision::ZERO),
+            header: self.response_header(Revision::ZERO),
             enabled,
             authRevision: guard.table().map_or(0, |table| table.version) + 1,
         })

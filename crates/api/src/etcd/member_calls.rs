@@ -15,11 +15,11 @@ use paxosd_http::Body;
 use paxosd_node::audit::Origin;
 use paxosd_node::machines::calls::{address_fault, ask_leader};
 
-use super::admin::NO_LEADER;
+use super::admin::NO_LEADER_ERROR_TEXT;
 use super::{CallOptions, EtcdCall, Format};
 
 /// The longest time that a member call may take. The caller's deadline can shorten it.
-const TIMEOUT_MAX: Duration = Duration::from_secs(20);
+const MEMBER_CALL_TIMEOUT_MAX: Duration = Duration::from_secs(20);
 
 impl EtcdCall {
     /// Sends a member call to the leader, and returns the resulting list of members.
@@ -37,14 +37,15 @@ impl EtcdCall {
                  use `paxosd members`",
             ));
         }
-        self.check_admin_calls()?;
+        self.check_admin_call_allowed()?;
         let id = MemberId::from_random(shared.random_u64());
         let call = parse_member_call(rpc, format, body, id, shared.config().scheme())?;
         Origin::name_object(Some(call.to_string()));
         address_fault(shared, &call).map_or(Ok(()), |why| Err(Error::invalid(why)))?;
         // Time out a little before the caller does, so that it receives the reason.
-        let timeout =
-            options.time_left().map_or(TIMEOUT_MAX, |left| TIMEOUT_MAX.min(left.mul_f64(0.9)));
+        let timeout = options
+            .time_left()
+            .map_or(MEMBER_CALL_TIMEOUT_MAX, |left| MEMBER_CALL_TIMEOUT_MAX.min(left.mul_f64(0.9)));
         // The call may remove this machine. The guard keeps the machine serving until it has
         // responded.
         let _call_guard = shared.life.member_call().await;
@@ -52,8 +53,8 @@ impl EtcdCall {
         if response.is_unknown() {
             return Err(Error::timed_out());
         }
-        let listed = match response.result.map_err(error_of)? {
-            Some(epoch) => self.list(&epoch, &[]).await?,
+        let listed = match response.result.map_err(etcd_error_for_refusal)? {
+            Some(epoch) => self.member_list_of_epoch(&epoch, &[]).await?,
             None => self.members().await?,
         };
         if rpc != Rpc::MemberAdd {
@@ -74,12 +75,12 @@ fn parse_member_call(
 ) -> Result<MemberCall, Error> {
     Ok(if rpc == Rpc::MemberAdd {
         let request: MemberAddRequest = format.read(body)?;
-        let address = address_of(&request.peerURLs, scheme)?;
+        let address = peer_address_from_urls(&request.peerURLs, scheme)?;
         let is_learner = request.isLearner;
         MemberCall::Add(NewMachine { id, address, is_learner, replaces: None, number_min: 0 })
     } else if rpc == Rpc::MemberUpdate {
         let request: MemberUpdateRequest = format.read(body)?;
-        MemberCall::Update(MemberId(request.ID), address_of(&request.peerURLs, scheme)?)
+        MemberCall::Update(MemberId(request.ID), peer_address_from_urls(&request.peerURLs, scheme)?)
     } else {
         let id = MemberId(format.read::<MemberIdRequest>(body)?.ID);
         if rpc == Rpc::MemberRemove { MemberCall::Remove(id) } else { MemberCall::Promote(id) }
@@ -87,7 +88,7 @@ fn parse_member_call(
 }
 
 /// Picks a member's address from its peer URLs: the best-ranked URL that has `scheme`.
-fn address_of(urls: &[String], scheme: &str) -> Result<PeerAddress, Error> {
+fn peer_address_from_urls(urls: &[String], scheme: &str) -> Result<PeerAddress, Error> {
     let urls: Option<Vec<Url>> = urls.iter().map(|url| url.parse().ok()).collect();
     let urls = urls.filter(|urls| !urls.is_empty());
     let urls = urls.ok_or_else(|| Error::invalid("etcdserver: given member URLs are invalid"))?;
@@ -100,10 +101,10 @@ fn address_of(urls: &[String], scheme: &str) -> Result<PeerAddress, Error> {
 }
 
 /// Converts the leader's refusal into etcd's error. Clients recognize these errors by their text.
-fn error_of(refusal: CallRefusal) -> Error {
+fn etcd_error_for_refusal(refusal: CallRefusal) -> Error {
     let failed = |text| Error::new(Code::FailedPrecondition, text);
     match refusal {
-        CallRefusal::NotLeader => Error::unavailable(NO_LEADER),
+        CallRefusal::NotLeader => Error::unavailable(NO_LEADER_ERROR_TEXT),
         CallRefusal::Timeout => Error::timed_out(),
         CallRefusal::NoQuorum => Error::unavailable("etcdserver: unhealthy cluster"),
         CallRefusal::NotFound => Error::new(Code::NotFound, "etcdserver: member not found"),

@@ -19,14 +19,14 @@ use serde_json::json;
 use tokio::time::{sleep, timeout};
 
 use super::EtcdCall;
-use super::admin::NO_LEADER;
-use super::lease::server_stopped;
+use super::admin::NO_LEADER_ERROR_TEXT;
+use super::lease::server_stopped_error;
 
 /// How long a call waits for the cluster id. After this time, its response has the id 0.
-const ID_TIMEOUT: Duration = Duration::from_secs(1);
+const CLUSTER_ID_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long `MemberList` waits for each read of the revision, before it continues without it.
-const LIST_TIMEOUT: Duration = Duration::from_secs(1);
+const MEMBER_LIST_READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How often a waiting call polls for the cluster id, or for a new leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -35,11 +35,11 @@ impl EtcdCall {
     /// Handles `MemberList`. The members come from the member table, or else from the client nodes
     /// that gossip knows.
     pub(super) async fn members(&self) -> Result<MemberListResponse, Error> {
-        if let Some(listed) = Box::pin(self.list_from_table()).await {
+        if let Some(listed) = Box::pin(self.member_list_from_table()).await {
             return listed;
         }
-        let header = self.header(self.revision().await?);
-        let view = self.service.gossip.ask(Call::View).await.ok_or_else(server_stopped)?;
+        let header = self.response_header(self.stale_revision().await?);
+        let view = self.service.gossip.ask(Call::View).await.ok_or_else(server_stopped_error)?;
         let shared = &self.service.shared;
         let config = shared.config();
         let me = config.node(shared.me.id).unwrap_or(&shared.me);
@@ -58,7 +58,7 @@ impl EtcdCall {
             };
             if let Some(machine) = config.machine_of(&member.name) {
                 member.name.clone_from(machine.member_name.as_ref().unwrap_or(&machine.name));
-                let last_urls = self.service.last_urls.borrow();
+                let last_urls = self.service.last_advertised_client_urls.borrow();
                 member.clientURLs = listed_urls((&config, me), &view, machine, &last_urls);
             }
             member
@@ -68,13 +68,13 @@ impl EtcdCall {
 
     /// Lists the members from the newest member table. Returns `None` if the cluster has no such
     /// table.
-    async fn list_from_table(&self) -> Option<Result<MemberListResponse, Error>> {
+    async fn member_list_from_table(&self) -> Option<Result<MemberListResponse, Error>> {
         let shared = &self.service.shared;
         let kv = &self.service.kv;
         shared.member_table()?;
         // After a linearizable read, this node has every finished membership change. Without a
         // quorum, the last known table is listed.
-        kv.revision(true, LIST_TIMEOUT).await.ok();
+        kv.revision(true, MEMBER_LIST_READ_TIMEOUT).await.ok();
         let epoch = TableEpoch::of(&shared.member_table()?);
         // Callers wipe a machine as soon as it leaves the list. So keep listing removed machines
         // until a slot of the new epoch is delivered, which shows that a quorum has that epoch.
@@ -82,19 +82,25 @@ impl EtcdCall {
             .summary()
             .await
             .is_some_and(|summary| summary.delivered_slot > epoch.epoch().seal().get());
-        Some(self.list(&epoch, if is_settled { &[] } else { &epoch.table().removed }).await)
+        Some(
+            self.member_list_of_epoch(
+                &epoch,
+                if is_settled { &[] } else { &epoch.table().removed },
+            )
+            .await,
+        )
     }
 
     /// Lists the machines of `epoch` as members, together with the removed machines in `leaving`.
-    pub(super) async fn list(
+    pub(super) async fn member_list_of_epoch(
         &self,
         epoch: &TableEpoch,
         leaving: &[Entry],
     ) -> Result<MemberListResponse, Error> {
-        let view = self.service.gossip.ask(Call::View).await.ok_or_else(server_stopped)?;
+        let view = self.service.gossip.ask(Call::View).await.ok_or_else(server_stopped_error)?;
         let shared = &self.service.shared;
         let config = shared.config();
-        let last_urls = self.service.last_urls.borrow().clone();
+        let last_urls = self.service.last_advertised_client_urls.borrow().clone();
         let member = |entry: &Entry| {
             let machine = config.machine(&entry.machine.name).filter(|_| entry.has_started);
             MemberInfo {
@@ -110,13 +116,14 @@ impl EtcdCall {
         };
         let members = epoch.table().entries.iter().chain(leaving).map(member).collect();
         // A member that has just removed itself may reach no learner.
-        let revision = self.service.kv.revision(false, LIST_TIMEOUT).await.unwrap_or_default();
-        Ok(MemberListResponse { header: self.header(revision), members })
+        let revision =
+            self.service.kv.revision(false, MEMBER_LIST_READ_TIMEOUT).await.unwrap_or_default();
+        Ok(MemberListResponse { header: self.response_header(revision), members })
     }
 
     /// Returns whether this machine is a learner in etcd's sense: a member that waits to be
     /// promoted.
-    pub(super) fn is_learner(&self) -> bool {
+    pub(super) fn is_etcd_learner(&self) -> bool {
         self.service.shared.member_table().is_some_and(|member_table| {
             member_table
                 .table()
@@ -126,7 +133,7 @@ impl EtcdCall {
     }
 
     /// Rejects an anonymous caller's change of the cluster, unless `api.admin_calls` is set.
-    pub(super) fn check_admin_calls(&self) -> Result<(), Error> {
+    pub(super) fn check_admin_call_allowed(&self) -> Result<(), Error> {
         if self.caller.caller == Caller::Anybody && !self.service.shared.config().api.admin_calls {
             let text = "changes of the cluster need a token, or api.admin_calls: true";
             return Err(Error::new(Code::PermissionDenied, text));
@@ -136,7 +143,7 @@ impl EtcdCall {
 
     /// Returns the member id of the machine whose proposer leads. In a cluster without machines,
     /// this is the proposer's own id, which is not in the member list.
-    pub(super) fn leading_member(&self) -> Option<u64> {
+    pub(super) fn leader_member_id(&self) -> Option<u64> {
         let leader = self.service.shared.leader_node()?;
         Some(
             self.service
@@ -158,10 +165,10 @@ impl EtcdCall {
                 "this call without machines; use `paxosd members lead NAME`",
             ));
         }
-        self.check_admin_calls()?;
+        self.check_admin_call_allowed()?;
         let refused = |text| Error::new(Code::FailedPrecondition, text);
         let leader = shared.leader_node().and_then(|leader| config.node(leader));
-        let leader = leader.ok_or_else(|| Error::unavailable(NO_LEADER))?;
+        let leader = leader.ok_or_else(|| Error::unavailable(NO_LEADER_ERROR_TEXT))?;
         if self.node_on_machine_of(leader.id, Role::Client) != Some(shared.me.id) {
             return Err(refused("etcdserver: not leader"));
         }
@@ -193,7 +200,7 @@ impl EtcdCall {
 
     /// Fetches the cluster id from a learner, and stores it. Concurrent calls share one query.
     /// After a failure, the next call tries again.
-    pub(super) async fn learn_cluster_id(&self) {
+    pub(super) async fn fetch_cluster_id(&self) {
         let service = &self.service;
         let learned = service.cluster_id.get_or_try_init(async || {
             loop {
@@ -204,7 +211,7 @@ impl EtcdCall {
                 }
             }
         });
-        timeout(ID_TIMEOUT, learned).await.ok();
+        timeout(CLUSTER_ID_TIMEOUT, learned).await.ok();
     }
 
     /// Returns the node with `role` on the same machine as `node`.

@@ -58,19 +58,19 @@ use tokio_util::sync::CancellationToken;
 
 pub(super) use self::call_options::demands_leader;
 use self::call_options::{CallOptions, is_write};
-use self::chunks::Chunks;
-pub(super) use self::error::{refused, revoked};
+use self::chunks::LineChunker;
+pub(super) use self::error::{denied_call_response, revoked_caller_response};
 pub(super) use self::format::Format;
-use self::format::{Requests, ResponseStream};
-pub(super) use self::object::object_in;
+use self::format::{RequestStream, ResponseStream};
+pub(super) use self::object::audit_object_in_body;
 use super::users::UsersService;
 
 /// How long the gateway keeps trying a write after the caller's deadline. The gateway counts whole
 /// milliseconds, and must not give up before the caller does.
-const DEADLINE_GRACE: Duration = Duration::from_millis(5);
+const EXTRA_WRITE_TIME_AFTER_DEADLINE: Duration = Duration::from_millis(5);
 
 /// The header in which etcd's clients send their token.
-const TOKEN: HeaderName = HeaderName::from_static("token");
+const TOKEN_HEADER: HeaderName = HeaderName::from_static("token");
 
 /// Handles `GET /version`.
 pub(super) fn version(config: &Config) -> Response<Body> {
@@ -88,7 +88,7 @@ fn storage_version(config: &Config) -> String {
 /// Rewrites the token of an etcd client as `Authorization: Bearer`, which the guard understands.
 /// etcd's clients send it in the header `token`, or in `Authorization` without a scheme.
 pub(super) fn normalize_token(headers: &mut HeaderMap) {
-    let header = headers.get(TOKEN).or_else(|| headers.get(AUTHORIZATION));
+    let header = headers.get(TOKEN_HEADER).or_else(|| headers.get(AUTHORIZATION));
     let text = header.and_then(|value| value.to_str().ok()).map(str::trim);
     let Some(text) = text.filter(|text| !text.is_empty() && !text.contains(' ')) else { return };
     if let Ok(mut bearer) = HeaderValue::try_from(format!("Bearer {text}")) {
@@ -106,13 +106,13 @@ pub(super) struct EtcdService {
     passwords: Passwords,
     gossip: GossipHandle,
     /// The client URLs that the other machines advertised last.
-    last_urls: Receiver<LastUrls>,
+    last_advertised_client_urls: Receiver<LastUrls>,
     /// Empty until a learner has reported the id.
     cluster_id: OnceCell<u64>,
     member_id: u64,
     /// Cancelled once this node may serve stale data. Serializable reads and watches wait for it,
     /// so that a restarted member does not return values that were replaced while it was down.
-    first_read: CancellationToken,
+    stale_reads_allowed: CancellationToken,
 }
 
 impl EtcdService {
@@ -121,8 +121,8 @@ impl EtcdService {
         let users = UsersService::new(shared.clone(), kv.clone());
         Self {
             member_id: shared.member_id(shared.me.id),
-            first_read: first_read(&shared),
-            last_urls: advertised::remember(&shared, gossip.clone()),
+            stale_reads_allowed: first_read(&shared),
+            last_advertised_client_urls: advertised::remember(&shared, gossip.clone()),
             shared,
             kv,
             users,
@@ -147,14 +147,18 @@ impl EtcdService {
         // Only a single write is limited by the caller's deadline. A lock call must still write
         // after its caller has given up, to leave the queue.
         let write_options = is_write(rpc).then_some(options);
-        let etcd = EtcdCall { service: self.clone(), caller: admission.clone(), write_options };
+        let etcd = EtcdCall {
+            service: self.clone(),
+            caller: admission.clone(),
+            single_write_options: write_options,
+        };
         let is_counted = format == Format::Grpc && self.shared.config().etcd.metrics;
         let mut counted =
             if is_counted { self.shared.metrics.grpc().begin(rpc) } else { CountedCall::default() };
         let result = tokio::select! {
             biased;
             result = etcd.call(rpc, format, options, &mut counted, request) => result,
-            error = options.aborted(&self.shared) => Err(error),
+            error = options.until_aborted(&self.shared) => Err(error),
         };
         let result = result.map_err(|error| options.map_error(error));
         counted.end(result.as_ref().err());
@@ -169,7 +173,7 @@ struct EtcdCall {
     /// The caller's permissions. Every change, lookup, range and watch is checked against them.
     caller: Admission,
     /// The options of the call, if it is a single write.
-    write_options: Option<CallOptions>,
+    single_write_options: Option<CallOptions>,
 }
 
 impl EtcdCall {
@@ -189,24 +193,27 @@ impl EtcdCall {
         if !self.service.cluster_id.initialized()
             && !matches!(rpc, Rpc::HealthCheck | Rpc::HealthWatch)
         {
-            Box::pin(self.learn_cluster_id()).await;
+            Box::pin(self.fetch_cluster_id()).await;
         }
         if matches!(
             rpc,
             Rpc::Watch | Rpc::Observe | Rpc::Snapshot | Rpc::HealthWatch | Rpc::RangeStream
         ) || rpc == Rpc::LeaseKeepAlive && format == Format::Grpc
         {
-            return Box::pin(self.clone().stream(rpc, format, options, counted, request)).await;
+            return Box::pin(
+                self.clone().start_streaming_call(rpc, format, options, counted, request),
+            )
+            .await;
         }
-        let message = self.message(format, is_write(rpc), &mut request).await?;
-        self.unary(rpc, format, options, message).await
+        let message = self.read_request_message(format, is_write(rpc), &mut request).await?;
+        self.run_unary_call(rpc, format, options, message).await
     }
 
     /// Runs a call with one request and one response. `message` is the request, with the permit
     /// that a large write holds until it has finished.
     ///
     /// Large futures are boxed, so that they do not enlarge the future of every read and write.
-    async fn unary(
+    async fn run_unary_call(
         &self,
         rpc: Rpc,
         format: Format,
@@ -222,7 +229,7 @@ impl EtcdCall {
             Rpc::Compact => format.respond(&self.compact(&format.read(body)?).await?),
             Rpc::LeaseGrant => format.respond(&self.grant(&format.read(body)?).await?),
             Rpc::LeaseRevoke => format.respond(&self.revoke(&format.read(body)?).await?),
-            Rpc::LeaseKeepAlive => self.keep_alive_once(body).await?,
+            Rpc::LeaseKeepAlive => self.keep_alive_over_json(body).await?,
             Rpc::LeaseTimeToLive => self.time_to_live(&format.read(body)?, format).await?,
             Rpc::LeaseLeases => self.leases(format).await?,
             Rpc::MemberList => format.respond(&Box::pin(self.members()).await?),
@@ -238,7 +245,7 @@ impl EtcdCall {
             // either.
             Rpc::Defragment => format.respond(&DefragmentResponse::default()),
             Rpc::HashKv => format.respond(&Box::pin(self.hash(&format.read(body)?)).await?),
-            Rpc::Hash => format.respond(&Box::pin(self.hash_all()).await?),
+            Rpc::Hash => format.respond(&Box::pin(self.hash_current_keys()).await?),
             Rpc::Authenticate => {
                 format.respond(&Box::pin(self.authenticate(format.read(body)?)).await?)
             }
@@ -257,7 +264,9 @@ impl EtcdCall {
             | Rpc::RoleList
             | Rpc::RoleDelete
             | Rpc::RoleGrantPermission
-            | Rpc::RoleRevokePermission => Box::pin(self.manage_users(rpc, format, body)).await?,
+            | Rpc::RoleRevokePermission => {
+                Box::pin(self.handle_auth_call(rpc, format, body)).await?
+            }
             // `Lock` and `Campaign` may wait for hours, so drop the message first to release its
             // permit of the request memory budget.
             Rpc::Lock => {
@@ -311,7 +320,7 @@ impl EtcdCall {
 
     /// Starts a streaming call. A background task writes the messages until the stream ends, the
     /// call's options abort it, or the caller disconnects.
-    async fn stream(
+    async fn start_streaming_call(
         self,
         rpc: Rpc,
         format: Format,
@@ -320,32 +329,37 @@ impl EtcdCall {
         mut request: Request<Incoming>,
     ) -> Result<Response<Body>, Error> {
         if rpc == Rpc::Watch {
-            self.service.first_read.cancelled().await;
+            self.service.stale_reads_allowed.cancelled().await;
         }
         let (responses, disconnected, mut response) =
             ResponseStream::begin(format, mem::take(counted));
         let service = self.service.clone();
         let ending = responses.clone();
-        let (bytes_max, _) = self.bytes_max();
+        let (bytes_max, _) = self.body_and_message_bytes_max();
         let stream: Pin<Box<dyn Future<Output = ()> + Send>> = if rpc == Rpc::Watch {
             let has_chunks = format == Format::Json && request.version() == Version::HTTP_11;
-            let chunks = has_chunks.then(Chunks::default);
+            let chunks = has_chunks.then(LineChunker::default);
             // With JSON, the whole body is read before the first response is sent.
             let requests = match format {
-                Format::Json => {
-                    Requests::of_json(&self.message(format, false, &mut request).await?.0)?
-                }
-                Format::Grpc => Requests::of_grpc(request.into_body(), bytes_max),
+                Format::Json => RequestStream::of_json(
+                    &self.read_request_message(format, false, &mut request).await?.0,
+                )?,
+                Format::Grpc => RequestStream::of_grpc(request.into_body(), bytes_max),
             };
             Box::pin(self.watch(requests, responses, chunks, options.needs_leader))
         } else if rpc == Rpc::LeaseKeepAlive {
-            Box::pin(self.keep_alive(Requests::of_grpc(request.into_body(), bytes_max), responses))
+            Box::pin(self.keep_alive_over_grpc(
+                RequestStream::of_grpc(request.into_body(), bytes_max),
+                responses,
+            ))
         } else if rpc == Rpc::Snapshot {
-            Box::pin(self.save(responses))
+            Box::pin(self.stream_snapshot(responses))
         } else {
             // Copy the body to release its permit of the request memory budget, which a long-lived
             // stream must not hold.
-            let body = Bytes::copy_from_slice(&self.message(format, false, &mut request).await?.0);
+            let body = Bytes::copy_from_slice(
+                &self.read_request_message(format, false, &mut request).await?.0,
+            );
             if rpc == Rpc::Observe {
                 Box::pin(self.observe(format.read(&body)?, responses))
             } else if rpc == Rpc::RangeStream {
@@ -365,7 +379,7 @@ impl EtcdCall {
         let stream = async move {
             let error = tokio::select! {
                 biased;
-                error = PollOnWake::new(options.aborted(&service.shared)) => error,
+                error = PollOnWake::new(options.until_aborted(&service.shared)) => error,
                 () = stream => return,
             };
             ending.end(Err(error)).await;
@@ -390,21 +404,21 @@ impl EtcdCall {
     }
 
     /// Returns the header for a response that cannot contain stale keys. It has the newest term.
-    fn header(&self, revision: Revision) -> Option<ResponseHeader> {
-        self.member().header_in(self.service.shared.terms.borrow().newest(), revision)
+    fn response_header(&self, revision: Revision) -> Option<ResponseHeader> {
+        self.header_ids().header_in(self.service.shared.terms.borrow().newest(), revision)
     }
 
     /// Returns the header for the result of a read at `revision`. If the read `may_lag`, the header
     /// has the term of that revision, and not the newest term.
-    fn header_of_read(&self, may_lag: bool, revision: Revision) -> Option<ResponseHeader> {
+    fn read_response_header(&self, may_lag: bool, revision: Revision) -> Option<ResponseHeader> {
         if !may_lag {
-            return self.header(revision);
+            return self.response_header(revision);
         }
-        self.member().header_in(self.service.shared.terms.borrow().at(revision), revision)
+        self.header_ids().header_in(self.service.shared.terms.borrow().at(revision), revision)
     }
 
     /// Returns the cluster id and member id for response headers.
-    fn member(&self) -> Member {
+    fn header_ids(&self) -> Member {
         let cluster_id = self.service.cluster_id.get().copied().unwrap_or(0);
         Member { cluster_id, member_id: self.service.member_id }
     }
@@ -415,10 +429,12 @@ impl EtcdCall {
     }
 
     /// Sends `change` through the log with the caller's permissions, and waits for its outcome.
-    async fn change(&self, change: Change) -> Result<Changed, Error> {
-        let left = self.write_options.as_ref().and_then(CallOptions::time_left);
-        let timeout =
-            left.unwrap_or(Duration::MAX).saturating_add(DEADLINE_GRACE).min(self.timeout());
+    async fn apply_change(&self, change: Change) -> Result<Changed, Error> {
+        let left = self.single_write_options.as_ref().and_then(CallOptions::time_left);
+        let timeout = left
+            .unwrap_or(Duration::MAX)
+            .saturating_add(EXTRA_WRITE_TIME_AFTER_DEADLINE)
+            .min(self.timeout());
         Ok(self.service.kv.change_for(&self.caller, change, timeout).await?)
     }
 
@@ -429,14 +445,14 @@ impl EtcdCall {
     }
 
     /// Returns the store's revision by a stale read, so it may lag slightly.
-    async fn revision(&self) -> Result<Revision, Error> {
+    async fn stale_revision(&self) -> Result<Revision, Error> {
         Ok(self.service.kv.revision(false, self.timeout()).await?)
     }
 }
 
 /// Returns the error for a result whose kind does not match the request. A correct learner never
 /// sends such a result.
-fn unexpected_result() -> Error {
+fn unexpected_result_error() -> Error {
     Error::new(Code::Unknown, "a learner sent an unexpected reply")
 }
 

@@ -12,20 +12,23 @@ use paxosd_node::client::etcd_error::too_many_requests;
 use tokio::time::timeout;
 
 /// A write of up to this size never waits.
-const SHORT_BYTES_MAX: usize = 32 << 10;
+const UNTHROTTLED_WRITE_BYTES_MAX: usize = 32 << 10;
 
 /// How long a large write waits for its permit before it fails.
-const PERMIT_TIMEOUT: Duration = Duration::from_secs(60);
+const LARGE_WRITE_WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Waits until a write of `bytes` bytes may start. The caller must hold the permit until the write
 /// has finished. Returns `None` for a short write, which needs no permit.
-pub(super) async fn acquire_permit(bytes: usize) -> Result<Option<Permit>, Error> {
-    if bytes <= SHORT_BYTES_MAX {
+pub(super) async fn acquire_large_write_permit(bytes: usize) -> Result<Option<Permit>, Error> {
+    if bytes <= UNTHROTTLED_WRITE_BYTES_MAX {
         return Ok(None);
     }
     let permit = Budgets::of_process().etcd_writes.take(bytes);
     // Boxed, so that the wait does not enlarge the future of short writes.
-    Box::pin(timeout(PERMIT_TIMEOUT, permit)).await.map(Some).map_err(|_| too_many_requests())
+    Box::pin(timeout(LARGE_WRITE_WAIT_TIMEOUT, permit))
+        .await
+        .map(Some)
+        .map_err(|_| too_many_requests())
 }
 
 #[cfg(test)]
@@ -38,10 +41,10 @@ mod tests {
 
     #[tokio::test]
     async fn large_writes_take_turns_and_short_ones_pass() {
-        let first = acquire_permit(REQUEST_BYTES_MAX).await.unwrap();
-        assert!(acquire_permit(REQUEST_BYTES_MAX).now_or_never().is_none());
-        assert!(acquire_permit(SHORT_BYTES_MAX).await.unwrap().is_none());
+        let first = acquire_large_write_permit(REQUEST_BYTES_MAX).await.unwrap();
+        assert!(acquire_large_write_permit(REQUEST_BYTES_MAX).now_or_never().is_none());
+        assert!(acquire_large_write_permit(UNTHROTTLED_WRITE_BYTES_MAX).await.unwrap().is_none());
         drop(first);
-        assert!(acquire_permit(REQUEST_BYTES_MAX).await.unwrap().is_some());
+        assert!(acquire_large_write_permit(REQUEST_BYTES_MAX).await.unwrap().is_some());
     }
 }

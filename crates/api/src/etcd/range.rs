@@ -23,7 +23,7 @@ use prost::Message as _;
 
 use super::call_options::CallOptions;
 use super::format::{Format, ResponseStream};
-use super::{EtcdCall, EtcdService, refused};
+use super::{EtcdCall, EtcdService, denied_call_response};
 
 /// A JSON response is sent in one piece, which `?pretty` needs, if its keys have at most this size
 /// in protobuf.
@@ -31,13 +31,13 @@ const BUFFERED_JSON_BYTES_MAX: u64 = 256 << 10;
 
 /// The approximate size of one `RangeStream` message, when a result that arrived in one piece is
 /// split.
-const MESSAGE_BYTES: usize = 64 << 10;
+const STREAM_MESSAGE_TARGET_BYTES: usize = 64 << 10;
 
 /// The maximum number of response chunks that are queued for the connection.
-const CHUNKS_WAITING_MAX: usize = 2;
+const QUEUED_CHUNKS_MAX: usize = 2;
 
 /// `etcdctl endpoint health` reads this key.
-const HEALTH_KEY: &str = "health";
+const ETCDCTL_HEALTH_KEY: &str = "health";
 
 impl EtcdService {
     /// Returns the response to a `Range` that the guard has refused.
@@ -54,7 +54,7 @@ impl EtcdService {
         if is_permission_error && let Err(error) = self.check_quorum().await {
             return Format::of(headers).error_response(&error);
         }
-        refused(headers, denial)
+        denied_call_response(headers, denial)
     }
 
     /// Checks that a quorum is reachable. Call this before a range fails with "permission denied":
@@ -62,12 +62,12 @@ impl EtcdService {
     /// that error as a sign of health.
     async fn check_quorum(&self) -> Result<(), Error> {
         self.kv.revision(true, self.shared.client_timeout()).await?;
-        self.check_own_vote().await
+        self.check_own_machine_votes().await
     }
 
     /// With `etcd.quorum_health`, checks that this machine takes part in the quorum itself. A
     /// rolling restart stops the next machine as soon as `etcdctl endpoint health` passes.
-    async fn check_own_vote(&self) -> Result<(), Error> {
+    async fn check_own_machine_votes(&self) -> Result<(), Error> {
         if !self.shared.config().etcd.quorum_health {
             return Ok(());
         }
@@ -86,12 +86,12 @@ impl EtcdCall {
         let may_lag = request.serializable;
         match self.read_range(request).await? {
             RangeRead::Whole(revision, result) => Ok(format.respond(&RangeResponse {
-                header: self.header_of_read(may_lag, revision),
+                header: self.read_response_header(may_lag, revision),
                 ..result.into()
             })),
             // Boxed, so that the long path does not enlarge the future of short reads.
             RangeRead::Parts(parts) => {
-                Box::pin(self.long_range(parts, may_lag, format, options)).await
+                Box::pin(self.stream_long_range_response(parts, may_lag, format, options)).await
             }
         }
     }
@@ -108,15 +108,15 @@ impl EtcdCall {
         let sent = async {
             let (revision, last) = match self.read_range(request).await? {
                 RangeRead::Whole(revision, result) => {
-                    (revision, split_and_send(result, &mut responses).await)
+                    (revision, send_all_but_last_message(result, &mut responses).await)
                 }
                 RangeRead::Parts(mut parts) => {
-                    let header = self.header_of_read(may_lag, parts.extent.revision);
+                    let header = self.read_response_header(may_lag, parts.extent.revision);
                     let end = RangeResponse { header, ..totals(&parts.extent) };
-                    return stream_parts(&mut parts, end, format, &mut responses).await;
+                    return send_parts_as_messages(&mut parts, end, format, &mut responses).await;
                 }
             };
-            let header = self.header_of_read(may_lag, revision);
+            let header = self.read_response_header(may_lag, revision);
             responses.send(&stream_message(RangeResponse { header, ..last })).await;
             Ok(())
         };
@@ -127,10 +127,10 @@ impl EtcdCall {
     /// Checks the caller's permissions, and starts to read the range from a learner.
     async fn read_range(&self, request: RangeRequest) -> Result<RangeRead, Error> {
         let is_linearizable = !request.serializable;
-        if is_linearizable && request.key == HEALTH_KEY && request.range_end.is_empty() {
-            Box::pin(self.service.check_own_vote()).await?;
+        if is_linearizable && request.key == ETCDCTL_HEALTH_KEY && request.range_end.is_empty() {
+            Box::pin(self.service.check_own_machine_votes()).await?;
         } else if !is_linearizable {
-            self.service.first_read.cancelled().await;
+            self.service.stale_reads_allowed.cancelled().await;
         }
         let range = Range::try_from(request)?;
         let read =
@@ -143,14 +143,14 @@ impl EtcdCall {
 
     /// Returns the response to a `Range` whose result arrives from the learner in parts. The parts
     /// are streamed as the contents of one message.
-    async fn long_range(
+    async fn stream_long_range_response(
         &self,
         mut parts: Box<Parts>,
         may_lag: bool,
         format: Format,
         options: CallOptions,
     ) -> Result<Response<Body>, Error> {
-        let header = self.header_of_read(may_lag, parts.extent.revision);
+        let header = self.read_response_header(may_lag, parts.extent.revision);
         if format == Format::Json && parts.extent.bytes <= BUFFERED_JSON_BYTES_MAX {
             let mut all = Vec::new();
             while parts.begin().await?.is_some() {
@@ -165,15 +165,15 @@ impl EtcdCall {
             Format::Grpc => (around_grpc(header, &parts.extent)?, grpc::GRPC),
             Format::Json => (around_json(header, &parts.extent), JSON),
         };
-        let (mut sender, disconnected, body) = Body::channel(CHUNKS_WAITING_MAX);
+        let (mut sender, disconnected, body) = Body::channel(QUEUED_CHUNKS_MAX);
         let service = self.service.clone();
         let send = async move {
             let sent = tokio::select! {
                 biased;
-                error = PollOnWake::new(options.aborted(&service.shared)) => Err(error),
-                sent = send_parts(parts, prefix, suffix, format, &mut sender) => sent,
+                error = PollOnWake::new(options.until_aborted(&service.shared)) => Err(error),
+                sent = send_as_one_message(parts, prefix, suffix, format, &mut sender) => sent,
             };
-            end(sender, format, sent).await;
+            end_range_body(sender, format, sent).await;
         };
         self.service
             .shared
@@ -187,7 +187,7 @@ impl EtcdCall {
 
 /// Sends one message: `prefix`, the keys in `parts`, and `suffix`. Failures to send are ignored: if
 /// the caller has disconnected, this task is cancelled soon.
-async fn send_parts(
+async fn send_as_one_message(
     mut parts: Box<Parts>,
     prefix: Bytes,
     suffix: Bytes,
@@ -219,7 +219,7 @@ async fn send_parts(
 }
 
 /// Ends the body. An incomplete JSON text has no place for an error, so its body is aborted.
-async fn end(mut sender: BodySender, format: Format, sent: Result<(), Error>) {
+async fn end_range_body(mut sender: BodySender, format: Format, sent: Result<(), Error>) {
     match (format, sent) {
         (Format::Grpc, Ok(())) => drop(sender.send_trailers(grpc::success()).await),
         (Format::Grpc, Err(Error { code, text })) => {
@@ -232,7 +232,7 @@ async fn end(mut sender: BodySender, format: Format, sent: Result<(), Error>) {
 
 /// Sends each part as a `RangeStream` message. The last message also gets the header and totals in
 /// `last_fields`. As in etcd, only an empty result has a message without keys.
-async fn stream_parts(
+async fn send_parts_as_messages(
     parts: &mut Parts,
     mut last_fields: RangeResponse,
     format: Format,
@@ -249,7 +249,10 @@ async fn stream_parts(
         while let Some(part) = parts.next_whole().await? {
             let kvs = decode_part(part.clone())?.kvs;
             responses
-                .send_holding(&stream_message(RangeResponse { kvs, ..other_fields(parts) }), part)
+                .send_with_permit(
+                    &stream_message(RangeResponse { kvs, ..other_fields(parts) }),
+                    part,
+                )
                 .await;
         }
         return Ok(());
@@ -272,9 +275,12 @@ async fn stream_parts(
 
 /// Splits a long result that an older learner returned in one piece into several messages. Sends
 /// all but the last message, and returns that.
-async fn split_and_send(mut result: RangeResult, responses: &mut ResponseStream) -> RangeResponse {
+async fn send_all_but_last_message(
+    mut result: RangeResult,
+    responses: &mut ResponseStream,
+) -> RangeResponse {
     let bytes = result.entries.iter().map(Entry::bytes).sum();
-    if bytes > MESSAGE_BYTES {
+    if bytes > STREAM_MESSAGE_TARGET_BYTES {
         let _permit = permit_for(&Budgets::of_process().range_texts, bytes).await;
         let mut kvs = Vec::new();
         let mut bytes = 0;
@@ -284,7 +290,7 @@ async fn split_and_send(mut result: RangeResult, responses: &mut ResponseStream)
         while let Some(entry) = entries.next() {
             bytes += entry.bytes();
             kvs.push((&entry).into());
-            if bytes >= MESSAGE_BYTES || entries.peek().is_none() {
+            if bytes >= STREAM_MESSAGE_TARGET_BYTES || entries.peek().is_none() {
                 let kvs = take(&mut kvs);
                 responses
                     .send(&stream_message(RangeResponse { kvs, ..RangeResponse::default() }))

@@ -21,34 +21,37 @@ use tokio::time::timeout;
 
 use super::EtcdCall;
 use super::error::retryable_error;
-use super::format::{Requests, ResponseStream, json_stream};
-use super::lease::server_stopped;
+use super::format::{RequestStream, ResponseStream, json_stream};
+use super::lease::server_stopped_error;
 
 /// The maximum number of renewals that one stream has in flight.
-const RENEWALS_MAX: usize = 64;
+const RENEWALS_IN_FLIGHT_MAX: usize = 64;
 
 /// After a renewal was denied, how long the stream waits to see whether the client has a second
 /// lease. Clients send all renewals that are due together.
-const SECOND_LEASE_TIMEOUT: Duration = Duration::from_millis(100);
+const WAIT_FOR_SECOND_LEASE_AFTER_DENIAL: Duration = Duration::from_millis(100);
 
-type Renewed = Result<LeaseKeepAliveResponse, Error>;
+type RenewalResult = Result<LeaseKeepAliveResponse, Error>;
 
 /// The renewals that one stream has in flight.
 #[derive(Default)]
 struct Renewals {
     /// Each renewal with its lease id, in the order of the requests.
-    in_flight: VecDeque<(i64, BoxFuture<'static, Renewed>)>,
-    first_lease: Option<i64>,
-    /// Whether the stream has renewed a lease other than `first_lease`.
-    has_other_leases: bool,
+    in_flight: VecDeque<(i64, BoxFuture<'static, RenewalResult>)>,
+    first_lease_id: Option<i64>,
+    /// Whether the stream has renewed a lease other than `first_lease_id`.
+    has_multiple_leases: bool,
 }
 
 impl EtcdCall {
     /// Handles `LeaseKeepAlive` over JSON, where `requests` has all requests. If one renewal fails,
     /// the whole call fails: clients that look for their lease in the response would take an error
     /// in its place for the lease's expiry.
-    pub(super) async fn keep_alive_once(&self, requests: &Bytes) -> Result<Response<Body>, Error> {
-        let mut requests = Requests::of_json(requests)?;
+    pub(super) async fn keep_alive_over_json(
+        &self,
+        requests: &Bytes,
+    ) -> Result<Response<Body>, Error> {
+        let mut requests = RequestStream::of_json(requests)?;
         let mut ids = Vec::new();
         while let Some(LeaseKeepAliveRequest { ID: id }) = requests.next().await? {
             ids.push(id);
@@ -59,7 +62,7 @@ impl EtcdCall {
                 Err(error)
                     if is_permission_denied(&error) && ids.iter().any(|other| *other != id) =>
                 {
-                    self.deny_as_expired(id, error).await?
+                    self.audit_denial_and_report_expired(id, error).await?
                 }
                 other => other?,
             });
@@ -69,26 +72,28 @@ impl EtcdCall {
 
     /// Handles `LeaseKeepAlive` over gRPC. Renews many leases concurrently, but responds in the
     /// order of the requests.
-    pub(super) async fn keep_alive(
+    pub(super) async fn keep_alive_over_grpc(
         self,
-        requests: Requests<LeaseKeepAliveRequest>,
+        requests: RequestStream<LeaseKeepAliveRequest>,
         mut responses: ResponseStream,
     ) {
         let closing = &self.service.shared.closing;
-        let ended = closing.run_until_cancelled(self.renew_all(requests, &mut responses)).await;
-        let ended = ended.unwrap_or_else(|| Err(server_stopped()));
+        let ended = closing
+            .run_until_cancelled(self.serve_renewal_requests(requests, &mut responses))
+            .await;
+        let ended = ended.unwrap_or_else(|| Err(server_stopped_error()));
         responses.end(self.audit_if_denied(ended.map_err(retryable_error))).await;
     }
 
-    async fn renew_all(
+    async fn serve_renewal_requests(
         &self,
-        mut requests: Requests<LeaseKeepAliveRequest>,
+        mut requests: RequestStream<LeaseKeepAliveRequest>,
         responses: &mut ResponseStream,
     ) -> Result<(), Error> {
         let mut renewals = Renewals::default();
         let mut may_send_more = true;
         while may_send_more || !renewals.in_flight.is_empty() {
-            let is_below_max = renewals.in_flight.len() < RENEWALS_MAX;
+            let is_below_max = renewals.in_flight.len() < RENEWALS_IN_FLIGHT_MAX;
             let (id, renewed) = tokio::select! {
                 // Poll the renewals first, so that the first one starts before a bad request can
                 // end the stream.
@@ -96,7 +101,7 @@ impl EtcdCall {
                 renewed = renewals.next() => renewed,
                 request = requests.next(), if may_send_more && is_below_max => {
                     match request? {
-                        Some(request) => renewals.begin(self, request.ID),
+                        Some(request) => renewals.start_renewal(self, request.ID),
                         None => may_send_more = false,
                     }
                     continue;
@@ -104,14 +109,15 @@ impl EtcdCall {
             };
             if renewed.as_ref().is_err_and(is_permission_denied)
                 && may_send_more
-                && !renewals.has_other_leases
-                && let Ok(Ok(Some(request))) = timeout(SECOND_LEASE_TIMEOUT, requests.next()).await
+                && !renewals.has_multiple_leases
+                && let Ok(Ok(Some(request))) =
+                    timeout(WAIT_FOR_SECOND_LEASE_AFTER_DENIAL, requests.next()).await
             {
-                renewals.begin(self, request.ID);
+                renewals.start_renewal(self, request.ID);
             }
             let response = match renewed {
-                Err(error) if is_permission_denied(&error) && renewals.has_other_leases => {
-                    Box::pin(self.deny_as_expired(id, error)).await?
+                Err(error) if is_permission_denied(&error) && renewals.has_multiple_leases => {
+                    Box::pin(self.audit_denial_and_report_expired(id, error)).await?
                 }
                 other => other?,
             };
@@ -121,33 +127,33 @@ impl EtcdCall {
     }
 
     /// Renews the lease `id`. For a lease that has expired, the response has a TTL of 0.
-    async fn renew(&self, id: i64) -> Renewed {
+    async fn renew(&self, id: i64) -> RenewalResult {
         let received_at = self.service.shared.clock.uptime();
         self.service.shared.access.use_login_of(&self.caller);
         let Some(lease) = LeaseId::new(id) else { return self.expired_response(id).await };
-        let changed = self.change(Change::Renew(lease)).await?;
+        let changed = self.apply_change(Change::Renew(lease)).await?;
         let ttl = self.ttl_to_report(lease, &changed, received_at).await?;
-        let header = self.header(changed.after);
+        let header = self.response_header(changed.after);
         Ok(LeaseKeepAliveResponse { header, ID: id, TTL: ttl })
     }
 
     /// Audits a renewal that the caller may not make, and reports the lease as expired.
-    async fn deny_as_expired(&self, id: i64, refusal: Error) -> Renewed {
+    async fn audit_denial_and_report_expired(&self, id: i64, refusal: Error) -> RenewalResult {
         self.audit_if_denied(Err(refusal)).ok();
         self.expired_response(id).await
     }
 
     /// Returns the response for a lease that has expired.
-    async fn expired_response(&self, id: i64) -> Renewed {
-        let header = self.header(self.revision().await?);
+    async fn expired_response(&self, id: i64) -> RenewalResult {
+        let header = self.response_header(self.stale_revision().await?);
         Ok(LeaseKeepAliveResponse { header, ID: id, TTL: 0 })
     }
 }
 
 impl Renewals {
     /// Adds a renewal of the lease `id`. Only the oldest renewal is polled by `next`.
-    fn begin(&mut self, etcd: &EtcdCall, id: i64) {
-        self.has_other_leases |= *self.first_lease.get_or_insert(id) != id;
+    fn start_renewal(&mut self, etcd: &EtcdCall, id: i64) {
+        self.has_multiple_leases |= *self.first_lease_id.get_or_insert(id) != id;
         let etcd = etcd.clone();
         let mut renewal = async move { etcd.renew(id).await }.boxed();
         if !self.in_flight.is_empty() {
@@ -161,7 +167,7 @@ impl Renewals {
 
     /// Waits for the oldest renewal, and returns its lease id and result. Never completes if there
     /// is no renewal. This is cancel-safe.
-    async fn next(&mut self) -> (i64, Renewed) {
+    async fn next(&mut self) -> (i64, RenewalResult) {
         let Some((id, renewal)) = self.in_flight.front_mut() else { return pending().await };
         let renewed = (*id, renewal.await);
         self.in_flight.pop_front();

@@ -11,18 +11,20 @@ use tokio::time::timeout;
 use tracing::warn;
 
 use super::format::ResponseStream;
-use super::lease::server_stopped;
+use super::lease::server_stopped_error;
 use super::{EtcdCall, storage_version};
 
 /// The snapshot fails if the learner sends no data for this long.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+const LEARNER_SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl EtcdCall {
     /// Handles `Snapshot`: streams the keys as a file that etcd can restore.
-    pub(super) async fn save(self, mut responses: ResponseStream) {
+    pub(super) async fn stream_snapshot(self, mut responses: ResponseStream) {
         let closing = self.service.shared.closing.clone();
         let sent = closing.run_until_cancelled(self.forward_snapshot(&mut responses)).await;
-        responses.end(self.audit_if_denied(sent.unwrap_or_else(|| Err(server_stopped())))).await;
+        responses
+            .end(self.audit_if_denied(sent.unwrap_or_else(|| Err(server_stopped_error()))))
+            .await;
     }
 
     /// Fetches the snapshot file from a learner, and sends it on in messages. A node that is cut
@@ -41,7 +43,7 @@ impl EtcdCall {
         let mut remaining_bytes: u64 =
             length.and_then(|text| text.parse().ok()).ok_or_else(interrupted)?;
         while remaining_bytes > 0 {
-            let frame = timeout(IDLE_TIMEOUT, response.body_mut().frame()).await;
+            let frame = timeout(LEARNER_SILENCE_TIMEOUT, response.body_mut().frame()).await;
             let frame = frame.ok().flatten().and_then(Result::ok).ok_or_else(interrupted)?;
             let Ok(blob) = frame.into_data() else { continue };
             remaining_bytes -= u64::try_from(blob.len()).unwrap_or(u64::MAX).min(remaining_bytes);

@@ -22,30 +22,31 @@ use paxosd_node::client::{Batch, WatchStream};
 use tokio::time::{Instant, sleep_until};
 
 use super::EtcdCall;
-use super::admin::NO_LEADER;
-use super::chunks::Chunks;
+use super::admin::NO_LEADER_ERROR_TEXT;
+use super::chunks::LineChunker;
 use super::error::retryable_error;
-use super::format::{Format, Requests, ResponseStream};
-use super::lease::server_stopped;
+use super::format::{Format, RequestStream, ResponseStream};
+use super::lease::server_stopped_error;
 
 /// A watch with `progress_notify` reports its revision after this long without an event.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+const PROGRESS_NOTIFY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The watch id in a response that concerns all watches of the stream, or a watch that was refused.
-const NO_WATCH: i64 = -1;
+const NO_WATCH_ID: i64 = -1;
 
 /// The stream stops reading requests while this many create requests have no response.
 const PENDING_CREATES_MAX: usize = 1024;
 
 /// etcd's cancel reason for a watch of keys that the caller may not read.
-const DENIED: &str = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
+const PERMISSION_DENIED_CANCEL_REASON: &str =
+    "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
 
 /// The caller's id and options of one watch.
 #[derive(Clone, Copy)]
 struct OpenWatch {
     id: i64,
     /// Whether the caller accepts a large revision in several messages (`fragment`).
-    may_split: bool,
+    allows_fragments: bool,
 }
 
 /// A create request whose response is not written yet. Callers match responses to these requests by
@@ -58,24 +59,24 @@ enum PendingCreate {
 }
 
 /// The state of one `Watch` call.
-struct Stream {
+struct WatchCall {
     etcd: EtcdCall,
     watches: WatchStream,
     writer: WatchWriter,
     /// Present for JSON over HTTP/1.1, where callers may rely on one message for each chunk.
-    chunks: Option<Chunks>,
+    line_chunker: Option<LineChunker>,
     /// The watches by their numbers. A watch stays here until its last response is written.
-    open: BTreeMap<u64, OpenWatch>,
-    /// The number of each watch in `open`, by its id. The number is `None` once the caller has
-    /// cancelled the watch.
-    numbers: BTreeMap<i64, Option<u64>>,
+    watches_by_number: BTreeMap<u64, OpenWatch>,
+    /// The number of each watch in `watches_by_number`, by its id. The number is `None` once the
+    /// caller has cancelled the watch.
+    numbers_by_watch_id: BTreeMap<i64, Option<u64>>,
     /// The next id to try for a watch whose caller did not choose one.
-    next_id: i64,
+    next_watch_id: i64,
     pending_creates: VecDeque<PendingCreate>,
     /// When to check next whether this node is cut off, while a create request is still pending.
-    overdue_at: Instant,
+    cut_off_check_at: Instant,
     /// A request that must wait for an earlier response. No other request is read meanwhile.
-    deferred: Option<WatchRequest>,
+    deferred_request: Option<WatchRequest>,
 }
 
 impl EtcdCall {
@@ -83,54 +84,54 @@ impl EtcdCall {
     /// fails, or the node stops.
     pub(super) async fn watch(
         self,
-        requests: Requests<WatchRequest>,
+        requests: RequestStream<WatchRequest>,
         mut responses: ResponseStream,
-        chunks: Option<Chunks>,
+        chunks: Option<LineChunker>,
         needs_leader: bool,
     ) {
         let closing = self.service.shared.closing.clone();
         let served = async {
-            let stream = Stream {
+            let stream = WatchCall {
                 watches: self.service.kv.open_watches(needs_leader)?,
                 etcd: self,
                 writer: WatchWriter::new(responses.format() == Format::Json),
-                chunks,
-                open: BTreeMap::new(),
-                numbers: BTreeMap::new(),
-                next_id: 0,
+                line_chunker: chunks,
+                watches_by_number: BTreeMap::new(),
+                numbers_by_watch_id: BTreeMap::new(),
+                next_watch_id: 0,
                 pending_creates: VecDeque::new(),
-                overdue_at: Instant::now(),
-                deferred: None,
+                cut_off_check_at: Instant::now(),
+                deferred_request: None,
             };
             stream.run(requests, &mut responses).await
         };
         let ended = tokio::select! {
             biased;
-            () = PollOnWake::new(closing.cancelled()) => Err(server_stopped()),
+            () = PollOnWake::new(closing.cancelled()) => Err(server_stopped_error()),
             ended = served => ended,
         };
         responses.end(ended.map_err(retryable_error)).await;
     }
 }
 
-impl Stream {
+impl WatchCall {
     /// Runs the stream, and returns only with the error that ends it. The watches continue after
     /// the caller has closed its side of the stream.
     async fn run(
         mut self,
-        requests: Requests<WatchRequest>,
+        requests: RequestStream<WatchRequest>,
         responses: &mut ResponseStream,
     ) -> Result<(), Error> {
         // Poll the requests only after a wake-up: they are rare, and each poll locks the
         // connection.
-        let next_of = |mut requests: Requests<_>| {
+        let next_of = |mut requests: RequestStream<_>| {
             PollOnWake::new(async move { (requests.next().await, requests) })
         };
         let mut next = next_of(requests);
         let mut may_send_more = true;
         loop {
             let can_read =
-                self.deferred.is_none() && self.pending_creates.len() < PENDING_CREATES_MAX;
+                self.deferred_request.is_none() && self.pending_creates.len() < PENDING_CREATES_MAX;
             let mut receipt = None;
             tokio::select! {
                 Batch { notices, receipt: read } = self.watches.next() => {
@@ -145,23 +146,23 @@ impl Stream {
                         None => may_send_more = false,
                     }
                 }
-                () = sleep_until(self.overdue_at), if !self.pending_creates.is_empty() => {
+                () = sleep_until(self.cut_off_check_at), if !self.pending_creates.is_empty() => {
                     // If this node is cut off, end the stream, so that the caller can try another
                     // node.
                     if self.etcd.service.shared.is_cut_off() {
                         return Err(Error::timed_out());
                     }
-                    self.overdue_at = Instant::now() + self.etcd.timeout();
+                    self.cut_off_check_at = Instant::now() + self.etcd.timeout();
                 }
             }
-            if let Some(deferred) = self.deferred.take() {
+            if let Some(deferred) = self.deferred_request.take() {
                 self.on_request(deferred).await?;
             }
-            self.write_refusals();
+            self.write_refused_creates();
             // Attach the batch's receipt to the bytes. Dropping the receipt lets the learner send
             // more events, which must happen only after the connection has taken these bytes.
             let bytes = self.writer.take();
-            match &mut self.chunks {
+            match &mut self.line_chunker {
                 _ if bytes.is_empty() => {}
                 Some(chunks) => chunks.send(hold(bytes, receipt), responses).await,
                 None => responses.send_encoded(hold(bytes, receipt)).await,
@@ -170,15 +171,16 @@ impl Stream {
     }
 
     async fn on_request(&mut self, request: WatchRequest) -> Result<(), Error> {
-        if self.must_wait(&request) {
-            self.deferred = Some(request);
+        if self.must_defer(&request) {
+            self.deferred_request = Some(request);
             return Ok(());
         }
         if let Some(create) = request.create_request {
-            return self.create(&create).await;
+            return self.on_create_request(&create).await;
         }
         if let Some(cancel) = request.cancel_request
-            && let Some(number) = self.numbers.get_mut(&cancel.watch_id).and_then(Option::take)
+            && let Some(number) =
+                self.numbers_by_watch_id.get_mut(&cancel.watch_id).and_then(Option::take)
         {
             self.watches.cancel(number);
         }
@@ -191,10 +193,11 @@ impl Stream {
     /// Returns whether `request` must wait for an earlier response. A cancellation waits for all
     /// pending create requests, because responses keep the order of the requests. A new watch waits
     /// if it reuses the id of a cancelled watch whose last response is not written yet.
-    fn must_wait(&self, request: &WatchRequest) -> bool {
+    fn must_defer(&self, request: &WatchRequest) -> bool {
         match &request.create_request {
             Some(create) => {
-                create.watch_id != 0 && self.numbers.get(&create.watch_id) == Some(&None)
+                create.watch_id != 0
+                    && self.numbers_by_watch_id.get(&create.watch_id) == Some(&None)
             }
             None => request.cancel_request.is_some() && !self.pending_creates.is_empty(),
         }
@@ -202,9 +205,9 @@ impl Stream {
 
     /// Handles a create request. A refused watch gets a response with `canceled`, and the stream
     /// continues. An error ends the whole stream.
-    async fn create(&mut self, request: &WatchCreateRequest) -> Result<(), Error> {
+    async fn on_create_request(&mut self, request: &WatchCreateRequest) -> Result<(), Error> {
         if self.pending_creates.is_empty() {
-            self.overdue_at = Instant::now() + self.etcd.timeout();
+            self.cut_off_check_at = Instant::now() + self.etcd.timeout();
         }
         self.etcd.service.shared.access.use_login_of(&self.etcd.caller);
         let allowed = match paxosd_etcd::watch(request) {
@@ -216,15 +219,15 @@ impl Stream {
                     .etcd
                     .audit_if_denied(checked)
                     .map(|()| watch)
-                    .map_err(|_| DENIED.to_owned()),
+                    .map_err(|_| PERMISSION_DENIED_CANCEL_REASON.to_owned()),
             },
             Err(why) => Err(why.to_owned()),
         };
-        let pending_creates = match allowed.and_then(|watch| self.begin(&watch, request)) {
+        let pending_creates = match allowed.and_then(|watch| self.start_watch(&watch, request)) {
             Ok(()) => PendingCreate::Creating,
             Err(cancel_reason) => {
-                let now = self.etcd.revision().await?;
-                let empty_response = self.empty_response(NO_WATCH, now);
+                let now = self.etcd.stale_revision().await?;
+                let empty_response = self.empty_response(NO_WATCH_ID, now);
                 PendingCreate::Refused(WatchResponse {
                     created: true,
                     canceled: true,
@@ -238,27 +241,27 @@ impl Stream {
     }
 
     /// Starts a watch, or returns the cancel reason for the caller.
-    fn begin(&mut self, watch: &Watch, request: &WatchCreateRequest) -> Result<(), String> {
-        if request.watch_id != 0 && self.numbers.contains_key(&request.watch_id) {
+    fn start_watch(&mut self, watch: &Watch, request: &WatchCreateRequest) -> Result<(), String> {
+        if request.watch_id != 0 && self.numbers_by_watch_id.contains_key(&request.watch_id) {
             return Err("mvcc: duplicate watch ID provided on the WatchStream".to_owned());
         }
         let from = u64::try_from(request.start_revision).ok().filter(|from| *from > 0);
-        let progress_interval = request.progress_notify.then_some(PROGRESS_INTERVAL);
+        let progress_interval = request.progress_notify.then_some(PROGRESS_NOTIFY_INTERVAL);
         let number = self.watches.create(watch, from.map(Revision::new), progress_interval);
         let number = number.map_err(|error| error.to_string())?;
         let id = if request.watch_id == 0 { self.allocate_id() } else { request.watch_id };
-        self.numbers.insert(id, Some(number));
-        self.open.insert(number, OpenWatch { id, may_split: request.fragment });
+        self.numbers_by_watch_id.insert(id, Some(number));
+        self.watches_by_number.insert(number, OpenWatch { id, allows_fragments: request.fragment });
         Ok(())
     }
 
     /// Allocates the next watch id that is not in use.
     fn allocate_id(&mut self) -> i64 {
-        while self.numbers.contains_key(&self.next_id) {
-            self.next_id += 1;
+        while self.numbers_by_watch_id.contains_key(&self.next_watch_id) {
+            self.next_watch_id += 1;
         }
-        self.next_id += 1;
-        self.next_id - 1
+        self.next_watch_id += 1;
+        self.next_watch_id - 1
     }
 
     fn on_notices(&mut self, notices: Vec<Notice>) -> Result<(), Error> {
@@ -273,7 +276,7 @@ impl Stream {
                 }
             }
             self.on_notice(notice)?;
-            self.write_refusals();
+            self.write_refused_creates();
         }
         Ok(())
     }
@@ -282,39 +285,39 @@ impl Stream {
         let response = match notice {
             Notice::Created(id, now) => {
                 self.pending_creates.pop_front();
-                WatchResponse { created: true, ..self.empty_response(self.open(id).id, now) }
+                WatchResponse { created: true, ..self.empty_response(self.watch_of(id).id, now) }
             }
             Notice::Events(id, events) => {
-                let OpenWatch { id, may_split } = self.open(id);
+                let OpenWatch { id, allows_fragments } = self.watch_of(id);
                 // Clients resume after the header's revision, so it must not be ahead of the
                 // events.
                 let through = events.last().map(|it| it.entry.modified()).unwrap_or_default();
-                self.writer.events(self.empty_response(id, through), &events, may_split);
+                self.writer.events(self.empty_response(id, through), &events, allows_fragments);
                 return Ok(());
             }
             Notice::Piece(id, Piece::Begin { revision, encoded_len }) => {
-                let OpenWatch { id, may_split } = self.open(id);
-                if let Some(chunks) = &mut self.chunks {
+                let OpenWatch { id, allows_fragments } = self.watch_of(id);
+                if let Some(chunks) = &mut self.line_chunker {
                     chunks.announce_revision(encoded_len);
                 }
                 return self.writer.begin(
                     self.empty_response(id, revision),
                     encoded_len,
-                    may_split,
+                    allows_fragments,
                 );
             }
             Notice::Piece(_, piece) => {
                 self.writer.piece(piece);
                 return Ok(());
             }
-            Notice::Quiet(id, through) => self.empty_response(self.open(id).id, through),
-            Notice::Progress(through) => self.empty_response(NO_WATCH, through),
-            Notice::Canceled(id, now) => self.close(id, now),
+            Notice::Quiet(id, through) => self.empty_response(self.watch_of(id).id, through),
+            Notice::Progress(through) => self.empty_response(NO_WATCH_ID, through),
+            Notice::Canceled(id, now) => self.remove_watch(id, now),
             Notice::Compacted { id, revision, oldest } => {
                 let compact_revision = i64::try_from(oldest.get()).unwrap_or(i64::MAX);
-                WatchResponse { compact_revision, ..self.close(id, revision) }
+                WatchResponse { compact_revision, ..self.remove_watch(id, revision) }
             }
-            Notice::Ended(reason) => return Err(error_of(reason)),
+            Notice::Ended(reason) => return Err(stream_end_error(reason)),
         };
         self.writer.message(&response);
         Ok(())
@@ -322,7 +325,7 @@ impl Stream {
 
     /// Writes the refusals at the front of `pending_creates`, unless a revision is only partly
     /// written.
-    fn write_refusals(&mut self) {
+    fn write_refused_creates(&mut self) {
         while !self.writer.is_inside_revision()
             && let Some(PendingCreate::Refused(response)) = self.pending_creates.front()
         {
@@ -331,29 +334,36 @@ impl Stream {
         }
     }
 
-    fn open(&self, watch: WatchId) -> OpenWatch {
-        *self.open.get(&watch.number).expect("no notice comes after the last one of a watch")
+    fn watch_of(&self, watch: WatchId) -> OpenWatch {
+        *self
+            .watches_by_number
+            .get(&watch.number)
+            .expect("no notice comes after the last one of a watch")
     }
 
     /// Removes a watch, and returns its last response.
-    fn close(&mut self, watch: WatchId, now: Revision) -> WatchResponse {
-        let id = self.open(watch).id;
-        self.open.remove(&watch.number);
-        self.numbers.remove(&id);
+    fn remove_watch(&mut self, watch: WatchId, now: Revision) -> WatchResponse {
+        let id = self.watch_of(watch).id;
+        self.watches_by_number.remove(&watch.number);
+        self.numbers_by_watch_id.remove(&id);
         WatchResponse { canceled: true, ..self.empty_response(id, now) }
     }
 
     /// Returns a response that has only a header and a watch id.
     fn empty_response(&self, watch_id: i64, revision: Revision) -> WatchResponse {
-        WatchResponse { header: self.etcd.header(revision), watch_id, ..WatchResponse::default() }
+        WatchResponse {
+            header: self.etcd.response_header(revision),
+            watch_id,
+            ..WatchResponse::default()
+        }
     }
 }
 
 /// Returns the error for a stream that has ended for `reason`. Clients open a new stream after each
 /// of these errors, except that the Go client closes its watches after "no leader".
-fn error_of(reason: Reason) -> Error {
+fn stream_end_error(reason: Reason) -> Error {
     Error::unavailable(match reason {
-        Reason::NoLeader => NO_LEADER,
+        Reason::NoLeader => NO_LEADER_ERROR_TEXT,
         Reason::Interrupted => "a learner failed in the middle of a revision; watch again",
         Reason::Stalled => "the stream was not read in the middle of a revision; watch again",
     })

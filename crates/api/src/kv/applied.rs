@@ -15,23 +15,24 @@ use paxosd_node::client::{CallError, Changed, Rejection, WantedExtras};
 use serde_json::{Value, json};
 
 use super::KvService;
-use crate::list::{KEY_HEADER, idempotency_key_text};
+use crate::list::{IDEMPOTENCY_KEY_HEADER, idempotency_key_text};
 use crate::request::timeout_of;
 
 /// The path prefix under which a write requires an idempotency key, and is refused if the cluster
 /// cannot honour it. Without the prefix, a cluster in an older format ignores the key.
-pub(crate) const ONCE: &str = "/once";
+pub(crate) const IDEMPOTENT_PATH_PREFIX: &str = "/once";
 
 /// The outcome of a transaction that was applied.
-pub(super) struct Applied {
+pub(super) struct AppliedTxn {
     /// Whether the transaction's conditions held. `None` if the result was lost.
     pub(super) succeeded: Option<bool>,
     /// The result of each operation on keys. `None` if the results are no longer known.
-    pub(super) answers: Option<Vec<OpResult>>,
+    pub(super) op_results: Option<Vec<OpResult>>,
     /// The store's revision before the transaction.
-    pub(super) before: Revision,
-    /// The store's revision after the transaction. It equals `before` if no key has changed.
-    pub(super) after: Revision,
+    pub(super) revision_before: Revision,
+    /// The store's revision after the transaction. It equals `revision_before` if no key has
+    /// changed.
+    pub(super) revision_after: Revision,
     /// Present if the transaction had extras: an idempotency key, or a use of the list.
     pub(super) receipt: Option<Receipt>,
     /// Whether the request had an idempotency key.
@@ -41,18 +42,18 @@ pub(super) struct Applied {
 impl KvService {
     /// Sends `txn` through the log, and waits for its outcome. `request` supplies the idempotency
     /// key and the timeout.
-    pub(super) async fn apply<B>(
+    pub(super) async fn apply_txn<B>(
         &self,
         caller: &Admission,
         request: &Request<B>,
         txn: Txn,
         extras: Extras,
-    ) -> Result<Applied, Problem> {
+    ) -> Result<AppliedTxn, Problem> {
         let timeout = timeout_of(&self.settings.config(), Query::of(request.uri()))?;
         let key = idempotency_key(&caller.caller, request)?;
         let has_names = extras.has_names();
         let wanted = (key.is_some() || extras.uses_list()).then(|| {
-            let is_optional = !extras.uses_list() && !is_once(request.uri());
+            let is_optional = !extras.uses_list() && !requires_idempotency_key(request.uri());
             let extras = key.into_iter().fold(extras, |extras, key| extras.once(key, &txn));
             Box::new(WantedExtras { extras, is_optional })
         });
@@ -62,7 +63,7 @@ impl KvService {
                 return Err(key_reused_error(id, Box::pin(self.kv.first_outcome(id)).await));
             }
             Err(CallError::NotApplied { why: Rejection::NoExtras, .. }) if has_names => {
-                return Err(names_unsupported_error());
+                return Err(named_appends_unsupported_error());
             }
             changed => changed?,
         };
@@ -73,27 +74,27 @@ impl KvService {
         };
         let succeeded = answer.as_ref().map(|it| it.succeeded).or(receipt.map(|it| it.succeeded));
         let answers = answer.map(|it| it.answers);
-        Ok(Applied {
+        Ok(AppliedTxn {
             succeeded,
-            answers,
-            before,
-            after,
+            op_results: answers,
+            revision_before: before,
+            revision_after: after,
             receipt,
             has_idempotency_key: key.is_some(),
         })
     }
 }
 
-impl Applied {
+impl AppliedTxn {
     /// Returns whether the request repeated an earlier one. Returns `None` if the request had no
     /// idempotency key, or the cluster has not stored the key.
-    pub(super) fn repeated(&self) -> Option<bool> {
+    pub(super) fn was_retry(&self) -> Option<bool> {
         self.receipt.filter(|_| self.has_idempotency_key).map(|it| it.is_repeat)
     }
 
     /// Adds the field `repeated` to a response body, if the cluster has stored the idempotency key.
-    pub(super) fn add_repeated(&self, mut body: Value) -> Value {
-        if let (Value::Object(fields), Some(repeated)) = (&mut body, self.repeated()) {
+    pub(super) fn add_repeated_field(&self, mut body: Value) -> Value {
+        if let (Value::Object(fields), Some(repeated)) = (&mut body, self.was_retry()) {
             fields.insert("repeated".to_owned(), repeated.into());
         }
         body
@@ -102,14 +103,14 @@ impl Applied {
     /// Adds `repeated` to the error for a failed condition or a missing key. The field tells a
     /// client that no other attempt with its idempotency key can be applied any more.
     pub(super) fn add_repeated_to_error(&self, problem: Problem) -> Problem {
-        self.repeated()
+        self.was_retry()
             .into_iter()
             .fold(problem, |problem, repeated| problem.member("repeated", repeated))
     }
 
     /// Returns the error for a caller that needs results which are no longer known.
     pub(super) fn result_lost_error(&self) -> Problem {
-        result_lost_error(self.after)
+        result_lost_error(self.revision_after)
     }
 }
 
@@ -123,8 +124,8 @@ pub(super) fn result_lost_error(revision: Revision) -> Problem {
         .hint("read the keys to see what it has done")
 }
 
-fn is_once(uri: &Uri) -> bool {
-    uri.path().starts_with(ONCE)
+fn requires_idempotency_key(uri: &Uri) -> bool {
+    uri.path().starts_with(IDEMPOTENT_PATH_PREFIX)
 }
 
 /// Derives the cluster-wide idempotency key by hashing the request's header together with the
@@ -133,13 +134,15 @@ fn idempotency_key<B>(
     caller: &Caller,
     request: &Request<B>,
 ) -> Result<Option<IdempotencyKey>, Problem> {
-    let Some(header) = request.headers().get(KEY_HEADER).filter(|value| !value.is_empty()) else {
+    let Some(header) =
+        request.headers().get(IDEMPOTENCY_KEY_HEADER).filter(|value| !value.is_empty())
+    else {
         let missing = || {
             Problem::bad_request("Bad Idempotency-Key")
-                .detail(format!("a call below {ONCE} needs this header"))
+                .detail(format!("a call below {IDEMPOTENT_PATH_PREFIX} needs this header"))
                 .outcome(Outcome::NotApplied)
         };
-        return if is_once(request.uri()) { Err(missing()) } else { Ok(None) };
+        return if requires_idempotency_key(request.uri()) { Err(missing()) } else { Ok(None) };
     };
     // Earlier releases accepted any header value here. So if the value is malformed by the rules of
     // `/send`, use its raw bytes instead of failing.
@@ -156,7 +159,7 @@ fn idempotency_key<B>(
 
 /// Returns the error for an append that has a `key`, when the cluster's format version is too old
 /// to store named values.
-fn names_unsupported_error() -> Problem {
+fn named_appends_unsupported_error() -> Problem {
     Problem::unavailable("Not all nodes know this transaction yet", RETRY)
         .detail("an append with a `key` needs format version 10")
         .outcome(Outcome::NotApplied)
@@ -196,7 +199,8 @@ mod tests {
     #[test]
     fn idempotency_keys_are_per_caller_and_required_only_below_once() {
         let key = |caller: &str, path: &str, header: &str| {
-            let request = Request::put(path).header(KEY_HEADER, header).body(()).unwrap();
+            let request =
+                Request::put(path).header(IDEMPOTENCY_KEY_HEADER, header).body(()).unwrap();
             idempotency_key(&Caller::Named(caller.into()), &request).map_err(|it| it.status())
         };
         let first = key("ann", "/keys/a", "b").unwrap();

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::KvService;
-use crate::request::{json_body, timeout_of};
+use crate::request::{read_json_body, timeout_of};
 use crate::response::HttpResult;
 
 /// The body of `POST /compact`.
@@ -30,7 +30,7 @@ impl KvService {
         mut request: Request<Incoming>,
     ) -> HttpResult {
         let CompactBody { revision } =
-            parse_json(&json_body(&self.settings.config(), &mut request).await?)?;
+            parse_json(&read_json_body(&self.settings.config(), &mut request).await?)?;
         let timeout = timeout_of(&self.settings.config(), Query::of(request.uri()))?;
         let changed =
             self.kv.change_for(caller, Change::Compact(Revision::new(revision)), timeout).await?;

@@ -12,22 +12,22 @@ use paxosd_node::client::problem::{RETRY, stopping};
 use tokio::task::spawn_blocking;
 
 use super::StoreService;
-use crate::response::{HttpResult, finish_body};
+use crate::response::{HttpResult, abort_body_if_incomplete};
 
 /// About how many bytes of the file are generated and sent at a time.
-const PART_BYTES: usize = 256 << 10;
+const SNAPSHOT_PART_BYTES: usize = 256 << 10;
 
 impl StoreService {
     /// Handles `POST /saved-keys`. Unless the request is for a stale read, the file contains every
     /// write that was confirmed before.
-    pub(crate) async fn save_keys(&self, request: &Request<Incoming>) -> HttpResult {
+    pub(crate) async fn stream_etcd_snapshot(&self, request: &Request<Incoming>) -> HttpResult {
         // The copy of the store keeps old values in memory until it is sent. So a learner makes
         // only one snapshot or backup at a time.
         let permit = self.learner.serving()?.backups.clone().try_acquire_owned();
         let permit = permit.map_err(|_| {
             Problem::unavailable("This learner is making a backup", RETRY).hint("try again")
         })?;
-        let store = self.store(Query::of(request.uri())).await?;
+        let store = self.store_copy(Query::of(request.uri())).await?;
         if store.users().is_used() && !Query::of(request.uri()).flag("hashes", false)? {
             return Err(user_hashes_forbidden_error());
         }
@@ -38,10 +38,11 @@ impl StoreService {
         let closing = self.streams.closing.clone();
         self.streams.tracker.spawn(async move {
             let _permit = permit;
-            let sent = closing.run_until_cancelled(send(snapshot, &mut sender));
+            let sent =
+                closing.run_until_cancelled(generate_and_send_snapshot(snapshot, &mut sender));
             let is_complete =
                 disconnected.run_until_cancelled(sent).await.flatten().unwrap_or(false);
-            finish_body(is_complete, sender);
+            abort_body_if_incomplete(is_complete, sender);
         });
         let mut response = Response::new(body);
         response.headers_mut().insert(CONTENT_LENGTH, bytes.into());
@@ -51,11 +52,11 @@ impl StoreService {
 
 /// Generates the file in a blocking thread, and sends it part by part. Returns whether all of it
 /// was sent.
-async fn send(mut snapshot: Snapshot, sender: &mut BodySender) -> bool {
+async fn generate_and_send_snapshot(mut snapshot: Snapshot, sender: &mut BodySender) -> bool {
     loop {
         let generating = spawn_blocking(move || {
-            let mut part = Vec::with_capacity(PART_BYTES);
-            while part.len() < PART_BYTES
+            let mut part = Vec::with_capacity(SNAPSHOT_PART_BYTES);
+            while part.len() < SNAPSHOT_PART_BYTES
                 && let Some(page) = snapshot.next()
             {
                 part.extend(page);

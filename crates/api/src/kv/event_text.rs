@@ -11,26 +11,26 @@ use paxosd_etcd::events::Base64Writer;
 use paxosd_http::sse;
 use serde_json::json;
 
-use super::json::change;
+use super::json::change_json;
 
 /// Buffers the text of one event stream. Write revisions or pieces, and then call `take`.
 #[derive(Debug, Default)]
-pub(super) struct EventText {
+pub(super) struct SseEventBuffer {
     out: Vec<u8>,
     /// Whether the current revision already has a change, so that the next change needs a comma.
     needs_comma: bool,
-    value: Option<OpenValue>,
+    partial_value: Option<PartialValue>,
 }
 
 /// A value of which only some bytes have been written.
 #[derive(Debug)]
-struct OpenValue {
+struct PartialValue {
     bytes_left: u64,
     /// The encoder for a binary value. `None` if the value is text.
-    base64: Option<Base64Writer>,
+    base64_encoder: Option<Base64Writer>,
 }
 
-impl EventText {
+impl SseEventBuffer {
     /// Removes and returns the text that was written so far.
     pub(super) fn take(&mut self) -> Bytes {
         mem::take(&mut self.out).into()
@@ -38,79 +38,80 @@ impl EventText {
 
     /// Writes a `progress` event, which says that all changes through `revision` were sent. A
     /// reader of rarely changing keys can then resume from a recent revision.
-    pub(super) fn progress(&mut self, revision: Revision) {
+    pub(super) fn write_progress(&mut self, revision: Revision) {
         let data = json!({ "revision": revision.get() }).to_string();
         let event = sse::Event { id: Some(revision.get()), event: Some("progress"), data };
-        self.text(&event.to_text());
+        self.write_text(&event.to_text());
     }
 
     /// Writes all changes of one revision.
-    pub(super) fn revision(&mut self, events: Vec<Event>) {
+    pub(super) fn write_revision(&mut self, events: Vec<Event>) {
         let Some(revision) = events.first().map(|event| event.entry.modified()) else { return };
         for piece in [Piece::Begin { revision, encoded_len: 0 }, Piece::Events(events), Piece::End]
         {
-            self.piece(piece);
+            self.write_revision_piece(piece);
         }
     }
 
     /// Writes the next piece of a revision.
-    pub(super) fn piece(&mut self, piece: Piece) {
+    pub(super) fn write_revision_piece(&mut self, piece: Piece) {
         match piece {
             Piece::Begin { revision, .. } => {
                 self.needs_comma = false;
-                self.text(&format!("id: {revision}\nevent: change\n"));
-                self.text(&format!("data: {{\"revision\":{revision},\"changes\":["));
+                self.write_text(&format!("id: {revision}\nevent: change\n"));
+                self.write_text(&format!("data: {{\"revision\":{revision},\"changes\":["));
             }
-            Piece::Events(events) => events.iter().for_each(|event| self.change(event, true)),
-            Piece::Outline(Outline { event, value_len: 0, .. }) => self.change(&event, true),
+            Piece::Events(events) => events.iter().for_each(|event| self.write_change(event, true)),
+            Piece::Outline(Outline { event, value_len: 0, .. }) => self.write_change(&event, true),
             Piece::Outline(Outline { event, value_len, is_text, .. }) => {
-                self.change(&event, false);
+                self.write_change(&event, false);
                 // Reopen the object by removing its `}`. The value follows in `Piece::Value`s.
                 self.out.pop();
-                self.text(if is_text { ",\"value\":\"" } else { ",\"value_base64\":\"" });
+                self.write_text(if is_text { ",\"value\":\"" } else { ",\"value_base64\":\"" });
                 let base64 = (!is_text).then(Base64Writer::default);
-                self.value = Some(OpenValue { bytes_left: value_len, base64 });
+                self.partial_value =
+                    Some(PartialValue { bytes_left: value_len, base64_encoder: base64 });
             }
-            Piece::Value(bytes) => self.continue_value(&bytes),
-            Piece::End => self.text("]}\n\n"),
+            Piece::Value(bytes) => self.write_value_bytes(&bytes),
+            Piece::End => self.write_text("]}\n\n"),
         }
     }
 
-    fn change(&mut self, event: &Event, with_value: bool) {
+    fn write_change(&mut self, event: &Event, with_value: bool) {
         if mem::replace(&mut self.needs_comma, true) {
-            self.text(",");
+            self.write_text(",");
         }
-        let written = serde_json::to_writer(&mut self.out, &change(&event.entry, with_value));
+        let written = serde_json::to_writer(&mut self.out, &change_json(&event.entry, with_value));
         written.expect("changes are plain structures");
     }
 
     /// Writes the next `bytes` of the open value, and closes the change after its last byte.
-    fn continue_value(&mut self, bytes: &[u8]) {
-        let Some(mut value) = self.value.take() else { return };
-        match &mut value.base64 {
+    fn write_value_bytes(&mut self, bytes: &[u8]) {
+        let Some(mut value) = self.partial_value.take() else { return };
+        match &mut value.base64_encoder {
             Some(base64) => base64.write(bytes, &mut self.out),
-            None => escape(bytes, &mut self.out),
+            None => write_json_escaped(bytes, &mut self.out),
         }
         let written = u64::try_from(bytes.len()).unwrap_or(u64::MAX);
         value.bytes_left = value.bytes_left.saturating_sub(written);
         if value.bytes_left > 0 {
-            self.value = Some(value);
+            self.partial_value = Some(value);
             return;
         }
-        if let Some(base64) = value.base64 {
+        if let Some(base64) = value.base64_encoder {
             base64.finish(&mut self.out);
         }
-        self.text("\"}");
+        self.write_text("\"}");
     }
 
-    fn text(&mut self, text: &str) {
+    fn write_text(&mut self, text: &str) {
         self.out.extend_from_slice(text.as_bytes());
     }
 }
 
 /// Writes `bytes` as part of a JSON string. `bytes` may end inside a UTF-8 character, because only
 /// ASCII characters are escaped.
-fn escape(bytes: &[u8], out: &mut Vec<u8>) {
+fn write_json_escaped(bytes: &[u8], out: &mut Vec<u8>) {
     for &byte in bytes {
         match byte {
             b'"' | b'\\' => out.extend([b'\\', byte]),
@@ -133,8 +134,8 @@ mod tests {
     #[test]
     fn an_event_has_all_changes_of_its_revision() {
         let deletion = Event { entry: Entry::deletion(Key::new(b"b"), REVISION), previous: None };
-        let mut text = EventText::default();
-        text.revision(vec![put(b"x"), deletion]);
+        let mut text = SseEventBuffer::default();
+        text.write_revision(vec![put(b"x"), deletion]);
         let expected = json!({ "revision": 7, "changes": [
             { "type": "put", "key": "a", "value": "x", "revision": 7,
                 "created_revision": 3, "version": 2 },
@@ -148,17 +149,17 @@ mod tests {
         for value in
             ["", "a \"quoté\"\\\n\r\0 ✓"].map(str::as_bytes).into_iter().chain([&[255; 7][..]])
         {
-            let mut text = EventText::default();
-            text.revision(vec![put(value), put(b"next")]);
+            let mut text = SseEventBuffer::default();
+            text.write_revision(vec![put(value), put(b"next")]);
             let whole = data(&mut text);
 
-            text.piece(Piece::Begin { revision: REVISION, encoded_len: 0 });
-            text.piece(Piece::Outline(Outline::of(&put(value))));
+            text.write_revision_piece(Piece::Begin { revision: REVISION, encoded_len: 0 });
+            text.write_revision_piece(Piece::Outline(Outline::of(&put(value))));
             for part in value.chunks(2) {
-                text.piece(Piece::Value(Bytes::copy_from_slice(part)));
+                text.write_revision_piece(Piece::Value(Bytes::copy_from_slice(part)));
             }
-            text.piece(Piece::Events(vec![put(b"next")]));
-            text.piece(Piece::End);
+            text.write_revision_piece(Piece::Events(vec![put(b"next")]));
+            text.write_revision_piece(Piece::End);
             assert_eq!(data(&mut text), whole);
         }
     }
@@ -168,7 +169,7 @@ mod tests {
         Event { entry: Entry::new(Key::new(b"a"), head, value), previous: None }
     }
 
-    fn data(text: &mut EventText) -> Value {
+    fn data(text: &mut SseEventBuffer) -> Value {
         let text = text.take();
         let data = text.strip_prefix(b"id: 7\nevent: change\ndata: ").unwrap();
         let data = data.strip_suffix(b"\n\n").unwrap();

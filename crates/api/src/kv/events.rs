@@ -14,25 +14,25 @@ use paxosd_node::client::problem::RETRY;
 use paxosd_node::client::{Batch, WatchStream};
 use tokio::time::{Instant, sleep};
 
-use super::event_text::EventText;
+use super::event_text::SseEventBuffer;
 use super::{KvService, check_scope};
 use crate::request::{first_event_id, key_or_prefix, millis_option, timeout_of};
-use crate::response::{HttpResult, finish_body};
+use crate::response::{HttpResult, abort_body_if_incomplete};
 
 /// The maximum number of text chunks that are queued for the connection.
-const CHUNKS_MAX: usize = 1;
+const QUEUED_CHUNKS_MAX: usize = 1;
 
 /// The approximate maximum interval between two notices from the learner for a watch, unless the
 /// watch starts at a future revision. After a longer silence, the stream checks whether this node
 /// is cut off.
-const NOTICE_INTERVAL: Duration = Duration::from_secs(1);
+const EXPECTED_NOTICE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The lowest and highest value of `?progress_ms=`, the minimum time between two progress events.
-const PROGRESS_MS: (u64, u64) = (250, 15_000);
+const PROGRESS_MS_RANGE: (u64, u64) = (250, 15_000);
 
 impl KvService {
     /// Handles `GET /watch/keys`: streams the changes of one key, of a prefix, or of all keys.
-    pub(crate) async fn key_events(
+    pub(crate) async fn watch_key_changes(
         &self,
         scope: &Scope,
         request: &Request<Incoming>,
@@ -43,31 +43,35 @@ impl KvService {
         let from = first_event_id(request)?.map(Revision::new);
         let timeout = timeout_of(&self.settings.config(), query)?;
         let progress_ms = millis_option(query, "progress_ms")?;
-        let progress_ms = progress_ms.map(|ms| ms.clamp(PROGRESS_MS.0, PROGRESS_MS.1));
+        let progress_ms = progress_ms.map(|ms| ms.clamp(PROGRESS_MS_RANGE.0, PROGRESS_MS_RANGE.1));
         let progress_interval = progress_ms.map_or(sse::HEARTBEAT, Duration::from_millis);
         let mut stream = self.kv.open_watches(false)?;
-        stream.create(&Watch::of(keys), from, Some(progress_interval.min(NOTICE_INTERVAL)))?;
-        let started = self.kv.unless_cut_off(wait_for_start(&mut stream, from));
+        stream.create(
+            &Watch::of(keys),
+            from,
+            Some(progress_interval.min(EXPECTED_NOTICE_INTERVAL)),
+        )?;
+        let started = self.kv.unless_cut_off(wait_until_watch_is_valid(&mut stream, from));
         let started = tokio::time::timeout(timeout, started).await.ok().flatten();
         let first = started.ok_or_else(|| {
             Problem::unavailable("No learners available", RETRY)
                 .detail("no learner that reaches a quorum of acceptors has responded")
         })??;
-        let (sender, disconnected, body) = Body::channel(CHUNKS_MAX);
+        let (sender, disconnected, body) = Body::channel(QUEUED_CHUNKS_MAX);
         let kv = self.kv.clone();
         let closing = self.streams.closing.clone();
         let mut forwarder = EventSender {
             sender,
-            text: EventText::default(),
+            text: SseEventBuffer::default(),
             progress_interval,
-            sent_at: None,
+            last_sent_at: None,
             is_between_events: true,
         };
         self.streams.tracker.spawn(async move {
-            let events = forwarder.follow(first, stream, || kv.is_cut_off());
+            let events = forwarder.forward_notices(first, stream, || kv.is_cut_off());
             disconnected.run_until_cancelled(closing.run_until_cancelled(events)).await;
             // A reader must not take half an event for the end of the stream.
-            finish_body(forwarder.is_between_events, forwarder.sender);
+            abort_body_if_incomplete(forwarder.is_between_events, forwarder.sender);
         });
         let mut response = sse::stream(body);
         response.headers_mut().extend(progress_ms.map(|ms| (sse::PROGRESS_MS, ms.into())));
@@ -78,7 +82,7 @@ impl KvService {
 
 /// Waits until the watch is known to be valid, so that a compacted revision can still get an error
 /// status. Returns the first notices, or `None` if the watch starts at a future revision.
-async fn wait_for_start(
+async fn wait_until_watch_is_valid(
     stream: &mut WatchStream,
     from: Option<Revision>,
 ) -> Result<Option<Batch>, Problem> {
@@ -92,7 +96,7 @@ async fn wait_for_start(
             [Notice::Created(..)] => {}
             [Notice::Compacted { oldest, .. }, ..]
             | [Notice::Created(..), Notice::Compacted { oldest, .. }, ..] => {
-                return Err(compacted(from.unwrap_or_default(), *oldest));
+                return Err(compacted_revision_error(from.unwrap_or_default(), *oldest));
             }
             _ => return Ok(Some(batch)),
         }
@@ -102,11 +106,11 @@ async fn wait_for_start(
 /// Forwards the notices of one watch to its caller as server-sent events.
 struct EventSender {
     sender: BodySender,
-    text: EventText,
+    text: SseEventBuffer,
     /// After this time without an event, the caller gets a progress event.
     progress_interval: Duration,
     /// When the last event or heartbeat was sent.
-    sent_at: Option<Instant>,
+    last_sent_at: Option<Instant>,
     /// Whether the bytes sent so far end with a complete event.
     is_between_events: bool,
 }
@@ -117,7 +121,7 @@ impl EventSender {
     ///
     /// Progress events are sent only when a learner reports progress. So a stream that no longer
     /// receives changes falls silent, and the caller can notice that.
-    async fn follow(
+    async fn forward_notices(
         &mut self,
         mut next: Option<Batch>,
         mut stream: WatchStream,
@@ -130,13 +134,13 @@ impl EventSender {
                 self.send_batch(batch).await?;
             } else if !has_begun && self.is_progress_due() {
                 // A watch of a future revision gets no notices yet. Keep its connection alive.
-                self.sent_at = Some(Instant::now());
+                self.last_sent_at = Some(Instant::now());
                 self.sender.send_data(sse::HEARTBEAT_TEXT).await.ok()?;
             }
             next = tokio::select! {
                 biased;
                 batch = stream.next() => Some(batch),
-                () = sleep(2 * NOTICE_INTERVAL) => None,
+                () = sleep(2 * EXPECTED_NOTICE_INTERVAL) => None,
             };
             if next.is_none() && is_cut_off() {
                 return None;
@@ -149,17 +153,17 @@ impl EventSender {
         let mut has_ended = false;
         for notice in notices {
             match notice {
-                Notice::Events(_, events) => self.text.revision(events),
-                Notice::Piece(_, piece) => self.text.piece(piece),
+                Notice::Events(_, events) => self.text.write_revision(events),
+                Notice::Piece(_, piece) => self.text.write_revision_piece(piece),
                 Notice::Quiet(_, through) | Notice::Progress(through) if self.is_progress_due() => {
-                    self.text.progress(through);
+                    self.text.write_progress(through);
                 }
                 Notice::Created(..) | Notice::Quiet(..) | Notice::Progress(_) => continue,
                 Notice::Canceled(..) | Notice::Compacted { .. } | Notice::Ended(_) => {
                     has_ended = true;
                 }
             }
-            self.sent_at = Some(Instant::now());
+            self.last_sent_at = Some(Instant::now());
         }
         let text = self.text.take();
         if !text.is_empty() {
@@ -172,12 +176,12 @@ impl EventSender {
 
     /// Returns whether the stream has been quiet long enough for a progress event or a heartbeat.
     fn is_progress_due(&self) -> bool {
-        self.sent_at.is_none_or(|at| at.elapsed() >= self.progress_interval)
+        self.last_sent_at.is_none_or(|at| at.elapsed() >= self.progress_interval)
     }
 }
 
 /// Returns the 410 error for a watch that starts at a compacted revision.
-fn compacted(from: Revision, oldest: Revision) -> Problem {
+fn compacted_revision_error(from: Revision, oldest: Revision) -> Problem {
     Problem::gone("Revision compacted")
         .detail(format!("revision {from} is compacted; the oldest one is {oldest}"))
         .hint("read the keys again with GET /keys, and watch from the next revision on")

@@ -16,35 +16,35 @@ use paxosd_http::{Body, Problem, Query};
 use percent_encoding::percent_decode_str;
 use serde_json::{Map, Value, json};
 
-use super::{ONCE, check_scope};
+use super::{IDEMPOTENT_PATH_PREFIX, check_scope};
 use crate::response::HttpResult;
 
 /// Returns the percent-decoded key after `/keys/` in the path, or an empty key if there is none. A
 /// key may contain slashes, also at its end.
-pub(crate) fn key_in(uri: &Uri) -> Bytes {
-    let path = uri.path().strip_prefix(ONCE).unwrap_or(uri.path());
+pub(crate) fn key_in_path(uri: &Uri) -> Bytes {
+    let path = uri.path().strip_prefix(IDEMPOTENT_PATH_PREFIX).unwrap_or(uri.path());
     percent_decode_str(path.strip_prefix("/keys/").unwrap_or_default()).collect()
 }
 
 /// Checks that the caller may read what a `GET` of `uri` asks for: one key, or a prefix.
 pub(super) fn check_read(scope: &Scope, uri: &Uri) -> Result<(), Problem> {
-    check_scope(scope, |scope| check_uri(scope, uri))
+    check_scope(scope, |scope| check_scope_covers_uri(scope, uri))
 }
 
 /// Checks that `scope` may read the key or prefix in `uri`. Unlike `check_read`, it returns the
 /// plain reason instead of an HTTP error.
-pub(super) fn check_uri(scope: &Scope, uri: &Uri) -> Result<(), OutOfScope> {
+pub(super) fn check_scope_covers_uri(scope: &Scope, uri: &Uri) -> Result<(), OutOfScope> {
     if !scope.is_limited() {
         return Ok(());
     }
-    let key = key_in(uri);
+    let key = key_in_path(uri);
     let prefix = || Query::of(uri).bytes("prefix").unwrap_or_default();
     let keys = if key.is_empty() { KeyRange::prefix(prefix()) } else { KeyRange::One(key) };
     scope.check_read(&keys)
 }
 
 /// Returns the range that reads one key: its newest version, or the version at `?revision=`.
-pub(crate) fn range_of(key: Bytes, query: Query<'_>) -> Result<Range, Problem> {
+pub(crate) fn single_key_range(key: Bytes, query: Query<'_>) -> Result<Range, Problem> {
     let at = query.parse("revision")?.map(Revision::new);
     Ok(Range { at, ..Range::of(KeyRange::One(key)) })
 }
@@ -52,13 +52,13 @@ pub(crate) fn range_of(key: Bytes, query: Query<'_>) -> Result<Range, Problem> {
 /// Returns the JSON response for the read of one key, or 404 if `found` is empty.
 pub(crate) fn single_key_response(key: &[u8], found: &RangeResult) -> HttpResult {
     let entry = found.entries.first().ok_or_else(|| key_not_found(key))?;
-    Ok(with_etag(json_response(StatusCode::OK, &describe(entry, true)), entry.modified()))
+    Ok(with_etag(json_response(StatusCode::OK, &entry_json(entry, true)), entry.modified()))
 }
 
 /// Returns the bare value of one key as the response, or 404 if `found` is empty. Any writer may
 /// have stored the value, so the headers keep a browser from running it as a page or script of this
 /// site.
-pub(super) fn raw_value(key: &[u8], found: &RangeResult) -> HttpResult {
+pub(super) fn raw_value_response(key: &[u8], found: &RangeResult) -> HttpResult {
     let entry = found.entries.first().ok_or_else(|| key_not_found(key))?;
     let mut response = Response::new(Body::full(Bytes::copy_from_slice(entry.value())));
     for (name, value) in [
@@ -74,7 +74,7 @@ pub(super) fn raw_value(key: &[u8], found: &RangeResult) -> HttpResult {
 
 /// Formats a key as a JSON object. With `with_value`, the object has `value` if the value is UTF-8,
 /// and otherwise `value_base64`.
-pub(crate) fn describe(entry: &Entry, with_value: bool) -> Value {
+pub(crate) fn entry_json(entry: &Entry, with_value: bool) -> Value {
     let Head { created, modified, version, lease } = *entry.head();
     let revision = modified.get();
     let created_revision = created.get();
@@ -84,9 +84,9 @@ pub(crate) fn describe(entry: &Entry, with_value: bool) -> Value {
 }
 
 /// Formats one change of a key, a put or a deletion, as a JSON object.
-pub(super) fn change(entry: &Entry, with_value: bool) -> Value {
+pub(super) fn change_json(entry: &Entry, with_value: bool) -> Value {
     let is_deletion = entry.is_deletion();
-    let mut change = describe(entry, with_value && !is_deletion);
+    let mut change = entry_json(entry, with_value && !is_deletion);
     if let Some(fields) = change.as_object_mut() {
         fields.insert("type".to_owned(), if is_deletion { "delete" } else { "put" }.into());
         if is_deletion {
@@ -98,22 +98,22 @@ pub(super) fn change(entry: &Entry, with_value: bool) -> Value {
 }
 
 /// Returns a JSON object with only the key's name: as `key` if it is UTF-8, else as `key_base64`.
-pub(crate) fn name(key: &[u8]) -> Value {
+pub(crate) fn key_name_json(key: &[u8]) -> Value {
     let mut body = Map::new();
-    put_bytes(&mut body, "key", key);
+    insert_text_or_base64(&mut body, "key", key);
     body.into()
 }
 
 /// Adds `bytes` to `object`: as the field `name` if they are UTF-8, and otherwise in base64, with
 /// the suffix `_base64` on the field's name.
-pub(super) fn with_bytes(mut object: Value, name: &str, bytes: &[u8]) -> Value {
+pub(super) fn with_text_or_base64_field(mut object: Value, name: &str, bytes: &[u8]) -> Value {
     if let Value::Object(fields) = &mut object {
-        put_bytes(fields, name, bytes);
+        insert_text_or_base64(fields, name, bytes);
     }
     object
 }
 
-fn put_bytes(body: &mut Map<String, Value>, name: &str, bytes: &[u8]) {
+fn insert_text_or_base64(body: &mut Map<String, Value>, name: &str, bytes: &[u8]) {
     match std::str::from_utf8(bytes) {
         Ok(text) => body.insert(name.to_owned(), text.into()),
         Err(_) => body.insert(format!("{name}_base64"), STANDARD.encode(bytes).into()),
@@ -134,13 +134,13 @@ pub(crate) fn key_not_found(key: &[u8]) -> Problem {
 }
 
 /// Formats a page of keys, which were read at `revision`, as a JSON object.
-pub(crate) fn list(
+pub(crate) fn key_page_json(
     entries: &[&Entry],
     with_values: bool,
     has_more: bool,
     revision: Revision,
 ) -> Value {
-    let keys: Vec<Value> = entries.iter().map(|entry| describe(entry, with_values)).collect();
+    let keys: Vec<Value> = entries.iter().map(|entry| entry_json(entry, with_values)).collect();
     json!({ "revision": revision.get(), "has_more": has_more, "keys": keys })
 }
 
@@ -152,7 +152,7 @@ mod tests {
 
     #[test]
     fn a_key_in_a_path_keeps_its_slashes_and_bytes() {
-        let key = |path: &'static str| key_in(&Uri::from_static(path));
+        let key = |path: &'static str| key_in_path(&Uri::from_static(path));
         assert_eq!(key("/keys/config/db/?x=1"), "config/db/");
         assert_eq!(key("/keys/a%20b%2Fc%FF"), &b"a b/c\xff"[..]);
         assert_eq!(key("/keys/"), "");
@@ -166,7 +166,7 @@ mod tests {
             version: 2,
             lease: LeaseId::new(7),
         };
-        let body = |value: &[u8]| describe(&Entry::new(Key::new(b"a"), head, value), true);
+        let body = |value: &[u8]| entry_json(&Entry::new(Key::new(b"a"), head, value), true);
         let text = json!({
             "key": "a", "value": "x", "revision": 3, "created_revision": 2, "version": 2, "lease": 7
         });

@@ -21,24 +21,24 @@ use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
 
 use super::KvService;
-use super::json::name;
+use super::json::key_name_json;
 use crate::conditions;
-use crate::request::{is_linearizable, json_body, timeout_of};
-use crate::response::{HttpResult, build_response, is_short};
+use crate::request::{is_linearizable, read_json_body, timeout_of};
+use crate::response::{HttpResult, build_inline_or_on_blocking_thread, is_quick_to_build};
 
 /// The exclusive upper bound of new lease ids. Lua prints only 14 digits of a number.
-const LEASE_ID_END: u64 = 100_000_000_000_000;
+const NEW_LEASE_ID_UPPER_BOUND: u64 = 100_000_000_000_000;
 
 /// The body of a request for a lease.
 #[derive(Deserialize)]
 struct GrantBody {
     /// The time to live, in seconds.
-    #[serde(deserialize_with = "seconds")]
+    #[serde(deserialize_with = "deserialize_ttl_seconds")]
     ttl: u64,
 }
 
 /// Reads a number of seconds, or a duration such as `"15m"`.
-fn seconds<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
+fn deserialize_ttl_seconds<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
     let read = match Value::deserialize(from)? {
         Value::String(text) => Unit::Seconds.read(&text),
         other @ (Value::Null
@@ -59,15 +59,15 @@ impl KvService {
         mut request: Request<Incoming>,
     ) -> HttpResult {
         let received = self.clock.uptime();
-        let body = json_body(&self.settings.config(), &mut request).await?;
-        conditions::reject_in_body(&body)?;
+        let body = read_json_body(&self.settings.config(), &mut request).await?;
+        conditions::reject_conditions_in_body(&body)?;
         let GrantBody { ttl } = parse_json(&body)?;
         drop(body);
         if ttl == 0 {
             return Err(Problem::bad_request("Bad ttl")
                 .hint("write how many seconds the lease lasts, at least 1"));
         }
-        let id = i64::try_from(self.kv.random_u64() % (LEASE_ID_END - 1) + 1).ok();
+        let id = i64::try_from(self.kv.random_u64() % (NEW_LEASE_ID_UPPER_BOUND - 1) + 1).ok();
         let lease = id.and_then(LeaseId::new).expect("the number is positive");
         let grant = Change::Grant(Grant { lease, ttl });
         self.grant_or_renew(caller, lease, grant, received, &request).await
@@ -96,9 +96,10 @@ impl KvService {
         let lease = parse_lease_id(id)?;
         let found = self.look_up_lease(caller, &Lookup::Lease(lease), request).await?;
         let LookupContent::Lease(Some(status)) = found else { return Err(lease_not_found(lease)) };
-        build_response(is_short(status.keys.iter().map(|key| key.as_bytes().len())), move || {
-            json_response(StatusCode::OK, &lease_json(lease, &status))
-        })
+        build_inline_or_on_blocking_thread(
+            is_quick_to_build(status.keys.iter().map(|key| key.as_bytes().len())),
+            move || json_response(StatusCode::OK, &lease_json(lease, &status)),
+        )
         .await
         .ok_or_else(stopping)
     }
@@ -111,10 +112,13 @@ impl KvService {
     ) -> HttpResult {
         let found = self.look_up_lease(caller, &Lookup::Leases, request).await?;
         let ids = if let LookupContent::Leases(ids) = found { ids } else { Vec::new() };
-        build_response(is_short(ids.iter().map(size_of_val)), move || {
-            let ids: Vec<i64> = ids.into_iter().map(LeaseId::get).collect();
-            json_response(StatusCode::OK, &json!({ "leases": ids }))
-        })
+        build_inline_or_on_blocking_thread(
+            is_quick_to_build(ids.iter().map(size_of_val)),
+            move || {
+                let ids: Vec<i64> = ids.into_iter().map(LeaseId::get).collect();
+                json_response(StatusCode::OK, &json!({ "leases": ids }))
+            },
+        )
         .await
         .ok_or_else(stopping)
     }
@@ -192,7 +196,7 @@ fn lease_not_found(lease: LeaseId) -> Problem {
 }
 
 fn lease_json(lease: LeaseId, LeaseStatus { ttl, left, keys }: &LeaseStatus) -> Value {
-    let keys: Vec<Value> = keys.iter().map(|key| name(key.as_bytes())).collect();
+    let keys: Vec<Value> = keys.iter().map(|key| key_name_json(key.as_bytes())).collect();
     json!({ "id": lease.get(), "ttl": ttl, "left": left, "keys": keys })
 }
 

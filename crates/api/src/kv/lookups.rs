@@ -18,21 +18,22 @@ use paxosd_node::learner::{Call, HubChannel, LearnerHandle};
 use tracing::debug;
 
 use super::StoreService;
-use crate::request::{is_linearizable, node_body, timeout_of};
+use crate::request::{is_linearizable, read_node_call_body, timeout_of};
 use crate::response::HttpResult;
 
 /// The maximum length of a message from a client node to the hub, which serves a learner's watches.
 /// The keys of any watch fit into it.
-const TO_HUB_BYTES_MAX: usize = 8 << 20;
+const WATCH_MESSAGE_BYTES_MAX: usize = 8 << 20;
 
 impl StoreService {
     /// Handles `POST /keys`: runs a client node's encoded [`Lookup`], and returns the encoded
     /// result.
     pub(crate) async fn look_up_keys(&self, mut request: Request<Incoming>) -> HttpResult {
-        let lookup = Lookup::decode(node_body(&self.settings.config(), &mut request).await?)
-            .map_err(undecodable)?;
+        let lookup =
+            Lookup::decode(read_node_call_body(&self.settings.config(), &mut request).await?)
+                .map_err(undecodable_request_error)?;
         let query = Query::of(request.uri());
-        let store = self.store(query).await?;
+        let store = self.store_copy(query).await?;
         if lookup.is_quick() {
             return Ok(encoded_response(&store.look_up(&lookup)));
         }
@@ -41,7 +42,7 @@ impl StoreService {
 
     /// Handles `GET /peer/store`: returns the cluster id, the store's quota and the learner's
     /// slots.
-    pub(crate) async fn summary(&self) -> HttpResult {
+    pub(crate) async fn store_summary(&self) -> HttpResult {
         let summary = self.learner.summary().await.ok_or(CallError::NotCaughtUp)?;
         Ok(json(StatusCode::OK, &summary))
     }
@@ -51,7 +52,7 @@ impl StoreService {
         // Copy the body to release its permit of the request memory budget, which a long scan must
         // not hold.
         let range = range_of(Bytes::copy_from_slice(
-            &node_body(&self.settings.config(), &mut request).await?,
+            &read_node_call_body(&self.settings.config(), &mut request).await?,
         ))?;
         let query = Query::of(request.uri());
         let timeout = timeout_of(&self.settings.config(), query)?;
@@ -62,12 +63,15 @@ impl StoreService {
     /// Handles `POST /answers`: rebuilds the result of a change from the history, for a gateway
     /// that has missed it. `?before=` is the store's revision just before the change was applied.
     pub(crate) async fn rebuild_result(&self, mut request: Request<Incoming>) -> HttpResult {
-        let change = Change::decode(node_body(&self.settings.config(), &mut request).await?)
-            .map_err(undecodable)?;
+        let change =
+            Change::decode(read_node_call_body(&self.settings.config(), &mut request).await?)
+                .map_err(undecodable_request_error)?;
         change.check().map_err(refused)?;
         let query = Query::of(request.uri());
-        let before = query.parse("before")?.ok_or_else(|| undecodable("`before` is missing"))?;
-        let store = self.store(query).await?;
+        let before = query
+            .parse("before")?
+            .ok_or_else(|| undecodable_request_error("`before` is missing"))?;
+        let store = self.store_copy(query).await?;
         let before = Some(Revision::new(before)).filter(|before| *before <= store.revision());
         let recall = move || Some(store.recall(&change, before?)?.to_bytes());
         let result = self.read_blocking(query, recall).await?;
@@ -77,7 +81,7 @@ impl StoreService {
 
     /// Handles `GET /peer/watches`: upgrades the connection to a channel between a client node and
     /// this learner's hub. The channel carries all watches of the client node.
-    pub(crate) async fn open_channel(
+    pub(crate) async fn open_watch_channel(
         &self,
         caller: &Admission,
         mut request: Request<Incoming>,
@@ -95,7 +99,9 @@ impl StoreService {
                     // A client node that does not check users loses its channel as soon as
                     // authentication is enabled.
                     _ = demands_users.wait_for(|is_enabled| *is_enabled), if is_unchecked => {}
-                    ended = async { forward_messages(opened.await?, &learner, channel).await } => {
+                    ended = async {
+                        forward_watch_messages(opened.await?, &learner, channel).await
+                    } => {
                         if let Err(error) = ended {
                             debug!("a channel for watches has ended: {error:#}");
                         }
@@ -108,14 +114,14 @@ impl StoreService {
 }
 
 /// Forwards messages between the connection and the hub until either side closes.
-async fn forward_messages(
+async fn forward_watch_messages(
     Duplex { mut reader, writer }: Duplex,
     learner: &LearnerHandle,
     HubChannel { id, mut messages }: HubChannel,
 ) -> anyhow::Result<()> {
     let to_hub = async {
         loop {
-            let frames = reader.next(TO_HUB_BYTES_MAX).await?;
+            let frames = reader.next(WATCH_MESSAGE_BYTES_MAX).await?;
             // Copy each frame, so that the keys of a watch do not keep the whole read buffer alive.
             let batch = frames.iter().map(|frame| ToHub::decode(Bytes::copy_from_slice(frame)));
             let batch = batch.collect::<Result<_, _>>().context("decode a message")?;
@@ -133,7 +139,7 @@ fn encoded_response(result: &LookupResult) -> Response<Body> {
 }
 
 /// Returns the 400 error for an internal request that cannot be decoded.
-pub(super) fn undecodable(error: impl std::fmt::Display) -> Problem {
+pub(super) fn undecodable_request_error(error: impl std::fmt::Display) -> Problem {
     Problem::bad_request("Bad question about keys")
         .detail(error.to_string())
         .hint("only nodes make this call; callers use the ports of the clients")

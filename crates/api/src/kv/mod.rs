@@ -26,9 +26,9 @@ use paxosd_node::client::{KvClient, LearnerClient, LocalLearner};
 use paxosd_node::clock::Clock;
 use paxosd_node::{Settings, Streams};
 
-pub(super) use self::applied::ONCE;
+pub(super) use self::applied::IDEMPOTENT_PATH_PREFIX;
 pub(super) use self::caller::{caller, prefixes_of};
-pub(super) use self::json::key_in;
+pub(super) use self::json::key_in_path;
 pub(super) use self::overview::Overview;
 
 /// Serves the keys on a client node.

@@ -13,13 +13,13 @@ use paxosd_http::{Problem, Query};
 use paxosd_node::client::UseHttp;
 use serde_json::{Value, json};
 
-use super::json::{change, check_read, describe, name, with_bytes};
-use super::store_reads::{bytes_of, limit_of, page};
+use super::json::{change_json, check_read, entry_json, key_name_json, with_text_or_base64_field};
+use super::store_reads::{entry_response_bytes, parse_page_limit, take_page};
 use super::{KvService, StoreService, check_scope};
 use crate::response::HttpResult;
 
 /// The list of locks shows the value of a holder or waiter only if it has at most this many bytes.
-const VALUE_BYTES_MAX: usize = 256;
+const SHOWN_LOCK_VALUE_BYTES_MAX: usize = 256;
 
 /// The reports below `/store`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,17 +36,18 @@ pub(crate) enum Overview {
 
 impl Overview {
     /// Checks that the caller may see what `uri` asks for.
-    fn check(self, scope: &Scope, uri: &Uri) -> Result<(), Problem> {
+    fn check_permission(self, scope: &Scope, uri: &Uri) -> Result<(), Problem> {
         match self {
             Self::Size
-                if matches!(scope.reaches_all(), [false, _]) && wants_counts(Query::of(uri))? =>
+                if matches!(scope.reaches_all(), [false, _])
+                    && wants_key_and_lease_counts(Query::of(uri))? =>
             {
                 check_scope(scope, |_| Err(OutOfScope::Everybody))
             }
             Self::Size => Ok(()),
             Self::Leases | Self::Locks | Self::Usage => check_read(scope, uri),
             Self::History => {
-                let key = KeyRange::One(key_of(Query::of(uri))?);
+                let key = KeyRange::One(required_key_option(Query::of(uri))?);
                 check_scope(scope, |scope| scope.check_read(&key))
             }
         }
@@ -61,8 +62,8 @@ impl KvService {
         scope: &Scope,
         request: Request<Incoming>,
     ) -> HttpResult {
-        overview.check(scope, request.uri())?;
-        self.forward(UseHttp::default(), request.uri()).await
+        overview.check_permission(scope, request.uri())?;
+        self.forward_to_learner(UseHttp::default(), request.uri()).await
     }
 }
 
@@ -74,21 +75,21 @@ impl StoreService {
         scope: &Scope,
         request: Request<Incoming>,
     ) -> HttpResult {
-        overview.check(scope, request.uri())?;
+        overview.check_permission(scope, request.uri())?;
         let query = Query::of(request.uri());
         let body = match overview {
-            Overview::Size => self.size(query).await?,
+            Overview::Size => self.store_size_report(query).await?,
             Overview::Leases => self.lease_page(query).await?,
             Overview::Locks => self.lock_page(query).await?,
-            Overview::Usage => self.usage(query).await?,
-            Overview::History => self.history(query).await?,
+            Overview::Usage => self.usage_by_prefix_report(query).await?,
+            Overview::History => self.key_history_report(query).await?,
         };
         Ok(json_response(StatusCode::OK, &body))
     }
 
-    async fn size(&self, query: Query<'_>) -> Result<Value, Problem> {
-        let with_counts = wants_counts(query)?;
-        let store = self.store(query).await?;
+    async fn store_size_report(&self, query: Query<'_>) -> Result<Value, Problem> {
+        let with_counts = wants_key_and_lease_counts(query)?;
+        let store = self.store_copy(query).await?;
         let usage = store.usage();
         Ok(json!({
             "revision": store.revision().get(),
@@ -102,16 +103,16 @@ impl StoreService {
         }))
     }
 
-    async fn usage(&self, query: Query<'_>) -> Result<Value, Problem> {
-        let limit = limit_of(query)?;
+    async fn usage_by_prefix_report(&self, query: Query<'_>) -> Result<Value, Problem> {
+        let limit = parse_page_limit(query)?;
         let prefix = query.bytes("prefix").unwrap_or_default();
-        let store = self.store(query).await?;
+        let store = self.store_copy(query).await?;
         let read = move || {
             let (total, largest) = store.shares(&prefix, limit + 1);
-            let (largest, has_more) = page(largest.into_iter(), limit, |it| it.name.len());
+            let (largest, has_more) = take_page(largest.into_iter(), limit, |it| it.name.len());
             let leases = if prefix.is_empty() { store.usage().leases } else { 0 };
             let share = |Share { name, count, bytes, .. }| {
-                with_bytes(json!({ "count": count, "bytes": bytes }), "name", name)
+                with_text_or_base64_field(json!({ "count": count, "bytes": bytes }), "name", name)
             };
             json!({
                 "revision": store.revision().get(),
@@ -126,15 +127,17 @@ impl StoreService {
         self.read_blocking(query, read).await
     }
 
-    async fn history(&self, query: Query<'_>) -> Result<Value, Problem> {
-        let key = key_of(query)?;
-        let limit = limit_of(query)?;
+    async fn key_history_report(&self, query: Query<'_>) -> Result<Value, Problem> {
+        let key = required_key_option(query)?;
+        let limit = parse_page_limit(query)?;
         let before = Revision::new(query.parse("before")?.unwrap_or(u64::MAX));
-        let store = self.store(query).await?;
+        let store = self.store_copy(query).await?;
         let read = move || {
             let versions = store.versions_of(&key, before);
-            let (versions, has_more) = page(versions, limit, |entry| bytes_of(entry, true));
-            let versions: Value = versions.into_iter().map(|entry| change(entry, true)).collect();
+            let (versions, has_more) =
+                take_page(versions, limit, |entry| entry_response_bytes(entry, true));
+            let versions: Value =
+                versions.into_iter().map(|entry| change_json(entry, true)).collect();
             json!({
                 "revision": store.revision().get(),
                 "compacted_revision": store.compacted().get(),
@@ -146,14 +149,14 @@ impl StoreService {
     }
 
     async fn lease_page(&self, query: Query<'_>) -> Result<Value, Problem> {
-        let limit = limit_of(query)?;
+        let limit = parse_page_limit(query)?;
         let prefix = query.bytes("prefix").unwrap_or_default();
         let after = query.parse("after")?.and_then(LeaseId::new);
-        let store = self.store(query).await?;
+        let store = self.store_copy(query).await?;
         let read = move || {
             let bytes =
                 |summary: &LeaseSummary| summary.keys.iter().map(|key| key.as_bytes().len()).sum();
-            let (leases, has_more) = page(store.lease_summaries(&prefix, after), limit, bytes);
+            let (leases, has_more) = take_page(store.lease_summaries(&prefix, after), limit, bytes);
             let leases: Value = leases
                 .iter()
                 .map(|summary| lease_json(summary, store.idle_seconds(summary.id)))
@@ -165,16 +168,20 @@ impl StoreService {
 
     async fn lock_page(&self, query: Query<'_>) -> Result<Value, Problem> {
         let option = |name| query.bytes(name).unwrap_or_default();
-        let limit = limit_of(query)?;
+        let limit = parse_page_limit(query)?;
         let prefix = option("prefix");
         let after = option("after");
-        let store = self.store(query).await?;
+        let store = self.store_copy(query).await?;
         let read = move || {
             let bytes = |summary: &LockSummary<'_>| {
-                summary.queue.iter().map(|entry| bytes_of(entry, has_short_value(entry))).sum()
+                summary
+                    .queue
+                    .iter()
+                    .map(|entry| entry_response_bytes(entry, has_short_value(entry)))
+                    .sum()
             };
             let locks = store.locks(&prefix, &after, limit + 1);
-            let (locks, has_more) = page(locks.into_iter(), limit, bytes);
+            let (locks, has_more) = take_page(locks.into_iter(), limit, bytes);
             let locks: Value = locks.iter().map(lock_json).collect();
             json!({ "revision": store.revision().get(), "has_more": has_more, "locks": locks })
         };
@@ -184,23 +191,23 @@ impl StoreService {
 
 /// Returns whether the caller requests the numbers of keys and leases. These reveal more about
 /// other callers than the size does, so they need the permission to read all keys.
-fn wants_counts(query: Query<'_>) -> Result<bool, Problem> {
+fn wants_key_and_lease_counts(query: Query<'_>) -> Result<bool, Problem> {
     query.flag("counts", false)
 }
 
-fn key_of(query: Query<'_>) -> Result<Bytes, Problem> {
+fn required_key_option(query: Query<'_>) -> Result<Bytes, Problem> {
     query.bytes("key").filter(|key| !key.is_empty()).ok_or_else(|| {
         Problem::bad_request("Bad query").detail("`key` is missing or empty").hint("write ?key=KEY")
     })
 }
 
 fn has_short_value(entry: &Entry) -> bool {
-    entry.value().len() <= VALUE_BYTES_MAX
+    entry.value().len() <= SHOWN_LOCK_VALUE_BYTES_MAX
 }
 
 /// Formats a lease as JSON. `idle` is in seconds.
 fn lease_json(LeaseSummary { id, ttl, left, key_count, keys }: &LeaseSummary, idle: u64) -> Value {
-    let keys: Value = keys.iter().map(|key| name(key.as_bytes())).collect();
+    let keys: Value = keys.iter().map(|key| key_name_json(key.as_bytes())).collect();
     let id = id.get();
     json!({
         "id": id, "ttl": ttl, "left": left, "idle": idle, "key_count": key_count, "keys": keys,
@@ -209,10 +216,10 @@ fn lease_json(LeaseSummary { id, ttl, left, key_count, keys }: &LeaseSummary, id
 
 /// Formats a lock as JSON. The first entry of its queue is the holder.
 fn lock_json(LockSummary { name, queue, queue_length }: &LockSummary<'_>) -> Value {
-    let mut queue = queue.iter().map(|entry| describe(entry, has_short_value(entry)));
+    let mut queue = queue.iter().map(|entry| entry_json(entry, has_short_value(entry)));
     let holder = queue.next();
     let waiters = queue.collect::<Value>();
     let waiter_count = queue_length.saturating_sub(1);
     let lock = json!({ "holder": holder, "waiters": waiters, "waiter_count": waiter_count });
-    with_bytes(lock, "name", name)
+    with_text_or_base64_field(lock, "name", name)
 }

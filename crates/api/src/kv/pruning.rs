@@ -13,14 +13,14 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::KvService;
-use crate::request::{json_body, timeout_of};
+use crate::request::{read_json_body, timeout_of};
 use crate::response::HttpResult;
 
 /// The maximum number of leases in one request.
-const LEASES_MAX: usize = 1000;
+const LEASES_PER_REQUEST_MAX: usize = 1000;
 
 /// How many leases of a request are revoked concurrently.
-const IN_FLIGHT_MAX: usize = 128;
+const CONCURRENT_REVOCATIONS_MAX: usize = 128;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -30,11 +30,11 @@ struct PruneBody {
 
 impl KvService {
     /// Handles `POST /store/prune`. The route has checked that the caller may write all keys.
-    pub(crate) async fn prune(&self, mut request: Request<Incoming>) -> HttpResult {
+    pub(crate) async fn revoke_empty_leases(&self, mut request: Request<Incoming>) -> HttpResult {
         let config = self.settings.config();
-        let PruneBody { leases } = parse_json(&json_body(&config, &mut request).await?)?;
-        if leases.len() > LEASES_MAX {
-            let hint = format!("send at most {LEASES_MAX} in one request");
+        let PruneBody { leases } = parse_json(&read_json_body(&config, &mut request).await?)?;
+        if leases.len() > LEASES_PER_REQUEST_MAX {
+            let hint = format!("send at most {LEASES_PER_REQUEST_MAX} in one request");
             return Err(Problem::bad_request("Bad lease").detail("there are too many").hint(hint));
         }
         let timeout = timeout_of(&config, Query::of(request.uri()))?;
@@ -44,7 +44,7 @@ impl KvService {
         without_keys.scope = Scope::of(&[], &[]);
         let revoke = |lease| self.kv.change_for(&without_keys, Change::Revoke(lease), timeout);
         let leases = stream::iter(leases.into_iter().filter_map(LeaseId::new));
-        let mut outcomes = leases.map(revoke).buffer_unordered(IN_FLIGHT_MAX);
+        let mut outcomes = leases.map(revoke).buffer_unordered(CONCURRENT_REVOCATIONS_MAX);
         let mut revoked = 0;
         while let Some(outcome) = outcomes.next().await {
             match outcome {

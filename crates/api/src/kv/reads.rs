@@ -12,9 +12,11 @@ use paxosd_http::{Body, Problem, Query};
 use paxosd_node::client::{CallError, UseHttp};
 
 use super::KvService;
-use super::json::{check_uri, key_in, range_of, raw_value, single_key_response};
+use super::json::{
+    check_scope_covers_uri, key_in_path, raw_value_response, single_key_range, single_key_response,
+};
 use crate::request::{is_linearizable, timeout_of};
-use crate::response::{HttpResult, served_by};
+use crate::response::{HttpResult, with_served_by_header};
 
 impl KvService {
     /// Handles `GET /keys` and `GET /keys/{key}`. The read of one key uses the link to a learner if
@@ -25,10 +27,10 @@ impl KvService {
         request: &Request<Incoming>,
     ) -> HttpResult {
         let mut permissions = self.kv.permissions(caller);
-        permissions.check(|scope| check_uri(scope, request.uri()), |_| None).await?;
+        permissions.check(|scope| check_scope_covers_uri(scope, request.uri()), |_| None).await?;
         let query = Query::of(request.uri());
         let timeout = timeout_of(&self.settings.config(), query)?;
-        let key = key_in(request.uri());
+        let key = key_in_path(request.uri());
         if query.flag("raw", false)? {
             return Box::pin(self.read_raw(caller, key, query, timeout)).await;
         }
@@ -40,9 +42,11 @@ impl KvService {
         // permissions. So make sure here that the caller has not been revoked.
         if is_linearizable(query).unwrap_or(true) {
             permissions.confirm().await?;
-            permissions.check(|scope| check_uri(scope, request.uri()), |_| None).await?;
+            permissions
+                .check(|scope| check_scope_covers_uri(scope, request.uri()), |_| None)
+                .await?;
         }
-        self.forward(use_http, request.uri()).await
+        self.forward_to_learner(use_http, request.uri()).await
     }
 
     /// Reads one key for `?raw`. The request is not forwarded, because an older learner would
@@ -54,24 +58,24 @@ impl KvService {
         query: Query<'_>,
         timeout: Duration,
     ) -> HttpResult {
-        let lookup = Lookup::Range(range_of(key.clone(), query)?);
+        let lookup = Lookup::Range(single_key_range(key.clone(), query)?);
         let found = self.kv.look_up_for(caller, &lookup, is_linearizable(query)?, timeout).await?;
         let LookupContent::Range(found) = found.content else {
             return Err(CallError::UnreadableAnswer.into());
         };
-        raw_value(&key, &found)
+        raw_value_response(&key, &found)
     }
 
     /// Forwards a `GET` of `uri` to a learner. The learner sees this node's permissions, so the
     /// caller's must have been checked before.
-    pub(super) async fn forward(&self, use_http: UseHttp, uri: &Uri) -> HttpResult {
+    pub(super) async fn forward_to_learner(&self, use_http: UseHttp, uri: &Uri) -> HttpResult {
         let query = Query::of(uri);
         let timeout = timeout_of(&self.settings.config(), query)?;
         let path = uri.path_and_query().map_or("/keys", |path| path.as_str());
         let is_linearizable = is_linearizable(query).unwrap_or(false);
         let forwarded = self.learners.forward(use_http, path, is_linearizable, timeout);
         let (learner, response) = Box::pin(forwarded).await?;
-        Ok(served_by(self.settings.name_of(learner.node()), response))
+        Ok(with_served_by_header(self.settings.name_of(learner.node()), response))
     }
 
     /// Reads one key over the link to a learner, or returns `UseHttp` if the read must use HTTP.
@@ -86,7 +90,7 @@ impl KvService {
         timeout: Duration,
     ) -> Result<Response<Body>, UseHttp> {
         let (Ok(linearizable), Ok(range), false) =
-            (is_linearizable(query), range_of(key.clone(), query), key.is_empty())
+            (is_linearizable(query), single_key_range(key.clone(), query), key.is_empty())
         else {
             return Err(UseHttp::default());
         };
@@ -101,6 +105,6 @@ impl KvService {
             return Err(UseHttp::default());
         };
         let response = single_key_response(&key, &found).unwrap_or_else(Problem::into_response);
-        Ok(served_by(self.settings.name_of(learner.node()), response))
+        Ok(with_served_by_header(self.settings.name_of(learner.node()), response))
     }
 }

@@ -14,12 +14,12 @@ use serde_json::json;
 
 use super::KvService;
 use crate::conditions;
-use crate::request::{json_body, timeout_of};
+use crate::request::{read_json_body, timeout_of};
 use crate::response::HttpResult;
 
 /// The body of `POST /revision`.
 #[derive(Deserialize)]
-struct RaiseBody {
+struct RaiseRevisionBody {
     /// The newest revision of the other store.
     above: u64,
 }
@@ -31,9 +31,9 @@ impl KvService {
         caller: &Admission,
         mut request: Request<Incoming>,
     ) -> HttpResult {
-        let body = json_body(&self.settings.config(), &mut request).await?;
-        conditions::reject_in_body(&body)?;
-        let RaiseBody { above } = parse_json(&body)?;
+        let body = read_json_body(&self.settings.config(), &mut request).await?;
+        conditions::reject_conditions_in_body(&body)?;
+        let RaiseRevisionBody { above } = parse_json(&body)?;
         drop(body);
         if above > RAISE_MAX {
             return Err(Problem::bad_request("The revision is too high")

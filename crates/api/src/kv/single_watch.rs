@@ -18,9 +18,9 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::StoreService;
-use super::lookups::undecodable;
-use crate::request::node_body;
-use crate::response::{HttpResult, finish_body};
+use super::lookups::undecodable_request_error;
+use crate::request::read_node_call_body;
+use crate::response::{HttpResult, abort_body_if_incomplete};
 
 /// How often a watch reports its revision while the store does not change.
 const IDLE_PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
@@ -33,21 +33,22 @@ const BUSY_PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(5);
 
 /// About how many bytes of events one message has. One revision is never split.
-const EVENTS_BYTES: usize = 256 << 10;
+const EVENT_BYTES_PER_MESSAGE: usize = 256 << 10;
 
 /// How long a quorum may take to confirm that nothing has changed. After this time the stream ends,
 /// and the client node continues at another learner.
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
+const QUORUM_CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The maximum number of messages that are queued for the connection.
-const MESSAGES_WAITING_MAX: usize = 1;
+const QUEUED_MESSAGES_MAX: usize = 1;
 
 impl StoreService {
     /// Streams the events of a [`Watch`] to a client node, as messages with a length prefix. The
     /// first message is sent at once, and then at least one every [`IDLE_PROGRESS_INTERVAL`].
-    pub(crate) async fn watch_keys(&self, mut request: Request<Incoming>) -> HttpResult {
-        let watch = Watch::decode(node_body(&self.settings.config(), &mut request).await?)
-            .map_err(undecodable)?;
+    pub(crate) async fn serve_legacy_watch(&self, mut request: Request<Incoming>) -> HttpResult {
+        let watch =
+            Watch::decode(read_node_call_body(&self.settings.config(), &mut request).await?)
+                .map_err(undecodable_request_error)?;
         let from = Query::of(request.uri()).parse("from")?.map(Revision::new);
         let permit = self.learner.serving()?.watches.clone().try_acquire_owned();
         let permit = permit.map_err(|_| {
@@ -59,9 +60,9 @@ impl StoreService {
         let changes = self.learner.serving()?.keys.subscribe();
         // This copy has every change that was confirmed before. So a learner that is cut off, or
         // lags, does not accept the watch.
-        let store = self.store(Query::of(request.uri())).await?;
+        let store = self.store_copy(Query::of(request.uri())).await?;
         let from = from.unwrap_or(store.revision().next());
-        let (mut sender, disconnected, body) = Body::channel(MESSAGES_WAITING_MAX);
+        let (mut sender, disconnected, body) = Body::channel(QUEUED_MESSAGES_MAX);
         let service = self.clone();
         self.streams.tracker.spawn(async move {
             let _permit = permit;
@@ -70,7 +71,7 @@ impl StoreService {
             disconnected.run_until_cancelled(closing.run_until_cancelled(events)).await;
             // Always end the body normally. The client node continues at another learner, and need
             // not know why.
-            finish_body(true, sender);
+            abort_body_if_incomplete(true, sender);
         });
         Ok(Response::new(body))
     }
@@ -90,7 +91,7 @@ impl StoreService {
         let mut sent_through = Revision::ZERO;
         while let Some(current) = store.take() {
             let polled_at = Instant::now();
-            let found = current.events_from(&watch, from, EVENTS_BYTES);
+            let found = current.events_from(&watch, from, EVENT_BYTES_PER_MESSAGE);
             let newest = current.revision();
             // Sending may take long, and a copy of the store keeps old values in memory.
             drop(current);
@@ -113,7 +114,7 @@ impl StoreService {
                 if newest > sent_through { BUSY_PROGRESS_INTERVAL } else { IDLE_PROGRESS_INTERVAL };
             let is_due = sent_at.is_none_or(|at: Instant| at.elapsed() >= pause);
             if bytes > 0 || is_due || is_refused {
-                if send(found, bytes, sender).await.is_none() || is_refused {
+                if send_events_message(found, bytes, sender).await.is_none() || is_refused {
                     return;
                 }
                 sent_at = Some(Instant::now());
@@ -139,17 +140,21 @@ impl StoreService {
     }
 
     /// Returns a copy of the store, or `None` if the learner does not provide it within
-    /// [`CONFIRM_TIMEOUT`].
+    /// [`QUORUM_CONFIRM_TIMEOUT`].
     async fn fetch_store(&self, is_linearizable: bool) -> Option<Store> {
         let reply_future =
             self.learner.serving().ok()?.ask(|reply| Call::Keys(is_linearizable, reply));
-        timeout(CONFIRM_TIMEOUT, reply_future).await.ok()??.ok()
+        timeout(QUORUM_CONFIRM_TIMEOUT, reply_future).await.ok()??.ok()
     }
 }
 
 /// Sends one message, whose events have about `bytes` bytes. Returns `None` if the client node has
 /// disconnected.
-async fn send(found: LookupResult, bytes: usize, sender: &mut BodySender) -> Option<()> {
+async fn send_events_message(
+    found: LookupResult,
+    bytes: usize,
+    sender: &mut BodySender,
+) -> Option<()> {
     let permit = permit_for(&Budgets::of_process().learner_events, bytes).await;
     let message = found.to_bytes();
     drop(found);

@@ -14,30 +14,32 @@ use paxosd_node::client::problem::refused;
 use serde_json::{Value, json};
 
 use super::json::{
-    check_read, describe, key_in, list, range_of, raw_value, single_key_response, with_bytes,
+    check_read, entry_json, key_in_path, key_page_json, raw_value_response, single_key_range,
+    single_key_response, with_text_or_base64_field,
 };
 use super::{StoreService, check_scope};
 use crate::request::{is_linearizable, timeout_of};
 use crate::response::HttpResult;
 
 /// The number of keys on a page, unless `?limit=` sets another.
-const KEYS_DEFAULT: usize = 1000;
+const PAGE_KEYS_DEFAULT: usize = 1000;
 
 /// The maximum number of keys on a page.
-const KEYS_MAX: usize = 10_000;
+const PAGE_KEYS_MAX: usize = 10_000;
 
 /// The approximate maximum size of the keys and values on a page. A larger entry gets its own page.
-const PAGE_BYTES: usize = 4 << 20;
+const PAGE_BYTES_MAX: usize = 4 << 20;
 
 impl StoreService {
     /// Handles `GET /keys/{key}`.
     pub(crate) async fn key(&self, scope: &Scope, request: &Request<Incoming>) -> HttpResult {
         check_read(scope, request.uri())?;
-        let key = key_in(request.uri());
+        let key = key_in_path(request.uri());
         let query = Query::of(request.uri());
-        let respond = if query.flag("raw", false)? { raw_value } else { single_key_response };
-        let store = self.store(query).await?;
-        respond(&key, &store.range(&range_of(key.clone(), query)?).map_err(refused)?)
+        let respond =
+            if query.flag("raw", false)? { raw_value_response } else { single_key_response };
+        let store = self.store_copy(query).await?;
+        respond(&key, &store.range(&single_key_range(key.clone(), query)?).map_err(refused)?)
     }
 
     /// Handles `GET /keys`: returns one page of the keys with a prefix.
@@ -45,22 +47,22 @@ impl StoreService {
         let query = Query::of(request.uri());
         let with_values = query.flag("values", true)?;
         let with_folders = query.flag("folders", false)?;
-        let limit = limit_of(query)?;
+        let limit = parse_page_limit(query)?;
         let option = |name| query.bytes(name).unwrap_or_default();
         let prefix = option("prefix");
         let after = option("after");
         check_scope(scope, |scope| scope.check_read(&KeyRange::prefix(prefix.clone())))?;
         let at = query.parse("revision")?.map(Revision::new);
-        let store = self.store(query).await?;
+        let store = self.store_copy(query).await?;
         let read = move || {
             let revision = at.unwrap_or(store.revision());
             let body = if with_folders {
-                folder(store.children(prefix, &after, at)?, limit, with_values, revision)
+                folder_page_json(store.children(prefix, &after, at)?, limit, with_values, revision)
             } else {
                 let keys = range_after(&after, prefix);
-                let bytes = |entry: &&Entry| bytes_of(entry, with_values);
-                let (entries, has_more) = page(store.entries(&keys, at)?, limit, bytes);
-                list(&entries, with_values, has_more, revision)
+                let bytes = |entry: &&Entry| entry_response_bytes(entry, with_values);
+                let (entries, has_more) = take_page(store.entries(&keys, at)?, limit, bytes);
+                key_page_json(&entries, with_values, has_more, revision)
             };
             Ok::<_, Refusal>(json_response(StatusCode::OK, &body))
         };
@@ -68,7 +70,7 @@ impl StoreService {
     }
 
     /// Returns a copy of the store, with the consistency and within the timeout that `query` names.
-    pub(super) async fn store(&self, query: Query<'_>) -> Result<Store, Problem> {
+    pub(super) async fn store_copy(&self, query: Query<'_>) -> Result<Store, Problem> {
         Ok(self
             .learner
             .store(is_linearizable(query)?, timeout_of(&self.settings.config(), query)?)
@@ -86,11 +88,11 @@ impl StoreService {
 }
 
 /// Parses `?limit=`, the maximum number of items on a page.
-pub(super) fn limit_of(query: Query<'_>) -> Result<usize, Problem> {
-    let limit = query.parse("limit")?.unwrap_or(KEYS_DEFAULT);
-    if !(1..=KEYS_MAX).contains(&limit) {
+pub(super) fn parse_page_limit(query: Query<'_>) -> Result<usize, Problem> {
+    let limit = query.parse("limit")?.unwrap_or(PAGE_KEYS_DEFAULT);
+    if !(1..=PAGE_KEYS_MAX).contains(&limit) {
         return Err(Problem::bad_request("Bad query")
-            .detail(format!("limit={limit} is not in 1 to {KEYS_MAX}")));
+            .detail(format!("limit={limit} is not in 1 to {PAGE_KEYS_MAX}")));
     }
     Ok(limit)
 }
@@ -103,26 +105,28 @@ fn range_after(after: &[u8], prefix: Bytes) -> KeyRange {
 
 /// Formats one page of a folder's `children` as JSON. A subfolder looks like a key with
 /// `"folder": true`.
-fn folder(
+fn folder_page_json(
     children: impl Iterator<Item = Child>,
     limit: usize,
     with_values: bool,
     revision: Revision,
 ) -> Value {
-    let (children, has_more) = page(children, limit, |child| match child {
-        Child::Key(entry) => bytes_of(entry, with_values),
+    let (children, has_more) = take_page(children, limit, |child| match child {
+        Child::Key(entry) => entry_response_bytes(entry, with_values),
         Child::Folder(folder) => folder.len(),
     });
     let keys = children.iter().map(|child| match child {
-        Child::Key(entry) => describe(entry, with_values),
-        Child::Folder(folder) => with_bytes(json!({ "folder": true }), "key", folder),
+        Child::Key(entry) => entry_json(entry, with_values),
+        Child::Folder(folder) => {
+            with_text_or_base64_field(json!({ "folder": true }), "key", folder)
+        }
     });
     json!({ "revision": revision.get(), "has_more": has_more, "keys": keys.collect::<Value>() })
 }
 
 /// Returns the leading `items` that fit on one page, and whether more follow. A page has at least
 /// one item, however large.
-pub(super) fn page<T>(
+pub(super) fn take_page<T>(
     items: impl Iterator<Item = T>,
     limit: usize,
     bytes_of: impl Fn(&T) -> usize,
@@ -131,7 +135,7 @@ pub(super) fn page<T>(
     let mut bytes = 0;
     for item in items {
         bytes += bytes_of(&item);
-        if page.len() == limit || bytes > PAGE_BYTES && !page.is_empty() {
+        if page.len() == limit || bytes > PAGE_BYTES_MAX && !page.is_empty() {
             return (page, true);
         }
         page.push(item);
@@ -140,7 +144,7 @@ pub(super) fn page<T>(
 }
 
 /// Returns about how many bytes `entry` takes in a response.
-pub(super) fn bytes_of(entry: &Entry, with_value: bool) -> usize {
+pub(super) fn entry_response_bytes(entry: &Entry, with_value: bool) -> usize {
     entry.bytes() - if with_value { 0 } else { entry.value().len() }
 }
 
@@ -165,7 +169,8 @@ mod tests {
     fn read(store: &Store, keys: &KeyRange, limit: usize, values: bool) -> (String, bool, usize) {
         let mut seen = 0;
         let entries = store.entries(keys, None).unwrap().inspect(|_| seen += 1);
-        let (entries, has_more) = page(entries, limit, |entry| bytes_of(entry, values));
+        let (entries, has_more) =
+            take_page(entries, limit, |entry| entry_response_bytes(entry, values));
         let names = entries.iter().map(|entry| entry.key().as_bytes()).collect::<Vec<_>>();
         (String::from_utf8(names.concat()).unwrap(), has_more, seen)
     }
@@ -176,10 +181,10 @@ mod tests {
         let small = store(&["a", "b", "c", "d", "e"], 1);
         assert_eq!(read(&small, &all, 2, true), ("ab".to_owned(), true, 3));
         assert_eq!(read(&small, &all, 5, true), ("abcde".to_owned(), false, 5));
-        let large = store(&["a", "b", "c", "d", "e"], PAGE_BYTES / 3);
+        let large = store(&["a", "b", "c", "d", "e"], PAGE_BYTES_MAX / 3);
         assert_eq!(read(&large, &all, 5, true), ("ab".to_owned(), true, 3));
         assert_eq!(read(&large, &all, 5, false), ("abcde".to_owned(), false, 5));
-        let huge = store(&["a", "b"], 2 * PAGE_BYTES);
+        let huge = store(&["a", "b"], 2 * PAGE_BYTES_MAX);
         assert_eq!(read(&huge, &all, 5, true), ("a".to_owned(), true, 2));
     }
 

@@ -25,9 +25,9 @@ use serde_json::{Value, json};
 
 use super::KvService;
 use super::applied::result_lost_error;
-use super::json::list;
+use super::json::key_page_json;
 use crate::list::check_values;
-use crate::request::{json_body, timeout_of};
+use crate::request::{read_json_body, timeout_of};
 use crate::response::HttpResult;
 
 impl KvService {
@@ -37,8 +37,8 @@ impl KvService {
         caller: &Admission,
         mut request: Request<Incoming>,
     ) -> HttpResult {
-        let body = json_body(&self.settings.config(), &mut request).await?;
-        let Parsed { txn, extras, kinds } = parse(&self.settings.config().limits, &body)?;
+        let body = read_json_body(&self.settings.config(), &mut request).await?;
+        let ParsedTxn { txn, extras, kinds } = parse(&self.settings.config().limits, &body)?;
         drop(body);
         let uses_list = extras.uses_list();
         if txn.is_read_only() && !uses_list {
@@ -47,39 +47,43 @@ impl KvService {
             let LookupContent::Txn(TxnResult { succeeded, answers }) = found.content else {
                 return Err(result_lost_error(found.revision));
             };
-            let body = kinds.describe(succeeded, Some(&answers), found.revision, Index::ZERO);
+            let body = kinds.response_body(succeeded, Some(&answers), found.revision, Index::ZERO);
             return Ok(json_response(StatusCode::OK, &body));
         }
-        let applied = self.apply(caller, &request, txn, extras).await?;
+        let applied = self.apply_txn(caller, &request, txn, extras).await?;
         let succeeded = applied.succeeded.ok_or_else(|| applied.result_lost_error())?;
         let last_index = applied.receipt.map_or(Index::ZERO, |it| it.last_index);
-        let mut body =
-            kinds.describe(succeeded, applied.answers.as_deref(), applied.after, last_index);
+        let mut body = kinds.response_body(
+            succeeded,
+            applied.op_results.as_deref(),
+            applied.revision_after,
+            last_index,
+        );
         if let (Value::Object(fields), true) = (&mut body, uses_list) {
             fields.insert("last_index".to_owned(), last_index.get().into());
         }
-        Ok(json_response(StatusCode::OK, &applied.add_repeated(body)))
+        Ok(json_response(StatusCode::OK, &applied.add_repeated_field(body)))
     }
 }
 
 /// A parsed transaction. `txn` has the operations on keys, and `extras` those on the list.
 #[derive(Debug)]
-struct Parsed {
+struct ParsedTxn {
     txn: Txn,
     extras: Extras,
-    kinds: Kinds,
+    kinds: OperationKinds,
 }
 
 /// The kinds of the operations in both branches, in the caller's order. They are needed to merge
 /// the results for the keys and for the list back into that order.
 #[derive(Debug)]
-struct Kinds {
-    then: Vec<Kind>,
-    or_else: Vec<Kind>,
+struct OperationKinds {
+    then: Vec<OperationKind>,
+    or_else: Vec<OperationKind>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum OperationKind {
     Put,
     Append,
     /// A `get` or a `delete`. Its result depends on the state of the keys and is not stored, so a
@@ -87,7 +91,7 @@ enum Kind {
     GetOrDelete,
 }
 
-fn parse(limits: &Limits, body: &[u8]) -> Result<Parsed, Problem> {
+fn parse(limits: &Limits, body: &[u8]) -> Result<ParsedTxn, Problem> {
     let TxnBody { conditions, then, or_else } = parse_json(body)?;
     let mut indices = conditions.iter().filter_map(|it| it.last_index);
     let last_index = indices.next();
@@ -95,24 +99,24 @@ fn parse(limits: &Limits, body: &[u8]) -> Result<Parsed, Problem> {
         return Err(bad_transaction("two conditions name different values of `last_index`"));
     }
     let extras = Extras {
-        then: values_of(limits, &then)?,
-        or_else: values_of(limits, &or_else)?,
+        then: appended_values(limits, &then)?,
+        or_else: appended_values(limits, &or_else)?,
         last_index: last_index.map(Index::new),
         once: None,
     };
-    let kinds = |actions: &[Action]| actions.iter().map(Kind::of).collect();
-    let kinds = Kinds { then: kinds(&then), or_else: kinds(&or_else) };
+    let kinds = |actions: &[Action]| actions.iter().map(OperationKind::of).collect();
+    let kinds = OperationKinds { then: kinds(&then), or_else: kinds(&or_else) };
     let ops = |actions: Vec<Action>| -> Result<Vec<Op>, Problem> {
-        actions.into_iter().filter_map(|action| op_of(action).transpose()).collect()
+        actions.into_iter().filter_map(|action| key_op_of(action).transpose()).collect()
     };
     let compares =
         conditions.into_iter().filter(|condition| !condition.is_only_about_list()).map(compares_of);
     let compares = compares.collect::<Result<Vec<_>, _>>()?.concat();
-    Ok(Parsed { txn: Txn { compares, then: ops(then)?, or_else: ops(or_else)? }, extras, kinds })
+    Ok(ParsedTxn { txn: Txn { compares, then: ops(then)?, or_else: ops(or_else)? }, extras, kinds })
 }
 
 /// Checks the values that one branch appends to the list, and returns them in their stored form.
-fn values_of(limits: &Limits, actions: &[Action]) -> Result<Vec<Bytes>, Problem> {
+fn appended_values(limits: &Limits, actions: &[Action]) -> Result<Vec<Bytes>, Problem> {
     let values: Vec<_> = actions.iter().filter_map(Action::appended).collect();
     check_values(limits, &values)?;
     let appends = actions
@@ -125,7 +129,7 @@ fn values_of(limits: &Limits, actions: &[Action]) -> Result<Vec<Bytes>, Problem>
 /// the append has a `key`.
 fn stored_value(AppendBody { key, key_base64, value }: &AppendBody) -> Result<Bytes, Problem> {
     let json = value.get().as_bytes();
-    let Some(name) = optional_bytes("key", key.clone(), key_base64.clone())? else {
+    let Some(name) = optional_text_or_base64("key", key.clone(), key_base64.clone())? else {
         return Ok(Bytes::copy_from_slice(json));
     };
     let why = || format!("the `key` of an append must have 1 to {} bytes", Named::NAME_BYTES_MAX);
@@ -134,13 +138,13 @@ fn stored_value(AppendBody { key, key_base64, value }: &AppendBody) -> Result<By
 
 /// Converts one condition into a comparison for each property that it names.
 fn compares_of(condition: ConditionBody) -> Result<Vec<Compare>, Problem> {
-    let key = required_bytes("key", condition.key, condition.key_base64)?;
+    let key = required_text_or_base64("key", condition.key, condition.key_base64)?;
     let number = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
     let exists = condition.exists.map(|exists| {
         let relation = if exists { Relation::Greater } else { Relation::Equal };
         (relation, Target::Created(0))
     });
-    let value = optional_bytes("value", condition.value, condition.value_base64)?;
+    let value = optional_text_or_base64("value", condition.value, condition.value_base64)?;
     let equal = [
         condition.revision.map(|expected| Target::Modified(number(expected))),
         condition.created_revision.map(|expected| Target::Created(number(expected))),
@@ -161,7 +165,7 @@ fn compares_of(condition: ConditionBody) -> Result<Vec<Compare>, Problem> {
 }
 
 /// Converts an action into an operation on keys. Returns `None` for an append to the list.
-fn op_of(action: Action) -> Result<Option<Op>, Problem> {
+fn key_op_of(action: Action) -> Result<Option<Op>, Problem> {
     Ok(Some(match action {
         Action::Append(_) => return Ok(None),
         Action::Get(which) => Op::Range(Range::of(keys_of(which)?)),
@@ -169,8 +173,8 @@ fn op_of(action: Action) -> Result<Option<Op>, Problem> {
             Op::Delete(Delete { keys: keys_of(which)?, returns_previous: false })
         }
         Action::Put(PutBody { key, key_base64, value, value_base64, lease }) => {
-            let key = required_bytes("key", key, key_base64)?;
-            let value = required_bytes("value", value, value_base64)?;
+            let key = required_text_or_base64("key", key, key_base64)?;
+            let value = required_text_or_base64("value", value, value_base64)?;
             let lease = lease.and_then(LeaseId::new).map_or(Attach::None, Attach::To);
             Op::Put(Put { lease, ..Put::new(key, value) })
         }
@@ -178,7 +182,7 @@ fn op_of(action: Action) -> Result<Option<Op>, Problem> {
 }
 
 fn keys_of(which: Selection) -> Result<KeyRange, Problem> {
-    match (optional_bytes("key", which.key, which.key_base64)?, which.prefix) {
+    match (optional_text_or_base64("key", which.key, which.key_base64)?, which.prefix) {
         (Some(key), None) => Ok(KeyRange::One(key)),
         (None, Some(prefix)) => Ok(KeyRange::prefix(prefix.into())),
         (Some(_), Some(_)) | (None, None) => {
@@ -189,7 +193,7 @@ fn keys_of(which: Selection) -> Result<KeyRange, Problem> {
 
 /// Decodes a field that is given either as text in `name`, or in `name` with the suffix `_base64`.
 /// Returns `None` if both are absent.
-fn optional_bytes(
+fn optional_text_or_base64(
     name: &str,
     text: Option<String>,
     base64: Option<String>,
@@ -207,12 +211,12 @@ fn optional_bytes(
     }
 }
 
-fn required_bytes(
+fn required_text_or_base64(
     name: &str,
     text: Option<String>,
     base64: Option<String>,
 ) -> Result<Bytes, Problem> {
-    optional_bytes(name, text, base64)?
+    optional_text_or_base64(name, text, base64)?
         .ok_or_else(|| bad_transaction(&format!("`{name}` is missing")))
 }
 
@@ -220,7 +224,7 @@ fn bad_transaction(why: &str) -> Problem {
     Problem::bad_request("Bad transaction").detail(why)
 }
 
-impl Kind {
+impl OperationKind {
     const fn of(action: &Action) -> Self {
         match action {
             Action::Put(_) => Self::Put,
@@ -230,11 +234,11 @@ impl Kind {
     }
 }
 
-impl Kinds {
+impl OperationKinds {
     /// Builds the response body, with one result for each operation of the branch that ran.
     /// `answers` has the results of the operations on keys, if they are known. The last appended
     /// value has the index `last_index`.
-    fn describe(
+    fn response_body(
         &self,
         succeeded: bool,
         answers: Option<&[OpResult]>,
@@ -242,20 +246,20 @@ impl Kinds {
         last_index: Index,
     ) -> Value {
         let kinds = if succeeded { &self.then } else { &self.or_else };
-        let appends = kinds.iter().filter(|kind| **kind == Kind::Append);
+        let appends = kinds.iter().filter(|kind| **kind == OperationKind::Append);
         let mut index = appends.fold(last_index, |index, _| index.previous());
         let mut answers = answers.unwrap_or_default().iter();
-        let result = |kind: &Kind| {
-            if *kind == Kind::Append {
+        let result = |kind: &OperationKind| {
+            if *kind == OperationKind::Append {
                 index = index.next();
                 return json!({ "index": index.get() });
             }
             match answers.next() {
                 Some(OpResult::Range(RangeResult { entries, has_more, .. })) => {
-                    list(&Vec::from_iter(entries), true, *has_more, revision)
+                    key_page_json(&Vec::from_iter(entries), true, *has_more, revision)
                 }
                 Some(OpResult::Delete(DeleteResult { count, .. })) => json!({ "deleted": count }),
-                _ if *kind == Kind::Put => json!({ "revision": revision.get() }),
+                _ if *kind == OperationKind::Put => json!({ "revision": revision.get() }),
                 Some(OpResult::Put(_) | OpResult::Txn(_)) | None => json!({ "omitted": true }),
             }
         };

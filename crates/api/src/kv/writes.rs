@@ -16,10 +16,10 @@ use paxosd_http::{Body, Problem, Query};
 use serde_json::json;
 
 use super::KvService;
-use super::applied::Applied;
-use super::json::{key_in, key_not_found, with_etag};
+use super::applied::AppliedTxn;
+use super::json::{key_in_path, key_not_found, with_etag};
 use crate::conditions;
-use crate::request::raw_body;
+use crate::request::read_raw_body;
 use crate::response::HttpResult;
 
 impl KvService {
@@ -30,13 +30,13 @@ impl KvService {
         caller: &Admission,
         mut request: Request<Incoming>,
     ) -> HttpResult {
-        let key = key_in(request.uri());
+        let key = key_in_path(request.uri());
         let lease = Query::of(request.uri()).parse("lease")?.and_then(LeaseId::new);
-        let value = raw_body(&self.settings.config(), &mut request).await?;
+        let value = read_raw_body(&self.settings.config(), &mut request).await?;
         let lease = lease.map_or(Attach::None, Attach::To);
         let put = Op::Put(Put { lease, ..Put::new(key.clone(), value) });
-        let applied = self.change_key(caller, &request, &key, put).await?;
-        Ok(with_etag(written(&applied), applied.after))
+        let applied = self.apply_op_with_header_condition(caller, &request, &key, put).await?;
+        Ok(with_etag(write_success_response(&applied), applied.revision_after))
     }
 
     /// Handles `DELETE /keys/{key}`. Responds with 404 if the key does not exist.
@@ -45,15 +45,16 @@ impl KvService {
         caller: &Admission,
         mut request: Request<Incoming>,
     ) -> HttpResult {
-        conditions::reject_in_optional_body(&self.settings.config(), &mut request).await?;
-        let key = key_in(request.uri());
+        conditions::reject_conditions_in_optional_body(&self.settings.config(), &mut request)
+            .await?;
+        let key = key_in_path(request.uri());
         let keys = KeyRange::One(key.clone());
         let delete = Op::Delete(Delete { keys, returns_previous: false });
-        let applied = self.change_key(caller, &request, &key, delete).await?;
-        if applied.after == applied.before {
+        let applied = self.apply_op_with_header_condition(caller, &request, &key, delete).await?;
+        if applied.revision_after == applied.revision_before {
             return Err(applied.add_repeated_to_error(key_not_found(&key)));
         }
-        Ok(written(&applied))
+        Ok(write_success_response(&applied))
     }
 
     /// Handles `DELETE /keys`: deletes all keys with a prefix, in one revision.
@@ -62,7 +63,8 @@ impl KvService {
         caller: &Admission,
         mut request: Request<Incoming>,
     ) -> HttpResult {
-        conditions::reject_in_optional_body(&self.settings.config(), &mut request).await?;
+        conditions::reject_conditions_in_optional_body(&self.settings.config(), &mut request)
+            .await?;
         let query = Query::of(request.uri());
         // An unset variable in a script must not delete everything.
         let prefix =
@@ -76,38 +78,42 @@ impl KvService {
             })?;
         let delete = Op::Delete(Delete { keys: KeyRange::prefix(prefix), returns_previous: false });
         let txn = Txn::of(vec![delete]);
-        let applied = self.apply(caller, &request, txn, Extras::default()).await?;
-        let revision = applied.after.get();
-        let body = match applied.answers.as_deref() {
+        let applied = self.apply_txn(caller, &request, txn, Extras::default()).await?;
+        let revision = applied.revision_after.get();
+        let body = match applied.op_results.as_deref() {
             Some([OpResult::Delete(DeleteResult { count, .. })]) => {
                 json!({ "revision": revision, "deleted": count })
             }
             None if applied.receipt.is_some() => json!({ "revision": revision, "omitted": true }),
             Some(_) | None => return Err(applied.result_lost_error()),
         };
-        Ok(json_response(StatusCode::OK, &applied.add_repeated(body)))
+        Ok(json_response(StatusCode::OK, &applied.add_repeated_field(body)))
     }
 
     /// Applies `op` if the condition in the request's headers holds. Otherwise fails with 412,
     /// which names the key's current revision.
-    async fn change_key(
+    async fn apply_op_with_header_condition(
         &self,
         caller: &Admission,
         request: &Request<Incoming>,
         key: &Bytes,
         op: Op,
-    ) -> Result<Applied, Problem> {
-        let compares: Vec<Compare> = condition(request.headers(), key)?.into_iter().collect();
+    ) -> Result<AppliedTxn, Problem> {
+        let compares: Vec<Compare> =
+            parse_condition_headers(request.headers(), key)?.into_iter().collect();
         let is_unconditional = compares.is_empty();
         let read = Range { content: Content::Keys, ..Range::of(KeyRange::One(key.clone())) };
         // The `else` branch reads the key's revision for the error. Omit it without a condition, so
         // that the caller needs no permission to read.
         let or_else = if is_unconditional { Vec::new() } else { vec![Op::Range(read)] };
         let txn = Txn { compares, then: vec![op], or_else };
-        let applied = self.apply(caller, request, txn, Extras::default()).await?;
+        let applied = self.apply_txn(caller, request, txn, Extras::default()).await?;
         // If the result was lost, infer it from the store's revision, which rises only if the
         // condition held.
-        if applied.succeeded.unwrap_or(is_unconditional || applied.after > applied.before) {
+        if applied
+            .succeeded
+            .unwrap_or(is_unconditional || applied.revision_after > applied.revision_before)
+        {
             return Ok(applied);
         }
         let problem = Problem::new(
@@ -117,7 +123,7 @@ impl KvService {
             "The key has another revision",
         );
         let problem = applied.add_repeated_to_error(problem);
-        Err(match applied.answers.as_deref() {
+        Err(match applied.op_results.as_deref() {
             Some([OpResult::Range(found)]) => {
                 let revision = found.entries.first().map_or(0, |entry| entry.modified().get());
                 problem.detail(format!("its revision is {revision}")).member("revision", revision)
@@ -128,17 +134,17 @@ impl KvService {
 }
 
 /// Returns the response to a successful write of one key.
-fn written(applied: &Applied) -> Response<Body> {
-    let written = Written::new(applied.after.get());
-    match applied.repeated() {
+fn write_success_response(applied: &AppliedTxn) -> Response<Body> {
+    let written = Written::new(applied.revision_after.get());
+    match applied.was_retry() {
         None => json_response(StatusCode::OK, &written),
-        Some(_) => json_response(StatusCode::OK, &applied.add_repeated(json!(written))),
+        Some(_) => json_response(StatusCode::OK, &applied.add_repeated_field(json!(written))),
     }
 }
 
 /// Parses the condition of a write. `If-Match` names the revision that the key must have, or `*`
 /// for any. `If-None-Match: *` requires that the key does not exist.
-fn condition(headers: &HeaderMap, key: &Bytes) -> Result<Option<Compare>, Problem> {
+fn parse_condition_headers(headers: &HeaderMap, key: &Bytes) -> Result<Option<Compare>, Problem> {
     let compare = |relation, revision| {
         let keys = KeyRange::One(key.clone());
         let target = Target::Modified(revision);
@@ -169,7 +175,7 @@ mod tests {
     fn a_condition_is_about_the_revision_of_the_key() {
         let read = |name: &'static str, value: &'static str| {
             let headers = [(name.parse().unwrap(), value.parse().unwrap())].into_iter().collect();
-            let found = condition(&headers, &Bytes::from_static(b"a"));
+            let found = parse_condition_headers(&headers, &Bytes::from_static(b"a"));
             found.map(|it| it.map(|it| (it.relation, it.target))).map_err(|it| it.status().as_u16())
         };
         let modified = |relation, revision| Ok(Some((relation, Target::Modified(revision))));

@@ -24,24 +24,24 @@ use paxosd_node::learner::{Selection, Text};
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::stream::{BATCH_DELAY, CONFIRM_INTERVAL};
-use super::{ListService, ValuesService, read_query};
+use super::stream::{IDLE_QUORUM_CHECK_INTERVAL, PAUSE_AFTER_NO_MATCH};
+use super::{ListService, ValuesService, parse_read_query};
 use crate::request::{first_event_id, key_or_prefix, millis_option};
-use crate::response::{HttpResult, served_by};
+use crate::response::{HttpResult, with_served_by_header};
 
 /// The longest time that a page waits for an event. Many proxies time out after a minute.
-const WAIT_MAX: Duration = Duration::from_secs(50);
+const EVENT_WAIT_MAX: Duration = Duration::from_secs(50);
 
 /// A parsed request for events, whose caller may read the selected names.
 struct EventsRequest {
-    wanted: Selection,
+    selection: Selection,
     is_stream: bool,
     /// The first index to read. It takes precedence over the position of `cursor`.
     from: Option<Index>,
     cursor: Option<Bookmark>,
     is_linearizable: bool,
     /// Until when an empty page waits for an event.
-    deadline: Instant,
+    wait_deadline: Instant,
     timeout: Duration,
 }
 
@@ -54,7 +54,7 @@ impl EventsRequest {
             request.headers().get(ACCEPT).is_some_and(|value| value == "text/event-stream");
         let is_stream = query.flag("stream", accepts_stream)?;
         let cursor = query.parse("cursor")?;
-        let (reading, timeout) = read_query(config, query)?;
+        let (reading, timeout) = parse_read_query(config, query)?;
         if is_stream && query.get("limit").is_some() {
             let why = "a stream has no end, so it takes no `limit`";
             return Err(Problem::bad_request("Bad query").detail(why));
@@ -62,32 +62,35 @@ impl EventsRequest {
         let limit = reading.limit.try_into().ok().filter(|_| !is_stream).unwrap_or(usize::MAX);
         let from = first_event_id(request)?.map(|index| Index::new(index).max(Index::FIRST));
         Ok(Self {
-            wanted: Selection { names, limit, has_values: query.flag("values", true)? },
+            selection: Selection { names, limit, has_values: query.flag("values", true)? },
             is_stream,
             from,
             cursor,
             is_linearizable: reading.linearizable,
-            deadline: Instant::now()
+            wait_deadline: Instant::now()
                 + Duration::from_millis(millis_option(query, "wait_ms")?.unwrap_or(0))
-                    .min(WAIT_MAX),
+                    .min(EVENT_WAIT_MAX),
             timeout,
         })
     }
 
     /// Returns how much longer a page may wait for an event.
-    fn wait(&self) -> Duration {
-        self.deadline - Instant::now()
+    fn remaining_wait(&self) -> Duration {
+        self.wait_deadline - Instant::now()
     }
 
     /// Returns the path and query that forward this request to a learner. The query is built anew,
     /// so that the learner cannot read other names from it than those that were authorized.
-    fn path(&self, query: Query<'_>) -> String {
+    fn forwarding_path(&self, query: Query<'_>) -> String {
         let kept = ["key", "prefix", "limit", "values", "consistency", "timeout_ms", "pretty"];
         let option = |name| {
             Some(format!("&{name}={}", percent_encode(&query.bytes(name)?, NON_ALPHANUMERIC)))
         };
-        let mut path =
-            format!("/events?stream={}&wait_ms={}", self.is_stream, self.wait().as_millis());
+        let mut path = format!(
+            "/events?stream={}&wait_ms={}",
+            self.is_stream,
+            self.remaining_wait().as_millis()
+        );
         path.extend(kept.into_iter().filter_map(option));
         path.extend(self.from.map(|from| format!("&from={from}")));
         path.extend(self.cursor.map(|cursor| format!("&cursor={cursor}")));
@@ -100,20 +103,20 @@ impl ListService {
     /// is ready. Otherwise the request is forwarded to another learner.
     pub(crate) async fn events(&self, scope: &Scope, request: &Request<Incoming>) -> HttpResult {
         let params = EventsRequest::of(&self.settings.config(), scope, request)?;
-        if let Some((name, local)) = self.local_values()
+        if let Some((name, local)) = self.local_learner_service()
             && let Ok(response) = local.serve_events(&params, params.timeout.min(HEDGE)).await
         {
-            return Ok(served_by(name, response));
+            return Ok(with_served_by_header(name, response));
         }
-        let path = params.path(Query::of(request.uri()));
+        let path = params.forwarding_path(Query::of(request.uri()));
         if params.is_stream {
             return self.forward_stream(&path, params.timeout).await;
         }
         let is_linearizable = params.is_linearizable;
-        let timeout = params.timeout + params.wait();
+        let timeout = params.timeout + params.remaining_wait();
         let (learner, response) =
             self.learners.forward(UseHttp::default(), &path, is_linearizable, timeout).await?;
-        Ok(served_by(self.settings.name_of(learner.node()), response))
+        Ok(with_served_by_header(self.settings.name_of(learner.node()), response))
     }
 }
 
@@ -128,7 +131,12 @@ impl ValuesService {
     /// values within `catch_up_timeout`.
     async fn serve_events(&self, params: &EventsRequest, catch_up_timeout: Duration) -> HttpResult {
         if !params.is_stream {
-            return self.page(params, self.start_position(params, catch_up_timeout).await?).await;
+            return self
+                .respond_with_event_page(
+                    params,
+                    self.start_position(params, catch_up_timeout).await?,
+                )
+                .await;
         }
         let has_start = params.from.is_some() || params.cursor.is_some();
         let from = if has_start {
@@ -136,7 +144,7 @@ impl ValuesService {
         } else {
             None
         };
-        self.stream(from, Some(params.wanted.clone())).await
+        self.open_value_stream(from, Some(params.selection.clone())).await
     }
 
     /// Returns the position in the list at which the reader starts. If a restore from a backup has
@@ -160,14 +168,15 @@ impl ValuesService {
             // whose values are deleted and cannot be verified.
             Some(cursor) if params.from.is_some() && cursor.next <= oldest => {}
             Some(cursor) => {
-                self.verify_cursor(cursor, Bookmark { next: end, ..start }, params).await?;
+                self.verify_cursor_after_restore(cursor, Bookmark { next: end, ..start }, params)
+                    .await?;
             }
             None => {}
         }
         start.last = match params.cursor.filter(|_| params.from.is_none()) {
             Some(cursor) => cursor.last,
             // Ignore errors: the reader may start here because the previous value is damaged.
-            None => self.digest_before(start, params.timeout).await.unwrap_or(0),
+            None => self.digest_of_previous_value(start, params.timeout).await.unwrap_or(0),
         };
         let gap =
             self.learner.gap_around(next).filter(|gap| params.from.is_none() || gap.from == next);
@@ -177,14 +186,15 @@ impl ValuesService {
     /// Verifies a `cursor` from before a restore of the list. Fails with 410 unless the list still
     /// contains the last value that the cursor's reader has seen. `end` is the position after the
     /// list's newest value.
-    async fn verify_cursor(
+    async fn verify_cursor_after_restore(
         &self,
         cursor: Bookmark,
         end: Bookmark,
         params: &EventsRequest,
     ) -> Result<(), Problem> {
-        let last =
-            self.digest_before(Bookmark { next: cursor.next, ..end }, params.timeout).await?;
+        let last = self
+            .digest_of_previous_value(Bookmark { next: cursor.next, ..end }, params.timeout)
+            .await?;
         let detail = match last {
             _ if last == cursor.last && cursor.next <= end.next => return Ok(()),
             0 if cursor.next <= end.next => {
@@ -200,7 +210,11 @@ impl ValuesService {
 
     /// Returns the digest of the last value before `start`, or 0 if the list does not have that
     /// value.
-    async fn digest_before(&self, start: Bookmark, timeout: Duration) -> Result<u64, Problem> {
+    async fn digest_of_previous_value(
+        &self,
+        start: Bookmark,
+        timeout: Duration,
+    ) -> Result<u64, Problem> {
         let before = start.next.previous();
         let last = self.learner.gap_around(before).map_or(before, |gap| gap.from.previous());
         if last < *self.learner.serving()?.oldest.borrow() {
@@ -213,14 +227,18 @@ impl ValuesService {
             Selection { names: KeyRange::One(Bytes::new()), limit: 1, has_values: false };
         let mut text = Text::event_page(no_names, &plan, start);
         drop(plan);
-        self.first_piece(&mut text, timeout).await?;
+        self.produce_first_piece(&mut text, timeout).await?;
         Ok(text.bookmark().unwrap_or(start).last)
     }
 
     /// Responds with the next page of events. At the end of the list, waits for an event until the
     /// request's deadline.
-    async fn page(&self, params: &EventsRequest, mut start: Bookmark) -> HttpResult {
-        let deadline = params.deadline;
+    async fn respond_with_event_page(
+        &self,
+        params: &EventsRequest,
+        mut start: Bookmark,
+    ) -> HttpResult {
+        let deadline = params.wait_deadline;
         let closing = &self.streams.closing;
         let mut delivered = self.learner.serving()?.delivered.clone();
         let mut needs_quorum = false;
@@ -231,21 +249,21 @@ impl ValuesService {
                 .plan(next, params.timeout)
                 .await
                 .map_err(|error| self.read_error(error))?;
-            let mut text = Text::event_page(params.wanted.clone(), &plan, start);
+            let mut text = Text::event_page(params.selection.clone(), &plan, start);
             let last = plan.delivered;
             drop(plan);
-            let (caller, first) = self.first_piece(&mut text, params.timeout).await?;
+            let (caller, first) = self.produce_first_piece(&mut text, params.timeout).await?;
             start = text.bookmark().unwrap_or(start);
             let must_respond = Instant::now() >= deadline || closing.is_cancelled();
             if must_respond || text.found() != Some(0) || start.next <= last {
-                return Ok(self.respond_from(caller, first, text));
+                return Ok(self.respond_starting_with_piece(caller, first, text));
             }
             drop((caller, first));
-            sleep(BATCH_DELAY).await;
+            sleep(PAUSE_AFTER_NO_MATCH).await;
             let grown = async { delivered.wait_for(|index| *index >= start.next).await.is_ok() };
             // An idle list looks the same as a learner that is cut off. So after a quiet period,
             // the next read confirms the end of the list with a quorum.
-            let quiet = sleep_until(deadline.min(Instant::now() + CONFIRM_INTERVAL));
+            let quiet = sleep_until(deadline.min(Instant::now() + IDLE_QUORUM_CHECK_INTERVAL));
             needs_quorum = tokio::select! {
                 has_grown = grown => !has_grown,
                 () = closing.cancelled() => false,

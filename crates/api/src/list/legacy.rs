@@ -9,7 +9,7 @@ use serde_json::json;
 use serde_json::value::RawValue;
 
 use super::ListService;
-use crate::request::{json_body, missing_information, parse_object};
+use crate::request::{missing_field_error, parse_object, read_json_body};
 use crate::response::HttpResult;
 
 #[derive(Deserialize)]
@@ -33,19 +33,19 @@ impl ListService {
     /// Handles `POST /notify`: validates the fields, and does nothing else. Learners notify
     /// gateways over links.
     pub(crate) async fn notify(&self, request: &mut Request<Incoming>) -> HttpResult {
-        let body = json_body(&self.settings.config(), request).await?;
+        let body = read_json_body(&self.settings.config(), request).await?;
         let fields: NotifyBody<'_> = parse_object(&body)?;
-        fields.learner_id.ok_or_else(|| missing_information("learner_id"))?;
-        fields.proposal_number.ok_or_else(|| missing_information("proposal_number"))?;
-        fields.value.ok_or_else(|| missing_information("value"))?;
-        fields.learned_at.ok_or_else(|| missing_information("learned_at"))?;
+        fields.learner_id.ok_or_else(|| missing_field_error("learner_id"))?;
+        fields.proposal_number.ok_or_else(|| missing_field_error("proposal_number"))?;
+        fields.value.ok_or_else(|| missing_field_error("value"))?;
+        fields.learned_at.ok_or_else(|| missing_field_error("learned_at"))?;
         Ok(json_response(StatusCode::OK, &json!({ "status": "acknowledged" })))
     }
 
     /// Handles `POST /heartbeat`: validates the fields, and does nothing else. A leader sends its
     /// heartbeats to the acceptors, over links.
     pub(crate) async fn heartbeat(&self, request: &mut Request<Incoming>) -> HttpResult {
-        let body: Bytes = json_body(&self.settings.config(), request).await?;
+        let body: Bytes = read_json_body(&self.settings.config(), request).await?;
         let _checked: HeartbeatBody = parse_object(&body)?;
         Ok(json_response(StatusCode::OK, &json!({ "status": "acknowledged" })))
     }

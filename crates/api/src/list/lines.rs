@@ -52,25 +52,25 @@ const LINE_OVERHEAD_BYTES: usize = 1 << 10;
 
 /// How many lines of one request are polled concurrently. A line that must query a learner, or
 /// finds a queue full, then does not delay the next line.
-const LINES_POLLED_MAX: usize = 16;
+const LINES_POLLED_AT_ONCE_MAX: usize = 16;
 
 /// How long the reader waits for more of the body. An empty line keeps a stream alive.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+const BODY_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The pause before a line that found a queue full is submitted again.
-const QUEUE_FULL_PAUSE: Duration = Duration::from_millis(20);
+const QUEUE_FULL_RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// How long the reader discards the rest of the body after the stream has failed.
-const DISCARD_TIMEOUT: Duration = Duration::from_millis(500);
+const BODY_DISCARD_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Responses that are ready are sent together, in chunks of about this size.
-const CHUNK_BYTES: usize = 16 << 10;
+const RESPONSE_CHUNK_BYTES: usize = 16 << 10;
 
 /// The maximum number of response chunks that are queued for the connection.
-const CHUNKS_WAITING_MAX: usize = 4;
+const QUEUED_CHUNKS_MAX: usize = 4;
 
 /// A future that waits for the outcome of one line, and returns the response line.
-type Reply = Pin<Box<dyn Future<Output = LineResponse> + Send>>;
+type LineReplyFuture = Pin<Box<dyn Future<Output = LineResponse> + Send>>;
 
 /// The response to one line.
 struct LineResponse {
@@ -82,7 +82,7 @@ struct LineResponse {
 
 /// The JSON response to a line whose value was accepted.
 #[derive(Serialize)]
-struct LineBody<'a> {
+struct LineSuccessBody<'a> {
     line: u64,
     #[serde(flatten)]
     written: &'a WriteResponse,
@@ -96,43 +96,44 @@ enum StopReason {
     Failed(Problem),
 }
 
-/// Reads the lines of the body, submits their values to the gateway, and queues a `Reply` for each.
+/// Reads the lines of the body, submits their values to the gateway, and queues a `LineReplyFuture`
+/// for each.
 struct Reader {
     service: Arc<ListService>,
     caller: Admission,
     body: Incoming,
     splitter: Splitter,
     /// The number of the first line that has not been submitted or rejected yet.
-    next_line: u64,
+    next_line_number: u64,
     /// The longest value, in bytes, as configured when the request began.
     value_bytes_max: usize,
     /// The request's `Idempotency-Key`. Each line derives its own key from it.
-    key: Option<Vec<u8>>,
-    wait: bool,
+    idempotency_key: Option<Vec<u8>>,
+    waits_for_outcome: bool,
     timeout_ms: Option<u64>,
     /// Has one permit for each line whose response is not sent yet.
-    permits: Arc<Semaphore>,
+    in_flight_line_permits: Arc<Semaphore>,
     /// This request's memory budget for values whose outcome is still unknown. These values also
     /// count against [`Budgets::lines`], which all requests share.
-    budget: Arc<MemoryBudget>,
-    replies: mpsc::Sender<Reply>,
+    request_memory_budget: Arc<MemoryBudget>,
+    replies: mpsc::Sender<LineReplyFuture>,
     /// Cancelled when the node stops or the body breaks off. Lines then stop retrying.
-    ending: CancellationToken,
+    stop_retrying: CancellationToken,
 }
 
 /// Writes the responses in the order of their lines.
 struct Writer {
-    replies: Replies,
+    replies: OrderedReplies,
     output: BodySender,
 }
 
 /// Polls the replies of several lines concurrently, and yields their results in line order.
-struct Replies {
-    queue: mpsc::Receiver<Reply>,
+struct OrderedReplies {
+    queue: mpsc::Receiver<LineReplyFuture>,
     /// The replies that were taken from `queue`, oldest first.
     in_progress: VecDeque<ReplyState>,
     /// How many of the replies in `in_progress` are still pending.
-    pending: usize,
+    pending_count: usize,
     /// Whether `queue` is closed and empty.
     is_queue_closed: bool,
 }
@@ -140,7 +141,7 @@ struct Replies {
 /// A reply that was taken from the queue.
 enum ReplyState {
     /// The line's outcome is not known yet.
-    Pending(Reply),
+    Pending(LineReplyFuture),
     /// The response is ready, and waits for earlier lines, or for the caller to read.
     Ready(LineResponse),
 }
@@ -168,21 +169,22 @@ impl ListService {
             body: request.into_body(),
             // A line may end in a carriage return too.
             splitter: Splitter::new(limits.value_bytes + 1),
-            next_line: 1,
+            next_line_number: 1,
             value_bytes_max: limits.value_bytes,
-            key,
-            wait,
+            idempotency_key: key,
+            waits_for_outcome: wait,
             timeout_ms,
-            permits: Arc::new(Semaphore::new(LINES_IN_FLIGHT_MAX)),
-            budget: Arc::new(MemoryBudget::new(limits.request_bytes)),
+            in_flight_line_permits: Arc::new(Semaphore::new(LINES_IN_FLIGHT_MAX)),
+            request_memory_budget: Arc::new(MemoryBudget::new(limits.request_bytes)),
             replies: sender,
-            ending: self.streams.closing.child_token(),
+            stop_retrying: self.streams.closing.child_token(),
         };
         // The server sends `100 Continue` only before the response begins. So if the caller expects
         // it, read from the body first.
-        let first = if expects_continue { reader.chunk().await? } else { Some(Bytes::new()) };
-        let (output, disconnected, body) = Body::channel(CHUNKS_WAITING_MAX);
-        let writer = Writer { replies: Replies::new(replies), output };
+        let first =
+            if expects_continue { reader.next_body_chunk().await? } else { Some(Bytes::new()) };
+        let (output, disconnected, body) = Body::channel(QUEUED_CHUNKS_MAX);
+        let writer = Writer { replies: OrderedReplies::new(replies), output };
         let writer = async move { disconnected.run_until_cancelled_owned(writer.run()).await };
         self.streams.tracker.spawn(async move { tokio::join!(reader.run(first), writer) });
         let mut response = Response::new(body);
@@ -192,7 +194,7 @@ impl ListService {
 
     /// Waits for the outcome of a line. While a queue is full, submits the line again until the
     /// write's timeout, because a long stream should be slowed down and not rejected in parts.
-    async fn settle_line(
+    async fn await_outcome_with_retries(
         &self,
         mut submitted: Result<Submitted, CallError>,
         pass: Option<Pass>,
@@ -205,7 +207,7 @@ impl ListService {
             if !settled.as_ref().is_err_and(CallError::is_queue_full) || ending.is_cancelled() {
                 return settled;
             }
-            sleep(QUEUE_FULL_PAUSE).await;
+            sleep(QUEUE_FULL_RETRY_PAUSE).await;
             let left = until.saturating_duration_since(Instant::now());
             if left.is_zero() {
                 return settled;
@@ -224,18 +226,18 @@ impl Reader {
     async fn run(mut self, first: Option<Bytes>) {
         let closing = self.service.streams.closing.clone();
         // There is no `await` between submitting a line, queueing its reply and advancing
-        // `next_line`. So cancellation never loses a line or reports it twice.
+        // `next_line_number`. So cancellation never loses a line or reports it twice.
         let ended = closing.run_until_cancelled(self.submit_all(first)).await;
         let problem = match ended {
             Some(Ok(()) | Err(StopReason::Disconnected)) => return,
             Some(Err(StopReason::Failed(problem))) => {
-                self.ending.cancel();
+                self.stop_retrying.cancel();
                 problem
             }
             None => stopping(),
         };
-        let number = self.next_line;
-        let hint = if self.key.is_some() {
+        let number = self.next_line_number;
+        let hint = if self.idempotency_key.is_some() {
             // Each line's idempotency key is derived from its line number.
             format!(
                 "nothing from line {number} on was taken: send all lines again under the same key, \
@@ -252,7 +254,7 @@ impl Reader {
         drop(replies);
         // Drain the body. Otherwise a caller that is still sending loses its connection before it
         // has read the responses.
-        drop(timeout(DISCARD_TIMEOUT, discard(&mut body, DISCARD_BYTES_MAX)).await);
+        drop(timeout(BODY_DISCARD_TIMEOUT, discard(&mut body, DISCARD_BYTES_MAX)).await);
     }
 
     async fn submit_all(&mut self, first: Option<Bytes>) -> Result<(), StopReason> {
@@ -260,21 +262,21 @@ impl Reader {
         while let Some(mut chunk) = next {
             while let Some(line) = self.splitter.next(&mut chunk) {
                 self.submit_line(&line).await?;
-                self.next_line = line.number + 1;
+                self.next_line_number = line.number + 1;
             }
-            next = self.chunk().await.map_err(StopReason::Failed)?;
+            next = self.next_body_chunk().await.map_err(StopReason::Failed)?;
         }
         if let Some(line) = self.splitter.finish() {
             self.submit_line(&line).await?;
-            self.next_line = line.number + 1;
+            self.next_line_number = line.number + 1;
         }
         Ok(())
     }
 
     /// Returns the next bytes of the body, or `None` at its end.
-    async fn chunk(&mut self) -> Result<Option<Bytes>, Problem> {
+    async fn next_body_chunk(&mut self) -> Result<Option<Bytes>, Problem> {
         loop {
-            let frame = timeout(IDLE_TIMEOUT, self.body.frame());
+            let frame = timeout(BODY_IDLE_TIMEOUT, self.body.frame());
             match frame.await.map_err(|_| idle_timeout_error())? {
                 None => return Ok(None),
                 Some(Ok(frame)) => {
@@ -290,12 +292,16 @@ impl Reader {
     /// Submits one line as soon as it has its permits, and queues its reply. An invalid line gets
     /// an error response, and an empty line gets no response.
     async fn submit_line(&mut self, line: &Line) -> Result<(), StopReason> {
-        let value = value_of(line, self.value_bytes_max).transpose();
+        let value = parse_line_value(line, self.value_bytes_max).transpose();
         let Some(value) = value else { return Ok(()) };
         // Take this permit before any memory. A caller that does not read its responses then waits
         // here, and holds no memory that others need.
-        let permit =
-            self.permits.clone().acquire_owned().await.map_err(|_| StopReason::Disconnected)?;
+        let permit = self
+            .in_flight_line_permits
+            .clone()
+            .acquire_owned()
+            .await
+            .map_err(|_| StopReason::Disconnected)?;
         let value = match value {
             Ok(value) => value,
             Err(problem) => {
@@ -305,27 +311,28 @@ impl Reader {
                 return self.replies.send(reply).await.map_err(|_| StopReason::Disconnected);
             }
         };
-        let request_memory = self.budget.take_owned(value.len()).await;
-        let shared_memory =
-            shared_permit(value.len() + LINE_OVERHEAD_BYTES).await.map_err(StopReason::Failed)?;
+        let request_memory = self.request_memory_budget.take_owned(value.len()).await;
+        let shared_memory = acquire_shared_line_memory(value.len() + LINE_OVERHEAD_BYTES)
+            .await
+            .map_err(StopReason::Failed)?;
         let queue_slot = self.replies.reserve().await.map_err(|_| StopReason::Disconnected)?;
         let write = Write {
             values: vec![value],
-            key: self.key.as_ref().map(|key| key_of_line(key, line.number)),
-            wait: self.wait,
+            key: self.idempotency_key.as_ref().map(|key| idempotency_key_of_line(key, line.number)),
+            wait: self.waits_for_outcome,
             timeout_ms: self.timeout_ms,
-            is_list: false,
+            has_values_array: false,
         };
         let pass = self.service.list.permissions(&self.caller).pass();
         let submitted = self.service.submit(pass, write.clone()).await;
         let memory = (request_memory, shared_memory);
-        queue_slot.send(self.reply(line.number, submitted, pass, write, permit, memory));
+        queue_slot.send(self.reply_future(line.number, submitted, pass, write, permit, memory));
         Ok(())
     }
 
     /// Returns the future for the response to a submitted line. The future holds `memory` until the
     /// outcome is known.
-    fn reply(
+    fn reply_future(
         &self,
         number: u64,
         submitted: Result<Submitted, CallError>,
@@ -333,11 +340,11 @@ impl Reader {
         write: Write,
         permit: OwnedSemaphorePermit,
         memory: (OwnedPermit, Permit),
-    ) -> Reply {
+    ) -> LineReplyFuture {
         let service = self.service.clone();
-        let ending = self.ending.clone();
+        let ending = self.stop_retrying.clone();
         Box::pin(async move {
-            let settled = service.settle_line(submitted, pass, write, &ending).await;
+            let settled = service.await_outcome_with_retries(submitted, pass, write, &ending).await;
             drop(memory);
             let text = match settled {
                 Ok(settled) => {
@@ -351,8 +358,8 @@ impl Reader {
 }
 
 /// Waits for a permit of the budget that the lines of all requests share.
-async fn shared_permit(bytes: usize) -> Result<Permit, Problem> {
-    timeout(IDLE_TIMEOUT, Budgets::of_process().lines.take(bytes)).await.map_err(|_| {
+async fn acquire_shared_line_memory(bytes: usize) -> Result<Permit, Problem> {
+    timeout(BODY_IDLE_TIMEOUT, Budgets::of_process().lines.take(bytes)).await.map_err(|_| {
         Problem::too_many_requests("Too many lines in flight", RETRY)
             .detail("other requests are using all the memory that is reserved for lines")
     })
@@ -366,7 +373,7 @@ impl Writer {
         loop {
             let response = tokio::select! {
                 biased;
-                response = self.replies.next(), if text.len() < CHUNK_BYTES => response,
+                response = self.replies.next(), if text.len() < RESPONSE_CHUNK_BYTES => response,
                 // Send the responses that are ready before waiting for the next one.
                 () = std::future::ready(()), if !text.is_empty() => {
                     if !self.send(std::mem::take(&mut text)).await {
@@ -397,9 +404,9 @@ impl Writer {
     }
 }
 
-impl Replies {
-    fn new(queue: mpsc::Receiver<Reply>) -> Self {
-        Self { queue, in_progress: VecDeque::new(), pending: 0, is_queue_closed: false }
+impl OrderedReplies {
+    fn new(queue: mpsc::Receiver<LineReplyFuture>) -> Self {
+        Self { queue, in_progress: VecDeque::new(), pending_count: 0, is_queue_closed: false }
     }
 
     /// Returns the response to the next line, or `None` after the last. This is cancel-safe.
@@ -429,29 +436,29 @@ impl Replies {
         }
     }
 
-    /// Takes replies from the queue until [`LINES_POLLED_MAX`] are pending, and polls them.
+    /// Takes replies from the queue until [`LINES_POLLED_AT_ONCE_MAX`] are pending, and polls them.
     fn poll_all(&mut self, cx: &mut Context<'_>) {
         loop {
-            while self.pending < LINES_POLLED_MAX && !self.is_queue_closed {
+            while self.pending_count < LINES_POLLED_AT_ONCE_MAX && !self.is_queue_closed {
                 match self.queue.poll_recv(cx) {
                     Poll::Ready(Some(reply)) => {
                         self.in_progress.push_back(ReplyState::Pending(reply));
-                        self.pending += 1;
+                        self.pending_count += 1;
                     }
                     Poll::Ready(None) => self.is_queue_closed = true,
                     Poll::Pending => break,
                 }
             }
-            let before = self.pending;
+            let before = self.pending_count;
             for in_progress in &mut self.in_progress {
                 if let ReplyState::Pending(reply) = in_progress
                     && let Poll::Ready(response) = reply.as_mut().poll(cx)
                 {
                     *in_progress = ReplyState::Ready(response);
-                    self.pending -= 1;
+                    self.pending_count -= 1;
                 }
             }
-            if self.pending == before {
+            if self.pending_count == before {
                 return;
             }
         }
@@ -460,7 +467,7 @@ impl Replies {
 
 /// Returns the response line for a value that was accepted.
 fn success_line(line: u64, written: &WriteResponse) -> Vec<u8> {
-    let mut text = with_ok(true, &LineBody { line, written });
+    let mut text = with_ok(true, &LineSuccessBody { line, written });
     text.push(b'\n');
     text
 }
@@ -472,15 +479,15 @@ fn error_line(line: u64, problem: Problem) -> Vec<u8> {
     text
 }
 
-/// Returns the error for a body that has sent nothing for [`IDLE_TIMEOUT`].
+/// Returns the error for a body that has sent nothing for [`BODY_IDLE_TIMEOUT`].
 fn idle_timeout_error() -> Problem {
-    Problem::request_timeout(IDLE_TIMEOUT)
-        .detail(format!("nothing arrived for {} ms", IDLE_TIMEOUT.as_millis()))
+    Problem::request_timeout(BODY_IDLE_TIMEOUT)
+        .detail(format!("nothing arrived for {} ms", BODY_IDLE_TIMEOUT.as_millis()))
 }
 
 /// Derives the idempotency key of a line from the key of its request. A repeated request gets the
 /// same keys, and a single write may use such a key too.
-fn key_of_line(key: &[u8], number: u64) -> IdempotencyKey {
+fn idempotency_key_of_line(key: &[u8], number: u64) -> IdempotencyKey {
     IdempotencyKey::of(&[key, b"/", number.to_string().as_bytes()].concat())
 }
 
@@ -488,7 +495,7 @@ fn key_of_line(key: &[u8], number: u64) -> IdempotencyKey {
 ///
 /// # Errors
 /// 400 that names line and column, 413 over the limit of a value.
-fn value_of(line: &Line, bytes_max: usize) -> Result<Option<Bytes>, Problem> {
+fn parse_line_value(line: &Line, bytes_max: usize) -> Result<Option<Bytes>, Problem> {
     let number = line.number;
     let too_long = |bytes: u64| {
         let limit = u64::try_from(bytes_max).unwrap_or(u64::MAX);
@@ -530,7 +537,7 @@ mod tests {
     }
 
     fn refusal(text: &[u8]) -> String {
-        let problem = value_of(&line(text), 16).unwrap_err();
+        let problem = parse_line_value(&line(text), 16).unwrap_err();
         String::from_utf8(error_line(7, problem)).unwrap()
     }
 
@@ -543,10 +550,10 @@ mod tests {
             ("[1, 2]", "[1, 2]"),
             ("\"0123456789abcd\"\r", "\"0123456789abcd\""),
         ] {
-            assert_eq!(value_of(&line(text.as_bytes()), 16).unwrap().unwrap(), value);
+            assert_eq!(parse_line_value(&line(text.as_bytes()), 16).unwrap().unwrap(), value);
         }
         for empty in ["", " \t\r"] {
-            assert_eq!(value_of(&line(empty.as_bytes()), 16).unwrap(), None);
+            assert_eq!(parse_line_value(&line(empty.as_bytes()), 16).unwrap(), None);
         }
     }
 
@@ -571,12 +578,17 @@ mod tests {
         let detail = r#""detail":"line 7 has 17 bytes; limits.value_bytes allows 16""#;
         assert!(refusal(b"\"0123456789abcde\"").contains(detail));
         let skipped = Line { number: 7, text: Text::TooLong { bytes: 17 } };
-        assert!(value_of(&skipped, 16).unwrap_err().to_string().starts_with("413 line 7 has 17"));
+        assert!(
+            parse_line_value(&skipped, 16)
+                .unwrap_err()
+                .to_string()
+                .starts_with("413 line 7 has 17")
+        );
     }
 
     #[test]
     fn every_line_has_a_key_of_its_own_that_a_single_write_can_use() {
-        assert_eq!(key_of_line(b"order", 12), IdempotencyKey::of(b"order/12"));
+        assert_eq!(idempotency_key_of_line(b"order", 12), IdempotencyKey::of(b"order/12"));
     }
 
     fn response(text: &str) -> LineResponse {
@@ -585,16 +597,17 @@ mod tests {
 
     #[tokio::test]
     async fn responses_keep_line_order_and_ready_ones_share_a_chunk() {
-        let (sender, replies) = mpsc::channel::<Reply>(8);
-        let (output, _, mut body) = Body::channel(CHUNKS_WAITING_MAX);
+        let (sender, replies) = mpsc::channel::<LineReplyFuture>(8);
+        let (output, _, mut body) = Body::channel(QUEUED_CHUNKS_MAX);
         let (late, waits) = tokio::sync::oneshot::channel::<LineResponse>();
-        let ready = |text: &str| -> Reply { Box::pin(std::future::ready(response(text))) };
+        let ready =
+            |text: &str| -> LineReplyFuture { Box::pin(std::future::ready(response(text))) };
         sender.send(ready("1\n")).await.unwrap();
         sender.send(ready("2\n")).await.unwrap();
         sender.send(Box::pin(async { waits.await.unwrap() })).await.unwrap();
         sender.send(ready("4\n")).await.unwrap();
         drop(sender);
-        let writer = tokio::spawn(Writer { replies: Replies::new(replies), output }.run());
+        let writer = tokio::spawn(Writer { replies: OrderedReplies::new(replies), output }.run());
         let mut chunk = async || body.frame().await.map(|it| it.unwrap().into_data().unwrap());
         assert_eq!(chunk().await.unwrap(), "1\n2\n");
         assert!(late.send(response("3\n")).is_ok());
@@ -605,10 +618,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_slow_line_does_not_block_later_lines() {
-        let (sender, replies) = mpsc::channel::<Reply>(LINES_POLLED_MAX + 1);
-        let (output, _, mut body) = Body::channel(CHUNKS_WAITING_MAX);
-        let begun = Arc::new(tokio::sync::Barrier::new(LINES_POLLED_MAX));
-        for _ in 0..LINES_POLLED_MAX {
+        let (sender, replies) = mpsc::channel::<LineReplyFuture>(LINES_POLLED_AT_ONCE_MAX + 1);
+        let (output, _, mut body) = Body::channel(QUEUED_CHUNKS_MAX);
+        let begun = Arc::new(tokio::sync::Barrier::new(LINES_POLLED_AT_ONCE_MAX));
+        for _ in 0..LINES_POLLED_AT_ONCE_MAX {
             let begun = begun.clone();
             let reply = async move {
                 // No reply completes before all replies have been polled.
@@ -618,22 +631,22 @@ mod tests {
             sender.send(Box::pin(reply)).await.unwrap();
         }
         drop(sender);
-        let writer = tokio::spawn(Writer { replies: Replies::new(replies), output }.run());
+        let writer = tokio::spawn(Writer { replies: OrderedReplies::new(replies), output }.run());
         let mut text = Vec::new();
         while let Some(frame) = body.frame().await {
             text.extend_from_slice(&frame.unwrap().into_data().unwrap());
         }
-        assert_eq!(text, [b'x'; LINES_POLLED_MAX]);
+        assert_eq!(text, [b'x'; LINES_POLLED_AT_ONCE_MAX]);
         writer.await.unwrap();
     }
     #[tokio::test]
     async fn lines_complete_even_if_the_caller_reads_no_responses() {
-        let (sender, replies) = mpsc::channel::<Reply>(LINES_IN_FLIGHT_MAX);
+        let (sender, replies) = mpsc::channel::<LineReplyFuture>(LINES_IN_FLIGHT_MAX);
         let (output, _, mut body) = Body::channel(1);
         let permits = Arc::new(Semaphore::new(LINES_IN_FLIGHT_MAX));
         let (memory, is_free) = mpsc::channel::<()>(1);
         // Each response fills a chunk, so that the writer blocks on the caller after the first few.
-        let text = "x".repeat(CHUNK_BYTES);
+        let text = "x".repeat(RESPONSE_CHUNK_BYTES);
         for _ in 0..LINES_IN_FLIGHT_MAX {
             let permit = permits.clone().acquire_owned().await.unwrap();
             let (memory, text) = (memory.clone(), text.clone());
@@ -645,7 +658,7 @@ mod tests {
             sender.send(Box::pin(reply)).await.unwrap();
         }
         drop((sender, memory));
-        let writer = tokio::spawn(Writer { replies: Replies::new(replies), output }.run());
+        let writer = tokio::spawn(Writer { replies: OrderedReplies::new(replies), output }.run());
         let mut is_free = is_free;
         timeout(Duration::from_secs(10), is_free.recv()).await.expect("all lines are finished");
         assert!(permits.available_permits() < 8, "answers that are not sent keep their permits");

@@ -18,12 +18,12 @@ use paxosd_node::client::{LearnerClient, ListClient, LocalLearner};
 use paxosd_node::proposer::ProposerHandle;
 use paxosd_node::{Settings, Streams};
 
-pub(super) use self::permissions::guard_events;
+pub(super) use self::permissions::recheck_permissions_while_sending;
 pub(super) use self::responses::ResponseBody;
-pub(super) use self::values::{ValueBody, raw_json, read_query};
+pub(super) use self::values::{ValueBody, parse_read_query, raw_json};
 pub use self::write::Write;
 pub(super) use self::write::{
-    KEY_HEADER, check_value, check_values, idempotency_key_text, render_values,
+    IDEMPOTENCY_KEY_HEADER, check_value, check_values, idempotency_key_text, render_values,
 };
 
 /// Serves the list on a node with a gateway: writes, their outcomes, and forwarded reads.

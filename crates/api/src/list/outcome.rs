@@ -10,15 +10,15 @@ use serde_json::json;
 
 use super::{ListService, ValuesService};
 use crate::request::parse_request_id;
-use crate::response::{Fields, HttpResult};
+use crate::response::{HttpResult, RawJsonFields};
 
 impl ListService {
     /// Handles `GET /requests/{id}` on a node with a gateway. The gateway cancels a write that is
     /// no longer being retried, so that the reported outcome is final.
-    pub(crate) async fn request(&self, id: &str) -> HttpResult {
+    pub(crate) async fn request_outcome(&self, id: &str) -> HttpResult {
         let id = parse_request_id(id)?;
         let (outcome, chosen) = self.list.outcome(id).await?;
-        let fields = describe(outcome, chosen).with("request_id", &id.to_string());
+        let fields = outcome_fields(outcome, chosen).with("request_id", &id.to_string());
         Ok(json_response(StatusCode::OK, &fields))
     }
 }
@@ -30,7 +30,7 @@ impl ValuesService {
         let command = parse_request_id(id)?;
         let verdict = self.learner.verdict(command).await?;
         let verdict = verdict.ok_or_else(|| Problem::not_found(&format!("request {id}")))?;
-        let mut body = describe(verdict.outcome, verdict.chosen);
+        let mut body = outcome_fields(verdict.outcome, verdict.chosen);
         if let Some(target) = verdict.cancel {
             body = body.with("cancel", &target.to_string());
         }
@@ -40,8 +40,8 @@ impl ValuesService {
 
 /// Returns the JSON fields that describe `outcome`. If the request was applied, `chosen` adds its
 /// slot and the ballot at which it was chosen.
-fn describe(outcome: Outcome, chosen: Option<(Slot, Ballot)>) -> Fields {
-    let state = Fields::of(json!({ "state": outcome.state() }));
+fn outcome_fields(outcome: Outcome, chosen: Option<(Slot, Ballot)>) -> RawJsonFields {
+    let state = RawJsonFields::of(json!({ "state": outcome.state() }));
     let applied = match (outcome.indices(), outcome.revision()) {
         (Some((first, last)), _) => state
             .with("index", &first.get())
@@ -74,7 +74,7 @@ mod tests {
             (Outcome::Pending, None),
             (Outcome::Unknown, None),
         ] {
-            let text = serde_json::to_string(&describe(outcome, chosen)).unwrap();
+            let text = serde_json::to_string(&outcome_fields(outcome, chosen)).unwrap();
             let read: Described = serde_json::from_str(&text).unwrap();
             assert_eq!((read.outcome(), read.chosen()), (outcome, chosen), "{text}");
         }
@@ -91,7 +91,7 @@ mod tests {
                 r#"{"first_index":3,"index":3,"last_index":5,"state":"applied"}"#,
             ),
         ] {
-            assert_eq!(serde_json::to_string(&describe(outcome, None)).unwrap(), text);
+            assert_eq!(serde_json::to_string(&outcome_fields(outcome, None)).unwrap(), text);
         }
     }
 }

@@ -15,12 +15,12 @@ use paxosd_node::Shared;
 use paxosd_node::client::confirm_users;
 
 use crate::request::is_linearizable;
-use crate::response::{HttpResult, finish_body};
+use crate::response::{HttpResult, abort_body_if_incomplete};
 use crate::revocation;
 
 /// Returns `response`, but lets its data through only while `caller` still has its permissions. A
 /// page is checked once, and a stream before each chunk. Only users from the log are checked.
-pub(crate) async fn guard_events<B>(
+pub(crate) async fn recheck_permissions_while_sending<B>(
     shared: &Arc<Shared>,
     caller: &Admission,
     request: &Request<B>,
@@ -32,7 +32,7 @@ pub(crate) async fn guard_events<B>(
     if response.headers().get(CONTENT_TYPE) == Some(&JSON) {
         // As with keys, a stale read relies on this node's copy of the users.
         if is_linearizable(Query::of(request.uri()))? {
-            confirm(shared, caller).await?;
+            refresh_users_and_recheck(shared, caller).await?;
         }
         return Ok(response);
     }
@@ -43,20 +43,20 @@ pub(crate) async fn guard_events<B>(
     shared.tracker.spawn(disconnected.run_until_cancelled_owned(async move {
         let pass_on = async {
             while let Some(frame) = events.frame().await {
-                confirm(&node, &caller).await.ok()?;
+                refresh_users_and_recheck(&node, &caller).await.ok()?;
                 sender.send(frame.ok()?).await.ok()?;
             }
             Some(())
         };
-        finish_body(pass_on.await.is_some(), sender);
+        abort_body_if_incomplete(pass_on.await.is_some(), sender);
     }));
     Ok(response)
 }
 
 /// Updates this node's copy of the users, and fails if `caller` has lost its permissions.
 /// Concurrent readers share one lookup.
-async fn confirm(shared: &Shared, caller: &Admission) -> Result<(), Problem> {
+async fn refresh_users_and_recheck(shared: &Shared, caller: &Admission) -> Result<(), Problem> {
     confirm_users(shared, None, shared.client_timeout()).await?;
     let is_allowed = shared.access.guard().still_allows(caller);
-    if is_allowed { Ok(()) } else { Err(revocation::problem(&Method::GET)) }
+    if is_allowed { Ok(()) } else { Err(revocation::revoked_call_error(&Method::GET)) }
 }

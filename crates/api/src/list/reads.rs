@@ -10,10 +10,10 @@ use paxosd_node::client::UseHttp;
 
 use super::ListService;
 use crate::request::{is_linearizable, timeout_of};
-use crate::response::{HttpResult, served_by};
+use crate::response::{HttpResult, with_served_by_header};
 
 /// The most values that a read over a link may ask for. Longer reads use HTTP.
-const SHORT_VALUES_MAX: u32 = 16;
+const VALUES_PER_LINK_READ_MAX: u32 = 16;
 
 impl ListService {
     /// Handles `GET /read`. A short read uses the link to a learner if it can, and all others use
@@ -23,12 +23,12 @@ impl ListService {
         let timeout = timeout_of(&self.settings.config(), query)?;
         let mut use_http = UseHttp::default();
         // While authentication is enabled, a learner declines reads over links.
-        if let Some(reading) = short_reading(query)
+        if let Some(reading) = parse_read_if_short(query)
             && !self.list.are_users_enabled()
         {
             match self.learners.read_over_link(reading, timeout).await {
                 Ok((learner, body)) => {
-                    return Ok(served_by(
+                    return Ok(with_served_by_header(
                         self.settings.name_of(learner.node()),
                         json_bytes(StatusCode::OK, body),
                     ));
@@ -43,17 +43,17 @@ impl ListService {
         let is_linearizable = is_linearizable(query).unwrap_or(false);
         let forwarded = self.learners.forward(use_http, &path, is_linearizable, timeout);
         let (learner, response) = Box::pin(forwarded).await?;
-        Ok(served_by(self.settings.name_of(learner.node()), response))
+        Ok(with_served_by_header(self.settings.name_of(learner.node()), response))
     }
 }
 
 /// Returns the read that `query` requests, if the query is valid and the read is short enough for a
 /// link.
-fn short_reading(query: Query<'_>) -> Option<Reading> {
+fn parse_read_if_short(query: Query<'_>) -> Option<Reading> {
     let linearizable = is_linearizable(query).ok()?;
     let limit = query.parse("limit").ok()??;
     let after = Index::new(query.parse("after").ok()?.unwrap_or(0));
     let from = query.parse("from").ok()?.map(Index::new);
     let reading = Reading { linearizable, after, from, limit };
-    (1..=SHORT_VALUES_MAX).contains(&limit).then_some(reading)
+    (1..=VALUES_PER_LINK_READ_MAX).contains(&limit).then_some(reading)
 }

@@ -17,7 +17,7 @@ use paxosd_node::proposer_status;
 use serde::{Deserialize, Serialize};
 
 use super::{ListService, Write};
-use crate::request::{json_body, parse_object, timeout_or_default};
+use crate::request::{parse_object, read_json_body, timeout_or_default};
 use crate::response::HttpResult;
 
 /// The response to a write that did not fail.
@@ -67,8 +67,8 @@ struct ProposeBody<'a> {
 
 impl WriteResponse {
     /// Builds the response. `status` is the text of the `status` field for a delivered write.
-    /// `is_list` adds the first and the last index.
-    pub(super) fn of(settled: Settled, status: &'static str, is_list: bool) -> Self {
+    /// `has_values_array` adds the first and the last index.
+    pub(super) fn of(settled: Settled, status: &'static str, has_values_array: bool) -> Self {
         match settled {
             Settled::Accepted(id) => {
                 Self::Accepted(AcceptedBody { request_id: id.to_string(), status: "accepted" })
@@ -82,8 +82,8 @@ impl WriteResponse {
                     request_id,
                     slot,
                     index: first.get(),
-                    first_index: is_list.then(|| first.get()),
-                    last_index: is_list.then(|| last.get()),
+                    first_index: has_values_array.then(|| first.get()),
+                    last_index: has_values_array.then(|| last.get()),
                 })
             }
         }
@@ -101,7 +101,8 @@ impl ListService {
         if is_ndjson(request.headers()) {
             return Box::pin(self.send_lines(caller, request)).await.map_err(not_applied);
         }
-        let body = json_body(&self.settings.config(), &mut request).await.map_err(not_applied)?;
+        let body =
+            read_json_body(&self.settings.config(), &mut request).await.map_err(not_applied)?;
         let query = Query::of(request.uri());
         let write = Write::parse(&self.settings.config().limits, &body, request.headers(), query)
             .map_err(not_applied)?;
@@ -121,7 +122,8 @@ impl ListService {
         let uri = request.uri().clone();
         let query = Query::of(&uri);
         let forward = query.flag("forward", true).map_err(not_applied)?;
-        let body = json_body(&self.settings.config(), &mut request).await.map_err(not_applied)?;
+        let body =
+            read_json_body(&self.settings.config(), &mut request).await.map_err(not_applied)?;
         let fields: ProposeBody<'_> = parse_object(&body).map_err(not_applied)?;
         let mut write =
             Write::parse(&self.settings.config().limits, &body, request.headers(), query)
@@ -165,7 +167,7 @@ impl ListService {
 
     /// Writes the values, and responds with `status` when they are delivered.
     async fn write(&self, caller: &Admission, write: Write, status: &'static str) -> HttpResult {
-        let is_list = write.is_list;
+        let has_values_array = write.has_values_array;
         let mut permissions = self.list.permissions(caller);
         // With `wait=false`, the write cannot be retried if the learners find that it was
         // authorized with outdated permissions. So refresh the user's permissions first.
@@ -180,7 +182,7 @@ impl ListService {
                 break settled?;
             }
         };
-        Ok(match WriteResponse::of(settled, status, is_list) {
+        Ok(match WriteResponse::of(settled, status, has_values_array) {
             WriteResponse::Accepted(body) => json_response(StatusCode::ACCEPTED, &body),
             WriteResponse::Delivered(body) => json_response(StatusCode::OK, &body),
         })

@@ -19,38 +19,38 @@ use tokio::time::{Instant, sleep};
 
 use super::ValuesService;
 use crate::request::first_event_id;
-use crate::response::{HttpResult, finish_body};
+use crate::response::{HttpResult, abort_body_if_incomplete};
 
 /// The response header that names the history of the list in which a watch runs. Each restore from
 /// a backup starts a new history.
-const HISTORY: HeaderName = HeaderName::from_static("paxos-history");
+const HISTORY_HEADER: HeaderName = HeaderName::from_static("paxos-history");
 
 /// The maximum number of chunks that are queued for the connection. A response has only one piece
 /// in memory at a time, so a longer queue would stay empty.
-const CHUNKS_MAX: usize = 1;
+const QUEUED_CHUNKS_MAX: usize = 1;
 
 /// How long a quorum may take to confirm the end of the list for a new watch. A client node then
 /// has time left for another learner.
-const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
+const NEW_WATCH_QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// After this time without a value, a watch asks a quorum whether the list has really not grown.
-pub(super) const CONFIRM_INTERVAL: Duration = Duration::from_secs(3);
+pub(super) const IDLE_QUORUM_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// How long a quorum may take to confirm the end of the list for a running watch. It is long
 /// enough to outlast an election.
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
+const RUNNING_WATCH_QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// While an event stream only skips values whose names do not match, it reports its position to the
 /// caller at most once in this interval.
-const POSITION_INTERVAL: Duration = Duration::from_secs(1);
+const POSITION_REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a waiting reader pauses after it has found no matching event. The pause lets its next
 /// scan handle several new values at once.
-pub(super) const BATCH_DELAY: Duration = Duration::from_millis(10);
+pub(super) const PAUSE_AFTER_NO_MATCH: Duration = Duration::from_millis(10);
 
 impl ValuesService {
     /// Returns a response with the values that `plan` selects, formatted by `text`. A long response
     /// is streamed in pieces, and is refused if no memory becomes free within `timeout`.
-    pub(crate) async fn respond_with(
+    pub(crate) async fn respond_with_planned_values(
         &self,
         mut text: Text,
         plan: Plan,
@@ -61,13 +61,13 @@ impl ValuesService {
         }
         // Sending may take long, and the plan keeps values in memory.
         drop(plan);
-        let (caller, first) = self.first_piece(&mut text, timeout).await?;
-        Ok(self.respond_from(caller, first, text))
+        let (caller, first) = self.produce_first_piece(&mut text, timeout).await?;
+        Ok(self.respond_starting_with_piece(caller, first, text))
     }
 
     /// Produces the first piece of `text`. Also returns the reader's share of the memory budget,
     /// which the later pieces need. Fails with 429 if no memory is free within `timeout`.
-    pub(super) async fn first_piece(
+    pub(super) async fn produce_first_piece(
         &self,
         text: &mut Text,
         timeout: Duration,
@@ -78,37 +78,37 @@ impl ValuesService {
     }
 
     /// Responds with the piece `first`. If `text` has more, a background task streams the rest.
-    pub(super) fn respond_from(
+    pub(super) fn respond_starting_with_piece(
         &self,
         caller: Caller,
         first: Bytes,
         mut text: Text,
     ) -> Response<Body> {
         if text.is_whole() {
-            return in_one_piece(first);
+            return single_piece_response(first);
         }
-        let (mut sender, disconnected, body) = Body::channel(CHUNKS_MAX);
+        let (mut sender, disconnected, body) = Body::channel(QUEUED_CHUNKS_MAX);
         let service = self.clone();
         self.streams.tracker.spawn(async move {
             let rest = async {
                 if sender.send_data(first).await.is_ok() {
-                    service.send_rest(&caller, &mut text, &mut sender).await;
+                    service.send_remaining_pieces(&caller, &mut text, &mut sender).await;
                 }
             };
             disconnected.run_until_cancelled(rest).await;
-            finish_body(text.is_whole(), sender);
+            abort_body_if_incomplete(text.is_whole(), sender);
         });
-        response(body)
+        response_with_json_type(body)
     }
 
     /// Handles `GET /watch` on a learner: streams values as they are delivered.
     pub(crate) async fn watch(&self, request: &Request<Incoming>) -> HttpResult {
-        self.stream(first_event_id(request)?.map(Index::new), None).await
+        self.open_value_stream(first_event_id(request)?.map(Index::new), None).await
     }
 
     /// Streams the values from the index `start` on, or only new values if `start` is `None`. With
     /// `events`, only the selected events are sent.
-    pub(super) async fn stream(
+    pub(super) async fn open_value_stream(
         &self,
         start: Option<Index>,
         events: Option<Selection>,
@@ -119,7 +119,7 @@ impl ValuesService {
             // This learner has nothing to send yet. Confirm that with a quorum: if the learner is
             // cut off, another learner should serve the watch.
             _ => {
-                let end = self.confirmed_end(OPEN_TIMEOUT).await?;
+                let end = self.quorum_confirmed_end_index(NEW_WATCH_QUORUM_TIMEOUT).await?;
                 start.unwrap_or(end)
             }
         };
@@ -128,7 +128,7 @@ impl ValuesService {
         // browser resumes after it.
         let position = start.is_none().then(|| format!("id: {}\n\n", from.get() - 1));
         let mut text = Text::events(from).selecting(events);
-        let (mut sender, disconnected, body) = Body::channel(CHUNKS_MAX);
+        let (mut sender, disconnected, body) = Body::channel(QUEUED_CHUNKS_MAX);
         let service = self.clone();
         self.streams.tracker.spawn(async move {
             let closing = service.streams.closing.clone();
@@ -137,17 +137,17 @@ impl ValuesService {
             }
             let events = closing.run_until_cancelled(service.send_events(&mut text, &mut sender));
             disconnected.run_until_cancelled(events).await;
-            finish_body(!text.is_inside_value(), sender);
+            abort_body_if_incomplete(!text.is_inside_value(), sender);
         });
         let mut response = sse::stream(body);
         let history =
             self.learner.history().and_then(|history| history.to_string().try_into().ok());
-        response.headers_mut().extend(history.map(|history| (HISTORY, history)));
+        response.headers_mut().extend(history.map(|history| (HISTORY_HEADER, history)));
         Ok(response)
     }
 
     /// Returns the index after the newest value, as confirmed by a quorum.
-    async fn confirmed_end(&self, timeout: Duration) -> Result<Index, Problem> {
+    async fn quorum_confirmed_end_index(&self, timeout: Duration) -> Result<Index, Problem> {
         let newest = Reading { linearizable: true, after: Index::ZERO, from: None, limit: 1 };
         Ok(self.learner.plan(newest, timeout).await?.delivered.next())
     }
@@ -172,10 +172,10 @@ impl ValuesService {
                         // Keep a copy, because the next piece is produced only after this piece is
                         // dropped.
                         unsent_position = Some(Bytes::copy_from_slice(&piece));
-                        sleep(BATCH_DELAY).await;
+                        sleep(PAUSE_AFTER_NO_MATCH).await;
                         continue;
                     }
-                    next_position_at = Instant::now() + POSITION_INTERVAL;
+                    next_position_at = Instant::now() + POSITION_REPORT_INTERVAL;
                 }
                 if sender.send_data(piece).await.is_err() {
                     return;
@@ -183,8 +183,8 @@ impl ValuesService {
             }
             let sent = tokio::select! {
                 changed = delivered.changed() => if changed.is_ok() { Ok(()) } else { return },
-                () = self.until_unconfirmed() => return,
-                () = sleep(POSITION_INTERVAL), if unsent_position.is_some() => {
+                () = self.until_quorum_check_fails() => return,
+                () = sleep(POSITION_REPORT_INTERVAL), if unsent_position.is_some() => {
                     sender.send_data(unsent_position.take().unwrap_or_default()).await
                 }
                 () = sleep(sse::HEARTBEAT) => sender.send_data(sse::HEARTBEAT_TEXT).await,
@@ -197,17 +197,22 @@ impl ValuesService {
 
     /// Completes when a quorum fails to confirm the end of the list. Without this check, a learner
     /// that is cut off would look like an idle list.
-    async fn until_unconfirmed(&self) {
+    async fn until_quorum_check_fails(&self) {
         loop {
-            sleep(CONFIRM_INTERVAL).await;
-            if self.confirmed_end(CONFIRM_TIMEOUT).await.is_err() {
+            sleep(IDLE_QUORUM_CHECK_INTERVAL).await;
+            if self.quorum_confirmed_end_index(RUNNING_WATCH_QUORUM_TIMEOUT).await.is_err() {
                 return;
             }
         }
     }
 
     /// Sends the rest of `text`. Returns whether all of it was sent.
-    async fn send_rest(&self, caller: &Caller, text: &mut Text, sender: &mut BodySender) -> bool {
+    async fn send_remaining_pieces(
+        &self,
+        caller: &Caller,
+        text: &mut Text,
+        sender: &mut BodySender,
+    ) -> bool {
         while !text.is_whole() {
             let Ok(piece) = self.learner.piece(caller, text).await else { return false };
             if sender.send_data(piece).await.is_err() {
@@ -220,11 +225,11 @@ impl ValuesService {
 
 /// Returns a response that consists of one piece. The learner's budget already counts the piece
 /// until the caller has read it, so the node's budget for responses must not count it again.
-fn in_one_piece(piece: Bytes) -> Response<Body> {
-    response(Body::counted(piece))
+fn single_piece_response(piece: Bytes) -> Response<Body> {
+    response_with_json_type(Body::counted(piece))
 }
 
-fn response(body: Body) -> Response<Body> {
+fn response_with_json_type(body: Body) -> Response<Body> {
     let mut response = Response::new(body);
     response.headers_mut().insert(CONTENT_TYPE, JSON);
     response
@@ -251,6 +256,6 @@ mod tests {
         let long = || text(100 << 10);
         let one_more = within_budget(json_bytes(StatusCode::OK, long()));
         assert_eq!(one_more.status(), StatusCode::SERVICE_UNAVAILABLE);
-        assert_eq!(within_budget(in_one_piece(long())).status(), StatusCode::OK);
+        assert_eq!(within_budget(single_piece_response(long())).status(), StatusCode::OK);
     }
 }

@@ -21,11 +21,11 @@ use crate::request::{is_linearizable, timeout_of};
 use crate::response::HttpResult;
 
 /// The default number of values on a page.
-const PAGE_DEFAULT: usize = 1000;
+const PAGE_VALUES_DEFAULT: usize = 1000;
 
 /// `/deliveries` searches this many of the newest values for those that the requested gateway
 /// wrote.
-const DELIVERIES_SEARCHED: u64 = 10_000;
+const VALUES_SEARCHED_FOR_DELIVERIES: u64 = 10_000;
 
 /// The maximum total size of the values that `/deliveries` returns.
 const DELIVERIES_BYTES_MAX: usize = 4 << 20;
@@ -33,7 +33,8 @@ const DELIVERIES_BYTES_MAX: usize = 4 << 20;
 impl ValuesService {
     /// Handles `GET /get-values`: returns a page of values.
     pub(crate) async fn get_values(&self, request: &Request<Incoming>) -> HttpResult {
-        let (reading, timeout) = read_query(&self.settings.config(), Query::of(request.uri()))?;
+        let (reading, timeout) =
+            parse_read_query(&self.settings.config(), Query::of(request.uri()))?;
         let plan =
             self.learner.plan(reading, timeout).await.map_err(|error| self.read_error(error))?;
         // Check for lost values now. Once the response has started, the caller cannot fail over to
@@ -45,7 +46,12 @@ impl ValuesService {
             let why = format!("this learner has lost the values from index {first} to {last}");
             return Err(CallError::LogUnreadable(why).into());
         }
-        self.respond_with(Text::page(&plan).in_history(self.learner.history()), plan, timeout).await
+        self.respond_with_planned_values(
+            Text::page(&plan).in_history(self.learner.history()),
+            plan,
+            timeout,
+        )
+        .await
     }
 
     /// Converts the error of a read into an HTTP error. If the requested index lies in a gap that a
@@ -77,7 +83,7 @@ impl ValuesService {
             return Err(Problem::not_found(&format!("index {index}"))
                 .detail(format!("the highest index is {}", plan.delivered)));
         }
-        self.respond_with(Text::object(&plan), plan, timeout).await
+        self.respond_with_planned_values(Text::object(&plan), plan, timeout).await
     }
 
     /// Handles `GET /deliveries/{client}`: returns the newest values that one gateway has written.
@@ -86,11 +92,11 @@ impl ValuesService {
         let client = client.parse().ok().and_then(|id| NodeId::new(id).ok()).ok_or_else(|| {
             Problem::bad_request("Bad client id").detail(format!("`{client}` is no node id"))
         })?;
-        let limit = Query::of(request.uri()).parse("limit")?.unwrap_or(PAGE_DEFAULT);
+        let limit = Query::of(request.uri()).parse("limit")?.unwrap_or(PAGE_VALUES_DEFAULT);
         let learner = self.learner.serving_for(false)?;
         let delivered = *learner.delivered.borrow();
         let wanted = Wanted {
-            from: Index::new(delivered.get().saturating_sub(DELIVERIES_SEARCHED)).next(),
+            from: Index::new(delivered.get().saturating_sub(VALUES_SEARCHED_FOR_DELIVERIES)).next(),
             origin: Some(client),
             count_max: limit,
             bytes_max: DELIVERIES_BYTES_MAX,
@@ -105,12 +111,12 @@ impl ValuesService {
 }
 
 /// Parses the query of `/get-values` into a read and its timeout.
-pub(crate) fn read_query(
+pub(crate) fn parse_read_query(
     config: &Config,
     query: Query<'_>,
 ) -> Result<(Reading, Duration), Problem> {
     let linearizable = is_linearizable(query)?;
-    let limit: usize = query.parse("limit")?.unwrap_or(PAGE_DEFAULT);
+    let limit: usize = query.parse("limit")?.unwrap_or(PAGE_VALUES_DEFAULT);
     let limit_max = config.learner.page_values_max;
     if limit == 0 || limit > limit_max {
         return Err(Problem::bad_request("Bad query")

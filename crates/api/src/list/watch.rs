@@ -11,10 +11,10 @@ use tokio::time::timeout;
 
 use super::{ListService, ValuesService};
 use crate::request::{first_event_id, timeout_of};
-use crate::response::{HttpResult, finish_body, served_by};
+use crate::response::{HttpResult, abort_body_if_incomplete, with_served_by_header};
 
 /// A learner that does not even send its heartbeat for this long is considered gone.
-const IDLE_TIMEOUT: Duration = sse::HEARTBEAT.saturating_add(Duration::from_secs(5));
+const LEARNER_SILENCE_TIMEOUT: Duration = sse::HEARTBEAT.saturating_add(Duration::from_secs(5));
 
 impl ListService {
     /// Handles `GET /watch`. The learner in this process serves the stream if it can, and otherwise
@@ -23,10 +23,10 @@ impl ListService {
     pub(crate) async fn watch(&self, request: &Request<Incoming>) -> HttpResult {
         let from = first_event_id(request)?;
         let timeout = timeout_of(&self.settings.config(), Query::of(request.uri()))?;
-        if let Some((name, local)) = self.local_values()
+        if let Some((name, local)) = self.local_learner_service()
             && let Ok(response) = local.watch(request).await
         {
-            return Ok(served_by(name, response));
+            return Ok(with_served_by_header(name, response));
         }
         let path = from.map_or_else(|| "/watch".to_owned(), |from| format!("/watch?from={from}"));
         self.forward_stream(&path, timeout).await
@@ -34,7 +34,7 @@ impl ListService {
 
     /// Returns the name of the learner in this process and a service that reads from it, if there
     /// is such a learner.
-    pub(super) fn local_values(&self) -> Option<(String, ValuesService)> {
+    pub(super) fn local_learner_service(&self) -> Option<(String, ValuesService)> {
         let (id, learner) = self.learners.local()?;
         let service = ValuesService::new(self.settings.clone(), self.streams.clone(), learner);
         Some((self.settings.name_of(id.node()), service))
@@ -48,15 +48,18 @@ impl ListService {
             let events = std::mem::replace(response.body_mut(), body);
             let closing = self.streams.closing.clone();
             self.streams.tracker.spawn(async move {
-                let mut forwarder = EventForwarder { sender, tail: *b"\n\n" };
+                let mut forwarder = EventForwarder { sender, last_two_bytes_sent: *b"\n\n" };
                 disconnected
                     .run_until_cancelled(closing.run_until_cancelled(forwarder.run(events)))
                     .await;
                 // A reader must not take half an event for the end of the stream.
-                finish_body(forwarder.tail == *b"\n\n", forwarder.sender);
+                abort_body_if_incomplete(
+                    forwarder.last_two_bytes_sent == *b"\n\n",
+                    forwarder.sender,
+                );
             });
         }
-        Ok(served_by(self.settings.name_of(learner.node()), response))
+        Ok(with_served_by_header(self.settings.name_of(learner.node()), response))
     }
 }
 
@@ -64,19 +67,19 @@ impl ListService {
 struct EventForwarder {
     sender: BodySender,
     /// The last two bytes that were sent. An event ends with an empty line.
-    tail: [u8; 2],
+    last_two_bytes_sent: [u8; 2],
 }
 
 impl EventForwarder {
     /// Copies `events` until the learner's stream ends or falls silent, or the caller disconnects.
     async fn run(&mut self, mut events: Body) -> Option<()> {
         loop {
-            let frame = timeout(IDLE_TIMEOUT, events.frame()).await.ok()??.ok()?;
+            let frame = timeout(LEARNER_SILENCE_TIMEOUT, events.frame()).await.ok()??.ok()?;
             let chunk = frame.into_data().ok()?;
             let last_two = chunk.iter().skip(chunk.len().saturating_sub(2));
-            let tail = last_two.fold(self.tail, |[_, last], byte| [last, *byte]);
+            let tail = last_two.fold(self.last_two_bytes_sent, |[_, last], byte| [last, *byte]);
             self.sender.send_data(chunk).await.ok()?;
-            self.tail = tail;
+            self.last_two_bytes_sent = tail;
         }
     }
 }

@@ -15,10 +15,10 @@ use crate::conditions;
 use crate::request::{millis_option, parse_object};
 
 /// The header with the idempotency key.
-pub(crate) const KEY_HEADER: HeaderName = HeaderName::from_static("idempotency-key");
+pub(crate) const IDEMPOTENCY_KEY_HEADER: HeaderName = HeaderName::from_static("idempotency-key");
 
 /// The longest `Idempotency-Key`, in bytes.
-const KEY_BYTES_MAX: usize = 255;
+const IDEMPOTENCY_KEY_BYTES_MAX: usize = 255;
 
 /// A parsed request to append values to the list.
 #[derive(Debug, Clone)]
@@ -33,7 +33,7 @@ pub struct Write {
     pub(crate) timeout_ms: Option<u64>,
     /// Whether the caller sent an array in `values`. The response then has a first and a last
     /// index.
-    pub(crate) is_list: bool,
+    pub(crate) has_values_array: bool,
 }
 
 #[derive(Deserialize)]
@@ -56,7 +56,7 @@ impl Write {
         query: Query<'_>,
     ) -> Result<Self, Problem> {
         let fields: WriteBody<'_> = parse_object(body)?;
-        let (given, is_list) = match (fields.value, fields.values) {
+        let (given, has_values_array) = match (fields.value, fields.values) {
             (Some(_), Some(_)) => {
                 return Err(Problem::bad_request("Both value and values")
                     .hint("send either `value` or `values`, not both"));
@@ -71,11 +71,12 @@ impl Write {
         check_values(limits, &given)?;
         // Search the body for a condition only if it is long enough to contain one besides the
         // values and their JSON punctuation. This spares the usual body a second parse.
-        let punctuation_bytes = if is_list { r#"{"values":[}"# } else { r#"{"value":"# }.len();
+        let punctuation_bytes =
+            if has_values_array { r#"{"values":[}"# } else { r#"{"value":"# }.len();
         let explained_bytes =
             punctuation_bytes + given.iter().map(|value| value.get().len() + 1).sum::<usize>();
-        if body.len() >= explained_bytes + conditions::CONDITION_BYTES_MIN {
-            conditions::reject_in_body(body)?;
+        if body.len() >= explained_bytes + conditions::CONDITION_FIELD_BYTES_MIN {
+            conditions::reject_conditions_in_body(body)?;
         }
         let key = idempotency_key_text(headers)?.map(|key| IdempotencyKey::of(&key));
         let values = given.iter().map(|value| Bytes::copy_from_slice(value.get().as_bytes()));
@@ -84,7 +85,7 @@ impl Write {
             key,
             wait: query.flag("wait", true)?,
             timeout_ms: millis_option(query, "timeout_ms")?,
-            is_list,
+            has_values_array,
         })
     }
 }
@@ -92,7 +93,7 @@ impl Write {
 /// Returns the text of the caller's `Idempotency-Key`, if it has sent one. The header may be a
 /// quoted string as in RFC 8941: `"order-1"` is the same key as `order-1`.
 pub(crate) fn idempotency_key_text(headers: &HeaderMap) -> Result<Option<Cow<'_, [u8]>>, Problem> {
-    let Some(header) = headers.get(KEY_HEADER) else { return Ok(None) };
+    let Some(header) = headers.get(IDEMPOTENCY_KEY_HEADER) else { return Ok(None) };
     let wrong = |why: String| Problem::bad_request("Bad Idempotency-Key").detail(why);
     let key = match header.as_bytes() {
         [b'"', quoted @ ..] => Cow::Owned(unquoted(quoted).ok_or_else(|| {
@@ -101,10 +102,10 @@ pub(crate) fn idempotency_key_text(headers: &HeaderMap) -> Result<Option<Cow<'_,
         })?),
         plain => Cow::Borrowed(plain),
     };
-    if (1..=KEY_BYTES_MAX).contains(&key.len()) {
+    if (1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&key.len()) {
         return Ok(Some(key));
     }
-    Err(wrong(format!("a key has 1 to {KEY_BYTES_MAX} bytes")))
+    Err(wrong(format!("a key has 1 to {IDEMPOTENCY_KEY_BYTES_MAX} bytes")))
 }
 
 /// Unescapes a quoted string, or returns `None` if it is malformed. `quoted` is everything after
@@ -202,7 +203,7 @@ mod tests {
         for written in [r#"""#, r#""a"#, r#""a"b""#, r#""a\""#, r#""a\b""#, r#""a";b"#, r#""""#] {
             assert_eq!(read(written), Err(400), "{written}");
         }
-        let longest = "x".repeat(KEY_BYTES_MAX);
+        let longest = "x".repeat(IDEMPOTENCY_KEY_BYTES_MAX);
         assert_eq!(read(&format!("\"{longest}\"")).unwrap(), longest);
         assert_eq!(read(&format!("{longest}x")), Err(400));
     }

@@ -20,14 +20,14 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use super::check_protocol_calls;
+use super::check_protocol_calls_enabled;
 use crate::list::{check_value, render_values};
-use crate::request::{json_body, missing_information, parse_object};
+use crate::request::{missing_field_error, parse_object, read_json_body};
 use crate::response::HttpResult;
 
 /// How far the round of a hand-written ballot may be ahead of the clock. Rounds are Unix times in
 /// milliseconds. Without a limit, one call could use up all ballots.
-const ROUND_AHEAD_MS_MAX: u64 = 24 * 3600 * 1000;
+const ROUND_AHEAD_OF_CLOCK_MS_MAX: u64 = 24 * 3600 * 1000;
 
 #[derive(Deserialize)]
 struct PrepareBody {
@@ -90,15 +90,15 @@ impl BallotService {
     /// Handles `POST /prepare`: sends a phase 1 message to the acceptor, and returns its promise
     /// with the accepted values.
     pub(crate) async fn prepare(&self, request: &mut Request<Incoming>) -> HttpResult {
-        check_protocol_calls(&self.settings.config())?;
-        let body = json_body(&self.settings.config(), request).await?;
+        check_protocol_calls_enabled(&self.settings.config())?;
+        let body = read_json_body(&self.settings.config(), request).await?;
         let fields: PrepareBody = parse_object(&body)?;
-        let ballot = self.ballot(fields.proposer_id, fields.proposal_number)?;
+        let ballot = self.validate_ballot(fields.proposer_id, fields.proposal_number)?;
         let from_slot = Slot::new(fields.from_slot.unwrap_or(1).max(1));
         let limit = fields.limit.unwrap_or(1000).clamp(1, 10_000);
         let reply = self.ask_acceptor(ToAcceptor::Prepare { ballot, from_slot }).await?;
         let Reply::Promise { mut accepted, next_slot, trimmed_slot, .. } = reply else {
-            return refused(&reply);
+            return nack_response(&reply);
         };
         let newest = accepted.last().cloned();
         let next = accepted.get(limit).map(|entry| entry.slot).or(next_slot);
@@ -118,12 +118,12 @@ impl BallotService {
     /// Handles `POST /accept`: sends a phase 2 message to the acceptor. Without `slot`, the value
     /// goes into the slot after the acceptor's highest vote.
     pub(crate) async fn accept(&self, request: &mut Request<Incoming>) -> HttpResult {
-        check_protocol_calls(&self.settings.config())?;
-        let body: Bytes = json_body(&self.settings.config(), request).await?;
+        check_protocol_calls_enabled(&self.settings.config())?;
+        let body: Bytes = read_json_body(&self.settings.config(), request).await?;
         let fields: AcceptBody<'_> = parse_object(&body)?;
-        let ballot = self.ballot(fields.proposer_id, fields.proposal_number)?;
+        let ballot = self.validate_ballot(fields.proposer_id, fields.proposal_number)?;
         let Some(value) = fields.value.filter(|value| value.get() != "null") else {
-            return Err(missing_information("value"));
+            return Err(missing_field_error("value"));
         };
         check_value(&self.settings.config().limits, value)?;
         let origin = fields
@@ -137,16 +137,20 @@ impl BallotService {
         let accept =
             ToAcceptor::Accept { ballot, slot, first_unchosen: Slot::ZERO, learner: None, batch };
         let reply = self.ask_acceptor(accept).await?;
-        let Reply::Vote { vote, .. } = reply else { return refused(&reply) };
+        let Reply::Vote { vote, .. } = reply else { return nack_response(&reply) };
         let slot = vote.slot.get();
         Ok(json_response(StatusCode::OK, &json!({ "status": "accepted", "slot": slot })))
     }
 
     /// Returns the ballot that a request names. Fails if the proposal number belongs to another
     /// proposer, or is too far ahead of the clock.
-    fn ballot(&self, proposer: Option<u64>, number: Option<u64>) -> Result<Ballot, Problem> {
-        let proposer = proposer.ok_or_else(|| missing_information("proposer_id"))?;
-        let number = number.ok_or_else(|| missing_information("proposal_number"))?;
+    fn validate_ballot(
+        &self,
+        proposer: Option<u64>,
+        number: Option<u64>,
+    ) -> Result<Ballot, Problem> {
+        let proposer = proposer.ok_or_else(|| missing_field_error("proposer_id"))?;
+        let number = number.ok_or_else(|| missing_field_error("proposal_number"))?;
         let wrong = |why: String| {
             Problem::bad_request("Bad proposal number").detail(why).hint(
                 "write round * 100 + proposer_id, with a round near the clock in milliseconds",
@@ -157,7 +161,7 @@ impl BallotService {
         if u64::from(ballot.proposer.node().get()) != proposer {
             return Err(wrong(format!("{number} is not a proposal number of proposer {proposer}")));
         }
-        let latest = self.clock.unix_ms().saturating_add(ROUND_AHEAD_MS_MAX);
+        let latest = self.clock.unix_ms().saturating_add(ROUND_AHEAD_OF_CLOCK_MS_MAX);
         if ballot.round > latest {
             return Err(wrong(format!(
                 "round {} is more than a day ahead of the clock",
@@ -193,7 +197,7 @@ impl BallotService {
 }
 
 /// Returns the response for a `Nack`: status 200, with `"status": "rejected"` and the reason.
-fn refused(reply: &Reply) -> HttpResult {
+fn nack_response(reply: &Reply) -> HttpResult {
     let Reply::Nack { refusal, .. } = reply else { return Err(stopping()) };
     let message = match refusal {
         Refusal::Promised(promised) => {

@@ -14,8 +14,8 @@ use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use super::check_protocol_calls;
-use crate::request::{json_body, missing_information, parse_object};
+use super::check_protocol_calls_enabled;
+use crate::request::{missing_field_error, parse_object, read_json_body};
 use crate::response::HttpResult;
 
 #[derive(Deserialize)]
@@ -33,12 +33,12 @@ pub(crate) async fn learn(
     learner: &LocalLearner,
     request: &mut Request<Incoming>,
 ) -> HttpResult {
-    check_protocol_calls(config)?;
-    let body = json_body(config, request).await?;
+    check_protocol_calls_enabled(config)?;
+    let body = read_json_body(config, request).await?;
     let fields: LearnBody<'_> = parse_object(&body)?;
-    let acceptor = fields.acceptor_id.ok_or_else(|| missing_information("acceptor_id"))?;
-    fields.proposal_number.ok_or_else(|| missing_information("proposal_number"))?;
-    fields.value.ok_or_else(|| missing_information("value"))?;
+    let acceptor = fields.acceptor_id.ok_or_else(|| missing_field_error("acceptor_id"))?;
+    fields.proposal_number.ok_or_else(|| missing_field_error("proposal_number"))?;
+    fields.value.ok_or_else(|| missing_field_error("value"))?;
     let is_acceptor = |id: &AcceptorId| config.acceptors().contains(id);
     let acceptor = NodeId::new(acceptor).ok().map(AcceptorId).filter(is_acceptor);
     let acceptor = acceptor

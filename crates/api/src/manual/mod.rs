@@ -10,7 +10,7 @@ pub(super) use self::ballots::BallotService;
 pub(super) use self::learn::learn;
 
 /// Rejects the call unless `api.protocol_calls` is set. Hand-written messages can break agreement.
-fn check_protocol_calls(config: &Config) -> Result<(), Problem> {
+fn check_protocol_calls_enabled(config: &Config) -> Result<(), Problem> {
     if config.api.protocol_calls {
         return Ok(());
     }

@@ -8,55 +8,55 @@ use paxosd_core::kv::Scope;
 use paxosd_http::{Body, Problem};
 
 /// The content security policy: the pages load nothing from other origins, and cannot be framed.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
-                      img-src 'self' data:; base-uri 'none'; form-action 'none'; \
-                      frame-ancestors 'none'";
+const SECURITY_POLICY: &str = "\
+    default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' \
+    data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-const HTML: &str = "text/html; charset=utf-8";
-const SCRIPT: &str = "text/javascript; charset=utf-8";
-const STYLE: &str = "text/css; charset=utf-8";
+const HTML_CONTENT_TYPE: &str = "text/html; charset=utf-8";
+const JS_CONTENT_TYPE: &str = "text/javascript; charset=utf-8";
+const CSS_CONTENT_TYPE: &str = "text/css; charset=utf-8";
 
 /// The files that `GET /page/{file}` serves, each with its name, content type and text.
-const FILES: &[(&str, &str, &str)] = &[
-    ("bytes.js", SCRIPT, include_str!("bytes.js")),
-    ("compare.js", SCRIPT, include_str!("compare.js")),
-    ("difference.js", SCRIPT, include_str!("difference.js")),
-    ("dom.js", SCRIPT, include_str!("dom.js")),
-    ("draft.js", SCRIPT, include_str!("draft.js")),
-    ("editor.js", SCRIPT, include_str!("editor.js")),
-    ("figures.js", SCRIPT, include_str!("figures.js")),
-    ("flight.js", SCRIPT, include_str!("flight.js")),
-    ("folders.js", SCRIPT, include_str!("folders.js")),
-    ("history.js", SCRIPT, include_str!("history.js")),
-    ("key.js", SCRIPT, include_str!("key.js")),
-    ("keys.css", STYLE, include_str!("keys.css")),
-    ("keys.html", HTML, include_str!("keys.html")),
-    ("keys.js", SCRIPT, include_str!("keys.js")),
-    ("lanes.js", SCRIPT, include_str!("lanes.js")),
-    ("language.js", SCRIPT, include_str!("language.js")),
-    ("leaders.js", SCRIPT, include_str!("leaders.js")),
-    ("leases.js", SCRIPT, include_str!("leases.js")),
-    ("machines.js", SCRIPT, include_str!("machines.js")),
-    ("news.js", SCRIPT, include_str!("news.js")),
-    ("page.css", STYLE, include_str!("page.css")),
-    ("page.js", SCRIPT, include_str!("page.js")),
-    ("place.js", SCRIPT, include_str!("place.js")),
-    ("portuguese.js", SCRIPT, include_str!("portuguese.js")),
-    ("sheet.js", SCRIPT, include_str!("sheet.js")),
-    ("slots.js", SCRIPT, include_str!("slots.js")),
-    ("source.js", SCRIPT, include_str!("source.js")),
-    ("store.js", SCRIPT, include_str!("store.js")),
-    ("values.js", SCRIPT, include_str!("values.js")),
-    ("version.js", SCRIPT, include_str!("version.js")),
-    ("versions.js", SCRIPT, include_str!("versions.js")),
-    ("ways.js", SCRIPT, include_str!("ways.js")),
-    ("words.js", SCRIPT, include_str!("words.js")),
+const EMBEDDED_FILES: &[(&str, &str, &str)] = &[
+    ("bytes.js", JS_CONTENT_TYPE, include_str!("bytes.js")),
+    ("compare.js", JS_CONTENT_TYPE, include_str!("compare.js")),
+    ("difference.js", JS_CONTENT_TYPE, include_str!("difference.js")),
+    ("dom.js", JS_CONTENT_TYPE, include_str!("dom.js")),
+    ("draft.js", JS_CONTENT_TYPE, include_str!("draft.js")),
+    ("editor.js", JS_CONTENT_TYPE, include_str!("editor.js")),
+    ("figures.js", JS_CONTENT_TYPE, include_str!("figures.js")),
+    ("flight.js", JS_CONTENT_TYPE, include_str!("flight.js")),
+    ("folders.js", JS_CONTENT_TYPE, include_str!("folders.js")),
+    ("history.js", JS_CONTENT_TYPE, include_str!("history.js")),
+    ("key.js", JS_CONTENT_TYPE, include_str!("key.js")),
+    ("keys.css", CSS_CONTENT_TYPE, include_str!("keys.css")),
+    ("keys.html", HTML_CONTENT_TYPE, include_str!("keys.html")),
+    ("keys.js", JS_CONTENT_TYPE, include_str!("keys.js")),
+    ("lanes.js", JS_CONTENT_TYPE, include_str!("lanes.js")),
+    ("language.js", JS_CONTENT_TYPE, include_str!("language.js")),
+    ("leaders.js", JS_CONTENT_TYPE, include_str!("leaders.js")),
+    ("leases.js", JS_CONTENT_TYPE, include_str!("leases.js")),
+    ("machines.js", JS_CONTENT_TYPE, include_str!("machines.js")),
+    ("news.js", JS_CONTENT_TYPE, include_str!("news.js")),
+    ("page.css", CSS_CONTENT_TYPE, include_str!("page.css")),
+    ("page.js", JS_CONTENT_TYPE, include_str!("page.js")),
+    ("place.js", JS_CONTENT_TYPE, include_str!("place.js")),
+    ("portuguese.js", JS_CONTENT_TYPE, include_str!("portuguese.js")),
+    ("sheet.js", JS_CONTENT_TYPE, include_str!("sheet.js")),
+    ("slots.js", JS_CONTENT_TYPE, include_str!("slots.js")),
+    ("source.js", JS_CONTENT_TYPE, include_str!("source.js")),
+    ("store.js", JS_CONTENT_TYPE, include_str!("store.js")),
+    ("values.js", JS_CONTENT_TYPE, include_str!("values.js")),
+    ("version.js", JS_CONTENT_TYPE, include_str!("version.js")),
+    ("versions.js", JS_CONTENT_TYPE, include_str!("versions.js")),
+    ("ways.js", JS_CONTENT_TYPE, include_str!("ways.js")),
+    ("words.js", JS_CONTENT_TYPE, include_str!("words.js")),
 ];
 
 /// Returns the HTML page that shows the cluster.
 #[must_use]
 pub fn index() -> Response<Body> {
-    static_response(HTML, include_str!("index.html"))
+    static_response(HTML_CONTENT_TYPE, include_str!("index.html"))
 }
 
 /// Returns the start page for a caller with this `scope`. A caller that is limited to key prefixes
@@ -65,7 +65,7 @@ pub(super) fn index_for(scope: &Scope) -> Response<Body> {
     if let [true, _] = scope.reaches_all() {
         return index();
     }
-    let mut response = static_response(HTML, "");
+    let mut response = static_response(HTML_CONTENT_TYPE, "");
     *response.status_mut() = StatusCode::SEE_OTHER;
     response.headers_mut().insert(LOCATION, HeaderValue::from_static("page/keys.html"));
     response
@@ -76,16 +76,18 @@ pub(super) fn index_for(scope: &Scope) -> Response<Body> {
 /// # Errors
 /// 404 when there is no such file.
 pub fn file(name: &str) -> Result<Response<Body>, Problem> {
-    let found = FILES.iter().find(|(known, ..)| *known == name);
+    let found = EMBEDDED_FILES.iter().find(|(known, ..)| *known == name);
     let (_, kind, text) = found.ok_or_else(|| Problem::not_found(&format!("/page/{name}")))?;
     Ok(static_response(kind, text))
 }
 
 fn static_response(kind: &'static str, text: &'static str) -> Response<Body> {
     let mut response = Response::new(Body::full(Bytes::from_static(text.as_bytes())));
-    for (name, value) in
-        [(CONTENT_TYPE, kind), (CONTENT_SECURITY_POLICY, POLICY), (CACHE_CONTROL, "no-cache")]
-    {
+    for (name, value) in [
+        (CONTENT_TYPE, kind),
+        (CONTENT_SECURITY_POLICY, SECURITY_POLICY),
+        (CACHE_CONTROL, "no-cache"),
+    ] {
         response.headers_mut().insert(name, HeaderValue::from_static(value));
     }
     response
@@ -104,6 +106,6 @@ mod tests {
             assert!(is_other || file(&name).is_ok(), "{name} is missing in FILES");
         }
         assert_eq!(file("mod.rs").unwrap_err().status(), 404);
-        assert_eq!(index().headers()[CONTENT_SECURITY_POLICY], POLICY);
+        assert_eq!(index().headers()[CONTENT_SECURITY_POLICY], SECURITY_POLICY);
     }
 }

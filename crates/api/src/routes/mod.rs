@@ -133,11 +133,12 @@ pub(super) const OPEN: Needs = Needs::Nothing;
 pub(super) const READ: Needs = Needs::OneOf(&[Permission::Read]);
 pub(super) const WRITE: Needs = Needs::OneOf(&[Permission::Write]);
 pub(super) const ADMINISTER: Needs = Needs::OneOf(&[Permission::Administer]);
-const METRICS: Needs = Needs::OneOf(&[Permission::Read, Permission::Monitor]);
-const ARCHIVE: Needs = Needs::OneOf(&[Permission::Backup, Permission::Administer]);
+const MAY_READ_METRICS: Needs = Needs::OneOf(&[Permission::Read, Permission::Monitor]);
+const MAY_ARCHIVE: Needs = Needs::OneOf(&[Permission::Backup, Permission::Administer]);
 /// The requirement for backups. The permission `read` is enough only until the cluster has users,
 /// because a backup then contains their password hashes. The learner checks that.
-const BACKUP: Needs = Needs::OneOf(&[Permission::Read, Permission::Backup, Permission::Administer]);
+const MAY_BACK_UP: Needs =
+    Needs::OneOf(&[Permission::Read, Permission::Backup, Permission::Administer]);
 
 // A caller that is limited to key prefixes may use only routes with `Needs::OnKeys`. Their handlers
 // check the keys.
@@ -147,28 +148,28 @@ const WRITE_KEYS: Needs = Needs::OnKeys(&WRITE);
 const READ_AND_WRITE: Needs = Needs::OnKeys(&Needs::AllOf(&[Permission::Read, Permission::Write]));
 const READ_OR_WRITE: Needs = Needs::OnKeys(&Needs::OneOf(&[Permission::Read, Permission::Write]));
 /// The requirement for querying the outcome of a write, which a write-only caller must meet too.
-const OUTCOME: Needs = READ_OR_WRITE;
+const MAY_QUERY_OUTCOME: Needs = READ_OR_WRITE;
 /// The requirement for reading users and roles. The handler limits a user to its own entry and its
 /// own roles.
-const OWN_PERMISSIONS: Needs =
+const MAY_READ_OWN_USER: Needs =
     Needs::OnKeys(&Needs::OneOf(&[Permission::Read, Permission::Write, Permission::Administer]));
 
 /// The routes of every monitor port, which API ports serve too. None of them writes.
-pub(super) const MONITOR: &[Route] = &[
+pub(super) const MONITOR_ROUTES: &[Route] = &[
     (Method::GET, "/health", OPEN, Endpoint::Health),
     (Method::GET, "/livez", OPEN, Endpoint::Livez),
     (Method::GET, "/readyz", OPEN, Endpoint::Readyz),
     (Method::GET, "/view-logs", READ, Endpoint::ViewLogs),
-    (Method::GET, "/metrics", METRICS, Endpoint::Metrics),
+    (Method::GET, "/metrics", MAY_READ_METRICS, Endpoint::Metrics),
     // The backup commands use this route to find the learners.
-    (Method::GET, "/cluster", BACKUP, Endpoint::Cluster),
+    (Method::GET, "/cluster", MAY_BACK_UP, Endpoint::Cluster),
     (Method::GET, "/cluster/events", READ, Endpoint::ClusterEvents),
     (Method::GET, "/", READ_KEYS, Endpoint::Page),
     (Method::GET, "/page/{file}", READ_KEYS, Endpoint::PageFile),
 ];
 
-/// The routes that every API port serves, in addition to [`MONITOR`] and those of its role.
-pub(super) const EVERY_ROLE: &[Route] = &[
+/// The routes that every API port serves, in addition to [`MONITOR_ROUTES`] and those of its role.
+pub(super) const ROUTES_OF_EVERY_ROLE: &[Route] = &[
     (Method::GET, "/openapi.json", Needs::Encryption, Endpoint::OpenApi),
     (Method::POST, "/gossip", Needs::Node, Endpoint::Gossip),
     (Method::GET, "/gossip/nodes", READ, Endpoint::GossipNodes),
@@ -178,11 +179,11 @@ pub(super) const EVERY_ROLE: &[Route] = &[
 
 /// Returns the routes that are specific to `role`. For a client node, they include etcd's API.
 pub(super) fn role_routes(role: Role) -> impl Iterator<Item = &'static Route> {
-    let etcd = if role == Role::Client { ETCD } else { &[] };
-    own_routes(role).iter().chain(etcd)
+    let etcd = if role == Role::Client { ETCD_ROUTES } else { &[] };
+    non_etcd_routes(role).iter().chain(etcd)
 }
 
-const fn own_routes(role: Role) -> &'static [Route] {
+const fn non_etcd_routes(role: Role) -> &'static [Route] {
     match role {
         Role::Proposer => &[
             (Method::POST, "/propose", WRITE, Endpoint::Propose),
@@ -194,7 +195,7 @@ const fn own_routes(role: Role) -> &'static [Route] {
             (Method::POST, calls::PATH, ADMINISTER, Endpoint::ChangeMachines),
             (Method::POST, joins::PATH, OPEN, Endpoint::Join),
             (Method::POST, epochs::PATH, OPEN, Endpoint::CompareEpochs),
-            (Method::GET, "/requests/{id}", OUTCOME, Endpoint::Request),
+            (Method::GET, "/requests/{id}", MAY_QUERY_OUTCOME, Endpoint::Request),
         ],
         Role::Acceptor => &[
             (Method::POST, "/prepare", ADMINISTER, Endpoint::Prepare),
@@ -208,12 +209,12 @@ const fn own_routes(role: Role) -> &'static [Route] {
             (Method::GET, "/values/{index}", READ, Endpoint::Value),
             (Method::GET, "/watch", READ, Endpoint::Watch),
             (Method::GET, "/events", READ_KEYS, Endpoint::Events),
-            (Method::GET, "/requests/{id}", OUTCOME, Endpoint::Outcome),
+            (Method::GET, "/requests/{id}", MAY_QUERY_OUTCOME, Endpoint::Outcome),
             (Method::GET, "/deliveries/{client}", READ, Endpoint::Deliveries),
-            (Method::GET, "/backup", BACKUP, Endpoint::Backup),
-            (Method::GET, "/backup/base", ARCHIVE, Endpoint::Base),
-            (Method::GET, "/backup/increment", ARCHIVE, Endpoint::Increment),
-            (Method::DELETE, "/backup/reports", ARCHIVE, Endpoint::Retire),
+            (Method::GET, "/backup", MAY_BACK_UP, Endpoint::Backup),
+            (Method::GET, "/backup/base", MAY_ARCHIVE, Endpoint::Base),
+            (Method::GET, "/backup/increment", MAY_ARCHIVE, Endpoint::Increment),
+            (Method::DELETE, "/backup/reports", MAY_ARCHIVE, Endpoint::Retire),
             (Method::GET, "/scrub", READ, Endpoint::Files),
             (Method::POST, "/scrub", ADMINISTER, Endpoint::Scrub),
             (Method::GET, "/keys", READ_KEYS, Endpoint::Keys),
@@ -234,7 +235,7 @@ const fn own_routes(role: Role) -> &'static [Route] {
         ],
         Role::Client => &[
             (Method::POST, "/send", WRITE, Endpoint::Send),
-            (Method::GET, "/requests/{id}", OUTCOME, Endpoint::Request),
+            (Method::GET, "/requests/{id}", MAY_QUERY_OUTCOME, Endpoint::Request),
             (Method::POST, "/notify", WRITE, Endpoint::Notify),
             (Method::GET, "/read", READ, Endpoint::Read),
             (Method::GET, "/watch", READ, Endpoint::ForwardWatch),
@@ -275,11 +276,11 @@ const fn own_routes(role: Role) -> &'static [Route] {
 
 /// Builds the router for the API port of a node with `role`.
 pub(super) fn api_routes(role: Role) -> Result<Router<RouteTarget>, RouteError> {
-    table(MONITOR.iter().chain(EVERY_ROLE).chain(role_routes(role)))
+    build_router(MONITOR_ROUTES.iter().chain(ROUTES_OF_EVERY_ROLE).chain(role_routes(role)))
 }
 
 /// Builds a router from rows of the route table.
-pub(super) fn table<'r>(
+pub(super) fn build_router<'r>(
     routes: impl Iterator<Item = &'r Route>,
 ) -> Result<Router<RouteTarget>, RouteError> {
     let route = |(method, path, needs, endpoint): &Route| {
@@ -368,62 +369,62 @@ impl Endpoint {
 
 /// The routes of etcd's API, which client nodes serve. [`paxosd_etcd::route_of`] maps the gRPC
 /// paths to these JSON paths.
-const ETCD: &[Route] = &[
+const ETCD_ROUTES: &[Route] = &[
     (Method::GET, "/version", Needs::Encryption, Endpoint::EtcdVersion),
-    route(Rpc::Range, READ_KEYS),
-    route(Rpc::RangeStream, READ_KEYS),
-    route(Rpc::Put, WRITE_KEYS),
-    route(Rpc::DeleteRange, WRITE_KEYS),
+    etcd_route(Rpc::Range, READ_KEYS),
+    etcd_route(Rpc::RangeStream, READ_KEYS),
+    etcd_route(Rpc::Put, WRITE_KEYS),
+    etcd_route(Rpc::DeleteRange, WRITE_KEYS),
     // The handler checks the permissions, which depend on the transaction's operations.
-    route(Rpc::Txn, READ_OR_WRITE),
-    route(Rpc::Compact, WRITE),
-    route(Rpc::Watch, READ_KEYS),
-    route(Rpc::LeaseGrant, WRITE_KEYS),
-    route(Rpc::LeaseRevoke, WRITE_KEYS),
-    route(Rpc::LeaseKeepAlive, WRITE_KEYS),
-    route(Rpc::LeaseTimeToLive, READ_KEYS),
-    route(Rpc::LeaseLeases, READ),
-    route(Rpc::Lock, READ_AND_WRITE),
-    route(Rpc::Unlock, WRITE_KEYS),
-    route(Rpc::Campaign, READ_AND_WRITE),
-    route(Rpc::Proclaim, WRITE_KEYS),
-    route(Rpc::Leader, READ_KEYS),
-    route(Rpc::Observe, READ_KEYS),
-    route(Rpc::Resign, WRITE_KEYS),
-    route(Rpc::MemberList, READ_KEYS),
-    route(Rpc::Status, READ_KEYS),
-    route(Rpc::Alarm, READ_KEYS),
-    route(Rpc::Defragment, READ),
-    route(Rpc::HashKv, READ),
-    route(Rpc::Hash, READ),
-    route(Rpc::Snapshot, BACKUP),
-    route(Rpc::MoveLeader, ADMINISTER),
-    route(Rpc::MemberAdd, ADMINISTER),
-    route(Rpc::MemberRemove, ADMINISTER),
-    route(Rpc::MemberUpdate, ADMINISTER),
-    route(Rpc::MemberPromote, ADMINISTER),
-    route(Rpc::Authenticate, Needs::Encryption),
-    route(Rpc::AuthStatus, Needs::Encryption),
-    route(Rpc::AuthEnable, ADMINISTER),
-    route(Rpc::AuthDisable, ADMINISTER),
-    route(Rpc::UserAdd, ADMINISTER),
-    route(Rpc::UserGet, OWN_PERMISSIONS),
-    route(Rpc::UserList, ADMINISTER),
-    route(Rpc::UserDelete, ADMINISTER),
-    route(Rpc::UserChangePassword, ADMINISTER),
-    route(Rpc::UserGrantRole, ADMINISTER),
-    route(Rpc::UserRevokeRole, ADMINISTER),
-    route(Rpc::RoleAdd, ADMINISTER),
-    route(Rpc::RoleGet, OWN_PERMISSIONS),
-    route(Rpc::RoleList, ADMINISTER),
-    route(Rpc::RoleDelete, ADMINISTER),
-    route(Rpc::RoleGrantPermission, ADMINISTER),
-    route(Rpc::RoleRevokePermission, ADMINISTER),
-    route(Rpc::HealthCheck, OPEN),
-    route(Rpc::HealthWatch, OPEN),
-    route(Rpc::Unknown, Needs::Encryption),
+    etcd_route(Rpc::Txn, READ_OR_WRITE),
+    etcd_route(Rpc::Compact, WRITE),
+    etcd_route(Rpc::Watch, READ_KEYS),
+    etcd_route(Rpc::LeaseGrant, WRITE_KEYS),
+    etcd_route(Rpc::LeaseRevoke, WRITE_KEYS),
+    etcd_route(Rpc::LeaseKeepAlive, WRITE_KEYS),
+    etcd_route(Rpc::LeaseTimeToLive, READ_KEYS),
+    etcd_route(Rpc::LeaseLeases, READ),
+    etcd_route(Rpc::Lock, READ_AND_WRITE),
+    etcd_route(Rpc::Unlock, WRITE_KEYS),
+    etcd_route(Rpc::Campaign, READ_AND_WRITE),
+    etcd_route(Rpc::Proclaim, WRITE_KEYS),
+    etcd_route(Rpc::Leader, READ_KEYS),
+    etcd_route(Rpc::Observe, READ_KEYS),
+    etcd_route(Rpc::Resign, WRITE_KEYS),
+    etcd_route(Rpc::MemberList, READ_KEYS),
+    etcd_route(Rpc::Status, READ_KEYS),
+    etcd_route(Rpc::Alarm, READ_KEYS),
+    etcd_route(Rpc::Defragment, READ),
+    etcd_route(Rpc::HashKv, READ),
+    etcd_route(Rpc::Hash, READ),
+    etcd_route(Rpc::Snapshot, MAY_BACK_UP),
+    etcd_route(Rpc::MoveLeader, ADMINISTER),
+    etcd_route(Rpc::MemberAdd, ADMINISTER),
+    etcd_route(Rpc::MemberRemove, ADMINISTER),
+    etcd_route(Rpc::MemberUpdate, ADMINISTER),
+    etcd_route(Rpc::MemberPromote, ADMINISTER),
+    etcd_route(Rpc::Authenticate, Needs::Encryption),
+    etcd_route(Rpc::AuthStatus, Needs::Encryption),
+    etcd_route(Rpc::AuthEnable, ADMINISTER),
+    etcd_route(Rpc::AuthDisable, ADMINISTER),
+    etcd_route(Rpc::UserAdd, ADMINISTER),
+    etcd_route(Rpc::UserGet, MAY_READ_OWN_USER),
+    etcd_route(Rpc::UserList, ADMINISTER),
+    etcd_route(Rpc::UserDelete, ADMINISTER),
+    etcd_route(Rpc::UserChangePassword, ADMINISTER),
+    etcd_route(Rpc::UserGrantRole, ADMINISTER),
+    etcd_route(Rpc::UserRevokeRole, ADMINISTER),
+    etcd_route(Rpc::RoleAdd, ADMINISTER),
+    etcd_route(Rpc::RoleGet, MAY_READ_OWN_USER),
+    etcd_route(Rpc::RoleList, ADMINISTER),
+    etcd_route(Rpc::RoleDelete, ADMINISTER),
+    etcd_route(Rpc::RoleGrantPermission, ADMINISTER),
+    etcd_route(Rpc::RoleRevokePermission, ADMINISTER),
+    etcd_route(Rpc::HealthCheck, OPEN),
+    etcd_route(Rpc::HealthWatch, OPEN),
+    etcd_route(Rpc::Unknown, Needs::Encryption),
 ];
 
-const fn route(rpc: Rpc, needs: Needs) -> Route {
+const fn etcd_route(rpc: Rpc, needs: Needs) -> Route {
     (Method::POST, rpc.path(), needs, Endpoint::Etcd(rpc))
 }

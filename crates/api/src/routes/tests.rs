@@ -24,7 +24,7 @@ const PERMISSIONS: [Permission; 5] = [
 ];
 
 fn all_routes() -> impl Iterator<Item = &'static Route> {
-    MONITOR.iter().chain(EVERY_ROLE).chain(ROLES.into_iter().flat_map(role_routes))
+    MONITOR_ROUTES.iter().chain(ROUTES_OF_EVERY_ROLE).chain(ROLES.into_iter().flat_map(role_routes))
 }
 
 #[test]
@@ -334,7 +334,7 @@ fn in_words(needs: Needs) -> String {
 
 #[test]
 fn the_monitor_takes_no_write() {
-    assert!(MONITOR.iter().all(|(method, ..)| *method == Method::GET));
+    assert!(MONITOR_ROUTES.iter().all(|(method, ..)| *method == Method::GET));
 }
 
 /// Returns the certificates of a node, and the TLS sessions of callers with these common names. The

@@ -14,7 +14,7 @@ const FULL_ACCESS: &[Permission] = &[Permission::Read, Permission::Write, Permis
 
 /// The permissions of any certificate that the callers' CA has issued. They apply only while there
 /// is neither a token file nor a user table with individual permissions.
-const READ_AND_WRITE: &[Permission] = &[Permission::Read, Permission::Write];
+const TRUSTED_CERTIFICATE_PERMISSIONS: &[Permission] = &[Permission::Read, Permission::Write];
 
 /// The result of admitting a request: who the caller is, and what it may do. For a long-running
 /// call, [`Guard::still_allows`](super::Guard::still_allows) checks the admission again when the
@@ -120,7 +120,7 @@ impl Admission {
     #[doc(hidden)]
     #[must_use]
     pub fn login(&self) -> Option<Hash> {
-        self.credentials.generation.and(self.credentials.token)
+        self.credentials.login_user_id.and(self.credentials.token)
     }
 
     /// Returns the hash of the caller's token, if it looks like a login token but this node has not
@@ -220,14 +220,17 @@ impl<'a> Identity<'a> {
                 FULL_ACCESS
             }
             Self::Token(account) | Self::Certificate(account) => &account.may,
-            Self::TrustedCertificate { .. } => READ_AND_WRITE,
+            Self::TrustedCertificate { .. } => TRUSTED_CERTIFICATE_PERMISSIONS,
         }
     }
 
     /// Returns the caller's permissions that are not restricted to key prefixes.
     fn permissions_on_all_keys(self) -> &'a [Permission] {
         match self.account() {
-            Some(Account { user: Some(UserPermissions { on_all_keys, .. }), .. }) => on_all_keys,
+            Some(Account {
+                user: Some(UserPermissions { permissions_on_all_keys: on_all_keys, .. }),
+                ..
+            }) => on_all_keys,
             Some(account) if account.scope.is_limited() => &[],
             Some(_) | None => self.permissions(),
         }

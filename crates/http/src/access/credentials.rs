@@ -38,10 +38,10 @@ pub(super) struct Credentials {
     /// triggers.
     pub(super) is_password: bool,
     /// Whether the token has the prefix of a login token.
-    pub(super) is_login: bool,
+    pub(super) is_login_token: bool,
     /// The generation (unique id) of the user that the login belongs to. It is stored here so that
     /// a stream can continue after the login has expired.
-    pub(super) generation: Option<u64>,
+    pub(super) login_user_id: Option<u64>,
     pub(super) certificate: Option<Arc<Certificate>>,
     pub(super) port: Option<SeparatePort>,
 }
@@ -57,12 +57,19 @@ impl Credentials {
         let (scheme, rest) = text.and_then(|text| text.split_once(' ')).unwrap_or_default();
         let is_password = scheme.eq_ignore_ascii_case("basic");
         let rest = rest.trim();
-        let decoded = if is_password { basic_password(rest) } else { decode_token(rest) };
+        let decoded = if is_password { password_of_basic_auth(rest) } else { decode_token(rest) };
         let is_bearer = scheme.eq_ignore_ascii_case("bearer");
         let secret = decoded.as_deref().filter(|_| is_password || is_bearer);
         let secret = secret.or(is_bearer.then_some(rest.as_bytes()));
         let is_login = secret.is_some_and(|secret| secret.starts_with(LOGIN_PREFIX.as_bytes()));
-        Self { token: secret.map(hash), is_password, is_login, generation: None, certificate, port }
+        Self {
+            token: secret.map(hash),
+            is_password,
+            is_login_token: is_login,
+            login_user_id: None,
+            certificate,
+            port,
+        }
     }
 
     pub(super) const fn is_at_callers_port(&self) -> bool {
@@ -70,16 +77,16 @@ impl Credentials {
     }
 
     /// If the token belongs to a login that `users` has cached, records the user of that login.
-    pub(super) fn with_login(mut self, users: Option<&Users>) -> Self {
+    pub(super) fn with_cached_login(mut self, users: Option<&Users>) -> Self {
         if let Some((users, token)) = users.zip(self.unknown_login()) {
-            self.generation = users.use_login(&token);
+            self.login_user_id = users.use_login(&token);
         }
         self
     }
 
     /// Returns the token's hash if it is a login token whose user has not been found.
     pub(super) fn unknown_login(&self) -> Option<Hash> {
-        self.token.filter(|_| self.is_login && self.generation.is_none())
+        self.token.filter(|_| self.is_login_token && self.login_user_id.is_none())
     }
 }
 
@@ -98,7 +105,7 @@ fn decode_token(token: &str) -> Option<Vec<u8>> {
 }
 
 /// Extracts the password from the base64-encoded `user:password` of `Basic` authentication.
-fn basic_password(credentials: &str) -> Option<Vec<u8>> {
+fn password_of_basic_auth(credentials: &str) -> Option<Vec<u8>> {
     let mut pair = STANDARD.decode(credentials).ok()?;
     let colon = pair.iter().position(|byte| *byte == b':')?;
     Some(pair.split_off(colon + 1))

@@ -6,7 +6,7 @@ use hyper::{Method, Request};
 
 /// The content types that a browser posts to another origin without a CORS preflight request. A
 /// body without a type needs no preflight either.
-const NO_PREFLIGHT_TYPES: [&str; 3] =
+const CONTENT_TYPES_WITHOUT_PREFLIGHT: [&str; 3] =
     ["text/plain", "application/x-www-form-urlencoded", "multipart/form-data"];
 
 /// A request extension that marks a request whose origin is listed in `api.cors_origins`.
@@ -30,7 +30,9 @@ pub(super) fn is_cross_site_write<B>(request: &Request<B>) -> bool {
 pub(super) fn is_unlisted_without_preflight<B>(request: &Request<B>) -> bool {
     let needs_no_preflight = |content_type: &str| {
         let content_type = content_type.to_ascii_lowercase();
-        NO_PREFLIGHT_TYPES.iter().any(|simple_type| content_type.starts_with(simple_type))
+        CONTENT_TYPES_WITHOUT_PREFLIGHT
+            .iter()
+            .any(|simple_type| content_type.starts_with(simple_type))
     };
     request.method() == Method::POST
         && request.extensions().get::<ListedWebsite>().is_none()

@@ -89,14 +89,14 @@ impl Guard {
         // Logins need no permission, but the peer port admits only nodes, so that passwords cannot
         // be guessed there.
         if needs == Needs::Encryption && port == Some(&SeparatePort::Peers) {
-            self.identify(&self.credentials_of(request), needs)?;
+            self.identify_caller(&self.credentials_of(request), needs)?;
         }
         if needs.is_open() {
             check_cross_site_write(&Identity::Anybody, false, request)?;
             return Ok(Identity::Anybody.admission(needs, Credentials::default()));
         }
         let credentials = self.credentials_of(request);
-        if needs_tls && needs == Needs::Node && !self.is_node(&credentials, needs) {
+        if needs_tls && needs == Needs::Node && !self.has_node_certificate(&credentials, needs) {
             let is_excluded = credentials
                 .certificate
                 .as_ref()
@@ -118,7 +118,7 @@ impl Guard {
                 })
                 .into());
         }
-        let identity = self.identify(&credentials, needs)?;
+        let identity = self.identify_caller(&credentials, needs)?;
         check_cross_site_write(&identity, credentials.is_password, request)?;
         identity.check(needs)?;
         Ok(identity.admission(needs, credentials.clone()))
@@ -128,8 +128,8 @@ impl Guard {
     /// `admission`.
     #[doc(hidden)]
     pub fn readmit(&self, admission: &Admission) -> Result<Admission, Denial> {
-        let credentials = admission.credentials.clone().with_login(self.users.as_ref());
-        let identity = self.identify(&credentials, admission.needs)?;
+        let credentials = admission.credentials.clone().with_cached_login(self.users.as_ref());
+        let identity = self.identify_caller(&credentials, admission.needs)?;
         identity.check(admission.needs)?;
         Ok(identity.admission(admission.needs, credentials.clone()))
     }
@@ -171,7 +171,9 @@ impl Guard {
         let credentials = self.credentials_of(request);
         let has_no_credentials = credentials.token.is_none() && credentials.certificate.is_none();
         let is_decided_by_files = has_no_credentials && self.is_on()
-            || self.identify(&credentials, needs).is_ok_and(Identity::is_node_or_file_caller);
+            || self
+                .identify_caller(&credentials, needs)
+                .is_ok_and(Identity::is_node_or_file_caller);
         let is_for_nodes = needs == Needs::Node || credentials.port == Some(SeparatePort::Peers);
         self.users.is_some() && !is_for_nodes && !is_decided_by_files
     }
@@ -209,24 +211,25 @@ impl Guard {
     #[doc(hidden)]
     pub fn caller_of<B>(&self, needs: Needs, request: &Request<B>) -> Caller {
         let credentials = self.credentials_of(request);
-        let identity = self.identify(&credentials, needs).unwrap_or(Identity::Anybody);
+        let identity = self.identify_caller(&credentials, needs).unwrap_or(Identity::Anybody);
         identity.admission(needs, Credentials::default()).caller
     }
 
     /// Extracts the credentials of `request`, and looks up the user if the token is a login token.
     fn credentials_of<B>(&self, request: &Request<B>) -> Credentials {
-        Credentials::read(request.headers(), request.extensions()).with_login(self.users.as_ref())
+        Credentials::read(request.headers(), request.extensions())
+            .with_cached_login(self.users.as_ref())
     }
 
     /// Resolves credentials to a caller. The order is: a node certificate, a node key or a token of
     /// the token file, a user's token, and last a caller's certificate. So a token takes precedence
     /// over a caller's certificate, as in etcd.
-    fn identify<'a>(
+    fn identify_caller<'a>(
         &'a self,
         credentials: &'a Credentials,
         needs: Needs,
     ) -> Result<Identity<'a>, Denial> {
-        if self.is_node(credentials, needs) {
+        if self.has_node_certificate(credentials, needs) {
             return Ok(Identity::Node);
         }
         if credentials.port == Some(SeparatePort::Peers) {
@@ -266,7 +269,7 @@ impl Guard {
             let user = |users: &'a Users| {
                 users
                     .find_by_token(token)
-                    .or_else(|| users.find_by_generation(credentials.generation?))
+                    .or_else(|| users.find_by_generation(credentials.login_user_id?))
             };
             if let Some(account) = users.and_then(user) {
                 return Ok(Identity::Token(account));
@@ -275,7 +278,7 @@ impl Guard {
             // already send their future tokens.
             if self.tokens.is_some() || users.is_some() {
                 return Err(Problem::unauthorized("Unknown token")
-                    .detail(if credentials.is_login {
+                    .detail(if credentials.is_login_token {
                         "this login has ended; log in again"
                     } else {
                         "this token is not valid in this cluster"
@@ -307,7 +310,7 @@ impl Guard {
 
     /// Returns whether the credentials include a certificate that identifies a node, for a route
     /// that requires `needs`.
-    fn is_node(&self, credentials: &Credentials, needs: Needs) -> bool {
+    fn has_node_certificate(&self, credentials: &Credentials, needs: Needs) -> bool {
         let Some(certificate) =
             credentials.certificate.as_ref().filter(|_| !credentials.is_at_callers_port())
         else {
@@ -327,14 +330,14 @@ impl Guard {
         let is_not_from_callers_ca =
             || self.issuers.as_ref().is_some_and(|ca| !ca.issued(certificate));
         certificate.has_names_of_a_node(&self.nodes)
-            && (admits_unlisted || self.is_listed(certificate))
+            && (admits_unlisted || self.names_listed_node(certificate))
             || self.hosts.iter().any(|host| certificate.is_of(host))
                 && (credentials.port == Some(SeparatePort::Peers) || is_not_from_callers_ca())
                 && !self.names_unlisted_machine(certificate)
     }
 
     /// Returns whether `certificate` has the name of a node that the configuration lists.
-    fn is_listed(&self, certificate: &Certificate) -> bool {
+    fn names_listed_node(&self, certificate: &Certificate) -> bool {
         self.nodes.iter().any(|node| certificate.is_of(&node.name))
     }
 
@@ -346,7 +349,7 @@ impl Guard {
             |name: &str| !self.hosts.iter().any(|host| host.eq_ignore_ascii_case(name));
         self.unlisted != UnlistedPermissions::All
             && certificate.machine_node_names().any(is_not_a_host)
-            && !self.is_listed(certificate)
+            && !self.names_listed_node(certificate)
     }
 
     /// Finds the caller whose node key or token-file token has this hash.

@@ -54,7 +54,7 @@ pub use self::UnlistedPermissions as UnlistedRights;
 pub const CHECKS_USERS: HeaderName = HeaderName::from_static("paxos-checks-users");
 
 /// The minimum length of a node key. A shorter key could be guessed.
-const SECRET_CHARS_MIN: usize = 32;
+const NODE_KEY_CHARS_MIN: usize = 32;
 
 /// An example line of the token file, for error messages.
 const EXAMPLE_ENTRY: &str = "`- {name: NAME, sha256: HASH, may: [read]}`";
@@ -175,7 +175,7 @@ pub enum SecretsError {
     NoKey,
     /// The key on this line is too short, or is not valid in a header.
     #[error(
-        "line {0} is not a key; write at least {SECRET_CHARS_MIN} letters and digits, as \
+        "line {0} is not a key; write at least {NODE_KEY_CHARS_MIN} letters and digits, as \
          `paxosd token` prints them"
     )]
     Key(usize),
@@ -186,13 +186,13 @@ pub enum SecretsError {
 #[derive(Clone, PartialEq, Eq)]
 pub struct NodeKeys {
     /// The `Authorization` header with the first key.
-    presented: HeaderValue,
-    accepted: Vec<Hash>,
+    presented_key_header: HeaderValue,
+    accepted_key_hashes: Vec<Hash>,
 }
 
 impl fmt::Debug for NodeKeys {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("NodeKeys").field(&self.accepted.len()).finish()
+        f.debug_tuple("NodeKeys").field(&self.accepted_key_hashes.len()).finish()
     }
 }
 
@@ -213,30 +213,33 @@ impl NodeKeys {
         let mut accepted = Vec::new();
         let lines = text.lines().map(str::trim).enumerate();
         for (index, key) in lines.filter(|(_, line)| !line.is_empty()) {
-            let header = authorization(key).filter(|_| key.len() >= SECRET_CHARS_MIN);
+            let header = bearer_header(key).filter(|_| key.len() >= NODE_KEY_CHARS_MIN);
             let header = header.ok_or(SecretsError::Key(index + 1))?;
             presented.get_or_insert(header);
             accepted.push(hash(key.as_bytes()));
         }
         let presented = presented.ok_or(SecretsError::NoKey)?;
-        Ok(Self { presented, accepted })
+        Ok(Self { presented_key_header: presented, accepted_key_hashes: accepted })
     }
 
     /// Returns a short checksum of each key's hash, starting with the key that this node presents.
     #[doc(hidden)]
     pub fn fingerprints(&self) -> impl Iterator<Item = u32> {
-        self.accepted.iter().map(|hash| crc32c::crc32c(hash))
+        self.accepted_key_hashes.iter().map(|hash| crc32c::crc32c(hash))
     }
 
     /// Returns whether one of the keys has this hash. The comparison takes constant time.
     fn accepts(&self, hash: &Hash) -> bool {
-        self.accepted.iter().fold(Choice::from(0), |found, key| found | key.ct_eq(hash)).into()
+        self.accepted_key_hashes
+            .iter()
+            .fold(Choice::from(0), |found, key| found | key.ct_eq(hash))
+            .into()
     }
 }
 
 /// Returns the `Authorization` header for `secret`, or `None` if the secret is not valid in a
 /// header.
-fn authorization(secret: &str) -> Option<HeaderValue> {
+fn bearer_header(secret: &str) -> Option<HeaderValue> {
     let mut header = HeaderValue::try_from(format!("Bearer {secret}")).ok()?;
     header.set_sensitive(true);
     Some(header)
@@ -246,8 +249,8 @@ fn authorization(secret: &str) -> Option<HeaderValue> {
 /// Clones share the credential.
 #[derive(Debug, Clone, Default)]
 pub struct Bearer {
-    header: Arc<RwLock<Option<HeaderValue>>>,
-    checks_users: bool,
+    authorization_header: Arc<RwLock<Option<HeaderValue>>>,
+    sends_checks_users_header: bool,
 }
 
 impl Bearer {
@@ -255,29 +258,29 @@ impl Bearer {
     /// header.
     #[must_use]
     pub fn token(secret: &str) -> Option<Self> {
-        let header = Arc::new(RwLock::new(Some(authorization(secret)?)));
-        Some(Self { header, checks_users: false })
+        let header = Arc::new(RwLock::new(Some(bearer_header(secret)?)));
+        Some(Self { authorization_header: header, sends_checks_users_header: false })
     }
 
     /// Sets whether requests also carry the [`CHECKS_USERS`] header.
     #[doc(hidden)]
     #[must_use]
     pub fn checking_users(self, checks_users: bool) -> Self {
-        Self { checks_users, ..self }
+        Self { sends_checks_users_header: checks_users, ..self }
     }
 
     /// Sends the first of `keys` from now on, or no credential if `keys` is `None`.
     pub fn set(&self, keys: Option<&NodeKeys>) {
-        let header = keys.map(|keys| keys.presented.clone());
-        *self.header.write() = header;
+        let header = keys.map(|keys| keys.presented_key_header.clone());
+        *self.authorization_header.write() = header;
     }
 
     /// Adds the credential to the headers of a request.
     pub fn write(&self, headers: &mut HeaderMap) {
-        if let Some(header) = &*self.header.read() {
+        if let Some(header) = &*self.authorization_header.read() {
             headers.insert(AUTHORIZATION, header.clone());
         }
-        if self.checks_users {
+        if self.sends_checks_users_header {
             headers.insert(CHECKS_USERS, HeaderValue::from_static("true"));
         }
     }

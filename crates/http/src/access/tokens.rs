@@ -39,10 +39,10 @@ pub struct Entry {
     /// The caller's permissions.
     pub may: Vec<Permission>,
     /// If present, the permissions apply only to keys with one of these prefixes.
-    #[serde(default, deserialize_with = "present")]
+    #[serde(default, deserialize_with = "deserialize_null_as_empty_list")]
     pub prefixes: Option<Vec<String>>,
     /// Additional prefixes, whose keys the caller may read but not write.
-    #[serde(default, deserialize_with = "present")]
+    #[serde(default, deserialize_with = "deserialize_null_as_empty_list")]
     pub read_prefixes: Option<Vec<String>>,
 }
 
@@ -61,7 +61,7 @@ pub(super) struct Account {
 pub(super) struct UserPermissions {
     pub(super) pass: Pass,
     /// The user's permissions that are not restricted to key ranges.
-    pub(super) on_all_keys: Vec<Permission>,
+    pub(super) permissions_on_all_keys: Vec<Permission>,
 }
 
 /// The parsed token file.
@@ -110,7 +110,7 @@ impl Tokens {
             {
                 return Err(SecretsError::Twice(entry.name));
             }
-            tokens.add(entry)?;
+            tokens.validate_and_add_entry(entry)?;
         }
         Ok(tokens)
     }
@@ -171,7 +171,7 @@ impl Tokens {
         self.by_common_name.get(common_name)
     }
 
-    fn add(&mut self, entry: Entry) -> Result<(), SecretsError> {
+    fn validate_and_add_entry(&mut self, entry: Entry) -> Result<(), SecretsError> {
         if entry.may.is_empty() {
             return Err(SecretsError::Useless(entry.name));
         }
@@ -181,7 +181,7 @@ impl Tokens {
         let account = Account { name: entry.name.as_str().into(), may, scope, user: None };
         match (entry.sha256, entry.common_name) {
             (Some(sha256), None) => {
-                let hash = from_hex(&sha256).ok_or(SecretsError::Hash(entry.name))?;
+                let hash = hash_from_hex(&sha256).ok_or(SecretsError::Hash(entry.name))?;
                 self.by_token.push((hash, account));
             }
             (None, Some(common_name)) if !common_name.is_empty() => {
@@ -239,7 +239,7 @@ impl Entry {
         if !is_name(&self.name) {
             return Err(SecretsError::Name(self.name));
         }
-        Tokens::default().add(self.clone())?;
+        Tokens::default().validate_and_add_entry(self.clone())?;
         let may = |permission| self.may.contains(&permission);
         let mut role = Role::default();
         role.powers.administer = may(Permission::Administer);
@@ -256,7 +256,7 @@ impl Entry {
                 role.widen(KeyPermission::new(keys, may(Permission::Read), may_write));
             }
         }
-        let token = self.sha256.as_deref().and_then(from_hex).map(Credential::Token);
+        let token = self.sha256.as_deref().and_then(hash_from_hex).map(Credential::Token);
         let certificate = Credential::Certificate(self.common_name.unwrap_or_default());
         Ok(Edit::AddCaller(self.name, token.unwrap_or(certificate), role))
     }
@@ -265,7 +265,7 @@ impl Entry {
     #[doc(hidden)]
     #[must_use]
     pub fn parse_hash(sha256: &str) -> Option<Hash> {
-        from_hex(sha256)
+        hash_from_hex(sha256)
     }
 
     /// Returns a hash of the entry that ignores the order within its lists and the case of hex
@@ -312,7 +312,9 @@ impl Entry {
 
 /// Deserializes a list field that is present, treating null as an empty list. So `prefixes:`
 /// without a value is rejected later, instead of meaning "all keys".
-fn present<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Vec<String>>, D::Error> {
+fn deserialize_null_as_empty_list<'de, D: Deserializer<'de>>(
+    from: D,
+) -> Result<Option<Vec<String>>, D::Error> {
     Ok(Some(Option::deserialize(from)?.unwrap_or_default()))
 }
 
@@ -323,7 +325,7 @@ pub fn is_name(name: &str) -> bool {
         && name.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.@".contains(letter))
 }
 
-fn from_hex(text: &str) -> Option<Hash> {
+fn hash_from_hex(text: &str) -> Option<Hash> {
     let mut hash = Hash::default();
     if text.len() != 2 * hash.len() || !text.bytes().all(|digit| digit.is_ascii_hexdigit()) {
         return None;

@@ -20,7 +20,7 @@ pub const LOGIN_PREFIX: &str = "paxosd-login.";
 #[derive(Debug, Clone, Default)]
 pub struct Users {
     replica: Replica,
-    index: Arc<Index>,
+    index: Arc<UserIndex>,
     /// The logins that the node has looked up. The cache is shared with later versions of the
     /// table.
     logins: Arc<Mutex<KnownLogins>>,
@@ -32,12 +32,12 @@ pub struct Users {
 /// Maps tokens and common names to a user's generation (its unique id), and generations to
 /// accounts.
 #[derive(Debug, Default)]
-struct Index {
+struct UserIndex {
     /// Each user's name and account. The account is built on first use, because many users may
     /// share a large role.
-    accounts: BTreeMap<u64, (String, OnceLock<Account>)>,
-    by_token: BTreeMap<Hash, u64>,
-    by_common_name: BTreeMap<String, u64>,
+    accounts_by_user_id: BTreeMap<u64, (String, OnceLock<Account>)>,
+    user_id_by_token: BTreeMap<Hash, u64>,
+    user_id_by_common_name: BTreeMap<String, u64>,
 }
 
 impl PartialEq for Users {
@@ -62,12 +62,16 @@ impl Users {
     pub fn take(&self, fetched: &Fetched, is_linearizable: bool) -> Option<Self> {
         self.logins().remember(&fetched.logins);
         let replica = self.replica.after(fetched, is_linearizable)?;
-        let mut index = Index::default();
+        let mut index = UserIndex::default();
         for (name, User { credential, generation, .. }) in &replica.table()?.users {
-            index.accounts.insert(*generation, (name.clone(), OnceLock::new()));
-            index.by_token.extend(credential.tokens().into_iter().map(|hash| (hash, *generation)));
+            index.accounts_by_user_id.insert(*generation, (name.clone(), OnceLock::new()));
+            index
+                .user_id_by_token
+                .extend(credential.tokens().into_iter().map(|hash| (hash, *generation)));
             let common_name = credential.common_name(name);
-            index.by_common_name.extend(common_name.map(|name| (name.to_owned(), *generation)));
+            index
+                .user_id_by_common_name
+                .extend(common_name.map(|name| (name.to_owned(), *generation)));
         }
         // A new table has a higher version, except after a restore from a backup. After a restore,
         // the user id (generation) of a cached login may belong to another user, so the cached
@@ -103,15 +107,15 @@ impl Users {
     }
 
     pub(super) fn find_by_token(&self, token: &Hash) -> Option<&Account> {
-        self.find_by_generation(*self.index.by_token.get(token)?)
+        self.find_by_generation(*self.index.user_id_by_token.get(token)?)
     }
 
     pub(super) fn find_by_common_name(&self, common_name: &str) -> Option<&Account> {
-        self.find_by_generation(*self.index.by_common_name.get(common_name)?)
+        self.find_by_generation(*self.index.user_id_by_common_name.get(common_name)?)
     }
 
     pub(super) fn find_by_generation(&self, generation: u64) -> Option<&Account> {
-        let (name, account) = self.index.accounts.get(&generation)?;
+        let (name, account) = self.index.accounts_by_user_id.get(&generation)?;
         account.get().or_else(|| {
             let table = self.replica.table()?;
             let user = table.users.get(name)?;
@@ -143,6 +147,6 @@ fn build_account(table: &Table, name: &str, user: &User) -> Account {
     let may =
         permissions_of(table, user, if is_etcd_user { [true; 2] } else { scope.reaches_any() });
     let on_all_keys = permissions_of(table, user, scope.reaches_all());
-    let user = Some(UserPermissions { pass: user.pass(), on_all_keys });
+    let user = Some(UserPermissions { pass: user.pass(), permissions_on_all_keys: on_all_keys });
     Account { name: name.into(), may, scope, user }
 }

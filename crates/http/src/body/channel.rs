@@ -18,7 +18,7 @@ use super::BodyError;
 #[derive(Debug)]
 pub struct BodySender {
     frames: mpsc::Sender<Frame<Bytes>>,
-    error: Arc<Mutex<Option<BodyError>>>,
+    abort_error: Arc<Mutex<Option<BodyError>>>,
 }
 
 /// The error for writing to a body that has been dropped, usually because its reader disconnected.
@@ -30,14 +30,17 @@ pub struct ReaderGone;
 #[derive(Debug)]
 pub(super) struct BodyReceiver {
     frames: mpsc::Receiver<Frame<Bytes>>,
-    error: Arc<Mutex<Option<BodyError>>>,
+    abort_error: Arc<Mutex<Option<BodyError>>>,
 }
 
 /// Creates a channel that queues at most `frames_max` frames.
 pub(super) fn channel(frames_max: usize) -> (BodySender, BodyReceiver) {
     let (sender, frames) = mpsc::channel(frames_max);
     let error = Arc::default();
-    (BodySender { frames: sender, error: Arc::clone(&error) }, BodyReceiver { frames, error })
+    (
+        BodySender { frames: sender, abort_error: Arc::clone(&error) },
+        BodyReceiver { frames, abort_error: error },
+    )
 }
 
 impl BodySender {
@@ -85,7 +88,7 @@ impl BodySender {
 
     /// Ends the body with `error`, after the frames that are already queued.
     pub fn abort(self, error: BodyError) {
-        *self.error.lock() = Some(error);
+        *self.abort_error.lock() = Some(error);
     }
 }
 
@@ -98,7 +101,7 @@ impl BodyReceiver {
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         Poll::Ready(match ready!(self.frames.poll_recv(cx)) {
             Some(frame) => Some(Ok(frame)),
-            None => self.error.lock().take().map(Err),
+            None => self.abort_error.lock().take().map(Err),
         })
     }
 }

@@ -13,15 +13,15 @@ use crate::http2::unread_bytes_max;
 
 /// How a body waits when its memory budget is exhausted.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct WaitPolicy {
+pub(super) struct MemoryWaitPolicy {
     pub(super) timeout: Duration,
     /// The budget that is charged for the bytes that arrive during the wait. `None` if the kernel
     /// buffers those bytes, as with HTTP/1.1.
-    pub(super) queue: Option<&'static MemoryBudget>,
+    pub(super) waiting_bodies_budget: Option<&'static MemoryBudget>,
 }
 
-impl WaitPolicy {
-    pub(super) const FOREVER: Self = Self { timeout: Duration::MAX, queue: None };
+impl MemoryWaitPolicy {
+    pub(super) const FOREVER: Self = Self { timeout: Duration::MAX, waiting_bodies_budget: None };
 }
 
 /// Why a body was not read completely.
@@ -46,12 +46,13 @@ where
     B: HttpBody<Data = Bytes> + Unpin,
 {
     let budget = &Budgets::of_process().peer_responses;
-    // `WaitPolicy::FOREVER` has no timeout, so the defaults below are never used. The permit is
-    // dropped before the body is returned. Otherwise a caller that keeps one response while it
+    // `MemoryWaitPolicy::FOREVER` has no timeout, so the defaults below are never used. The permit
+    // is dropped before the body is returned. Otherwise a caller that keeps one response while it
     // requests the next could deadlock on its own permit.
-    let permit = reserve(budget, WaitPolicy::FOREVER, body).await.unwrap_or_default();
+    let permit =
+        reserve_declared_length(budget, MemoryWaitPolicy::FOREVER, body).await.unwrap_or_default();
     let collected =
-        collect_with_budget(budget, WaitPolicy::FOREVER, permit, body, bytes_max).await?;
+        collect_with_budget(budget, MemoryWaitPolicy::FOREVER, permit, body, bytes_max).await?;
     Ok(collected.map(|(bytes, _)| bytes).unwrap_or_default())
 }
 
@@ -61,9 +62,9 @@ pub(super) struct NoMemory;
 /// Takes the permit for a body with a declared length. Returns `Ok(None)` if the body is short or
 /// its length is unknown. The permit covers the whole body, because bodies that reserved their
 /// memory piece by piece could deadlock each other.
-pub(super) async fn reserve<B: HttpBody>(
+pub(super) async fn reserve_declared_length<B: HttpBody>(
     budget: &'static MemoryBudget,
-    wait: WaitPolicy,
+    wait: MemoryWaitPolicy,
     body: &B,
 ) -> Result<Option<Permit>, NoMemory> {
     let bytes = usize::try_from(body.size_hint().exact().unwrap_or(0)).unwrap_or(usize::MAX);
@@ -78,7 +79,7 @@ pub(super) async fn reserve<B: HttpBody>(
 /// not copied.
 pub(super) async fn collect_with_budget<B>(
     budget: &'static MemoryBudget,
-    wait: WaitPolicy,
+    wait: MemoryWaitPolicy,
     mut permit: Option<Permit>,
     body: &mut B,
     bytes_max: usize,
@@ -123,7 +124,7 @@ where
 /// or immediately if the budget for waiting bodies is exhausted.
 pub(super) async fn acquire_permit(
     budget: &'static MemoryBudget,
-    wait: WaitPolicy,
+    wait: MemoryWaitPolicy,
     bytes: usize,
 ) -> Option<Permit> {
     if !budget.has_waiters()
@@ -131,7 +132,7 @@ pub(super) async fn acquire_permit(
     {
         return Some(permit);
     }
-    let _unread = match wait.queue {
+    let _unread = match wait.waiting_bodies_budget {
         Some(queue) => Some(queue.try_take(unread_bytes_max(bytes))?),
         None => None,
     };

@@ -16,17 +16,17 @@ use super::{Body, BodyError, Kind};
 /// A handle that ends a body from outside. The original body is then dropped immediately, so its
 /// writer stops even if the caller is not reading.
 #[derive(Debug)]
-pub struct Interrupter(Arc<Mutex<State>>);
+pub struct Interrupter(Arc<Mutex<InterruptibleState>>);
 
 /// A body that an [`Interrupter`] can end.
 #[derive(Debug)]
 pub(super) struct Interruptible {
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<InterruptibleState>>,
     _reader_gone: DropGuard,
 }
 
 #[derive(Debug)]
-enum State {
+enum InterruptibleState {
     /// The original body, and the waker of the task that waits for its next frame.
     Running(Body, Waker),
     /// The body was interrupted. Holds the final trailers or error until the connection takes them.
@@ -44,7 +44,7 @@ impl Body {
     /// reader has disconnected.
     pub fn interrupter(&mut self) -> (Interrupter, CancellationToken) {
         let body = std::mem::replace(self, Self::empty());
-        let state = Arc::new(Mutex::new(State::Running(body, Waker::noop().clone())));
+        let state = Arc::new(Mutex::new(InterruptibleState::Running(body, Waker::noop().clone())));
         let reader_gone = CancellationToken::new();
         let body =
             Interruptible { state: state.clone(), _reader_gone: reader_gone.clone().drop_guard() };
@@ -57,8 +57,8 @@ impl Interrupter {
     /// Ends the body with the trailers in `last`, or aborts it with the error. Queued frames are
     /// discarded.
     pub fn end(self, last: Result<HeaderMap, BodyError>) {
-        let before = std::mem::replace(&mut *self.0.lock(), State::Ended(Some(last)));
-        if let State::Running(_, reader) = before {
+        let before = std::mem::replace(&mut *self.0.lock(), InterruptibleState::Ended(Some(last)));
+        if let InterruptibleState::Running(_, reader) = before {
             reader.wake();
         }
     }
@@ -70,11 +70,13 @@ impl Interruptible {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         match &mut *self.state.lock() {
-            State::Running(body, reader) => {
+            InterruptibleState::Running(body, reader) => {
                 reader.clone_from(cx.waker());
                 Pin::new(body).poll_frame(cx)
             }
-            State::Ended(last) => Poll::Ready(last.take().map(|last| last.map(Frame::trailers))),
+            InterruptibleState::Ended(last) => {
+                Poll::Ready(last.take().map(|last| last.map(Frame::trailers)))
+            }
         }
     }
 }
@@ -83,7 +85,7 @@ impl Drop for Interruptible {
     /// Drops the original body now, so that its writer stops even while the [`Interrupter`] still
     /// exists.
     fn drop(&mut self) {
-        *self.state.lock() = State::Ended(None);
+        *self.state.lock() = InterruptibleState::Ended(None);
     }
 }
 

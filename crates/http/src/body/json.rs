@@ -17,7 +17,7 @@ pub const NDJSON: HeaderValue = HeaderValue::from_static("application/x-ndjson")
 
 /// The initial capacity of a response buffer. Most responses are shorter, so the buffer rarely
 /// grows.
-const RESPONSE_CAPACITY_BYTES: usize = 256;
+const INITIAL_RESPONSE_BUFFER_BYTES: usize = 256;
 
 /// Returns a response with `value` as JSON. An object gets the leading field `ok`, which says
 /// whether `status` is a success.
@@ -39,7 +39,7 @@ pub fn json(status: StatusCode, value: &impl Serialize) -> Response<Body> {
 #[must_use]
 pub fn with_ok(ok: bool, value: &impl Serialize) -> Vec<u8> {
     let prefix: &[u8] = if ok { br#"{"ok":true"# } else { br#"{"ok":false"# };
-    let mut text = Vec::with_capacity(RESPONSE_CAPACITY_BYTES);
+    let mut text = Vec::with_capacity(INITIAL_RESPONSE_BUFFER_BYTES);
     text.extend_from_slice(prefix);
     serde_json::to_writer(&mut text, value).expect("answers are plain structures");
     // The buffer now holds the `ok` prefix followed by the serialized value. Merge the two in
@@ -108,7 +108,7 @@ pub fn check_json(headers: &HeaderMap) -> Result<(), Problem> {
     let Some(value) = headers.get(CONTENT_TYPE).filter(|value| **value != JSON) else {
         return Ok(());
     };
-    let essence = essence(value);
+    let essence = media_type_without_parameters(value);
     let is_json = essence == "application/json"
         || (essence.starts_with("application/") && essence.ends_with("+json"));
     if is_json {
@@ -120,13 +120,13 @@ pub fn check_json(headers: &HeaderMap) -> Result<(), Problem> {
 /// Returns whether the `Content-Type` is newline-delimited JSON.
 #[must_use]
 pub fn is_ndjson(headers: &HeaderMap) -> bool {
-    headers
-        .get(CONTENT_TYPE)
-        .is_some_and(|value| *value != JSON && essence(value).as_bytes() == NDJSON.as_bytes())
+    headers.get(CONTENT_TYPE).is_some_and(|value| {
+        *value != JSON && media_type_without_parameters(value).as_bytes() == NDJSON.as_bytes()
+    })
 }
 
 /// Returns a media type in lower case and without its parameters.
-fn essence(value: &HeaderValue) -> String {
+fn media_type_without_parameters(value: &HeaderValue) -> String {
     let text = String::from_utf8_lossy(value.as_bytes());
     text.split(';').next().unwrap_or_default().trim().to_ascii_lowercase()
 }

@@ -11,7 +11,8 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::collect::{
-    CollectError, NoMemory, WaitPolicy, acquire_permit, collect_with_budget, reserve,
+    CollectError, MemoryWaitPolicy, NoMemory, acquire_permit, collect_with_budget,
+    reserve_declared_length,
 };
 use super::{RETRY_AFTER, UNBUDGETED_BYTES_MAX, check_json};
 use crate::budget::{Budgets, MemoryBudget, Permit, hold};
@@ -22,14 +23,14 @@ use crate::problem::Problem;
 pub const DISCARD_BYTES_MAX: u64 = 1 << 20;
 
 /// The longest body that is charged to [`Budgets::short_requests`]. Its length must be declared.
-const SHORT_BYTES_MAX: u64 = 1 << 20;
+const SHORT_REQUEST_BYTES_MAX: u64 = 1 << 20;
 
 /// How long a body waits for its memory budget before the request gets a 429.
-const MEMORY_TIMEOUT: Duration = Duration::from_secs(15);
+const MEMORY_WAIT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Limits how many HTTP/1.1 bodies are drained at the same time after they were refused for lack of
 /// memory.
-static DISCARD_PERMITS: Semaphore = Semaphore::const_new(8);
+static CONCURRENT_DISCARD_PERMITS: Semaphore = Semaphore::const_new(8);
 
 /// Limits on reading a body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,7 +71,13 @@ where
     let budget = budget_for(request.body().size_hint().exact());
     let is_http2 = request.version() == Version::HTTP_2;
     let queue = is_http2.then_some(&Budgets::of_process().waiting_requests);
-    read_with_budget(budget, WaitPolicy { timeout: MEMORY_TIMEOUT, queue }, request, limit).await
+    read_with_budget(
+        budget,
+        MemoryWaitPolicy { timeout: MEMORY_WAIT_TIMEOUT, waiting_bodies_budget: queue },
+        request,
+        limit,
+    )
+    .await
 }
 
 /// Reserves memory for a gRPC message with a length of `bytes`. Returns `Ok(None)` for a short
@@ -82,7 +89,10 @@ pub(crate) async fn reserve_message(
     if bytes <= UNBUDGETED_BYTES_MAX {
         return Ok(None);
     }
-    let wait = WaitPolicy { timeout, queue: Some(&Budgets::of_process().waiting_requests) };
+    let wait = MemoryWaitPolicy {
+        timeout,
+        waiting_bodies_budget: Some(&Budgets::of_process().waiting_requests),
+    };
     acquire_permit(budget_for(u64::try_from(bytes).ok()), wait, bytes)
         .await
         .map(Some)
@@ -92,7 +102,7 @@ pub(crate) async fn reserve_message(
 /// Returns the budget for a request body with this declared `length`.
 fn budget_for(length: Option<u64>) -> &'static MemoryBudget {
     let budgets = Budgets::of_process();
-    let is_short = length.is_some_and(|length| length <= SHORT_BYTES_MAX);
+    let is_short = length.is_some_and(|length| length <= SHORT_REQUEST_BYTES_MAX);
     if is_short { &budgets.short_requests } else { &budgets.long_requests }
 }
 
@@ -106,7 +116,7 @@ fn no_memory_error() -> Problem {
 /// Implements [`read`], with the budget and the way of waiting as parameters.
 pub(super) async fn read_with_budget<B>(
     budget: &'static MemoryBudget,
-    wait: WaitPolicy,
+    wait: MemoryWaitPolicy,
     request: &mut Request<B>,
     limit: &BodyLimit,
 ) -> Result<Bytes, Problem>
@@ -127,7 +137,7 @@ where
         }
         return Err(too_large(Some(size)));
     }
-    let collected = match reserve(budget, wait, body).await {
+    let collected = match reserve_declared_length(budget, wait, body).await {
         Ok(permit) => {
             let collected = collect_with_budget(budget, wait, permit, body, limit.bytes_max);
             timeout(limit.read_timeout, collected).await
@@ -144,8 +154,8 @@ where
                 let discarded = async {
                     // An HTTP/2 body is drained without queueing for a permit, because its unread
                     // bytes occupy memory in this process.
-                    let _permit = if wait.queue.is_none() {
-                        DISCARD_PERMITS.acquire().await.ok()
+                    let _permit = if wait.waiting_bodies_budget.is_none() {
+                        CONCURRENT_DISCARD_PERMITS.acquire().await.ok()
                     } else {
                         None
                     };

@@ -11,11 +11,11 @@ use crate::problem::Problem;
 /// keep too many long responses in memory, returns a 503 instead.
 #[must_use]
 pub fn within_budget(response: Response<Body>) -> Response<Body> {
-    charge_response(&Budgets::of_process().responses, response)
+    charge_response_to_budget(&Budgets::of_process().responses, response)
 }
 
 /// Implements [`within_budget`], with the budget as a parameter.
-pub(super) fn charge_response(
+pub(super) fn charge_response_to_budget(
     budget: &'static MemoryBudget,
     mut response: Response<Body>,
 ) -> Response<Body> {

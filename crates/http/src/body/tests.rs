@@ -6,9 +6,9 @@ use hyper::{Request, StatusCode};
 use serde::Deserialize;
 use serde_json::{Value, json, value::RawValue};
 
-use super::collect::{WaitPolicy, acquire_permit, collect_with_budget};
+use super::collect::{MemoryWaitPolicy, acquire_permit, collect_with_budget};
 use super::request::read_with_budget;
-use super::response::charge_response;
+use super::response::charge_response_to_budget;
 use super::*;
 use crate::budget::{Budgets, MemoryBudget};
 use crate::fixture::{FnService, RawConnection, Server, with_timeout};
@@ -88,7 +88,8 @@ async fn bodies_stay_within_their_memory_and_further_ones_get_429() {
     let read = async |bytes| {
         let limit = BodyLimit { bytes_max: 100 << 20, ..LIMIT };
         let mut request = Request::new(Full::from(vec![b'1'; bytes]));
-        let wait = WaitPolicy { timeout: Duration::from_millis(20), queue: None };
+        let wait =
+            MemoryWaitPolicy { timeout: Duration::from_millis(20), waiting_bodies_budget: None };
         read_with_budget(budget, wait, &mut request, &limit).await
     };
     let first = read(60 << 20).await.unwrap();
@@ -110,8 +111,13 @@ async fn bodies_stay_within_their_memory_and_further_ones_get_429() {
 async fn a_body_is_refused_at_once_if_too_many_wait_for_memory() {
     static BUDGET: MemoryBudget = MemoryBudget::new(1);
     static QUEUE: MemoryBudget = MemoryBudget::new(1);
-    let take =
-        || acquire_permit(&BUDGET, WaitPolicy { queue: Some(&QUEUE), ..WaitPolicy::FOREVER }, 1);
+    let take = || {
+        acquire_permit(
+            &BUDGET,
+            MemoryWaitPolicy { waiting_bodies_budget: Some(&QUEUE), ..MemoryWaitPolicy::FOREVER },
+            1,
+        )
+    };
     let first = take().await.unwrap();
     let third = async move {
         assert!(take().await.is_none());
@@ -140,7 +146,7 @@ async fn a_body_of_unknown_length_releases_the_memory_that_it_does_not_need() {
     }
     drop(sender);
     let collected =
-        collect_with_budget(budget, WaitPolicy::FOREVER, None, &mut body, 8 << 20).await;
+        collect_with_budget(budget, MemoryWaitPolicy::FOREVER, None, &mut body, 8 << 20).await;
     let (bytes, permit) = collected.ok().flatten().unwrap();
     assert_eq!(bytes.len(), 2 * UNBUDGETED_BYTES_MAX);
     assert_eq!(permit.unwrap().bytes(), bytes.len());
@@ -149,8 +155,9 @@ async fn a_body_of_unknown_length_releases_the_memory_that_it_does_not_need() {
 #[tokio::test]
 async fn unread_long_responses_block_further_long_ones_but_not_short_ones() {
     let budget = budget(2 * UNBUDGETED_BYTES_MAX);
-    let respond =
-        |bytes| charge_response(budget, json_bytes(StatusCode::OK, vec![b'1'; bytes].into()));
+    let respond = |bytes| {
+        charge_response_to_budget(budget, json_bytes(StatusCode::OK, vec![b'1'; bytes].into()))
+    };
     let long = respond(2 * UNBUDGETED_BYTES_MAX);
     assert_eq!(long.status(), StatusCode::OK);
     assert_eq!(respond(UNBUDGETED_BYTES_MAX + 1).status(), StatusCode::SERVICE_UNAVAILABLE);

@@ -8,7 +8,7 @@ use super::MemoryBudget;
 
 const MIB: usize = 1 << 20;
 
-static PROCESS: Budgets = Budgets::new();
+static PROCESS_BUDGETS: Budgets = Budgets::new();
 
 /// All memory budgets of a process. The nodes of a process share each [`MemoryBudget`] here, and
 /// each node creates its own from a [`PerNode`]. `docs/internals/budgets.md` says what happens when
@@ -30,7 +30,7 @@ pub struct Budgets {
     /// Frames that are queued on a node's outbound links, for all peers together.
     pub outbound_frames: PerNode,
     /// See [`Budgets::inbox`].
-    inboxes: [MemoryBudget; 4],
+    inbox_budgets_by_role: [MemoryBudget; 4],
 
     /// On client nodes: lines of NDJSON requests, until their outcome is known.
     pub lines: MemoryBudget,
@@ -78,7 +78,7 @@ impl Budgets {
             responses: MemoryBudget::new(64 * MIB),
             peer_responses: MemoryBudget::new(64 * MIB),
             outbound_frames: PerNode { bytes_max: 128 * MIB },
-            inboxes: [const { MemoryBudget::new(64 * MIB) }; 4],
+            inbox_budgets_by_role: [const { MemoryBudget::new(64 * MIB) }; 4],
             lines: MemoryBudget::new(64 * MIB),
             etcd_writes: MemoryBudget::new(4 * MIB),
             watches: MemoryBudget::new(72 * MIB),
@@ -95,7 +95,7 @@ impl Budgets {
     /// Returns the budgets of this process.
     #[must_use]
     pub fn of_process() -> &'static Self {
-        &PROCESS
+        &PROCESS_BUDGETS
     }
 
     /// Returns the budget for messages that wait in the inboxes of the nodes with this `role`. Each
@@ -103,7 +103,7 @@ impl Budgets {
     /// same process.
     #[must_use]
     pub const fn inbox(&self, role: Role) -> &MemoryBudget {
-        let [proposers, acceptors, learners, clients] = &self.inboxes;
+        let [proposers, acceptors, learners, clients] = &self.inbox_budgets_by_role;
         match role {
             Role::Proposer => proposers,
             Role::Acceptor => acceptors,
@@ -124,7 +124,7 @@ impl Budgets {
             responses,
             peer_responses,
             outbound_frames,
-            inboxes: _,
+            inbox_budgets_by_role: _,
             lines,
             etcd_writes,
             watches,

@@ -25,7 +25,7 @@ pub struct MemoryBudget {
     /// released permit lowers `used` and then reads this flag. So at least one of the two sees the
     /// other's change, and no wake-up is lost.
     has_waiters: AtomicBool,
-    queue: Mutex<Queue>,
+    queue: Mutex<WaiterQueue>,
 }
 
 /// A reservation of bytes in a [`MemoryBudget`]. Dropping the permit releases them.
@@ -39,7 +39,7 @@ pub struct Permit<B: Deref<Target = MemoryBudget> = &'static MemoryBudget> {
 pub type OwnedPermit = Permit<Arc<MemoryBudget>>;
 
 #[derive(Debug)]
-struct Queue {
+struct WaiterQueue {
     next_ticket: u64,
     waiters: BTreeMap<u64, Waiter>,
 }
@@ -48,7 +48,7 @@ struct Queue {
 struct Waiter {
     bytes: usize,
     /// Dropped once the bytes are granted, which wakes the waiting task.
-    _wake: oneshot::Sender<()>,
+    _wake_on_drop: oneshot::Sender<()>,
 }
 
 /// A guard that removes a waiter from the queue if its future is cancelled, and releases any bytes
@@ -68,7 +68,7 @@ impl MemoryBudget {
             bytes_max,
             used: AtomicUsize::new(0),
             has_waiters: AtomicBool::new(false),
-            queue: Mutex::new(Queue { next_ticket: 0, waiters: BTreeMap::new() }),
+            queue: Mutex::new(WaiterQueue { next_ticket: 0, waiters: BTreeMap::new() }),
         }
     }
 
@@ -77,12 +77,12 @@ impl MemoryBudget {
     pub fn try_take(&'static self, bytes: usize) -> Option<Permit> {
         // Do not use `then_some`: it would create the permit eagerly, and dropping that would
         // release bytes that were never taken.
-        if self.try_add(bytes) { Some(Permit { budget: self, bytes }) } else { None }
+        if self.try_reserve_bytes(bytes) { Some(Permit { budget: self, bytes }) } else { None }
     }
 
     /// Takes `bytes` as soon as they fit, after all earlier waiters. Cancel-safe.
     pub async fn take(&'static self, bytes: usize) -> Permit {
-        self.add(bytes).await;
+        self.reserve_bytes_or_wait(bytes).await;
         Permit { budget: self, bytes }
     }
 
@@ -95,12 +95,12 @@ impl MemoryBudget {
     /// Like [`MemoryBudget::try_take`], for a budget in an `Arc`.
     #[must_use]
     pub fn try_take_owned(self: &Arc<Self>, bytes: usize) -> Option<OwnedPermit> {
-        self.try_add(bytes).then(|| Permit { budget: Arc::clone(self), bytes })
+        self.try_reserve_bytes(bytes).then(|| Permit { budget: Arc::clone(self), bytes })
     }
 
     /// Like [`MemoryBudget::take`], for a budget in an `Arc`.
     pub async fn take_owned(self: &Arc<Self>, bytes: usize) -> OwnedPermit {
-        self.add(bytes).await;
+        self.reserve_bytes_or_wait(bytes).await;
         Permit { budget: Arc::clone(self), bytes }
     }
 
@@ -136,7 +136,7 @@ impl MemoryBudget {
     }
 
     /// Adds `bytes` to `used` if they fit or the budget is unused, and returns whether it did.
-    fn try_add(&self, bytes: usize) -> bool {
+    fn try_reserve_bytes(&self, bytes: usize) -> bool {
         let added = self.used.fetch_update(SeqCst, SeqCst, |used| {
             let sum = used.saturating_add(bytes);
             (used == 0 || sum <= self.bytes_max).then_some(sum)
@@ -145,17 +145,17 @@ impl MemoryBudget {
     }
 
     /// Adds `bytes` to `used`, queueing behind earlier waiters if necessary.
-    async fn add(&self, bytes: usize) {
-        if !self.has_waiters() && self.try_add(bytes) {
+    async fn reserve_bytes_or_wait(&self, bytes: usize) {
+        if !self.has_waiters() && self.try_reserve_bytes(bytes) {
             return;
         }
         let (wake, woken) = oneshot::channel();
-        let mut waiting = self.enqueue(Waiter { bytes, _wake: wake });
+        let mut waiting = self.enqueue_waiter(Waiter { bytes, _wake_on_drop: wake });
         woken.await.unwrap_or(());
         waiting.ticket = None;
     }
 
-    fn enqueue(&self, waiter: Waiter) -> WaiterGuard<'_> {
+    fn enqueue_waiter(&self, waiter: Waiter) -> WaiterGuard<'_> {
         let mut queue = self.queue.lock();
         let ticket = queue.next_ticket;
         let bytes = waiter.bytes;
@@ -164,23 +164,23 @@ impl MemoryBudget {
         self.has_waiters.store(true, SeqCst);
         // A permit that was dropped just before the flag was set did not see this waiter, so check
         // for free bytes now.
-        self.grant(queue);
+        self.grant_bytes_to_waiters(queue);
         WaiterGuard { budget: self, ticket: Some(ticket), bytes }
     }
 
-    fn release(&self, bytes: usize) {
+    fn release_bytes(&self, bytes: usize) {
         self.used.fetch_sub(bytes, SeqCst);
         if self.has_waiters() {
-            self.grant(self.queue.lock());
+            self.grant_bytes_to_waiters(self.queue.lock());
         }
     }
 
     /// Grants bytes to the waiters in order of arrival, and stops at the first one that does not
     /// fit.
-    fn grant(&self, mut queue: MutexGuard<'_, Queue>) {
+    fn grant_bytes_to_waiters(&self, mut queue: MutexGuard<'_, WaiterQueue>) {
         let mut granted = Vec::new();
         while let Some(first) = queue.waiters.first_entry()
-            && self.try_add(first.get().bytes)
+            && self.try_reserve_bytes(first.get().bytes)
         {
             granted.push(first.remove());
         }
@@ -208,7 +208,7 @@ impl<B: Deref<Target = MemoryBudget>> Permit<B> {
     pub fn shrink_to(&mut self, bytes: usize) {
         let excess = self.bytes.saturating_sub(bytes);
         self.bytes -= excess;
-        self.budget.release(excess);
+        self.budget.release_bytes(excess);
     }
 
     /// Adds `bytes` to the permit even if that exceeds the budget. The holder must enforce its own
@@ -221,7 +221,7 @@ impl<B: Deref<Target = MemoryBudget>> Permit<B> {
 
 impl<B: Deref<Target = MemoryBudget>> Drop for Permit<B> {
     fn drop(&mut self) {
-        self.budget.release(self.bytes);
+        self.budget.release_bytes(self.bytes);
     }
 }
 
@@ -234,7 +234,7 @@ impl Drop for WaiterGuard<'_> {
             // permit.
             self.budget.used.fetch_sub(self.bytes, SeqCst);
         }
-        self.budget.grant(queue);
+        self.budget.grant_bytes_to_waiters(queue);
     }
 }
 

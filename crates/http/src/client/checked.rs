@@ -12,23 +12,23 @@ pub(super) type ConnectionAddresses = (SocketAddr, SocketAddr);
 
 /// How long a check stays valid. Checks must expire, because a new connection may reuse the
 /// addresses of a closed connection.
-const CHECK_VALIDITY: Duration = Duration::from_secs(10);
+const CLUSTER_CHECK_VALIDITY: Duration = Duration::from_secs(10);
 
 /// The connections to nodes of older releases that have passed the cluster check through gossip,
 /// each with the time of the check. An open connection always leads to the same process, so one
 /// check covers many responses.
 #[derive(Debug, Default)]
-pub(super) struct CheckedConnections(Mutex<BTreeMap<ConnectionAddresses, Instant>>);
+pub(super) struct ClusterCheckedConnections(Mutex<BTreeMap<ConnectionAddresses, Instant>>);
 
-impl CheckedConnections {
-    pub(super) fn is_checked(&self, connection: ConnectionAddresses) -> bool {
+impl ClusterCheckedConnections {
+    pub(super) fn has_passed_cluster_check(&self, connection: ConnectionAddresses) -> bool {
         let checked = self.0.lock();
-        checked.get(&connection).is_some_and(|at| at.elapsed() < CHECK_VALIDITY)
+        checked.get(&connection).is_some_and(|at| at.elapsed() < CLUSTER_CHECK_VALIDITY)
     }
 
-    pub(super) fn add(&self, connection: ConnectionAddresses) {
+    pub(super) fn record_passed_check(&self, connection: ConnectionAddresses) {
         let mut checked = self.0.lock();
-        checked.retain(|_, at| at.elapsed() < CHECK_VALIDITY);
+        checked.retain(|_, at| at.elapsed() < CLUSTER_CHECK_VALIDITY);
         checked.insert(connection, Instant::now());
     }
 }

@@ -51,7 +51,7 @@ impl Service<Uri> for Connector {
             let named = Address::new(host, uri.port_u16().unwrap_or_default());
             let to = alias(&named).unwrap_or(named);
             let found = RESOLVER.resolve(&to.host, to.port).await?;
-            let mut tcp = HttpConnector::new_with_resolver(Resolved(found));
+            let mut tcp = HttpConnector::new_with_resolver(PreResolvedAddresses(found));
             tcp.set_nodelay(true);
             tcp.set_connect_timeout(Some(timeout));
             let dialled: Uri = format!("http://{to}").parse().map_err(io::Error::other)?;
@@ -74,9 +74,9 @@ impl Service<Uri> for Connector {
 
 /// A resolver for hyper that returns addresses which have already been looked up.
 #[derive(Clone)]
-struct Resolved(Vec<SocketAddr>);
+struct PreResolvedAddresses(Vec<SocketAddr>);
 
-impl Service<Name> for Resolved {
+impl Service<Name> for PreResolvedAddresses {
     type Response = std::vec::IntoIter<SocketAddr>;
     type Error = Infallible;
     type Future = Ready<Result<Self::Response, Infallible>>;

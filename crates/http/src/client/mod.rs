@@ -25,7 +25,7 @@ use hyper_util::rt::{TokioExecutor, TokioTimer};
 use serde::Deserialize;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use self::checked::{CheckedConnections, ConnectionAddresses};
+use self::checked::{ClusterCheckedConnections, ConnectionAddresses};
 use self::connector::{Alias, Connector};
 pub use self::error::ClientError;
 #[doc(hidden)]
@@ -43,7 +43,7 @@ use super::shared_ports::SharedPorts;
 use super::tls::{Tls, is_certificate_error, why_refused};
 
 /// The headers that apply to a single connection, and must not be forwarded (RFC 9110 §7.6.1).
-const HOP_BY_HOP: [HeaderName; 6] =
+const HOP_BY_HOP_HEADERS: [HeaderName; 6] =
     [CONNECTION, HeaderName::from_static("keep-alive"), TE, TRAILER, TRANSFER_ENCODING, UPGRADE];
 
 /// The limits of a client.
@@ -70,9 +70,9 @@ pub struct HttpClient {
     /// The cluster that the called nodes must belong to, if the caller knows it.
     cluster: Option<ClusterId>,
     /// Whether the client checks a node's cluster through gossip if the response names no cluster.
-    is_strict: bool,
+    checks_cluster_by_gossip: bool,
     /// The connections whose node has passed that gossip check.
-    checked: Arc<CheckedConnections>,
+    checked_connections: Arc<ClusterCheckedConnections>,
     shared_ports: SharedPorts,
 }
 
@@ -118,8 +118,8 @@ impl HttpClient {
             answer_bytes_max: limits.answer_bytes_max,
             bearer: Bearer::default(),
             cluster: None,
-            is_strict: false,
-            checked: Arc::default(),
+            checks_cluster_by_gossip: false,
+            checked_connections: Arc::default(),
             shared_ports: SharedPorts::default(),
         }
     }
@@ -147,7 +147,7 @@ impl HttpClient {
     /// response from another cluster is an error. The new client shares this client's connections.
     #[must_use]
     pub fn within(&self, cluster: ClusterId) -> Self {
-        Self { cluster: Some(cluster), checked: Arc::default(), ..self.clone() }
+        Self { cluster: Some(cluster), checked_connections: Arc::default(), ..self.clone() }
     }
 
     /// Like [`HttpClient::within`], for calls by nodes. An older release does not name its cluster
@@ -155,7 +155,7 @@ impl HttpClient {
     /// response.
     #[must_use]
     pub fn strictly_within(&self, cluster: ClusterId) -> Self {
-        Self { is_strict: true, ..self.within(cluster) }
+        Self { checks_cluster_by_gossip: true, ..self.within(cluster) }
     }
 
     /// Sends a GET request for `path`, which may include a query, to the node at `to`.
@@ -251,7 +251,7 @@ impl HttpClient {
             .map_err(|_| ClientError::Timeout { to: to.clone(), after: timeout })?
             .map_err(|fault| fault.error)?;
         let (mut head, body) = response.into_parts();
-        for name in HOP_BY_HOP.iter().chain(&identity::CLUSTER_HEADERS) {
+        for name in HOP_BY_HOP_HEADERS.iter().chain(&identity::CLUSTER_HEADERS) {
             head.headers.remove(name);
         }
         Ok(Response::from_parts(head, Body::relay(body, Box::pin(sleep_until(deadline)))))
@@ -266,7 +266,8 @@ impl HttpClient {
         let broken = |cause: String| ClientError::Broken { to: to.clone(), cause };
         let mut request = Request::new(Full::default());
         duplex::add_upgrade_headers(request.headers_mut());
-        let response = self.send(to, path, request).await.map_err(|fault| fault.error)?;
+        let response =
+            self.send_and_check_cluster(to, path, request).await.map_err(|fault| fault.error)?;
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             return Err(broken(format!("it answers {}", response.status())));
         }
@@ -281,7 +282,7 @@ impl HttpClient {
     /// The pool keys its connections by scheme, and the scheme changes with the TLS settings. So
     /// the client never reuses a connection from before TLS was required, or from when it trusted
     /// other CAs.
-    fn uri(&self, to: &Address, path: &str) -> Option<Uri> {
+    fn request_uri(&self, to: &Address, path: &str) -> Option<Uri> {
         let scheme =
             self.tls.now().map_or(Scheme::HTTP, |certificates| certificates.scheme().clone());
         uri(scheme, to, path)
@@ -296,22 +297,22 @@ impl HttpClient {
         path: &str,
         mut request: Request<Full<Bytes>>,
     ) -> Result<Response<Incoming>, Fault> {
-        for name in HOP_BY_HOP {
+        for name in HOP_BY_HOP_HEADERS {
             request.headers_mut().remove(name);
         }
-        self.send(to, path, request).await
+        self.send_and_check_cluster(to, path, request).await
     }
 
     /// Adds the credential and the cluster's identity to `request`, sends it, and checks that the
     /// response comes from the right cluster.
-    async fn send(
+    async fn send_and_check_cluster(
         &self,
         to: &Address,
         path: &str,
         mut request: Request<Full<Bytes>>,
     ) -> Result<Response<Incoming>, Fault> {
         *request.uri_mut() = self
-            .uri(to, path)
+            .request_uri(to, path)
             .ok_or_else(|| ClientError::NoUri { to: to.clone(), path: path.to_owned() })?;
         request.headers_mut().remove(HOST);
         self.bearer.write(request.headers_mut());
@@ -319,7 +320,7 @@ impl HttpClient {
         if let Some(cluster) = &self.cluster {
             cluster.write(request.headers_mut());
         }
-        let response = self.start(request).await.map_err(|error| {
+        let response = self.hand_to_pool(request).await.map_err(|error| {
             let cause = why_refused(&error).unwrap_or_else(|| with_causes(&error));
             let to = to.clone();
             let is_certificate = is_certificate_error(&error);
@@ -333,12 +334,12 @@ impl HttpClient {
         let Some(cluster) = &self.cluster else { return Ok(response) };
         let is_read = method == Method::GET && !response.status().is_server_error();
         let needs_gossip_check =
-            self.is_strict && !identity::has_cluster_header(response.headers());
+            self.checks_cluster_by_gossip && !identity::has_cluster_header(response.headers());
         let checked = if is_read && needs_gossip_check {
             let addresses = response.extensions().get::<HttpInfo>();
             let addresses =
                 addresses.map(|addresses| (addresses.local_addr(), addresses.remote_addr()));
-            self.check_by_gossip(cluster, to, addresses).await
+            self.check_cluster_by_gossip(cluster, to, addresses).await
         } else {
             cluster.check_response(response.headers())
         };
@@ -352,19 +353,21 @@ impl HttpClient {
 
     /// Hands a request to the pool. This is not an `async fn`, because that would compile hyper's
     /// client into each crate that makes a call.
-    fn start(&self, request: Request<Full<Bytes>>) -> ResponseFuture {
+    fn hand_to_pool(&self, request: Request<Full<Bytes>>) -> ResponseFuture {
         self.pool.request(OutgoingBody::wrap(request))
     }
 
     /// Checks the cluster of a node of an older release, which names its cluster only in gossip. If
     /// the gossip request fails or yields no name, the check passes.
-    async fn check_by_gossip(
+    async fn check_cluster_by_gossip(
         &self,
         cluster: &ClusterId,
         to: &Address,
         connection: Option<ConnectionAddresses>,
     ) -> Result<(), OtherCluster> {
-        if connection.is_some_and(|connection| self.checked.is_checked(connection)) {
+        if connection
+            .is_some_and(|connection| self.checked_connections.has_passed_cluster_check(connection))
+        {
             return Ok(());
         }
         // This gossip message has no node records and requests none, so it has no effect.
@@ -372,15 +375,16 @@ impl HttpClient {
         *request.method_mut() = Method::POST;
         request.headers_mut().insert(CONTENT_TYPE, body::JSON);
         self.bearer.write(request.headers_mut());
-        let Some(uri) = self.uri(to, "/gossip") else { return Ok(()) };
+        let Some(uri) = self.request_uri(to, "/gossip") else { return Ok(()) };
         *request.uri_mut() = uri;
-        let Ok(mut response) = self.start(request).await else { return Ok(()) };
+        let Ok(mut response) = self.hand_to_pool(request).await else { return Ok(()) };
         let bytes = body::collect(response.body_mut(), self.answer_bytes_max).await;
-        let gossip: Gossip = serde_json::from_slice(&bytes.unwrap_or_default()).unwrap_or_default();
+        let gossip: GossipClusterName =
+            serde_json::from_slice(&bytes.unwrap_or_default()).unwrap_or_default();
         let Some(name) = gossip.cluster else { return Ok(()) };
         cluster.check_name(&name)?;
         if let Some(connection) = connection {
-            self.checked.add(connection);
+            self.checked_connections.record_passed_check(connection);
         }
         Ok(())
     }
@@ -388,7 +392,7 @@ impl HttpClient {
 
 /// The only field of a gossip response that the client needs.
 #[derive(Default, Deserialize)]
-struct Gossip {
+struct GossipClusterName {
     cluster: Option<String>,
 }
 

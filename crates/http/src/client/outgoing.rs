@@ -24,14 +24,14 @@ const CONTINUE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) struct OutgoingBody {
     bytes: Full<Bytes>,
     /// Completes when the body may be sent. `None` if the body need not wait.
-    gate: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
+    wait_for_continue: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
 }
 
 impl OutgoingBody {
     /// Wraps the body of `request`, and holds it back if the request has `Expect: 100-continue`.
     pub(super) fn wrap(mut request: Request<Full<Bytes>>) -> Request<Self> {
         if request.headers().get(EXPECT) != Some(&CONTINUE) {
-            return request.map(|bytes| Self { bytes, gate: None });
+            return request.map(|bytes| Self { bytes, wait_for_continue: None });
         }
         let agreed = CancellationToken::new();
         let waiting = agreed.clone().cancelled_owned();
@@ -42,7 +42,7 @@ impl OutgoingBody {
         });
         let gate =
             Box::pin(async { tokio::time::timeout(CONTINUE_TIMEOUT, waiting).await.unwrap_or(()) });
-        request.map(|bytes| Self { bytes, gate: Some(gate) })
+        request.map(|bytes| Self { bytes, wait_for_continue: Some(gate) })
     }
 }
 
@@ -54,9 +54,9 @@ impl HttpBody for OutgoingBody {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        if let Some(gate) = &mut self.gate {
+        if let Some(gate) = &mut self.wait_for_continue {
             ready!(gate.as_mut().poll(cx));
-            self.gate = None;
+            self.wait_for_continue = None;
         }
         Pin::new(&mut self.bytes).poll_frame(cx)
     }

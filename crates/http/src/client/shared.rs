@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use super::{Address, ClientError, HttpClient, Reply};
 
 /// The maximum number of concurrent calls to one address. Each call needs its own connection.
-const CALLS_MAX: usize = 2;
+const CONCURRENT_CALLS_PER_ADDRESS_MAX: usize = 2;
 
 /// Lets the nodes of a process share a few connections to each address.
 #[derive(Debug, Default)]
@@ -23,7 +23,7 @@ pub struct SharedPool(Mutex<BTreeMap<Address, AddressPool>>);
 #[derive(Debug)]
 struct AddressPool {
     /// Limits the number of concurrent calls.
-    permits: Arc<Semaphore>,
+    call_permits: Arc<Semaphore>,
     /// The client whose connection pool and certificate all calls use. It is cleared when a call
     /// fails or gets a 403, so that the next caller's client takes over.
     shared_client: Option<HttpClient>,
@@ -43,30 +43,36 @@ impl SharedPool {
         after: Duration,
     ) -> Result<Reply, ClientError> {
         let address = client.shared_ports.locate(to, path).0;
-        let permits = self.with_entry(&address, |entry| entry.permits.clone());
+        let permits = self.with_address_pool(&address, |entry| entry.call_permits.clone());
         let timed_out = |_| ClientError::Timeout { to: to.clone(), after };
         let _permit = timeout(after, permits.acquire()).await.map_err(timed_out)?;
-        let client = self.with_entry(&address, |entry| {
+        let client = self.with_address_pool(&address, |entry| {
             let HttpClient { pool, tls, .. } =
                 entry.shared_client.get_or_insert_with(|| client.clone());
             HttpClient { pool: pool.clone(), tls: tls.clone(), ..client.clone() }
         });
         let reply = client.post_json(to, path, json, after).await;
         if !reply.as_ref().is_ok_and(|reply| reply.status != StatusCode::FORBIDDEN) {
-            self.with_entry(&address, |entry| entry.shared_client = None);
+            self.with_address_pool(&address, |entry| entry.shared_client = None);
         }
         reply
     }
 
     /// Runs `work` on the entry for `address`, which is created if necessary. Also removes unused
     /// entries.
-    fn with_entry<T>(&self, address: &Address, work: impl FnOnce(&mut AddressPool) -> T) -> T {
+    fn with_address_pool<T>(
+        &self,
+        address: &Address,
+        work: impl FnOnce(&mut AddressPool) -> T,
+    ) -> T {
         let mut entries = self.0.lock();
         entries.retain(|_, entry| {
-            entry.shared_client.is_some() || Arc::strong_count(&entry.permits) > 1
+            entry.shared_client.is_some() || Arc::strong_count(&entry.call_permits) > 1
         });
-        let new =
-            || AddressPool { permits: Arc::new(Semaphore::new(CALLS_MAX)), shared_client: None };
+        let new = || AddressPool {
+            call_permits: Arc::new(Semaphore::new(CONCURRENT_CALLS_PER_ADDRESS_MAX)),
+            shared_client: None,
+        };
         work(entries.entry(address.clone()).or_insert_with(new))
     }
 }

@@ -28,20 +28,20 @@ const FRAME_HEAD_BYTES: usize = 9;
 pub(super) const FRAME_BYTES_MAX: u16 = 16 << 10;
 
 /// The type of the frame that begins a request.
-const HEADERS: u8 = 1;
+const HEADERS_FRAME_TYPE: u8 = 1;
 
 /// The flag of a HEADERS frame whose header block is preceded by one byte with the padding length.
-const PADDED: u8 = 0x08;
+const PADDED_FLAG: u8 = 0x08;
 /// The flag of a HEADERS frame whose header block is preceded by five bytes of priority.
-const PRIORITY: u8 = 0x20;
+const PRIORITY_FLAG: u8 = 0x20;
 
 /// The index of `:authority`, with an empty value, in HPACK's static table.
-const AUTHORITY: usize = 1;
+const AUTHORITY_TABLE_INDEX: usize = 1;
 
 /// The printable characters in HPACK's Huffman code, grouped by the length of their codes, starting
 /// at 1 bit. The code is canonical, so this order is all that a decoder needs (RFC 7541, appendix
 /// B).
-const HUFFMAN_CODES: [&[u8]; 15] = [
+const CHARS_BY_HUFFMAN_CODE_LENGTH: [&[u8]; 15] = [
     b"",
     b"",
     b"",
@@ -67,8 +67,8 @@ pub(super) struct AuthorityRepair<T> {
     buffered: BytesMut,
     /// How many of the next bytes may be passed on without a check. Some of them may not have
     /// arrived yet.
-    checked_bytes: usize,
-    client: ClientKind,
+    bytes_cleared_to_pass: usize,
+    client_kind: ClientKind,
 }
 
 /// The kind of client, as the first request of a connection reveals it.
@@ -86,37 +86,37 @@ impl<T> AuthorityRepair<T> {
         Self {
             io,
             buffered: BytesMut::new(),
-            checked_bytes: PREFACE_BYTES,
-            client: ClientKind::Unknown,
+            bytes_cleared_to_pass: PREFACE_BYTES,
+            client_kind: ClientKind::Unknown,
         }
     }
 
     /// Checks the first buffered frame and repairs its authority, if enough of the frame has
     /// arrived.
-    fn check_frame(&mut self) {
+    fn check_and_repair_next_frame(&mut self) {
         let Some(&[a, b, c, kind, flags]) = self.buffered.first_chunk() else { return };
         let length = usize::from(a) << 16 | usize::from(b) << 8 | usize::from(c);
         let end = FRAME_HEAD_BYTES + length;
-        if kind != HEADERS || length > FRAME_BYTES_MAX.into() {
-            self.checked_bytes = end;
+        if kind != HEADERS_FRAME_TYPE || length > FRAME_BYTES_MAX.into() {
+            self.bytes_cleared_to_pass = end;
             return;
         }
         let Some(frame) = self.buffered.get(..end) else { return };
         let start = FRAME_HEAD_BYTES
-            + usize::from(flags & PADDED != 0)
-            + 5 * usize::from(flags & PRIORITY != 0);
-        self.checked_bytes = end;
-        if let Some((range, replacement)) = repair(frame, start) {
+            + usize::from(flags & PADDED_FLAG != 0)
+            + 5 * usize::from(flags & PRIORITY_FLAG != 0);
+        self.bytes_cleared_to_pass = end;
+        if let Some((range, replacement)) = find_authority_replacement(frame, start) {
             let mut bytes = self.buffered.to_vec();
-            self.checked_bytes = end - range.len() + replacement.len();
+            self.bytes_cleared_to_pass = end - range.len() + replacement.len();
             bytes.splice(range, replacement);
-            let [.., a, b, c] = (self.checked_bytes - FRAME_HEAD_BYTES).to_be_bytes();
+            let [.., a, b, c] = (self.bytes_cleared_to_pass - FRAME_HEAD_BYTES).to_be_bytes();
             bytes.splice(..3, [a, b, c]);
             self.buffered = bytes.as_slice().into();
-            self.client = ClientKind::Malformed;
-        } else if self.client == ClientKind::Unknown {
-            self.checked_bytes = self.buffered.len();
-            self.client = ClientKind::WellFormed;
+            self.client_kind = ClientKind::Malformed;
+        } else if self.client_kind == ClientKind::Unknown {
+            self.bytes_cleared_to_pass = self.buffered.len();
+            self.client_kind = ClientKind::WellFormed;
         }
     }
 }
@@ -125,21 +125,21 @@ impl<T: Read + Unpin> AuthorityRepair<T> {
     /// Reads while checking frames. This is never inlined, so that connections that need no checks
     /// do not pay for zeroing its buffer.
     #[inline(never)]
-    fn poll_checked(
+    fn poll_read_and_repair(
         &mut self,
         cx: &mut Context<'_>,
         mut to: ReadBufCursor<'_>,
     ) -> Poll<io::Result<()>> {
         let mut buffer = [0; 8 << 10];
         while to.remaining() > 0 {
-            if self.checked_bytes == 0 {
-                self.check_frame();
+            if self.bytes_cleared_to_pass == 0 {
+                self.check_and_repair_next_frame();
             }
-            let count = self.checked_bytes.min(self.buffered.len()).min(to.remaining());
+            let count = self.bytes_cleared_to_pass.min(self.buffered.len()).min(to.remaining());
             if count > 0 {
                 to.put_slice(self.buffered.split_at(count).0);
                 self.buffered.advance(count);
-                self.checked_bytes -= count;
+                self.bytes_cleared_to_pass -= count;
                 break;
             }
             let mut read = ReadBuf::new(&mut buffer);
@@ -149,7 +149,7 @@ impl<T: Read + Unpin> AuthorityRepair<T> {
             }
             self.buffered.extend_from_slice(read.filled());
         }
-        if self.client == ClientKind::WellFormed && self.buffered.is_empty() {
+        if self.client_kind == ClientKind::WellFormed && self.buffered.is_empty() {
             self.buffered = BytesMut::new();
         }
         Poll::Ready(Ok(()))
@@ -162,10 +162,10 @@ impl<T: Read + Unpin> Read for AuthorityRepair<T> {
         cx: &mut Context<'_>,
         to: ReadBufCursor<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.client == ClientKind::WellFormed && self.buffered.is_empty() {
+        if self.client_kind == ClientKind::WellFormed && self.buffered.is_empty() {
             return Pin::new(&mut self.io).poll_read(cx, to);
         }
-        self.poll_checked(cx, to)
+        self.poll_read_and_repair(cx, to)
     }
 }
 
@@ -201,7 +201,7 @@ impl<T: Write + Unpin> Write for AuthorityRepair<T> {
 
 /// Looks for a malformed authority in the header block of `frame`, which begins at `start`. Returns
 /// the range to replace and its replacement, which is never longer.
-fn repair(frame: &[u8], start: usize) -> Option<(Range<usize>, Vec<u8>)> {
+fn find_authority_replacement(frame: &[u8], start: usize) -> Option<(Range<usize>, Vec<u8>)> {
     let mut rest = frame.get(start..)?;
     let position = |rest: &[u8]| frame.len() - rest.len();
     loop {
@@ -209,7 +209,7 @@ fn repair(frame: &[u8], start: usize) -> Option<(Range<usize>, Vec<u8>)> {
         // The first bits say what kind of field this is (RFC 7541 §6).
         let (index_bits, is_added_to_table) = match rest.first()? {
             0x80.. => {
-                if take_integer(&mut rest, 7)? == AUTHORITY {
+                if take_hpack_integer(&mut rest, 7)? == AUTHORITY_TABLE_INDEX {
                     // The static table's entry has an empty authority. Remove the field, since a
                     // request may omit it.
                     return Some((field..position(rest), Vec::new()));
@@ -218,17 +218,17 @@ fn repair(frame: &[u8], start: usize) -> Option<(Range<usize>, Vec<u8>)> {
             }
             0x40.. => (6, true),
             0x20.. => {
-                take_integer(&mut rest, 5)?;
+                take_hpack_integer(&mut rest, 5)?;
                 continue;
             }
             _ => (4, false),
         };
-        let is_authority = match take_integer(&mut rest, index_bits)? {
-            0 => take_string(&mut rest)?.is(b":authority"),
-            index => index == AUTHORITY,
+        let is_authority = match take_hpack_integer(&mut rest, index_bits)? {
+            0 => take_hpack_string(&mut rest)?.decodes_to(b":authority"),
+            index => index == AUTHORITY_TABLE_INDEX,
         };
         let value_start = position(rest);
-        let value = take_string(&mut rest)?;
+        let value = take_hpack_string(&mut rest)?;
         if !is_authority {
             continue;
         }
@@ -239,13 +239,15 @@ fn repair(frame: &[u8], start: usize) -> Option<(Range<usize>, Vec<u8>)> {
             // An empty value cannot be repaired: any other value would change the size of the
             // table.
             (true, 0) => None,
-            (true, length) => Some((value_start..position(rest), encode_zeros(length))),
+            (true, length) => {
+                Some((value_start..position(rest), hpack_string_of_zero_digits(length)))
+            }
         };
     }
 }
 
 /// Consumes an HPACK integer whose prefix is the low `bits` bits of the first byte (RFC 7541 §5.1).
-fn take_integer(rest: &mut &[u8], bits: u32) -> Option<usize> {
+fn take_hpack_integer(rest: &mut &[u8], bits: u32) -> Option<usize> {
     let mask = (1 << bits) - 1;
     let mut number = usize::from(*rest.split_off_first()?) & mask;
     if number < mask {
@@ -268,18 +270,19 @@ struct HpackString<'a> {
 }
 
 /// Consumes an HPACK string literal (RFC 7541 §5.2).
-fn take_string<'a>(rest: &mut &'a [u8]) -> Option<HpackString<'a>> {
+fn take_hpack_string<'a>(rest: &mut &'a [u8]) -> Option<HpackString<'a>> {
     let is_huffman = *rest.first()? >= 0x80;
-    let length = take_integer(rest, 7)?;
+    let length = take_hpack_integer(rest, 7)?;
     Some(HpackString { bytes: rest.split_off(..length)?, is_huffman })
 }
 
 impl HpackString<'_> {
-    fn is(&self, text: &[u8]) -> bool {
+    fn decodes_to(&self, text: &[u8]) -> bool {
         self.decoded().is_some_and(|decoded| decoded == text)
     }
 
-    /// Decodes the string. Returns `None` if it has a character that is not in [`HUFFMAN_CODES`].
+    /// Decodes the string. Returns `None` if it has a character that is not in
+    /// [`CHARS_BY_HUFFMAN_CODE_LENGTH`].
     fn decoded(&self) -> Option<Vec<u8>> {
         if !self.is_huffman {
             return Some(self.bytes.to_vec());
@@ -291,7 +294,7 @@ impl HpackString<'_> {
         let mut offset = 0;
         for byte in self.bytes {
             for shift in (0..8).rev() {
-                let characters = HUFFMAN_CODES.get(bits)?;
+                let characters = CHARS_BY_HUFFMAN_CODE_LENGTH.get(bits)?;
                 offset = offset * 2 + usize::from(byte >> shift & 1);
                 if let Some(character) = characters.get(offset) {
                     text.push(*character);
@@ -309,7 +312,7 @@ impl HpackString<'_> {
 
 /// Returns the Huffman-encoded HPACK string of `count` times the digit 0. That digit's code is five
 /// zero bits and no code is shorter, so the result is never longer than the string it replaces.
-fn encode_zeros(count: usize) -> Vec<u8> {
+fn hpack_string_of_zero_digits(count: usize) -> Vec<u8> {
     let length = (5 * count).div_ceil(8);
     let low_byte_with_top_bit = |number: usize| 0x80 | number.to_le_bytes()[0];
     let mut string = vec![low_byte_with_top_bit(length.min(0x7f))];
@@ -346,16 +349,16 @@ mod tests {
             // Codes of 12, 13, 8 and 15 bits.
             (b"\xff\xaf\xfd\xfd\xff\xfc", "#[;<"),
         ] {
-            assert!(HpackString { bytes, is_huffman: true }.is(text.as_bytes()), "{text}");
+            assert!(HpackString { bytes, is_huffman: true }.decodes_to(text.as_bytes()), "{text}");
         }
     }
 
     #[test]
     fn the_replacement_has_the_length_of_the_original_and_is_valid() {
         for count in 1..600 {
-            let written = encode_zeros(count);
+            let written = hpack_string_of_zero_digits(count);
             let mut rest = written.as_slice();
-            let read = take_string(&mut rest).unwrap().decoded().unwrap();
+            let read = take_hpack_string(&mut rest).unwrap().decoded().unwrap();
             assert!(rest.is_empty() && read == vec![b'0'; count], "{count}");
             Authority::try_from(read).unwrap();
         }
@@ -365,8 +368,13 @@ mod tests {
     async fn only_malformed_authorities_change_wherever_the_bytes_are_cut() {
         let data = frame(0, b"\x41\x03a/b");
         let connection = |first: &[u8], second: &[u8]| {
-            [vec![b'P'; PREFACE_BYTES], frame(HEADERS, first), data.clone(), frame(HEADERS, second)]
-                .concat()
+            [
+                vec![b'P'; PREFACE_BYTES],
+                frame(HEADERS_FRAME_TYPE, first),
+                data.clone(),
+                frame(HEADERS_FRAME_TYPE, second),
+            ]
+            .concat()
         };
         let valid = connection(b"\x83\x41\x03a:1\x84", b"\x83\xbe\x84");
         let malformed = connection(b"\x83\x41\x03a/b\x84", b"\x83\x00\x0a:authority\x01#\x84");
@@ -385,7 +393,7 @@ mod tests {
             let length = u8::try_from(value.len()).unwrap() | u8::from(is_huffman) << 7;
             let frame = [&before[..], &[0x41, length], &value].concat();
             for start in 0..frame.len() {
-                if let Some((range, replacement)) = repair(&frame, start) {
+                if let Some((range, replacement)) = find_authority_replacement(&frame, start) {
                     prop_assert!(range.end <= frame.len() && replacement.len() <= range.len());
                 }
             }

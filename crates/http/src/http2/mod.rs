@@ -34,7 +34,7 @@ use super::grpc;
 use super::poll_on_wake::PollOnWake;
 use super::server::any_service::AnyService;
 use super::server::{
-    BusyBody, ConnectionQuota, ServedSocket, ServerLimits, drain, record_tls,
+    BusyBody, ConnectionQuota, ServedSocket, ServerLimits, add_tls_extensions, drain,
     too_many_connections_response,
 };
 use super::stream::Stream;
@@ -52,7 +52,7 @@ pub(super) const HTTP2: &[u8] = b"h2";
 
 /// The maximum number of concurrent requests on one connection. Kubernetes keeps a watch open for
 /// each kind of object.
-const REQUESTS_MAX: u32 = 4096;
+const CONCURRENT_REQUESTS_MAX: u32 = 4096;
 
 /// The flow-control window of a request: how many bytes of its body a caller may send before the
 /// handler reads them.
@@ -61,18 +61,18 @@ const STREAM_WINDOW_BYTES: u32 = 64 << 10;
 /// The flow-control window of a request from a caller with a long round-trip time, whose upload a
 /// small window would slow down. The drawback is that fewer such bodies can wait for the memory
 /// budget at once.
-const DISTANT_STREAM_WINDOW_BYTES: u32 = 1 << 20;
+const HIGH_LATENCY_STREAM_WINDOW_BYTES: u32 = 1 << 20;
 
 tokio::task_local! {
     /// The flow-control window, in bytes, of the request that this task serves.
-    static WINDOW: u32;
+    static REQUEST_WINDOW_BYTES: u32;
 }
 
 /// Returns the memory to reserve for a request body of length `bytes` while the current task is not
 /// reading it. The caller can send one flow-control window meanwhile, so the result is `bytes`,
 /// clamped between the default window and this request's window.
 pub(super) fn unread_bytes_max(bytes: usize) -> usize {
-    let window = WINDOW.try_with(|window| *window).unwrap_or(STREAM_WINDOW_BYTES);
+    let window = REQUEST_WINDOW_BYTES.try_with(|window| *window).unwrap_or(STREAM_WINDOW_BYTES);
     let bytes = u32::try_from(bytes).unwrap_or(window).clamp(STREAM_WINDOW_BYTES, window);
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }
@@ -80,7 +80,7 @@ pub(super) fn unread_bytes_max(bytes: usize) -> usize {
 /// The flow-control window of the whole connection. It is larger than the budget for bodies that
 /// wait for memory. Waiting bodies could fill a smaller window, and the bodies that hold the memory
 /// could then never finish.
-const CONNECTION_WINDOW_BYTES: u32 = REQUESTS_MAX * STREAM_WINDOW_BYTES;
+const CONNECTION_WINDOW_BYTES: u32 = CONCURRENT_REQUESTS_MAX * STREAM_WINDOW_BYTES;
 
 /// The maximum number of streams that a caller may open and reset before the connection's task has
 /// accepted them. Above this limit, `h2` closes the connection. The default is 20, but a node that
@@ -95,7 +95,7 @@ const ERROR_RESETS_MAX: usize = 1 << 16;
 
 /// How many bytes of one response may be buffered for the socket, if the caller's window allows
 /// them.
-const UNSENT_BYTES_MAX: usize = 400 << 10;
+const UNSENT_RESPONSE_BYTES_MAX: usize = 400 << 10;
 
 /// The maximum size of a request's headers, in bytes.
 const HEADER_BYTES_MAX: u32 = 64 << 10;
@@ -112,10 +112,10 @@ const PING_TIMEOUT: Duration = Duration::from_secs(60);
 const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long the graceful shutdown of an idle connection may take.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+const IDLE_CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The settings and shared state that an HTTP/2 connection gets from its server.
-pub(super) struct Http2 {
+pub(super) struct Http2Connection {
     /// The connection's slot within the port's connection limit.
     pub(super) quota: Arc<ConnectionQuota>,
     /// The limits of the port.
@@ -131,20 +131,20 @@ pub(super) struct Http2 {
     /// The caller's TLS details, or `None` if the connection is not encrypted.
     pub(super) secured: Option<Secured>,
     /// Whether the node served callers without TLS when the connection opened.
-    pub(super) is_plain_allowed: bool,
+    pub(super) was_plaintext_allowed: bool,
 }
 
-impl Http2 {
+impl Http2Connection {
     /// Serves the connection until it closes. A connection that gets no slot is closed after its
-    /// first response. `is_distant` selects the larger flow-control window.
+    /// first response. `is_high_latency` selects the larger flow-control window.
     pub(super) async fn serve(
         self,
         stream: Stream,
         service: Arc<dyn AnyService>,
-        is_distant: bool,
+        is_high_latency: bool,
     ) {
         let Self { quota, limits, idle_timeout, shutdown, tracker, tls, secured, .. } = self;
-        let is_plain_allowed = self.is_plain_allowed;
+        let was_plaintext_allowed = self.was_plaintext_allowed;
         let unread = UnreadChunks::default();
         let activity = quota.activity.clone();
         let has_slot = quota.has_slot();
@@ -158,8 +158,13 @@ impl Http2 {
         let refusal = refused.clone();
         let handler = service_fn(move |mut request: Request<Incoming>| {
             copy_authority_to_host(&mut request);
-            record_tls(&mut request, handler_secured.as_ref(), is_plain_allowed, &handler_tls);
-            let busy = handler_activity.busy();
+            add_tls_extensions(
+                &mut request,
+                handler_secured.as_ref(),
+                was_plaintext_allowed,
+                &handler_tls,
+            );
+            let busy = handler_activity.mark_busy();
             let unread = handler_unread.clone();
             let is_head = request.method() == Method::HEAD;
             let is_grpc = grpc::is_declared(request.headers());
@@ -180,7 +185,7 @@ impl Http2 {
                 if is_head {
                     strip_body(&mut response);
                 }
-                finish_headers(response.headers_mut());
+                adapt_response_headers_to_http2(response.headers_mut());
                 let may_wait = response.extensions().get().copied();
                 Ok::<_, Infallible>(
                     response
@@ -189,15 +194,20 @@ impl Http2 {
             }
         });
         let running = Arc::default();
-        let window = if is_distant { DISTANT_STREAM_WINDOW_BYTES } else { STREAM_WINDOW_BYTES };
-        let executor = RequestExecutor { tracker, running: Arc::downgrade(&running), window };
+        let window =
+            if is_high_latency { HIGH_LATENCY_STREAM_WINDOW_BYTES } else { STREAM_WINDOW_BYTES };
+        let executor = RequestExecutor {
+            tracker,
+            request_tasks: Arc::downgrade(&running),
+            stream_window_bytes: window,
+        };
         let socket = AuthorityRepair::new(ServedSocket::for_http2(stream, activity.clone()));
-        let connection = builder(executor).serve_connection(socket, handler);
+        let connection = connection_builder(executor).serve_connection(socket, handler);
         let mut connection = pin!(connection);
         let mut must_close = PollOnWake::new(async {
             // If TLS was already required when a plain connection opened, keep the connection, so
             // that its responses can tell the caller to use TLS.
-            let can_become_outdated = secured.is_some() || is_plain_allowed;
+            let can_become_outdated = secured.is_some() || was_plaintext_allowed;
             tokio::select! {
                 () = shutdown.cancelled() => {}
                 () = refused.cancelled() => {}
@@ -221,11 +231,11 @@ impl Http2 {
                         done = connection.as_mut() => break done,
                         // A request may have arrived just before the shutdown. If so, keep serving
                         // it.
-                        () = sleep(CLOSE_TIMEOUT) => if !activity.is_busy() { return },
+                        () = sleep(IDLE_CLOSE_TIMEOUT) => if !activity.is_busy() { return },
                     }
                 }
                 () = sleep(STALL_CHECK_INTERVAL) => {
-                    let stalled = unread.stalled(limits.stall_timeout);
+                    let stalled = unread.stalled_tasks(limits.stall_timeout);
                     let mut running = running.lock();
                     running.remove_finished();
                     running.cancel(&stalled);
@@ -248,18 +258,18 @@ fn strip_body(response: &mut Response<Body>) {
 
 /// Returns a connection builder that sets every limit explicitly, so that no limit depends on
 /// hyper's defaults.
-fn builder(executor: RequestExecutor) -> http2::Builder<RequestExecutor> {
-    let window = executor.window;
+fn connection_builder(executor: RequestExecutor) -> http2::Builder<RequestExecutor> {
+    let window = executor.stream_window_bytes;
     let mut builder = http2::Builder::new(executor);
     builder
         .timer(TokioTimer::new())
         .auto_date_header(false)
-        .max_concurrent_streams(REQUESTS_MAX)
+        .max_concurrent_streams(CONCURRENT_REQUESTS_MAX)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .initial_stream_window_size(window)
         .max_frame_size(u32::from(FRAME_BYTES_MAX))
         .max_header_list_size(HEADER_BYTES_MAX)
-        .max_send_buf_size(UNSENT_BYTES_MAX)
+        .max_send_buf_size(UNSENT_RESPONSE_BYTES_MAX)
         .max_pending_accept_reset_streams(PENDING_RESETS_MAX)
         .max_local_error_reset_streams(ERROR_RESETS_MAX)
         .keep_alive_interval(PING_INTERVAL)
@@ -281,7 +291,7 @@ fn copy_authority_to_host(request: &mut Request<Incoming>) {
 
 /// Adds `Date` to a response, and removes the headers that apply only to HTTP/1.1 connections. gRPC
 /// responses need neither change.
-fn finish_headers(headers: &mut HeaderMap) {
+fn adapt_response_headers_to_http2(headers: &mut HeaderMap) {
     if grpc::is_declared(headers) {
         return;
     }
@@ -298,9 +308,9 @@ struct RequestExecutor {
     tracker: TaskTracker,
     /// A weak reference, because the connection owns the tasks, so that they are aborted when it
     /// closes.
-    running: Weak<Mutex<RequestTasks>>,
+    request_tasks: Weak<Mutex<RequestTasks>>,
     /// The flow-control window of each request, in bytes.
-    window: u32,
+    stream_window_bytes: u32,
 }
 
 impl<F> Executor<F> for RequestExecutor
@@ -308,8 +318,8 @@ where
     F: Future<Output = ()> + Send + 'static,
 {
     fn execute(&self, request: F) {
-        let Some(running) = self.running.upgrade() else { return };
-        let request = WINDOW.scope(self.window, request);
+        let Some(running) = self.request_tasks.upgrade() else { return };
+        let request = REQUEST_WINDOW_BYTES.scope(self.stream_window_bytes, request);
         running.lock().spawn(self.tracker.track_future(request).in_current_span());
     }
 }

@@ -41,7 +41,7 @@ struct UnreadChunk {
 impl UnreadChunks {
     /// Returns the tasks whose response has been unread for longer than `timeout`, except responses
     /// that are marked with [`MayWait`].
-    pub(super) fn stalled(&self, timeout: Duration) -> Vec<task::Id> {
+    pub(super) fn stalled_tasks(&self, timeout: Duration) -> Vec<task::Id> {
         let is_stalled = |chunk: &&UnreadChunk| {
             chunk.may_wait.is_none() && chunk.handed_over_at.elapsed() > timeout
         };
@@ -65,10 +65,10 @@ pub(super) struct ChunkedBody {
     body: BusyBody,
     may_wait: Option<MayWait>,
     /// The part of the current data frame that has not been handed out yet.
-    rest: Bytes,
+    rest_of_frame: Bytes,
     /// The key of the latest chunk in `unread`, until the connection polls again.
-    latest_chunk: Option<usize>,
-    unread: UnreadChunks,
+    latest_chunk_key: Option<usize>,
+    unread_chunks: UnreadChunks,
 }
 
 impl ChunkedBody {
@@ -77,19 +77,25 @@ impl ChunkedBody {
         may_wait: Option<MayWait>,
         unread: UnreadChunks,
     ) -> Self {
-        Self { body, may_wait, rest: Bytes::new(), latest_chunk: None, unread }
+        Self {
+            body,
+            may_wait,
+            rest_of_frame: Bytes::new(),
+            latest_chunk_key: None,
+            unread_chunks: unread,
+        }
     }
 
-    fn mark_latest_read(&mut self) {
-        if let Some(latest_chunk) = self.latest_chunk.take() {
-            self.unread.chunks().remove(latest_chunk);
+    fn mark_latest_chunk_read(&mut self) {
+        if let Some(latest_chunk) = self.latest_chunk_key.take() {
+            self.unread_chunks.chunks().remove(latest_chunk);
         }
     }
 }
 
 impl Drop for ChunkedBody {
     fn drop(&mut self) {
-        self.mark_latest_read();
+        self.mark_latest_chunk_read();
     }
 }
 
@@ -104,40 +110,40 @@ impl HttpBody for ChunkedBody {
         let this = &mut *self;
         // This poll shows that the caller has read all earlier chunks, and some of the latest
         // chunk.
-        this.mark_latest_read();
-        let is_continued = !this.rest.is_empty();
+        this.mark_latest_chunk_read();
+        let is_continued = !this.rest_of_frame.is_empty();
         if !is_continued {
             match ready!(Pin::new(&mut this.body).poll_frame(cx)) {
                 Some(Ok(frame)) => match frame.into_data() {
-                    Ok(data) => this.rest = data,
+                    Ok(data) => this.rest_of_frame = data,
                     Err(trailers) => return Poll::Ready(Some(Ok(trailers))),
                 },
                 end => return Poll::Ready(end),
             }
         }
-        let chunk = if this.rest.len() > CHUNK_BYTES {
-            this.rest.split_to(CHUNK_BYTES)
+        let chunk = if this.rest_of_frame.len() > CHUNK_BYTES {
+            this.rest_of_frame.split_to(CHUNK_BYTES)
         } else if is_continued {
             // There is no signal for whether the caller reads all of the final chunk. So copy that
             // chunk, or it could keep the whole response in memory.
-            Bytes::copy_from_slice(&std::mem::take(&mut this.rest))
+            Bytes::copy_from_slice(&std::mem::take(&mut this.rest_of_frame))
         } else {
-            std::mem::take(&mut this.rest)
+            std::mem::take(&mut this.rest_of_frame)
         };
         let unread = UnreadChunk {
             handed_over_at: Instant::now(),
             task: task::id(),
             may_wait: this.may_wait,
         };
-        this.latest_chunk = Some(this.unread.chunks().insert(unread));
+        this.latest_chunk_key = Some(this.unread_chunks.chunks().insert(unread));
         Poll::Ready(Some(Ok(Frame::data(chunk))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.rest.is_empty() && self.body.is_end_stream()
+        self.rest_of_frame.is_empty() && self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
-        if self.rest.is_empty() { self.body.size_hint() } else { SizeHint::default() }
+        if self.rest_of_frame.is_empty() { self.body.size_hint() } else { SizeHint::default() }
     }
 }

@@ -13,7 +13,7 @@ use socket2::SockRef;
 use tokio::sync::Notify;
 use tracing::debug;
 
-use super::LENGTH_BYTES;
+use super::FRAME_LENGTH_FIELD_BYTES;
 use super::outbound::SendError;
 use super::socket::LinkSocket;
 use crate::budget::{MemoryBudget, OwnedPermit};
@@ -23,19 +23,19 @@ use crate::tls::Outdated;
 const BATCH_FRAMES_MAX: usize = 1024;
 
 /// The maximum number of bytes queued for one peer. A single frame may be longer.
-const QUEUE_BYTES_MAX: usize = 64 << 20;
+const PEER_QUEUE_BYTES_MAX: usize = 64 << 20;
 
 /// The number of bytes that may be queued for a peer even when the shared budget of all links is
 /// used up, so that a few slow peers do not block the rest. This is enough for all batches that a
 /// leader has in flight, plus one.
-const QUEUE_BYTES_MIN: usize = 20 << 20;
+const GUARANTEED_QUEUE_BYTES: usize = 20 << 20;
 
 /// Frames up to this size are copied together into one write. Larger frames are written without a
 /// copy.
-const COPY_BYTES_MAX: usize = 32 * 1024;
+const COPIED_FRAME_BYTES_MAX: usize = 32 * 1024;
 
 /// No more frames are copied into a write once it has this many bytes.
-const WRITE_BYTES: usize = 256 * 1024;
+const WRITE_BUFFER_TARGET_BYTES: usize = 256 * 1024;
 
 /// Why an outbound link went down.
 #[derive(Debug, thiserror::Error)]
@@ -55,25 +55,25 @@ pub(super) enum DownReason {
 }
 
 /// A connection with its queue of frames. Only one thread writes at a time: either the link's task,
-/// or a sender that calls [`Connection::push_now`] to avoid waiting for that task.
+/// or a sender that calls [`Connection::push_and_write_now`] to avoid waiting for that task.
 pub(super) struct Connection {
     socket: LinkSocket,
     frames_max: usize,
     queue: Mutex<SendQueue>,
     /// Wakes the link's task when frames are queued and no thread is writing.
-    pub(super) wake: Notify,
+    pub(super) wake_writer_task: Notify,
     /// The highest format version that the peer's binary can read.
     pub(super) format: FormatVersion,
 }
 
 /// The frames that are queued for a connection.
 struct SendQueue {
-    batch: Batch,
+    batch: WriteBatch,
     /// The memory permit for all frames that are queued and not yet written, including their length
     /// fields.
     permit: OwnedPermit,
     /// The number of frames that a writer has taken, or `None` if no thread is writing.
-    writing: Option<usize>,
+    frames_being_written: Option<usize>,
     is_closed: bool,
 }
 
@@ -87,7 +87,7 @@ impl Connection {
         format: FormatVersion,
     ) -> Self {
         let queue = Mutex::new(SendQueue::new(budget));
-        Self { socket, frames_max, queue, wake: Notify::new(), format }
+        Self { socket, frames_max, queue, wake_writer_task: Notify::new(), format }
     }
 
     /// Returns whether the connection refuses new frames.
@@ -105,9 +105,9 @@ impl Connection {
     pub(super) fn push(&self, to: NodeId, frame: Bytes) -> Result<(), SendError> {
         let mut queue = self.queue.lock();
         queue.push(to, frame, self.frames_max)?;
-        if queue.writing.is_none() {
+        if queue.frames_being_written.is_none() {
             drop(queue);
-            self.wake.notify_one();
+            self.wake_writer_task.notify_one();
         }
         Ok(())
     }
@@ -115,7 +115,7 @@ impl Connection {
     /// Queues frames and writes them immediately, without blocking. If another thread is writing or
     /// the socket is full, the link's task writes the rest. Returns an error for each frame that
     /// was not queued.
-    pub(super) fn push_now(&self, to: NodeId, frames: Vec<Bytes>) -> Vec<SendError> {
+    pub(super) fn push_and_write_now(&self, to: NodeId, frames: Vec<Bytes>) -> Vec<SendError> {
         let mut queue = self.queue.lock();
         let refused = frames
             .into_iter()
@@ -155,10 +155,10 @@ impl Connection {
 
     /// Hands a batch back after a write, whether or not it was written completely, and wakes the
     /// link's task if anything is left.
-    fn finish_write(&self, batch: Batch) {
+    fn finish_write(&self, batch: WriteBatch) {
         let has_more = self.queue.lock().finish_write(batch);
-        if has_more || self.socket.has_unsent() {
-            self.wake.notify_one();
+        if has_more || self.socket.has_unsent_tls_data() {
+            self.wake_writer_task.notify_one();
         }
     }
 
@@ -177,7 +177,9 @@ impl Connection {
 
     fn is_idle(&self) -> bool {
         let queue = self.queue.lock();
-        queue.writing.is_none() && queue.batch.is_empty() && !self.socket.has_unsent()
+        queue.frames_being_written.is_none()
+            && queue.batch.is_empty()
+            && !self.socket.has_unsent_tls_data()
     }
 
     /// Waits until the peer closes the connection or the connection breaks. The peer must not send
@@ -200,9 +202,9 @@ impl Connection {
 impl SendQueue {
     fn new(budget: &Arc<MemoryBudget>) -> Self {
         Self {
-            batch: Batch::default(),
+            batch: WriteBatch::default(),
             permit: budget.empty_permit(),
-            writing: None,
+            frames_being_written: None,
             is_closed: false,
         }
     }
@@ -211,9 +213,9 @@ impl SendQueue {
         if self.is_closed {
             return Err(SendError::Down(to));
         }
-        let frame_bytes = LENGTH_BYTES + frame.len();
-        if self.writing.unwrap_or(0) + self.batch.frames.len() >= frames_max
-            || !has_capacity(&self.permit, frame_bytes)
+        let frame_bytes = FRAME_LENGTH_FIELD_BYTES + frame.len();
+        if self.frames_being_written.unwrap_or(0) + self.batch.frames.len() >= frames_max
+            || !peer_queue_has_capacity(&self.permit, frame_bytes)
         {
             return Err(SendError::Full(to));
         }
@@ -224,22 +226,22 @@ impl SendQueue {
 
     /// Takes the next batch to write. Returns `None` if nothing is queued or another thread is
     /// writing. Otherwise the caller is the only writer until it calls [`SendQueue::finish_write`].
-    fn take(&mut self) -> Option<Batch> {
-        if self.writing.is_some() || self.batch.is_empty() {
+    fn take(&mut self) -> Option<WriteBatch> {
+        if self.frames_being_written.is_some() || self.batch.is_empty() {
             return None;
         }
         let mut batch = std::mem::take(&mut self.batch);
         let count = batch.frames.len().min(BATCH_FRAMES_MAX);
         self.batch.frames = batch.frames.split_off(count);
-        self.writing = Some(count);
+        self.frames_being_written = Some(count);
         Some(batch)
     }
 
     /// Finishes a write: releases the memory of the written bytes, and puts the unwritten rest back
     /// before newer frames. Returns whether frames are still queued.
-    fn finish_write(&mut self, mut written: Batch) -> bool {
-        self.writing = None;
-        let bytes = std::mem::take(&mut written.written);
+    fn finish_write(&mut self, mut written: WriteBatch) -> bool {
+        self.frames_being_written = None;
+        let bytes = std::mem::take(&mut written.bytes_written);
         self.permit.shrink_to(self.permit.bytes() - bytes);
         written.frames.append(&mut self.batch.frames);
         self.batch = written;
@@ -249,59 +251,60 @@ impl SendQueue {
 
 /// Returns whether a peer's queue, which holds `permit`, can take `extra_bytes` more. An empty
 /// queue accepts a frame of any size.
-pub(super) fn has_capacity(permit: &OwnedPermit, extra_bytes: usize) -> bool {
+pub(super) fn peer_queue_has_capacity(permit: &OwnedPermit, extra_bytes: usize) -> bool {
     let bytes = permit.bytes().saturating_add(extra_bytes);
     // Two links that check at the same moment may exceed the limit by a frame.
     let exceeds_shared_budget =
-        bytes > QUEUE_BYTES_MIN && extra_bytes > permit.budget().free_bytes();
-    permit.bytes() == 0 || bytes <= QUEUE_BYTES_MAX && !exceeds_shared_budget
+        bytes > GUARANTEED_QUEUE_BYTES && extra_bytes > permit.budget().free_bytes();
+    permit.bytes() == 0 || bytes <= PEER_QUEUE_BYTES_MAX && !exceeds_shared_budget
 }
 
 /// The next data to write. Small frames are copied together, large ones are written without a copy.
 #[derive(Default)]
-struct Batch {
+struct WriteBatch {
     /// Length fields and copies of small frames. These bytes are written first.
     buffer: BytesMut,
     /// A large frame, which is written after `buffer` without a copy.
-    large: Bytes,
-    /// The frames that are not encoded yet. They are written after `large`.
+    uncopied_large_frame: Bytes,
+    /// The frames that are not encoded yet. They are written after `uncopied_large_frame`.
     frames: VecDeque<Bytes>,
     /// Bytes written since the batch was taken.
-    written: usize,
+    bytes_written: usize,
 }
 
-impl Batch {
+impl WriteBatch {
     fn is_empty(&self) -> bool {
-        self.buffer.is_empty() && self.large.is_empty() && self.frames.is_empty()
+        self.buffer.is_empty() && self.uncopied_large_frame.is_empty() && self.frames.is_empty()
     }
 
     /// Returns the bytes to write next, or `None` when everything is written.
-    fn next_write(&mut self) -> Option<&[u8]> {
-        while self.large.is_empty()
-            && self.buffer.len() < WRITE_BYTES
+    fn next_bytes_to_write(&mut self) -> Option<&[u8]> {
+        while self.uncopied_large_frame.is_empty()
+            && self.buffer.len() < WRITE_BUFFER_TARGET_BYTES
             && let Some(frame) = self.frames.pop_front()
         {
             // The length was checked when the frame was queued.
             let length = u32::try_from(frame.len()).unwrap_or(u32::MAX);
-            self.buffer.reserve(LENGTH_BYTES + frame.len().min(COPY_BYTES_MAX));
+            self.buffer.reserve(FRAME_LENGTH_FIELD_BYTES + frame.len().min(COPIED_FRAME_BYTES_MAX));
             self.buffer.put_u32_le(length);
-            if frame.len() <= COPY_BYTES_MAX {
+            if frame.len() <= COPIED_FRAME_BYTES_MAX {
                 self.buffer.put_slice(&frame);
             } else {
-                self.large = frame;
+                self.uncopied_large_frame = frame;
             }
         }
-        let next = if self.buffer.is_empty() { &self.large[..] } else { &self.buffer[..] };
+        let next =
+            if self.buffer.is_empty() { &self.uncopied_large_frame[..] } else { &self.buffer[..] };
         (!next.is_empty()).then_some(next)
     }
 
     /// Writes as much as the socket takes without waiting.
     fn try_write(&mut self, socket: &LinkSocket) -> io::Result<()> {
-        while let Some(bytes) = self.next_write() {
+        while let Some(bytes) = self.next_bytes_to_write() {
             let count = socket.try_write(bytes)?;
-            self.written += count;
+            self.bytes_written += count;
             if self.buffer.is_empty() {
-                self.large.advance(count);
+                self.uncopied_large_frame.advance(count);
             } else {
                 self.buffer.advance(count);
             }
@@ -346,13 +349,13 @@ mod tests {
         let bytes = taken * FRAME_BYTES;
         // Two peers use up the shared budget. The other peers still get their minimum.
         assert!(
-            (all.bytes_max() - 2 * FRAME_BYTES..=all.bytes_max() + 2 * QUEUE_BYTES_MIN)
+            (all.bytes_max() - 2 * FRAME_BYTES..=all.bytes_max() + 2 * GUARANTEED_QUEUE_BYTES)
                 .contains(&bytes)
         );
         let mut quick = SendQueue::new(&all);
-        assert!(fill(&mut quick, 4000) * 4000 > QUEUE_BYTES_MIN - 100_000);
+        assert!(fill(&mut quick, 4000) * 4000 > GUARANTEED_QUEUE_BYTES - 100_000);
         let mut written = quick.take().unwrap();
-        written.written = quick.permit.bytes();
+        written.bytes_written = quick.permit.bytes();
         written.frames.clear();
         quick.finish_write(written);
         assert_eq!(quick.push(peer(), Bytes::from(vec![0; FRAME_BYTES]), 10_000), Ok(()));

@@ -29,34 +29,34 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-use super::{INCARNATION, Identity, Listed, NODE, parse_header};
+use super::{INCARNATION_HEADER, Identity, Listed, NODE_HEADER, parse_header};
 use crate::address::Address;
 use crate::problem::Problem;
 
 /// The header with the caller's address according to its own configuration. Older releases do not
 /// send it.
-const ADDRESS: HeaderName = HeaderName::from_static("paxos-address");
+const ADDRESS_HEADER: HeaderName = HeaderName::from_static("paxos-address");
 
 /// The field of an error response that marks the caller as a duplicate process. Its value says
 /// whether the real node is running.
-pub(super) const DUPLICATE_FIELD: &str = "twin";
+pub(super) const DUPLICATE_PROCESS_JSON_FIELD: &str = "twin";
 
 /// The first format version whose releases can detect duplicate processes.
-pub(super) const DUPLICATE_DETECTION_FORMAT: FormatVersion = FormatVersion::new(7);
+pub(super) const FIRST_FORMAT_WITH_DUPLICATE_DETECTION: FormatVersion = FormatVersion::new(7);
 
 /// The extra pause before a duplicate process dials again. A duplicate may run for weeks, and
 /// should cause little load.
 pub(super) const DUPLICATE_REDIAL_PAUSE: Duration = Duration::from_secs(2);
 
 /// A duplicate process that has not called for this long is assumed to have stopped.
-const FORGET_AFTER: Duration = Duration::from_secs(7);
+const FORGET_SILENT_DUPLICATE_AFTER: Duration = Duration::from_secs(7);
 
 /// While a duplicate process keeps calling, how often to check which process responds at the node's
 /// address. The address may have been reassigned to the duplicate.
-const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+const ADDRESS_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The maximum number of competing processes that are remembered for one node id.
-const OTHERS_MAX: usize = 4;
+const OTHER_PROCESSES_PER_NODE_MAX: usize = 4;
 
 /// A request extension with the caller's IP address, which the server adds to link requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -105,10 +105,10 @@ pub enum Unwelcome {
 /// Inbound links and gossip call [`DuplicateDetector::admit`] for their callers. The outbound links
 /// report which process responds at each node's address, which resolves the doubtful cases.
 #[derive(Debug, Clone)]
-pub struct DuplicateDetector(Arc<Shared>);
+pub struct DuplicateDetector(Arc<DetectorState>);
 
 #[derive(Debug)]
-struct Shared {
+struct DetectorState {
     me: NodeId,
     incarnation: Incarnation,
     listed: Listed,
@@ -118,20 +118,20 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct ProcessTable {
-    nodes: BTreeMap<NodeId, Processes>,
+    nodes: BTreeMap<NodeId, ProcessesOfNode>,
     /// When another node last refused this process as a duplicate.
-    refused_at: Option<Instant>,
+    self_refused_as_duplicate_at: Option<Instant>,
 }
 
 /// The processes that use one node id.
 #[derive(Debug, Default)]
-struct Processes {
+struct ProcessesOfNode {
     /// The incarnation and address of the real node: the process to which this node has a link.
-    real: Option<(Incarnation, Address)>,
+    real_process: Option<(Incarnation, Address)>,
     /// Whether the real node runs in this process, so that its address needs no check.
-    is_local: bool,
+    runs_in_this_process: bool,
     /// The other processes that have called with this id.
-    others: BTreeMap<Incarnation, OtherProcess>,
+    other_processes: BTreeMap<Incarnation, OtherProcess>,
 }
 
 /// A process that has called with the id of a node, but is not the linked process.
@@ -139,24 +139,28 @@ struct Processes {
 struct OtherProcess {
     address: Option<Address>,
     from: Option<IpAddr>,
-    first_call: Instant,
-    last_call: Instant,
+    first_call_at: Instant,
+    last_call_at: Instant,
     /// When the process was confirmed as a duplicate: the real node responded to a request that was
-    /// sent after `first_call`. `None` while the process is in doubt.
-    duplicate_since: Option<Instant>,
+    /// sent after `first_call_at`. `None` while the process is in doubt.
+    confirmed_duplicate_at: Option<Instant>,
 }
 
 impl DuplicateDetector {
     pub(crate) fn new(me: &Identity, listed: Listed) -> Self {
         let table = watch::Sender::default();
-        Self(Arc::new(Shared { me: me.node, incarnation: me.incarnation, listed, table }))
+        Self(Arc::new(DetectorState { me: me.node, incarnation: me.incarnation, listed, table }))
     }
 
     /// Records that this process runs `node` at `address`. All nodes of a process have the same
     /// incarnation.
     pub fn runs(&self, node: NodeId, address: Address) {
         let real = Some((self.0.incarnation, address));
-        let here = Processes { real, is_local: true, others: BTreeMap::new() };
+        let here = ProcessesOfNode {
+            real_process: real,
+            runs_in_this_process: true,
+            other_processes: BTreeMap::new(),
+        };
         self.0.table.send_modify(|table| drop(table.nodes.insert(node, here)));
     }
 
@@ -198,7 +202,9 @@ impl DuplicateDetector {
         let now = Instant::now();
         let mut is_admitted = true;
         self.0.table.send_if_modified(|table| {
-            let Some(Processes { real, others, .. }) = table.nodes.get_mut(&node) else {
+            let Some(ProcessesOfNode { real_process: real, other_processes: others, .. }) =
+                table.nodes.get_mut(&node)
+            else {
                 return false;
             };
             let address =
@@ -217,56 +223,62 @@ impl DuplicateDetector {
     pub fn all(&self) -> Vec<DuplicateProcess> {
         let table = self.0.table.borrow();
         let now = Instant::now();
-        table.nodes.iter().flat_map(|(node, processes)| processes.duplicates(*node, now)).collect()
+        table
+            .nodes
+            .iter()
+            .flat_map(|(node, processes)| processes.running_duplicates(*node, now))
+            .collect()
     }
 
     /// Returns whether another node has recently refused this process as a duplicate. A duplicate
     /// avoids nodes of older releases, which cannot distinguish it from the real node.
     #[must_use]
     pub fn is_twin_itself(&self) -> bool {
-        self.0.table.borrow().is_twin_itself()
+        self.0.table.borrow().is_self_a_duplicate()
     }
 
     /// Adds the node id, the incarnation and the machine number to the headers of a request.
     pub(crate) fn write(&self, headers: &mut HeaderMap) {
-        headers.insert(NODE, HeaderValue::from(u16::from(self.0.me.get())));
-        headers.insert(INCARNATION, HeaderValue::from(self.0.incarnation.0));
-        self.0.listed.write_machine(headers);
+        headers.insert(NODE_HEADER, HeaderValue::from(u16::from(self.0.me.get())));
+        headers.insert(INCARNATION_HEADER, HeaderValue::from(self.0.incarnation.0));
+        self.0.listed.write_machine_header(headers);
     }
 
     /// Returns the error for a request whose headers identify a known duplicate process, or a node
     /// that is not admitted. Nothing is recorded, because the caller is not authenticated yet.
     pub(crate) fn refusal(&self, headers: &HeaderMap) -> Option<Problem> {
-        let node = NodeId::new(parse_header(headers, NODE, str::parse).ok()?).ok()?;
-        if let Some(refusal) = self.0.listed.refusal(node, headers) {
+        let node = NodeId::new(parse_header(headers, NODE_HEADER, str::parse).ok()?).ok()?;
+        if let Some(refusal) = self.0.listed.refusal_if_not_admitted(node, headers) {
             return Some(refusal);
         }
-        let incarnation = Incarnation(parse_header(headers, INCARNATION, str::parse).ok()?);
+        let incarnation = Incarnation(parse_header(headers, INCARNATION_HEADER, str::parse).ok()?);
         let table = self.0.table.borrow();
-        let other = table.nodes.get(&node)?.others.get(&incarnation)?;
-        (other.duplicate_since.is_some() && other.has_called_recently(Instant::now())).then(|| {
-            // Use 503, because a client node forwards this error, and its callers should try
-            // another node.
-            Problem::unavailable("This node was replaced", CHECK_INTERVAL)
-                .detail(format!("the cluster knows another process as node {node}"))
-                .hint("call another node; `paxosd why` names the two processes")
-        })
+        let other = table.nodes.get(&node)?.other_processes.get(&incarnation)?;
+        (other.confirmed_duplicate_at.is_some() && other.has_called_recently(Instant::now())).then(
+            || {
+                // Use 503, because a client node forwards this error, and its callers should try
+                // another node.
+                Problem::unavailable("This node was replaced", ADDRESS_CHECK_INTERVAL)
+                    .detail(format!("the cluster knows another process as node {node}"))
+                    .hint("call another node; `paxosd why` names the two processes")
+            },
+        )
     }
 
     /// Adds this node's configured address to the headers of a link request.
-    pub(super) fn write_address(&self, headers: &mut HeaderMap) {
+    pub(super) fn write_own_address_header(&self, headers: &mut HeaderMap) {
         let table = self.0.table.borrow();
-        let real = table.nodes.get(&self.0.me).and_then(|me| me.real.as_ref());
+        let real = table.nodes.get(&self.0.me).and_then(|me| me.real_process.as_ref());
         if let Some(address) =
             real.and_then(|(_, address)| HeaderValue::try_from(address.to_string()).ok())
         {
-            headers.insert(ADDRESS, address);
+            headers.insert(ADDRESS_HEADER, address);
         }
     }
 
     /// Records that the process `incarnation` has responded at the `address` of `node`, to a
     /// request that was sent at `requested_at`.
-    pub(super) fn on_response(
+    pub(super) fn record_responding_process(
         &self,
         node: NodeId,
         incarnation: Incarnation,
@@ -274,7 +286,11 @@ impl DuplicateDetector {
         requested_at: Instant,
     ) {
         self.0.table.send_modify(|table| {
-            table.nodes.entry(node).or_default().on_response(incarnation, address, requested_at);
+            table.nodes.entry(node).or_default().record_responding_process(
+                incarnation,
+                address,
+                requested_at,
+            );
         });
     }
 
@@ -282,9 +298,9 @@ impl DuplicateDetector {
     pub(super) fn on_link_down(&self, node: NodeId, incarnation: Incarnation) {
         self.0.table.send_modify(|table| {
             if let Some(processes) =
-                table.nodes.get_mut(&node).filter(|processes| !processes.is_local)
+                table.nodes.get_mut(&node).filter(|processes| !processes.runs_in_this_process)
             {
-                processes.real.take_if(|(real, _)| *real == incarnation);
+                processes.real_process.take_if(|(real, _)| *real == incarnation);
             }
         });
     }
@@ -292,8 +308,8 @@ impl DuplicateDetector {
     /// Records that another node has refused this process as a duplicate.
     pub(super) fn on_refused_as_duplicate(&self) {
         self.0.table.send_if_modified(|table| {
-            let has_changed = !table.is_twin_itself();
-            table.refused_at = Some(Instant::now());
+            let has_changed = !table.is_self_a_duplicate();
+            table.self_refused_as_duplicate_at = Some(Instant::now());
             has_changed
         });
     }
@@ -301,36 +317,53 @@ impl DuplicateDetector {
     /// Completes when another node refuses this process as a duplicate.
     pub(super) async fn until_self_is_duplicate(&self) {
         let mut changes = self.0.table.subscribe();
-        drop(changes.wait_for(ProcessTable::is_twin_itself).await);
+        drop(changes.wait_for(ProcessTable::is_self_a_duplicate).await);
     }
 
     /// Returns whether a process that claims the id `node` is not yet known to be either the real
     /// node or a duplicate.
-    pub(super) fn is_in_doubt(&self, node: NodeId) -> bool {
-        self.0.table.borrow().nodes.get(&node).is_some_and(Processes::is_in_doubt)
+    pub(super) fn has_unverified_claimant(&self, node: NodeId) -> bool {
+        self.0.table.borrow().nodes.get(&node).is_some_and(ProcessesOfNode::has_unverified_claimant)
     }
 
     /// Completes when the dialler must check which process responds at the address of `node`:
-    /// immediately for a caller in doubt, and after [`CHECK_INTERVAL`] while a known duplicate
-    /// keeps calling.
-    pub(super) async fn until_check_needed(&self, node: NodeId) {
-        let has_others = |processes: &Processes| {
-            processes.others.values().any(|other| other.has_called_recently(Instant::now()))
+    /// immediately for a caller in doubt, and after [`ADDRESS_CHECK_INTERVAL`] while a known
+    /// duplicate keeps calling.
+    pub(super) async fn until_address_check_needed(&self, node: NodeId) {
+        let has_others = |processes: &ProcessesOfNode| {
+            processes
+                .other_processes
+                .values()
+                .any(|other| other.has_called_recently(Instant::now()))
         };
-        self.until(node, has_others).await;
-        drop(timeout(CHECK_INTERVAL, self.until(node, Processes::is_in_doubt)).await);
+        self.until_processes_satisfy(node, has_others).await;
+        drop(
+            timeout(
+                ADDRESS_CHECK_INTERVAL,
+                self.until_processes_satisfy(node, ProcessesOfNode::has_unverified_claimant),
+            )
+            .await,
+        );
     }
 
     /// Completes when a process other than `incarnation` has responded at the address of `node`.
-    pub(super) async fn until_displaced(&self, node: NodeId, incarnation: Incarnation) {
-        self.until(node, |processes| {
-            processes.real.as_ref().is_some_and(|(real, _)| *real != incarnation)
+    pub(super) async fn until_other_process_responds(
+        &self,
+        node: NodeId,
+        incarnation: Incarnation,
+    ) {
+        self.until_processes_satisfy(node, |processes| {
+            processes.real_process.as_ref().is_some_and(|(real, _)| *real != incarnation)
         })
         .await;
     }
 
     /// Completes when the processes with the id `node` satisfy `condition`.
-    async fn until(&self, node: NodeId, condition: impl Fn(&Processes) -> bool) {
+    async fn until_processes_satisfy(
+        &self,
+        node: NodeId,
+        condition: impl Fn(&ProcessesOfNode) -> bool,
+    ) {
         let mut changes = self.0.table.subscribe();
         // This cannot fail, because `self` has the sender.
         drop(changes.wait_for(|table| table.nodes.get(&node).is_some_and(&condition)).await);
@@ -343,7 +376,7 @@ impl Claimant {
         Self {
             node: peer.node,
             incarnation: peer.incarnation,
-            address: parse_header(headers, ADDRESS, str::parse).ok(),
+            address: parse_header(headers, ADDRESS_HEADER, str::parse).ok(),
             from: from.map(|from| from.0.to_canonical()),
         }
     }
@@ -363,21 +396,22 @@ impl Unwelcome {
                 .detail(format!("it checks whether another process still runs as {name}")),
             Self::Twin(address) => {
                 conflict(format!("another process runs as {name}, at {address}"))
-                    .member(DUPLICATE_FIELD, true)
+                    .member(DUPLICATE_PROCESS_JSON_FIELD, true)
             }
             Self::Replaced => conflict(format!("another process has replaced this one as {name}"))
-                .member(DUPLICATE_FIELD, false),
+                .member(DUPLICATE_PROCESS_JSON_FIELD, false),
         }
     }
 }
 
 impl ProcessTable {
-    fn is_twin_itself(&self) -> bool {
-        self.refused_at.is_some_and(|at| at.elapsed() < FORGET_AFTER)
+    fn is_self_a_duplicate(&self) -> bool {
+        self.self_refused_as_duplicate_at
+            .is_some_and(|at| at.elapsed() < FORGET_SILENT_DUPLICATE_AFTER)
     }
 }
 
-impl Processes {
+impl ProcessesOfNode {
     /// Decides whether `caller` is the real process for this id, and otherwise records its call.
     fn admit(
         &mut self,
@@ -386,10 +420,12 @@ impl Processes {
         now: Instant,
     ) -> Result<(), Unwelcome> {
         let Claimant { incarnation, address, from, .. } = caller;
-        self.others.retain(|_, other| other.has_called_recently(now));
-        let was_duplicate =
-            self.others.get(&incarnation).is_some_and(|other| other.duplicate_since.is_some());
-        let is_admitted = match &self.real {
+        self.other_processes.retain(|_, other| other.has_called_recently(now));
+        let was_duplicate = self
+            .other_processes
+            .get(&incarnation)
+            .is_some_and(|other| other.confirmed_duplicate_at.is_some());
+        let is_admitted = match &self.real_process {
             Some((real, _)) => *real == incarnation,
             // A known duplicate must not take over while the real node restarts. The exception is a
             // node that the configuration does not list: only gossip can give it a new address, so
@@ -397,23 +433,25 @@ impl Processes {
             None => !(was_duplicate && is_listed()),
         };
         if is_admitted {
-            self.others.remove(&incarnation);
+            self.other_processes.remove(&incarnation);
             return Ok(());
         }
-        if self.others.len() >= OTHERS_MAX && !self.others.contains_key(&incarnation) {
+        if self.other_processes.len() >= OTHER_PROCESSES_PER_NODE_MAX
+            && !self.other_processes.contains_key(&incarnation)
+        {
             return Err(Unwelcome::InDoubt);
         }
-        let other = self.others.entry(incarnation).or_insert(OtherProcess {
+        let other = self.other_processes.entry(incarnation).or_insert(OtherProcess {
             address: None,
             from: None,
-            first_call: now,
-            last_call: now,
-            duplicate_since: self.is_local.then_some(now),
+            first_call_at: now,
+            last_call_at: now,
+            confirmed_duplicate_at: self.runs_in_this_process.then_some(now),
         });
-        other.last_call = now;
+        other.last_call_at = now;
         other.address = address.or(other.address.take());
         other.from = from.or(other.from);
-        Err(match (other.duplicate_since, &self.real) {
+        Err(match (other.confirmed_duplicate_at, &self.real_process) {
             (None, _) => Unwelcome::InDoubt,
             (Some(_), Some((_, address))) => Unwelcome::Twin(address.clone()),
             (Some(_), None) => Unwelcome::Replaced,
@@ -422,37 +460,48 @@ impl Processes {
 
     /// Records `incarnation` as the real process, and confirms as duplicates the processes that had
     /// already called at the time `requested_at`.
-    fn on_response(&mut self, incarnation: Incarnation, address: Address, requested_at: Instant) {
-        self.others.remove(&incarnation);
-        self.real = Some((incarnation, address));
+    fn record_responding_process(
+        &mut self,
+        incarnation: Incarnation,
+        address: Address,
+        requested_at: Instant,
+    ) {
+        self.other_processes.remove(&incarnation);
+        self.real_process = Some((incarnation, address));
         // A process that first called after the request was sent may be the successor of the
         // process that responded, so it stays in doubt.
-        for other in self.others.values_mut().filter(|other| other.first_call <= requested_at) {
-            other.duplicate_since.get_or_insert_with(Instant::now);
+        for other in
+            self.other_processes.values_mut().filter(|other| other.first_call_at <= requested_at)
+        {
+            other.confirmed_duplicate_at.get_or_insert_with(Instant::now);
         }
     }
 
-    fn is_in_doubt(&self) -> bool {
+    fn has_unverified_claimant(&self) -> bool {
         let now = Instant::now();
-        self.others
+        self.other_processes
             .values()
-            .any(|other| other.duplicate_since.is_none() && other.has_called_recently(now))
+            .any(|other| other.confirmed_duplicate_at.is_none() && other.has_called_recently(now))
     }
 
     /// Returns the confirmed duplicates that are still running. A process is reported only if it
     /// has called again since it was confirmed, because the last request of a dead process can
     /// arrive late.
-    fn duplicates(&self, node: NodeId, now: Instant) -> impl Iterator<Item = DuplicateProcess> {
+    fn running_duplicates(
+        &self,
+        node: NodeId,
+        now: Instant,
+    ) -> impl Iterator<Item = DuplicateProcess> {
         let is_running = move |other: &&OtherProcess| {
             other.has_called_recently(now)
-                && other.duplicate_since.is_some_and(|since| other.last_call > since)
+                && other.confirmed_duplicate_at.is_some_and(|since| other.last_call_at > since)
         };
-        self.others.values().filter(is_running).filter_map(move |other| {
+        self.other_processes.values().filter(is_running).filter_map(move |other| {
             Some(DuplicateProcess {
                 id: node.get(),
                 address: other.address.as_ref().map(ToString::to_string),
                 from: other.from,
-                node_address: self.real.as_ref()?.1.to_string(),
+                node_address: self.real_process.as_ref()?.1.to_string(),
             })
         })
     }
@@ -460,7 +509,7 @@ impl Processes {
 
 impl OtherProcess {
     fn has_called_recently(&self, now: Instant) -> bool {
-        now.duration_since(self.last_call) < FORGET_AFTER
+        now.duration_since(self.last_call_at) < FORGET_SILENT_DUPLICATE_AFTER
     }
 }
 
@@ -477,15 +526,18 @@ mod tests {
         assert_eq!(processes.admit(caller(REAL), || true, now), Ok(()));
         assert_eq!(processes.admit(caller(OTHER), || true, now), Err(Unwelcome::InDoubt));
         // The response to a request from before the first call proves nothing.
-        processes.on_response(REAL, address(), now - CHECK_INTERVAL);
-        assert!(processes.is_in_doubt());
-        processes.on_response(REAL, address(), now);
-        assert_eq!(processes.duplicates(node(), now).count(), 0, "it may be dead");
-        let later = Instant::now() + CHECK_INTERVAL;
+        processes.record_responding_process(REAL, address(), now - ADDRESS_CHECK_INTERVAL);
+        assert!(processes.has_unverified_claimant());
+        processes.record_responding_process(REAL, address(), now);
+        assert_eq!(processes.running_duplicates(node(), now).count(), 0, "it may be dead");
+        let later = Instant::now() + ADDRESS_CHECK_INTERVAL;
         let refused = processes.admit(caller(OTHER), || true, later);
         assert_eq!(refused, Err(Unwelcome::Twin(address())));
-        assert_eq!(processes.duplicates(node(), later).count(), 1);
-        assert_eq!(processes.duplicates(node(), later + FORGET_AFTER).count(), 0);
+        assert_eq!(processes.running_duplicates(node(), later).count(), 1);
+        assert_eq!(
+            processes.running_duplicates(node(), later + FORGET_SILENT_DUPLICATE_AFTER).count(),
+            0
+        );
     }
 
     #[test]
@@ -493,12 +545,12 @@ mod tests {
         for (is_listed, expected) in [(true, Err(Unwelcome::Replaced)), (false, Ok(()))] {
             let (mut processes, now) = (linked(), Instant::now());
             processes.admit(caller(OTHER), || is_listed, now).unwrap_err();
-            processes.on_response(REAL, address(), now);
-            processes.real = None;
+            processes.record_responding_process(REAL, address(), now);
+            processes.real_process = None;
             assert_eq!(processes.admit(caller(OTHER), || is_listed, now), expected);
             assert_eq!(processes.admit(caller(Incarnation(3)), || is_listed, now), Ok(()));
             // The node's address now leads to the former duplicate.
-            processes.on_response(OTHER, address(), now);
+            processes.record_responding_process(OTHER, address(), now);
             assert_eq!(processes.admit(caller(OTHER), || is_listed, now), Ok(()));
         }
     }
@@ -509,7 +561,7 @@ mod tests {
         for number in 2..100 {
             processes.admit(caller(Incarnation(number)), || true, Instant::now()).unwrap_err();
         }
-        assert_eq!(processes.others.len(), OTHERS_MAX);
+        assert_eq!(processes.other_processes.len(), OTHER_PROCESSES_PER_NODE_MAX);
     }
 
     fn node() -> NodeId {
@@ -520,8 +572,8 @@ mod tests {
         Address::new("machine4", 4001)
     }
 
-    fn linked() -> Processes {
-        Processes { real: Some((REAL, address())), ..Processes::default() }
+    fn linked() -> ProcessesOfNode {
+        ProcessesOfNode { real_process: Some((REAL, address())), ..ProcessesOfNode::default() }
     }
 
     fn caller(incarnation: Incarnation) -> Claimant {

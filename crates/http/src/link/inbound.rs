@@ -21,11 +21,11 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{Instrument as _, Span, debug, info, warn};
 
-use super::duplicates::{Claimant, DUPLICATE_DETECTION_FORMAT, DuplicateDetector};
-use super::trunk::{self, Checks, ConnectionInfo, LinkReceiver, Listener};
+use super::duplicates::{Claimant, DuplicateDetector, FIRST_FORMAT_WITH_DUPLICATE_DETECTION};
+use super::trunk::{self, Checks, ConnectionInfo, LinkReceiver, TrunkLinkAcceptor};
 use super::{
-    CALLED_NODE, Identity, LinkEvent, LinkId, Listed, NodeNames, PROTOCOL, VERSION, codec,
-    enable_keepalive, into_raw_stream, parse_header,
+    CALLED_NODE_HEADER, Identity, LinkEvent, LinkId, Listed, NodeNames, UPGRADE_PROTOCOL, VERSION,
+    codec, enable_keepalive, into_raw_stream, parse_header,
 };
 use crate::Needs;
 use crate::body::Body;
@@ -36,7 +36,7 @@ use crate::stream::Stream;
 use crate::tls::{Outdated, Secured, Tls};
 
 /// The space reserved for each read: enough for many small frames, or a part of a large frame.
-const READ_BYTES: usize = 64 * 1024;
+const READ_BUFFER_BYTES: usize = 64 * 1024;
 
 /// Receives the frames of links.
 pub trait Deliver: Send + Sync + 'static {
@@ -115,13 +115,13 @@ pub struct InboundConfig {
 pub struct InboundLinks<D> {
     config: InboundConfig,
     duplicates: DuplicateDetector,
-    sink: D,
+    frame_receiver: D,
     events: mpsc::Sender<LinkEvent>,
     shutdown: CancellationToken,
     tracker: TaskTracker,
-    next_link: AtomicU64,
+    next_link_id: AtomicU64,
     /// The current link of each peer. The lock is never held across an `await`.
-    current: Mutex<BTreeMap<NodeId, Registration>>,
+    current_links: Mutex<BTreeMap<NodeId, LinkRegistration>>,
     /// The tracing span of this node, for links that open inside a trunk, whose task belongs to no
     /// node.
     span: Span,
@@ -137,7 +137,7 @@ enum FrameSource {
 
 /// The registration of a link as the current link of its peer.
 #[derive(Clone)]
-struct Registration {
+struct LinkRegistration {
     link: LinkId,
     /// Cancelled when a newer link replaces this link.
     replaced: CancellationToken,
@@ -198,16 +198,16 @@ impl<D: Deliver> InboundLinks<D> {
         let links = Arc::new(Self {
             config,
             duplicates,
-            sink,
+            frame_receiver: sink,
             events,
             shutdown,
             tracker,
-            next_link: AtomicU64::new(1),
-            current: Mutex::new(BTreeMap::new()),
+            next_link_id: AtomicU64::new(1),
+            current_links: Mutex::new(BTreeMap::new()),
             span: Span::current(),
         });
         if let Some(trunks) = &links.config.listed.trunks {
-            trunks.listen(links.config.me.node, Arc::<Self>::downgrade(&links));
+            trunks.register_acceptor(links.config.me.node, Arc::<Self>::downgrade(&links));
         }
         links
     }
@@ -232,7 +232,7 @@ impl<D: Deliver> InboundLinks<D> {
             port: extensions.get().copied(),
         };
         let is_identity_query = request.version() == Version::HTTP_10;
-        let check_peer = if is_identity_query { Self::identify } else { Self::admit };
+        let check_peer = if is_identity_query { Self::authenticate_peer } else { Self::admit_peer };
         let peer = match check_peer(self, request.headers(), &caller) {
             Ok(peer) => peer,
             Err(problem) => {
@@ -251,7 +251,7 @@ impl<D: Deliver> InboundLinks<D> {
         }
         *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("upgrade"));
-        response.headers_mut().insert(UPGRADE, PROTOCOL);
+        response.headers_mut().insert(UPGRADE, UPGRADE_PROTOCOL);
         // TLS already detects damaged bytes, so an encrypted trunk needs no checksums.
         let needed = if caller.secured.is_some() { Checks::KeepAlive } else { Checks::All };
         let checks = Checks::read(request.headers()).map(|offered| offered.min(needed));
@@ -262,9 +262,9 @@ impl<D: Deliver> InboundLinks<D> {
         let upgrade = hyper::upgrade::on(request);
         let links = Arc::clone(self);
         let link = async move {
-            let source = match (open(upgrade).await, trunks) {
+            let source = match (finish_upgrade(upgrade).await, trunks) {
                 (Ok((stream, already_read)), Some((trunks, checks))) => {
-                    FrameSource::Shared(trunk::receive(
+                    FrameSource::Shared(trunk::spawn_trunk_receiver(
                         stream,
                         already_read,
                         trunks,
@@ -278,7 +278,7 @@ impl<D: Deliver> InboundLinks<D> {
                     return debug!(node = %peer.node, %error, "a link broke while it opened");
                 }
             };
-            links.run(source, peer, caller.secured).await;
+            links.run_link(source, peer, caller.secured).await;
         };
         self.tracker.spawn(link.in_current_span());
         response
@@ -286,16 +286,25 @@ impl<D: Deliver> InboundLinks<D> {
 
     /// Returns the identity of the calling node, if it belongs to this cluster, is admitted, and
     /// has the right certificate.
-    fn identify(&self, headers: &HeaderMap, caller: &ConnectionInfo) -> Result<Identity, Problem> {
-        let peer = self.check(headers)?;
-        self.config.listed.refusal(peer.node, headers).map_or(Ok(()), Err)?;
+    fn authenticate_peer(
+        &self,
+        headers: &HeaderMap,
+        caller: &ConnectionInfo,
+    ) -> Result<Identity, Problem> {
+        let peer = self.check_handshake(headers)?;
+        self.config.listed.refusal_if_not_admitted(peer.node, headers).map_or(Ok(()), Err)?;
         self.check_certificate(&peer, caller.secured.as_ref())?;
         Ok(peer)
     }
 
-    /// Like [`Self::identify`], but also refuses a caller that is or may be a duplicate process.
-    fn admit(&self, headers: &HeaderMap, caller: &ConnectionInfo) -> Result<Identity, Problem> {
-        let peer = self.identify(headers, caller)?;
+    /// Like [`Self::authenticate_peer`], but also refuses a caller that is or may be a duplicate
+    /// process.
+    fn admit_peer(
+        &self,
+        headers: &HeaderMap,
+        caller: &ConnectionInfo,
+    ) -> Result<Identity, Problem> {
+        let peer = self.authenticate_peer(headers, caller)?;
         let claimant = Claimant::of(&peer, headers, caller.from.as_ref());
         self.duplicates
             .admit(claimant)
@@ -305,10 +314,10 @@ impl<D: Deliver> InboundLinks<D> {
 
     /// Reads the caller's identity from the handshake, and checks that it is compatible with this
     /// node.
-    fn check(&self, headers: &HeaderMap) -> Result<Identity, Problem> {
+    fn check_handshake(&self, headers: &HeaderMap) -> Result<Identity, Problem> {
         let me = &self.config.me;
-        if headers.get(UPGRADE).is_none_or(|protocol| protocol != PROTOCOL) {
-            return Err(Problem::upgrade_required(PROTOCOL));
+        if headers.get(UPGRADE).is_none_or(|protocol| protocol != UPGRADE_PROTOCOL) {
+            return Err(Problem::upgrade_required(UPGRADE_PROTOCOL));
         }
         let peer =
             Identity::read(headers).map_err(|error| Problem::bad_request(error.to_string()))?;
@@ -319,7 +328,7 @@ impl<D: Deliver> InboundLinks<D> {
             )));
         }
         if peer.version != me.version {
-            return Err(Problem::upgrade_required(PROTOCOL)
+            return Err(Problem::upgrade_required(UPGRADE_PROTOCOL)
                 .detail(format!(
                     "node {} speaks version {}; this is node {}, which speaks version {}",
                     peer.node, peer.version, me.node, me.version
@@ -328,7 +337,7 @@ impl<D: Deliver> InboundLinks<D> {
         }
         // If this process is itself a duplicate, refuse links from older releases, which cannot
         // distinguish it from the real node.
-        if peer.format < DUPLICATE_DETECTION_FORMAT && self.duplicates.is_twin_itself() {
+        if peer.format < FIRST_FORMAT_WITH_DUPLICATE_DETECTION && self.duplicates.is_twin_itself() {
             return Err(Problem::conflict("Two processes").detail(format!(
                 "another process runs as node {}; correct its address in the configuration",
                 me.node
@@ -341,7 +350,7 @@ impl<D: Deliver> InboundLinks<D> {
         }
         // Refuse a request for another node. Accepting it would replace the caller's working link
         // to this node.
-        if let Ok(called) = parse_header(headers, CALLED_NODE, str::parse::<u8>)
+        if let Ok(called) = parse_header(headers, CALLED_NODE_HEADER, str::parse::<u8>)
             && called != me.node.get()
         {
             let name = self.config.names.of(me.node);
@@ -357,7 +366,7 @@ impl<D: Deliver> InboundLinks<D> {
     ///
     /// A node must present its own certificate, so that no node can impersonate another listed
     /// node. A node that is not listed may have any name that no listed node has.
-    fn is_certified(&self, node: NodeId, secured: Option<&Secured>) -> bool {
+    fn certificate_allows_node(&self, node: NodeId, secured: Option<&Secured>) -> bool {
         let Some(Secured { certificate }) = secured else { return true };
         let listed = self.config.listed.nodes();
         certificate.as_ref().is_some_and(|presented| match listed.get(&node) {
@@ -367,7 +376,7 @@ impl<D: Deliver> InboundLinks<D> {
     }
 
     fn check_certificate(&self, peer: &Identity, secured: Option<&Secured>) -> Result<(), Problem> {
-        if self.is_certified(peer.node, secured) {
+        if self.certificate_allows_node(peer.node, secured) {
             return Ok(());
         }
         let name = self.config.names.of(peer.node);
@@ -383,9 +392,14 @@ impl<D: Deliver> InboundLinks<D> {
 
     /// Runs one link from start to end: reports it as up, delivers its frames, and reports it as
     /// down.
-    async fn run(self: Arc<Self>, source: FrameSource, peer: Identity, secured: Option<Secured>) {
+    async fn run_link(
+        self: Arc<Self>,
+        source: FrameSource,
+        peer: Identity,
+        secured: Option<Secured>,
+    ) {
         let node = peer.node;
-        let registration = self.register(node).await;
+        let registration = self.replace_current_link(node).await;
         let link = registration.link;
         let name = self.config.names.of(node);
         info!(%node, %name, role = %peer.role, link = link.0, "inbound link is up");
@@ -402,13 +416,13 @@ impl<D: Deliver> InboundLinks<D> {
                 () = self.shutdown.cancelled() => DownReason::Stopped,
                 () = registration.replaced.cancelled() => DownReason::Replaced,
                 () = self.config.listed.until_not_admitted(node) => DownReason::NotAdmitted,
-                () = self.duplicates.until_displaced(node, peer.incarnation) => {
+                () = self.duplicates.until_other_process_responds(node, peer.incarnation) => {
                     DownReason::Displaced
                 }
                 // If this process is a duplicate, close the links of older releases. They would
                 // keep a working link even after the node's address has changed.
                 () = self.duplicates.until_self_is_duplicate(),
-                    if peer.format < DUPLICATE_DETECTION_FORMAT => DownReason::Duplicate,
+                    if peer.format < FIRST_FORMAT_WITH_DUPLICATE_DETECTION => DownReason::Duplicate,
                 outdated = self.config.tls.until_outdated(secured.as_ref()) => {
                     DownReason::Outdated(outdated)
                 }
@@ -417,7 +431,7 @@ impl<D: Deliver> InboundLinks<D> {
         let end = tokio::select! {
             biased;
             end = must_close => end,
-            end = self.read(node, link, source) => end,
+            end = self.read_and_deliver(node, link, source) => end,
         };
         match &end {
             DownReason::Garbage(_) | DownReason::Refused(_) => {
@@ -440,13 +454,13 @@ impl<D: Deliver> InboundLinks<D> {
 
     /// Registers a new link as the current link of `node`. Stops the node's older link and waits
     /// until it has ended, so that the events and frames of the two links never mix.
-    async fn register(&self, node: NodeId) -> Registration {
-        let registration = Registration {
-            link: LinkId(self.next_link.fetch_add(1, Ordering::Relaxed)),
+    async fn replace_current_link(&self, node: NodeId) -> LinkRegistration {
+        let registration = LinkRegistration {
+            link: LinkId(self.next_link_id.fetch_add(1, Ordering::Relaxed)),
             replaced: CancellationToken::new(),
             ended: CancellationToken::new(),
         };
-        let older = self.current.lock().insert(node, registration.clone());
+        let older = self.current_links.lock().insert(node, registration.clone());
         if let Some(older) = older {
             older.replaced.cancel();
             older.ended.cancelled().await;
@@ -455,8 +469,8 @@ impl<D: Deliver> InboundLinks<D> {
     }
 
     /// Unregisters a link, unless a newer link has replaced it, and lets that newer link proceed.
-    fn unregister(&self, node: NodeId, registration: &Registration) {
-        let mut current = self.current.lock();
+    fn unregister(&self, node: NodeId, registration: &LinkRegistration) {
+        let mut current = self.current_links.lock();
         if current.get(&node).is_some_and(|newest| newest.link == registration.link) {
             current.remove(&node);
         }
@@ -470,12 +484,17 @@ impl<D: Deliver> InboundLinks<D> {
     }
 
     /// Reads and delivers frames until the link ends, and returns the reason.
-    async fn read(&self, node: NodeId, link: LinkId, source: FrameSource) -> DownReason {
+    async fn read_and_deliver(
+        &self,
+        node: NodeId,
+        link: LinkId,
+        source: FrameSource,
+    ) -> DownReason {
         let (mut stream, already_read) = match source {
             FrameSource::Dedicated(stream, already_read) => (stream, already_read),
             FrameSource::Shared(mut link_receiver) => loop {
                 let Some(frames) = link_receiver.next().await else { return DownReason::Closed };
-                if let Err(error) = self.sink.deliver_parts(node, link, frames).await {
+                if let Err(error) = self.frame_receiver.deliver_parts(node, link, frames).await {
                     return DownReason::Refused(error);
                 }
             },
@@ -492,14 +511,14 @@ impl<D: Deliver> InboundLinks<D> {
                 }
             }
             if !frames.is_empty()
-                && let Err(error) = self.sink.deliver(node, link, frames).await
+                && let Err(error) = self.frame_receiver.deliver(node, link, frames).await
             {
                 return DownReason::Refused(error);
             }
             // For a long frame, the codec has already reserved the space. Reserving more would copy
             // the bytes that have arrived.
-            if buffer.len() < READ_BYTES || buffer.len() == buffer.capacity() {
-                buffer.reserve(READ_BYTES);
+            if buffer.len() < READ_BUFFER_BYTES || buffer.len() == buffer.capacity() {
+                buffer.reserve(READ_BUFFER_BYTES);
             }
             match stream.read_buf(&mut buffer).await {
                 Ok(0) => return DownReason::Closed,
@@ -515,8 +534,8 @@ impl<D: Deliver> InboundLinks<D> {
     }
 }
 
-impl<D: Deliver> Listener for InboundLinks<D> {
-    fn join(
+impl<D: Deliver> TrunkLinkAcceptor for InboundLinks<D> {
+    fn accept_link(
         self: Arc<Self>,
         headers: &HeaderMap,
         caller: &ConnectionInfo,
@@ -525,7 +544,7 @@ impl<D: Deliver> Listener for InboundLinks<D> {
         // The nodes of the calling process may each have their own certificate, so the certificate
         // of the shared connection may not be valid for this link's node. Refuse without a warning:
         // the dialler then opens a separate connection.
-        let is_covered = |node| self.is_certified(node, caller.secured.as_ref());
+        let is_covered = |node| self.certificate_allows_node(node, caller.secured.as_ref());
         if self.shutdown.is_cancelled() || !super::caller(headers).is_some_and(is_covered) {
             return false;
         }
@@ -534,16 +553,16 @@ impl<D: Deliver> Listener for InboundLinks<D> {
         {
             return false;
         }
-        let Ok(peer) = self.admit(headers, caller) else { return false };
+        let Ok(peer) = self.admit_peer(headers, caller) else { return false };
         let link =
-            self.clone().run(FrameSource::Shared(link_receiver), peer, caller.secured.clone());
+            self.clone().run_link(FrameSource::Shared(link_receiver), peer, caller.secured.clone());
         self.tracker.spawn(link.instrument(self.span.clone()));
         true
     }
 }
 
 /// Waits for the upgrade to complete. Returns the connection, and the bytes already read from it.
-async fn open(upgrade: OnUpgrade) -> io::Result<(Stream, Bytes)> {
+async fn finish_upgrade(upgrade: OnUpgrade) -> io::Result<(Stream, Bytes)> {
     let (stream, already_read) =
         into_raw_stream(upgrade.await.map_err(io::Error::other)?, ServedSocket::into_stream)?;
     enable_keepalive(stream.tcp())?;

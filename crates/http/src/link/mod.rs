@@ -67,20 +67,20 @@ pub use self::DuplicateProcess as Twin;
 pub const PATH: &str = "/peer";
 
 /// The value of the `Upgrade` header for a link.
-const PROTOCOL: HeaderValue = HeaderValue::from_static("paxosd/1");
+const UPGRADE_PROTOCOL: HeaderValue = HeaderValue::from_static("paxosd/1");
 
-const NODE: HeaderName = HeaderName::from_static("paxos-node");
-const ROLE: HeaderName = HeaderName::from_static("paxos-role");
-const INCARNATION: HeaderName = HeaderName::from_static("paxos-incarnation");
+const NODE_HEADER: HeaderName = HeaderName::from_static("paxos-node");
+const ROLE_HEADER: HeaderName = HeaderName::from_static("paxos-role");
+const INCARNATION_HEADER: HeaderName = HeaderName::from_static("paxos-incarnation");
 const VERSION: HeaderName = HeaderName::from_static("paxos-version");
-const FORMAT: HeaderName = HeaderName::from_static("paxos-format");
+const FORMAT_HEADER: HeaderName = HeaderName::from_static("paxos-format");
 
 /// The header with the id of the node that the dialler wants to reach. Older releases do not send
 /// it.
-const CALLED_NODE: HeaderName = HeaderName::from_static("paxos-called");
+const CALLED_NODE_HEADER: HeaderName = HeaderName::from_static("paxos-called");
 
 /// The header with the number of the caller's machine. Older releases do not send it.
-const MACHINE: HeaderName = HeaderName::from_static("paxos-machine");
+const MACHINE_HEADER: HeaderName = HeaderName::from_static("paxos-machine");
 
 /// How long a peer may be unresponsive. The connection is closed if, for this long, the peer does
 /// not acknowledge data, does not read pending data, or does not reply to keep-alive probes. If
@@ -88,7 +88,7 @@ const MACHINE: HeaderName = HeaderName::from_static("paxos-machine");
 const UNRESPONSIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The size of a frame's length field, in bytes.
-const LENGTH_BYTES: usize = 4;
+const FRAME_LENGTH_FIELD_BYTES: usize = 4;
 
 /// The identity that each node sends in the handshake of a link.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -134,11 +134,11 @@ impl fmt::Debug for NodeNames {
 #[derive(Clone)]
 pub struct Listed {
     /// Returns the listed nodes, each with the name that its certificate must have.
-    look_up: Arc<dyn Fn() -> BTreeMap<NodeId, String> + Send + Sync>,
+    look_up_listed_nodes: Arc<dyn Fn() -> BTreeMap<NodeId, String> + Send + Sync>,
     shared_ports: SharedPorts,
     admitted: watch::Receiver<Admitted>,
     /// The number of this node's machine as a header value, and the local member table.
-    machine: Option<(HeaderValue, watch::Receiver<Option<LocalMemberTable>>)>,
+    machine_number_and_table: Option<(HeaderValue, watch::Receiver<Option<LocalMemberTable>>)>,
     /// The trunks of this process. If this is `None`, each link has its own connection.
     trunks: Option<Arc<Trunks>>,
     /// The current guard. It authorizes links that open inside a trunk, because those bypass the
@@ -151,10 +151,10 @@ impl Listed {
     pub fn new(look_up: impl Fn() -> BTreeMap<NodeId, String> + Send + Sync + 'static) -> Self {
         let (_, admitted) = watch::channel(Admitted::default());
         Self {
-            look_up: Arc::new(look_up),
+            look_up_listed_nodes: Arc::new(look_up),
             shared_ports: SharedPorts::default(),
             admitted,
-            machine: None,
+            machine_number_and_table: None,
             trunks: None,
             guards: None,
         }
@@ -184,23 +184,26 @@ impl Listed {
         number: Option<u64>,
         member_table: watch::Receiver<Option<LocalMemberTable>>,
     ) -> Self {
-        Self { machine: number.map(|number| (number.into(), member_table)), ..self }
+        Self {
+            machine_number_and_table: number.map(|number| (number.into(), member_table)),
+            ..self
+        }
     }
 
-    fn write_machine(&self, headers: &mut HeaderMap) {
-        if let Some((number, _)) = &self.machine {
-            headers.insert(MACHINE, number.clone());
+    fn write_machine_header(&self, headers: &mut HeaderMap) {
+        if let Some((number, _)) = &self.machine_number_and_table {
+            headers.insert(MACHINE_HEADER, number.clone());
         }
     }
 
     /// Returns the error for a call from `node` if that node is not admitted, or if its machine was
     /// removed and another machine now has its node id.
-    fn refusal(&self, node: NodeId, headers: &HeaderMap) -> Option<Problem> {
+    fn refusal_if_not_admitted(&self, node: NodeId, headers: &HeaderMap) -> Option<Problem> {
         let refuses = |member_table: &LocalMemberTable| {
-            !member_table.accepts(node, parse_header(headers, MACHINE, str::parse).ok())
+            !member_table.accepts(node, parse_header(headers, MACHINE_HEADER, str::parse).ok())
         };
         let is_removed = self
-            .machine
+            .machine_number_and_table
             .as_ref()
             .is_some_and(|(_, members)| members.borrow().as_ref().is_some_and(refuses));
         (is_removed || !self.admitted.borrow().contains(node)).then(|| {
@@ -230,7 +233,7 @@ impl Listed {
 
     /// Returns the nodes that the configuration currently lists, with their names.
     fn nodes(&self) -> BTreeMap<NodeId, String> {
-        (self.look_up)()
+        (self.look_up_listed_nodes)()
     }
 
     /// Returns the address and the path at which the node with `address` accepts links.
@@ -295,11 +298,11 @@ impl Identity {
     /// When the cluster's name has characters that a header cannot contain.
     fn write(&self, headers: &mut HeaderMap) -> Result<(), hyper::http::Error> {
         headers.insert(CLUSTER, HeaderValue::from_str(&self.cluster)?);
-        headers.insert(NODE, HeaderValue::from(u16::from(self.node.get())));
-        headers.insert(ROLE, HeaderValue::from_static(self.role.as_str()));
-        headers.insert(INCARNATION, HeaderValue::from(self.incarnation.0));
+        headers.insert(NODE_HEADER, HeaderValue::from(u16::from(self.node.get())));
+        headers.insert(ROLE_HEADER, HeaderValue::from_static(self.role.as_str()));
+        headers.insert(INCARNATION_HEADER, HeaderValue::from(self.incarnation.0));
         headers.insert(VERSION, HeaderValue::from(self.version));
-        headers.insert(FORMAT, HeaderValue::from(self.format.get()));
+        headers.insert(FORMAT_HEADER, HeaderValue::from(self.format.get()));
         Ok(())
     }
 
@@ -307,15 +310,15 @@ impl Identity {
     fn read(headers: &HeaderMap) -> Result<Self, IdentityError> {
         Ok(Self {
             cluster: parse_header(headers, CLUSTER, |text| Ok::<_, String>(text.to_owned()))?,
-            node: parse_header(headers, NODE, |text| {
+            node: parse_header(headers, NODE_HEADER, |text| {
                 let number = text.parse::<u64>().map_err(|error| error.to_string())?;
                 NodeId::new(number).map_err(|error| error.to_string())
             })?,
-            role: parse_header(headers, ROLE, str::parse)?,
-            incarnation: Incarnation(parse_header(headers, INCARNATION, str::parse)?),
+            role: parse_header(headers, ROLE_HEADER, str::parse)?,
+            incarnation: Incarnation(parse_header(headers, INCARNATION_HEADER, str::parse)?),
             version: parse_header(headers, VERSION, str::parse)?,
-            format: match headers.get(&FORMAT) {
-                Some(_) => FormatVersion::new(parse_header(headers, FORMAT, str::parse)?),
+            format: match headers.get(&FORMAT_HEADER) {
+                Some(_) => FormatVersion::new(parse_header(headers, FORMAT_HEADER, str::parse)?),
                 None => FormatVersion::FIRST,
             },
         })

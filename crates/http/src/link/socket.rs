@@ -66,11 +66,11 @@ impl LinkSocket {
     /// Writes as many bytes as possible without blocking, and returns their number. With TLS, some
     /// of them may stay buffered until [`LinkSocket::try_flush`].
     pub(super) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
-        self.try_write_both(bytes, &[])
+        self.try_write_two_buffers(bytes, &[])
     }
 
     /// Like [`LinkSocket::try_write`], but writes two buffers with one system call.
-    pub(super) fn try_write_both(&self, first: &[u8], second: &[u8]) -> io::Result<usize> {
+    pub(super) fn try_write_two_buffers(&self, first: &[u8], second: &[u8]) -> io::Result<usize> {
         let parts = [first, second].map(IoSlice::new);
         let tls = match &self.tls {
             Some(tls) => tls,
@@ -78,12 +78,12 @@ impl LinkSocket {
             None => return self.tcp.try_write_vectored(&parts),
         };
         let mut tls = tls.lock();
-        self.write_tls_data(&mut tls)?;
+        self.flush_tls_to_socket(&mut tls)?;
         let count =
             tls.writer().write_vectored(if second.is_empty() { &parts[..1] } else { &parts })?;
         // The TLS session has taken `count` bytes, so they count as written even if the socket is
         // full.
-        match self.write_tls_data(&mut tls) {
+        match self.flush_tls_to_socket(&mut tls) {
             Err(error) if error.kind() != io::ErrorKind::WouldBlock => Err(error),
             Ok(()) | Err(_) => Ok(count),
         }
@@ -91,10 +91,10 @@ impl LinkSocket {
 
     /// Hands all buffered TLS data to the kernel, or returns `WouldBlock`.
     pub(super) fn try_flush(&self) -> io::Result<()> {
-        self.tls.as_ref().map_or(Ok(()), |tls| self.write_tls_data(&mut tls.lock()))
+        self.tls.as_ref().map_or(Ok(()), |tls| self.flush_tls_to_socket(&mut tls.lock()))
     }
 
-    fn write_tls_data(&self, tls: &mut ClientConnection) -> io::Result<()> {
+    fn flush_tls_to_socket(&self, tls: &mut ClientConnection) -> io::Result<()> {
         while tls.wants_write() {
             tls.write_tls(&mut NonBlocking(&self.tcp))?;
         }
@@ -102,7 +102,7 @@ impl LinkSocket {
     }
 
     /// Returns whether the TLS session still buffers encrypted bytes.
-    pub(super) fn has_unsent(&self) -> bool {
+    pub(super) fn has_unsent_tls_data(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| tls.lock().wants_write())
     }
 

@@ -1,4 +1,4 @@
-//! Serves one connection: HTTP/1.1 here, and HTTP/2 through [`Http2`].
+//! Serves one connection: HTTP/1.1 here, and HTTP/2 through [`Http2Connection`].
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -25,14 +25,14 @@ use tracing::{Instrument as _, debug};
 
 use super::ServerLimits;
 use super::any_service::AnyService;
-use super::handshake::{OpenedConnection, open};
-use super::listener::until_stalled;
+use super::handshake::{OpenedConnection, detect_protocol_and_handshake};
+use super::listener::until_writes_stall;
 use super::quota::ConnectionQuota;
-use super::slots::{Activity, BusyBody};
+use super::slots::{BusyBody, ConnectionActivity};
 use super::socket::ServedSocket;
 use crate::body::Body;
-use crate::http2::Http2;
-use crate::listen::set_options;
+use crate::http2::Http2Connection;
+use crate::listen::set_socket_options;
 use crate::poll_on_wake::PollOnWake;
 use crate::problem::Problem;
 use crate::tls::{OpenedPlain, Secured, Tls, TlsMode};
@@ -40,18 +40,18 @@ use crate::{duplex, link};
 
 /// How long a connection above the limit may take to send its request. Nodes send their requests
 /// immediately.
-const REFUSAL_TIMEOUT: Duration = Duration::from_secs(5);
+const OVER_LIMIT_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a connection waits for one more request after the caller's certificate has expired or
 /// is no longer trusted.
-pub(super) const LAST_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const LAST_REQUEST_WAIT_AFTER_CERT_EXPIRY: Duration = Duration::from_secs(1);
 
 /// How long a stopping server waits for another request after a connection was opened or last used.
 /// A caller that sends requests back to back cannot know yet that the server is stopping.
-const NEXT_REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
+const NEXT_REQUEST_WAIT_AT_SHUTDOWN: Duration = Duration::from_millis(500);
 
 /// How long the last responses of a closing connection may take. They may be streams.
-const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+const CLOSING_CONNECTION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The maximum buffer size of a connection, which also limits the size of a request header. It is
 /// small because thousands of connections may be open.
@@ -79,7 +79,7 @@ impl Connection {
         let served = self.run(stream, from).in_current_span();
         let Some(socket) = unix_socket else { return tracker.spawn(served) };
         let served_or_stalled =
-            select(Box::pin(served), Box::pin(until_stalled(socket, stall_timeout)));
+            select(Box::pin(served), Box::pin(until_writes_stall(socket, stall_timeout)));
         tracker.spawn(async { drop(served_or_stalled.await) })
     }
 
@@ -88,23 +88,26 @@ impl Connection {
         let Self { service, limits, shutdown, tracker, quota } = self;
         let has_slot = quota.has_slot();
         let activity = quota.activity.clone();
-        set_options(&stream, limits.stall_timeout);
+        set_socket_options(&stream, limits.stall_timeout);
         let tls = service.tls();
         let must_encrypt = || tls.now().is_some_and(|current| current.mode() == TlsMode::Required);
-        let is_plain_allowed = !must_encrypt();
-        let timeout = if has_slot { limits.header_read_timeout } else { REFUSAL_TIMEOUT };
+        let was_plaintext_allowed = !must_encrypt();
+        let timeout =
+            if has_slot { limits.header_read_timeout } else { OVER_LIMIT_REQUEST_TIMEOUT };
         let certificates = tls.now();
         let takes_http2 = service.takes_http2();
         let port_certificates = certificates.as_deref();
         let opened = tokio::select! {
             biased;
-            opened = open(stream, port_certificates, takes_http2, &activity, timeout) => opened,
+            opened = detect_protocol_and_handshake(
+                stream, port_certificates, takes_http2, &activity, timeout,
+            ) => opened,
             () = until_shutdown_grace_ends(&shutdown, &activity) => None,
         };
-        let Some(OpenedConnection { stream, is_http2, is_distant }) = opened else { return };
-        let secured = certificates.as_ref().and_then(|current| current.caller_on(&stream));
+        let Some(OpenedConnection { stream, is_http2, is_high_latency }) = opened else { return };
+        let secured = certificates.as_ref().and_then(|current| current.caller_tls_details(&stream));
         if is_http2 {
-            let connection = Http2 {
+            let connection = Http2Connection {
                 quota,
                 limits,
                 idle_timeout: timeout,
@@ -112,9 +115,9 @@ impl Connection {
                 tracker,
                 tls,
                 secured,
-                is_plain_allowed,
+                was_plaintext_allowed,
             };
-            return connection.serve(stream, service, is_distant).await;
+            return connection.serve(stream, service, is_high_latency).await;
         }
         let is_outdated = AtomicBool::new(false);
         let has_expired = || {
@@ -123,14 +126,14 @@ impl Connection {
         };
         let socket = ServedSocket::new(stream, Arc::clone(&activity));
         let handler = service_fn(|mut request: Request<Incoming>| {
-            record_tls(&mut request, secured.as_ref(), is_plain_allowed, &tls);
+            add_tls_extensions(&mut request, secured.as_ref(), was_plaintext_allowed, &tls);
             if let Some(from) = from.filter(|_| is_peer_upgrade(&request)) {
                 request.extensions_mut().insert(link::CalledFrom(from));
             }
             // If the connection must close, this request is still served, because the caller could
             // not know. Its response announces the close.
             let must_close = if secured.is_some() { has_expired() } else { must_encrypt() };
-            let busy = activity.busy();
+            let busy = activity.mark_busy();
             let shutdown = &shutdown;
             let call = if !is_peer_upgrade(&request) && !quota.admit_request(&mut request) {
                 Err(too_many_connections_response(limits.connections_max))
@@ -152,15 +155,15 @@ impl Connection {
                 Ok::<_, Infallible>(response)
             }
         });
-        let connection = builder(timeout).serve_connection(socket, handler).with_upgrades();
+        let connection = http1_builder(timeout).serve_connection(socket, handler).with_upgrades();
         let mut connection = pin!(connection);
         let must_close = PollOnWake::new(async {
             tokio::select! {
                 () = shutdown.cancelled() => {}
-                () = until_caller_outdated(&tls, secured.as_ref(), &is_outdated) => {}
+                () = until_caller_certificate_invalid(&tls, secured.as_ref(), &is_outdated) => {}
                 // An eviction only wakes the task. The connection then reads again, and ends if no
                 // request has arrived.
-                () = async { loop { activity.notified().await; yield_now().await } } => {}
+                () = async { loop { activity.eviction_notified().await; yield_now().await } } => {}
             }
         });
         let ended = tokio::select! {
@@ -173,7 +176,7 @@ impl Connection {
                     tokio::select! {
                         biased;
                         ended = connection.as_mut(), if shutdown.is_cancelled() => return ended,
-                        () = activity.until_idle(NEXT_REQUEST_TIMEOUT),
+                        () = activity.until_idle(NEXT_REQUEST_WAIT_AT_SHUTDOWN),
                             if shutdown.is_cancelled() => {}
                         else => {}
                     }
@@ -189,7 +192,7 @@ impl Connection {
     }
 }
 
-fn builder(header_read_timeout: Duration) -> http1::Builder {
+fn http1_builder(header_read_timeout: Duration) -> http1::Builder {
     let mut builder = http1::Builder::new();
     builder
         .timer(TokioTimer::new())
@@ -200,9 +203,9 @@ fn builder(header_read_timeout: Duration) -> http1::Builder {
 
 /// Completes when the server is stopping, and has waited long enough for the first request of a
 /// connection.
-async fn until_shutdown_grace_ends(shutdown: &CancellationToken, activity: &Activity) {
+async fn until_shutdown_grace_ends(shutdown: &CancellationToken, activity: &ConnectionActivity) {
     shutdown.cancelled().await;
-    activity.until_idle(NEXT_REQUEST_TIMEOUT).await;
+    activity.until_idle(NEXT_REQUEST_WAIT_AT_SHUTDOWN).await;
 }
 
 /// Lets a connection that accepts no more requests finish its responses, up to a timeout.
@@ -215,22 +218,22 @@ pub(crate) async fn drain(
         biased;
         ended = connection => return ended,
         () = async { shutdown.cancelled().await; sleep(limits.drain_timeout).await } => {}
-        () = sleep(LAST_RESPONSE_TIMEOUT) => {}
+        () = sleep(CLOSING_CONNECTION_TIMEOUT) => {}
     }
     debug!("cut a connection that did not drain");
     Ok(())
 }
 
 /// Records in the extensions of `request` how its connection uses TLS.
-pub(crate) fn record_tls(
+pub(crate) fn add_tls_extensions(
     request: &mut Request<Incoming>,
     secured: Option<&Secured>,
-    is_plain_allowed: bool,
+    was_plaintext_allowed: bool,
     tls: &Tls,
 ) {
     if let Some(secured) = secured {
         request.extensions_mut().insert(secured.clone());
-    } else if is_plain_allowed && tls.now().is_some() {
+    } else if was_plaintext_allowed && tls.now().is_some() {
         request.extensions_mut().insert(OpenedPlain);
     }
 }
@@ -238,14 +241,18 @@ pub(crate) fn record_tls(
 /// Completes when a connection must close because the caller's certificate has expired or is no
 /// longer trusted. Sets `is_outdated` first, and then waits a moment for one more request, which
 /// the caller may already be sending.
-async fn until_caller_outdated(tls: &Tls, secured: Option<&Secured>, is_outdated: &AtomicBool) {
+async fn until_caller_certificate_invalid(
+    tls: &Tls,
+    secured: Option<&Secured>,
+    is_outdated: &AtomicBool,
+) {
     let Some(secured) = secured.filter(|secured| secured.certificate.is_some()) else {
         return pending().await;
     };
     let why = tls.until_outdated(Some(secured)).await;
     debug!(%why, "a connection must end");
     is_outdated.store(true, Ordering::Relaxed);
-    sleep(LAST_REQUEST_TIMEOUT).await;
+    sleep(LAST_REQUEST_WAIT_AFTER_CERT_EXPIRY).await;
 }
 
 /// Returns whether `request` is another node's upgrade to a link or a watch connection. The path

@@ -6,7 +6,7 @@ use rustix::io::ioctl_fionread;
 use tokio::net::TcpStream;
 use tokio::time::sleep;
 
-use super::slots::Activity;
+use super::slots::ConnectionActivity;
 use crate::http2::PREFACE;
 use crate::stream::Stream;
 use crate::tls::Certificates;
@@ -15,17 +15,17 @@ use crate::tls::Certificates;
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long the handshake may continue after its connection was evicted.
-const HANDSHAKE_GRACE: Duration = Duration::from_millis(200);
+const HANDSHAKE_TIME_AFTER_EVICTION: Duration = Duration::from_millis(200);
 
 /// How long to wait for more bytes if the first ones do not show the protocol yet.
-const PEEK_INTERVAL: Duration = Duration::from_millis(5);
+const PROTOCOL_PEEK_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The first byte of a TLS handshake. No HTTP request begins with this byte.
-pub(super) const TLS_HANDSHAKE: u8 = 0x16;
+pub(super) const TLS_HANDSHAKE_FIRST_BYTE: u8 = 0x16;
 
 /// A caller whose TLS handshake, which is one round trip, takes at least this long is treated as
 /// distant.
-const DISTANT_HANDSHAKE_MIN: Duration = Duration::from_millis(10);
+const HIGH_LATENCY_HANDSHAKE_MIN: Duration = Duration::from_millis(10);
 
 /// A connection that is ready for its first request.
 pub(super) struct OpenedConnection {
@@ -33,17 +33,17 @@ pub(super) struct OpenedConnection {
     pub(super) is_http2: bool,
     /// Whether the caller has a long round-trip time. Always false without TLS, where no handshake
     /// measures it.
-    pub(super) is_distant: bool,
+    pub(super) is_high_latency: bool,
 }
 
 /// Waits up to `timeout` for the caller's first bytes, and performs the TLS handshake if they begin
 /// one. Returns `None` if the connection closes or is evicted first, or if the caller uses a
 /// protocol that the port does not accept.
-pub(super) async fn open(
+pub(super) async fn detect_protocol_and_handshake(
     stream: TcpStream,
     certificates: Option<&Certificates>,
     takes_http2: bool,
-    activity: &Activity,
+    activity: &ConnectionActivity,
     timeout: Duration,
 ) -> Option<OpenedConnection> {
     let mut first_bytes = [0; PREFACE.len()];
@@ -61,35 +61,41 @@ pub(super) async fn open(
                     if started_at.elapsed() > timeout {
                         return None;
                     }
-                    sleep(PEEK_INTERVAL).await;
+                    sleep(PROTOCOL_PEEK_INTERVAL).await;
                 }
                 Ok(Ok(0) | Err(_)) | Err(_) => return None,
             },
             // The connection was evicted. Keep it if its first bytes have just arrived.
-            () = activity.notified() => if ioctl_fionread(&stream).is_ok_and(|unread| unread == 0) {
-                return None;
+            () = activity.eviction_notified() => {
+                if ioctl_fionread(&stream).is_ok_and(|unread| unread == 0) {
+                    return None;
+                }
             }
         }
     };
     activity.record_activity();
-    let certificates = certificates.filter(|_| first_bytes.first() == Some(&TLS_HANDSHAKE));
+    let certificates =
+        certificates.filter(|_| first_bytes.first() == Some(&TLS_HANDSHAKE_FIRST_BYTE));
     let Some(certificates) = certificates else {
         let is_http2 = first_bytes == PREFACE;
         let opened =
-            OpenedConnection { stream: Stream::Plain(stream), is_http2, is_distant: false };
+            OpenedConnection { stream: Stream::Plain(stream), is_http2, is_high_latency: false };
         return (takes_http2 || !is_http2).then_some(opened);
     };
     let hello_at = Instant::now();
     let opened = tokio::select! {
         biased;
         opened = certificates.accept(stream, HANDSHAKE_TIMEOUT, takes_http2) => opened?,
-        () = async { activity.until_evicted().await; sleep(HANDSHAKE_GRACE).await } => return None,
+        () = async {
+            activity.until_evicted().await;
+            sleep(HANDSHAKE_TIME_AFTER_EVICTION).await;
+        } => return None,
     };
     activity.record_activity();
     let is_http2 = opened.is_http2();
     Some(OpenedConnection {
         stream: opened,
         is_http2,
-        is_distant: hello_at.elapsed() >= DISTANT_HANDSHAKE_MIN,
+        is_high_latency: hello_at.elapsed() >= HIGH_LATENCY_HANDSHAKE_MIN,
     })
 }

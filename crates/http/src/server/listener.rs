@@ -72,7 +72,7 @@ impl Listener {
 
 /// Completes when a Unix `socket` has not been writable for `limit`, because the caller has stopped
 /// reading. For TCP, the kernel provides this timeout.
-pub(super) async fn until_stalled(socket: OwnedFd, limit: Duration) {
+pub(super) async fn until_writes_stall(socket: OwnedFd, limit: Duration) {
     let mut socket = Ok(UnixStream::from(socket));
     // Register the socket anew in each round, so that tokio reports its current readiness and not a
     // cached one.
@@ -95,7 +95,7 @@ mod tests {
         let (mut own, _caller) = UnixStream::pair().unwrap();
         let limit = Duration::from_millis(100);
         own.set_nonblocking(true).unwrap();
-        let mut watched = Box::pin(until_stalled(own.try_clone().unwrap().into(), limit));
+        let mut watched = Box::pin(until_writes_stall(own.try_clone().unwrap().into(), limit));
         assert!(timeout(3 * limit, &mut watched).await.is_err());
         while own.write(&[0; 4096]).is_ok() {}
         timeout(100 * limit, watched).await.unwrap();

@@ -29,7 +29,7 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 
 use self::connection::Connection;
-pub(super) use self::connection::{drain, record_tls, too_many_connections_response};
+pub(super) use self::connection::{add_tls_extensions, drain, too_many_connections_response};
 #[doc(hidden)]
 pub use self::listener::Listener;
 pub(super) use self::quota::ConnectionQuota;
@@ -49,11 +49,11 @@ pub const REFUSALS_MAX: usize = 32;
 
 /// How often idle connections are evicted while no new connection arrives. This is necessary
 /// because the limit may have been lowered.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const IDLE_EVICTION_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long to pause after a failed `accept`, usually for lack of file descriptors, so that some
 /// can be closed.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const PAUSE_AFTER_ACCEPT_ERROR: Duration = Duration::from_millis(100);
 
 /// Handles the HTTP requests of a port.
 pub trait Service: Send + Sync + 'static {
@@ -144,7 +144,7 @@ pub async fn serve_fairly<S: Service>(
             biased;
             () = shutdown.cancelled() => break,
             accepted = listener.accept() => accepted,
-            () = sleep(CHECK_INTERVAL) => {
+            () = sleep(IDLE_EVICTION_INTERVAL) => {
                 slots.evict_idle(limits().connections_max);
                 continue;
             }
@@ -163,7 +163,7 @@ pub async fn serve_fairly<S: Service>(
                     warn!(%error, "cannot accept connections; trying again");
                 }
                 is_failing = true;
-                sleep(ACCEPT_PAUSE).await;
+                sleep(PAUSE_AFTER_ACCEPT_ERROR).await;
                 continue;
             }
         };

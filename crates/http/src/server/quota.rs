@@ -14,7 +14,7 @@ use paxosd_core::types::locks::Mutex;
 
 use super::any_service::AnyService;
 use super::connection::too_many_connections_response;
-use super::slots::{Activity, ConnectionSlot, ConnectionSlots};
+use super::slots::{ConnectionActivity, ConnectionSlot, ConnectionSlots};
 use crate::{Body, Caller};
 
 tokio::task_local! {
@@ -68,13 +68,13 @@ impl fmt::Display for QuotaOwner {
 #[derive(Debug)]
 pub(crate) struct ConnectionQuota {
     slot: Mutex<Option<ConnectionSlot>>,
-    pub(crate) activity: Arc<Activity>,
+    pub(crate) activity: Arc<ConnectionActivity>,
     /// The port's slots, if the service reports its callers through [`Claim`].
-    shared: Option<ConnectionSlots>,
+    shared_slots: Option<ConnectionSlots>,
     /// Whether the port was full when the connection was accepted.
     is_above_limit: bool,
     connections_max: usize,
-    from: Option<IpAddr>,
+    caller_address: Option<IpAddr>,
 }
 
 /// A request extension through which the service reports the caller of a connection. It is present
@@ -90,11 +90,19 @@ impl ConnectionQuota {
         from: Option<IpAddr>,
     ) -> Arc<Self> {
         // A connection without a slot is never evicted, because it closes soon anyway.
-        let activity =
-            slot.as_ref().map_or_else(|| Arc::new(Activity::new()), ConnectionSlot::activity);
+        let activity = slot
+            .as_ref()
+            .map_or_else(|| Arc::new(ConnectionActivity::new()), ConnectionSlot::activity);
         let is_above_limit = slot.is_none();
         let slot = Mutex::new(slot);
-        Arc::new(Self { slot, activity, shared, is_above_limit, connections_max, from })
+        Arc::new(Self {
+            slot,
+            activity,
+            shared_slots: shared,
+            is_above_limit,
+            connections_max,
+            caller_address: from,
+        })
     }
 
     pub(crate) fn has_slot(&self) -> bool {
@@ -108,16 +116,16 @@ impl ConnectionQuota {
         service: Arc<dyn AnyService>,
         request: Request<Incoming>,
     ) -> impl Future<Output = Response<Body>> + Send + use<> {
-        CALLED_FROM.scope(self.from, service.call(request))
+        CALLED_FROM.scope(self.caller_address, service.call(request))
     }
 
     /// Returns whether `request` is passed to the service, instead of being refused with a 503.
     /// Adds a [`Claim`] to the request if the service must still report the caller.
     pub(crate) fn admit_request<B>(self: &Arc<Self>, request: &mut Request<B>) -> bool {
-        if self.shared.is_none() {
+        if self.shared_slots.is_none() {
             return self.has_slot();
         }
-        if !self.slot.lock().as_ref().is_some_and(ConnectionSlot::is_charged) {
+        if !self.slot.lock().as_ref().is_some_and(ConnectionSlot::has_quota_owner) {
             request.extensions_mut().insert(Claim(Arc::downgrade(self)));
         }
         true
@@ -132,14 +140,14 @@ impl Claim {
     /// then identifies the caller.
     pub fn charge_or_refuse(&self, caller: Option<&Caller>) -> Option<Response<Body>> {
         let quota = self.0.upgrade()?;
-        let holder = QuotaOwner::of(caller.unwrap_or(&Caller::Anybody), quota.from);
+        let holder = QuotaOwner::of(caller.unwrap_or(&Caller::Anybody), quota.caller_address);
         let mut slot = quota.slot.lock();
         let connections_max = quota.connections_max;
-        if quota.is_above_limit && !slot.as_ref().is_some_and(ConnectionSlot::is_charged) {
+        if quota.is_above_limit && !slot.as_ref().is_some_and(ConnectionSlot::has_quota_owner) {
             // Release a reserved slot that an earlier anonymous request took, before trying to get
             // one for this caller.
             *slot = None;
-            *slot = quota.shared.as_ref()?.take_reserved(
+            *slot = quota.shared_slots.as_ref()?.take_reserved(
                 connections_max,
                 &holder,
                 quota.activity.clone(),
@@ -149,7 +157,7 @@ impl Claim {
             return Some(too_many_connections_response(connections_max));
         };
         if caller.is_some() {
-            slot.charge_to(holder);
+            slot.set_quota_owner_once(holder);
         }
         None
     }

@@ -29,7 +29,7 @@ const FREE_SLOTS_MAX: usize = 32;
 
 /// How long a connection is safe from eviction after a response, because the caller's next request
 /// may be on its way. The newest connections get the same time for their first request.
-const GRACE_PERIOD: Duration = Duration::from_millis(200);
+const IDLE_TIME_BEFORE_EVICTION_MIN: Duration = Duration::from_millis(200);
 
 /// How many extra connections a full port still serves. They are reserved for callers that use less
 /// than half of the port's connection limit. If that limit is smaller than this number, the reserve
@@ -43,51 +43,51 @@ pub struct ConnectionSlots(Arc<Mutex<SlotTable>>);
 #[derive(Debug, Default)]
 struct SlotTable {
     /// The number for the next slot.
-    next: u64,
+    next_slot_number: u64,
     /// The state of each connection that holds a slot, by slot number.
-    activities: BTreeMap<u64, Arc<Activity>>,
+    activity_by_slot: BTreeMap<u64, Arc<ConnectionActivity>>,
     /// How many connections each known caller has.
-    holders: BTreeMap<QuotaOwner, usize>,
+    connections_by_owner: BTreeMap<QuotaOwner, usize>,
 }
 
 /// A permit for one connection to be served. Dropping it frees the slot.
 #[derive(Debug)]
 pub(super) struct ConnectionSlot {
     slots: ConnectionSlots,
-    number: u64,
-    activity: Arc<Activity>,
-    holder: Option<QuotaOwner>,
+    slot_number: u64,
+    activity: Arc<ConnectionActivity>,
+    quota_owner: Option<QuotaOwner>,
 }
 
 /// Whether a connection is busy, idle or evicted.
 #[derive(Debug)]
-pub(crate) struct Activity {
-    state: Mutex<State>,
+pub(crate) struct ConnectionActivity {
+    state: Mutex<ActivityState>,
     eviction: Notify,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct State {
+struct ActivityState {
     /// The number of requests without a complete response. A write that is blocked on the caller
     /// counts as one more.
-    busy: usize,
+    busy_count: usize,
     /// When the caller last sent something, or a response was last completed.
     last_active_at: Instant,
     /// Whether the caller has ever sent a request on this connection.
-    has_requested: bool,
+    has_sent_request: bool,
     /// Whether another caller needs the slot. This is set only on an idle connection.
     is_evicted: bool,
 }
 
 /// A guard that marks a connection as busy, which protects it from eviction.
 #[derive(Debug)]
-pub(crate) struct BusyGuard(Arc<Activity>);
+pub(crate) struct BusyGuard(Arc<ConnectionActivity>);
 
 impl ConnectionSlots {
     /// Takes a slot if fewer than `connections_max` are in use.
     pub(super) fn take(&self, connections_max: usize) -> Option<ConnectionSlot> {
-        self.take_if_allowed(Arc::new(Activity::new()), |taken| {
-            taken.activities.len() < connections_max
+        self.take_if_allowed(Arc::new(ConnectionActivity::new()), |taken| {
+            taken.activity_by_slot.len() < connections_max
         })
     }
 
@@ -97,43 +97,49 @@ impl ConnectionSlots {
         &self,
         connections_max: usize,
         holder: &QuotaOwner,
-        activity: Arc<Activity>,
+        activity: Arc<ConnectionActivity>,
     ) -> Option<ConnectionSlot> {
         self.take_if_allowed(activity, |taken| {
-            let held = taken.holders.get(holder).copied().unwrap_or(0);
-            taken.activities.len() < connections_max + RESERVED_CONNECTIONS.min(connections_max)
+            let held = taken.connections_by_owner.get(holder).copied().unwrap_or(0);
+            taken.activity_by_slot.len()
+                < connections_max + RESERVED_CONNECTIONS.min(connections_max)
                 && 2 * held < connections_max
         })
     }
 
     fn take_if_allowed(
         &self,
-        activity: Arc<Activity>,
+        activity: Arc<ConnectionActivity>,
         is_allowed: impl FnOnce(&SlotTable) -> bool,
     ) -> Option<ConnectionSlot> {
         let mut taken = self.0.lock();
         if !is_allowed(&taken) {
             return None;
         }
-        let number = taken.next;
-        taken.next += 1;
-        taken.activities.insert(number, Arc::clone(&activity));
+        let number = taken.next_slot_number;
+        taken.next_slot_number += 1;
+        taken.activity_by_slot.insert(number, Arc::clone(&activity));
         drop(taken);
-        Some(ConnectionSlot { slots: self.clone(), number, activity, holder: None })
+        Some(ConnectionSlot {
+            slots: self.clone(),
+            slot_number: number,
+            activity,
+            quota_owner: None,
+        })
     }
 
     /// Returns how many connections have a request in progress. The other connections can be
     /// evicted for new callers.
     #[must_use]
     pub fn busy(&self) -> usize {
-        self.0.lock().activities.values().filter(|activity| activity.is_busy()).count()
+        self.0.lock().activity_by_slot.values().filter(|activity| activity.is_busy()).count()
     }
 
     /// Returns the caller with the most connections, and the number of its connections.
     #[must_use]
     pub fn largest_holder(&self) -> Option<(String, usize)> {
         let taken = self.0.lock();
-        let (holder, count) = taken.holders.iter().max_by_key(|(_, count)| **count)?;
+        let (holder, count) = taken.connections_by_owner.iter().max_by_key(|(_, count)| **count)?;
         Some((holder.to_string(), *count))
     }
 
@@ -147,78 +153,79 @@ impl ConnectionSlots {
             .clamp(1, FREE_SLOTS_MAX)
             .min(connections_max / 2);
         let taken = self.0.lock();
-        if taken.activities.len() + free_target <= connections_max {
+        if taken.activity_by_slot.len() + free_target <= connections_max {
             return false;
         }
         // Copy the states, because the connections keep changing them during the sort.
-        let states = taken.activities.values().map(|activity| (*activity.state.lock(), activity));
+        let states =
+            taken.activity_by_slot.values().map(|activity| (*activity.state.lock(), activity));
         let staying: Vec<_> = states.filter(|(state, _)| !state.is_evicted).collect();
         let excess = (staying.len() + free_target).saturating_sub(connections_max);
-        let mut idle: Vec<_> = staying.iter().filter(|(state, _)| state.busy == 0).collect();
+        let mut idle: Vec<_> = staying.iter().filter(|(state, _)| state.busy_count == 0).collect();
         idle.sort_by_key(|(state, _)| state.last_active_at);
         // Of the connections that have never sent a request, only the newest `free_target` get the
         // grace period. The older ones can be evicted immediately.
-        let silent = idle.iter().filter(|(state, _)| !state.has_requested).count();
+        let silent = idle.iter().filter(|(state, _)| !state.has_sent_request).count();
         let mut old_silent_count = silent.saturating_sub(free_target);
         idle.retain(|(state, _)| {
-            let is_old_and_silent = !state.has_requested && old_silent_count > 0;
+            let is_old_and_silent = !state.has_sent_request && old_silent_count > 0;
             old_silent_count -= usize::from(is_old_and_silent);
-            is_old_and_silent || state.last_active_at.elapsed() >= GRACE_PERIOD
+            is_old_and_silent || state.last_active_at.elapsed() >= IDLE_TIME_BEFORE_EVICTION_MIN
         });
         let mut has_evicted = false;
         for (state, activity) in idle.into_iter().take(excess) {
-            has_evicted |= activity.evict(*state);
+            has_evicted |= activity.evict_if_unchanged(*state);
         }
         has_evicted
     }
 }
 
 impl ConnectionSlot {
-    pub(super) fn activity(&self) -> Arc<Activity> {
+    pub(super) fn activity(&self) -> Arc<ConnectionActivity> {
         Arc::clone(&self.activity)
     }
 
     /// Charges the connection to `holder`, unless it is already charged to a caller.
-    pub(super) fn charge_to(&mut self, holder: QuotaOwner) {
-        if self.holder.is_none() {
-            *self.slots.0.lock().holders.entry(holder.clone()).or_default() += 1;
-            self.holder = Some(holder);
+    pub(super) fn set_quota_owner_once(&mut self, holder: QuotaOwner) {
+        if self.quota_owner.is_none() {
+            *self.slots.0.lock().connections_by_owner.entry(holder.clone()).or_default() += 1;
+            self.quota_owner = Some(holder);
         }
     }
 
-    pub(super) const fn is_charged(&self) -> bool {
-        self.holder.is_some()
+    pub(super) const fn has_quota_owner(&self) -> bool {
+        self.quota_owner.is_some()
     }
 }
 
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         let mut taken = self.slots.0.lock();
-        taken.activities.remove(&self.number);
-        if let Some(holder) = self.holder.take()
-            && let Some(count @ 2..) = taken.holders.remove(&holder)
+        taken.activity_by_slot.remove(&self.slot_number);
+        if let Some(holder) = self.quota_owner.take()
+            && let Some(count @ 2..) = taken.connections_by_owner.remove(&holder)
         {
-            taken.holders.insert(holder, count - 1);
+            taken.connections_by_owner.insert(holder, count - 1);
         }
     }
 }
 
-impl Activity {
+impl ConnectionActivity {
     pub(super) fn new() -> Self {
-        let state = State {
-            busy: 0,
+        let state = ActivityState {
+            busy_count: 0,
             last_active_at: Instant::now(),
-            has_requested: false,
+            has_sent_request: false,
             is_evicted: false,
         };
         Self { state: Mutex::new(state), eviction: Notify::new() }
     }
 
     /// Marks the connection as busy until the returned guard is dropped. This cancels an eviction.
-    pub(crate) fn busy(self: &Arc<Self>) -> BusyGuard {
+    pub(crate) fn mark_busy(self: &Arc<Self>) -> BusyGuard {
         let mut state = self.state.lock();
-        state.busy += 1;
-        state.has_requested = true;
+        state.busy_count += 1;
+        state.has_sent_request = true;
         // A pipelined request may have been read together with an earlier one, so that no read has
         // recorded activity for it.
         state.record_activity();
@@ -227,7 +234,7 @@ impl Activity {
     }
 
     /// Completes after an eviction, even if a request has cancelled that eviction since.
-    pub(super) async fn notified(&self) {
+    pub(super) async fn eviction_notified(&self) {
         self.eviction.notified().await;
     }
 
@@ -235,7 +242,7 @@ impl Activity {
     pub(super) async fn until_evicted(&self) {
         // Check again after each notification, because a request may have cancelled the eviction.
         while !self.is_evicted() {
-            self.notified().await;
+            self.eviction_notified().await;
         }
     }
 
@@ -246,20 +253,21 @@ impl Activity {
 
     /// Returns whether a request has no complete response yet.
     pub(crate) fn is_busy(&self) -> bool {
-        self.state.lock().busy > 0
+        self.state.lock().busy_count > 0
     }
 
     /// Completes when the connection has been idle for `timeout`, or is evicted.
     pub(crate) async fn until_idle(&self, timeout: Duration) {
         loop {
-            let State { busy, last_active_at, is_evicted, .. } = *self.state.lock();
+            let ActivityState { busy_count: busy, last_active_at, is_evicted, .. } =
+                *self.state.lock();
             let left = timeout.saturating_sub(last_active_at.elapsed());
             if is_evicted || busy == 0 && left.is_zero() {
                 return;
             }
             let left = if busy > 0 { timeout } else { left };
             tokio::select! {
-                () = self.notified() => {}
+                () = self.eviction_notified() => {}
                 () = sleep(left) => {}
             }
         }
@@ -267,7 +275,7 @@ impl Activity {
 
     /// Evicts the connection, unless it has been active since the snapshot `state` was taken.
     /// Returns whether it was evicted.
-    fn evict(&self, state: State) -> bool {
+    fn evict_if_unchanged(&self, state: ActivityState) -> bool {
         let mut current = self.state.lock();
         if *current != state {
             return false;
@@ -281,7 +289,7 @@ impl Activity {
     #[cfg(test)]
     pub(super) fn evict_now(&self) {
         let state = *self.state.lock();
-        assert!(self.evict(state));
+        assert!(self.evict_if_unchanged(state));
     }
 
     /// Records that the caller is active, which cancels an eviction.
@@ -290,7 +298,7 @@ impl Activity {
     }
 }
 
-impl State {
+impl ActivityState {
     fn record_activity(&mut self) {
         self.last_active_at = Instant::now();
         self.is_evicted = false;
@@ -300,7 +308,7 @@ impl State {
 impl Drop for BusyGuard {
     fn drop(&mut self) {
         let mut state = self.0.state.lock();
-        state.busy -= 1;
+        state.busy_count -= 1;
         state.record_activity();
     }
 }
@@ -362,15 +370,16 @@ mod tests {
     fn busy_connections_stay_and_the_newest_one_gets_time_for_its_request() {
         let slots = ConnectionSlots::default();
         let taken: Vec<ConnectionSlot> = (0..4).map_while(|_| slots.take(4)).collect();
-        let mut busy: Vec<BusyGuard> = taken[..3].iter().map(|slot| slot.activity.busy()).collect();
+        let mut busy: Vec<BusyGuard> =
+            taken[..3].iter().map(|slot| slot.activity.mark_busy()).collect();
         assert!(!slots.evict_idle(4));
-        std::thread::sleep(GRACE_PERIOD);
+        std::thread::sleep(IDLE_TIME_BEFORE_EVICTION_MIN);
         assert!(slots.evict_idle(4));
         assert_eq!(evicted(&taken), [3]);
         busy.clear();
         // These callers have just received their responses, and may send the next request at once.
         assert!(!slots.evict_idle(2));
-        std::thread::sleep(GRACE_PERIOD);
+        std::thread::sleep(IDLE_TIME_BEFORE_EVICTION_MIN);
         assert!(slots.evict_idle(2));
         assert_eq!(evicted(&taken), [0, 1, 3]);
     }
@@ -379,7 +388,7 @@ mod tests {
     fn silent_callers_are_evicted_before_one_that_got_a_response() {
         let slots = ConnectionSlots::default();
         let taken: Vec<ConnectionSlot> = (0..4).map_while(|_| slots.take(4)).collect();
-        drop(taken[0].activity.busy());
+        drop(taken[0].activity.mark_busy());
         for slot in &taken[1..] {
             slot.activity.record_activity();
         }

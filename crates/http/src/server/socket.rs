@@ -10,35 +10,40 @@ use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_util::rt::TokioIo;
 use rustix::io::ioctl_fionread;
 
-use super::slots::{Activity, BusyGuard};
+use super::slots::{BusyGuard, ConnectionActivity};
 use crate::stream::Stream;
 
 /// A vectored write below this size is copied into one buffer, which the kernel sends with less
 /// work than several buffers.
-const COALESCE_BYTES_MAX: usize = 1024;
+const COALESCED_WRITE_BYTES_MAX: usize = 1024;
 
 /// The socket of a served connection. If the connection is evicted and no request has arrived, a
 /// read reports end of file, as if the caller had closed the connection.
 #[derive(Debug)]
 pub(crate) struct ServedSocket {
     io: TokioIo<Stream>,
-    activity: Arc<Activity>,
+    activity: Arc<ConnectionActivity>,
     /// Keeps the connection busy while a write is blocked on the caller. The rest of a long
     /// response may still be buffered at that time.
-    blocked: Option<BusyGuard>,
+    blocked_write_guard: Option<BusyGuard>,
     /// Whether reads ignore an eviction, because the protocol (HTTP/2) closes the connection
     /// itself.
     ignores_eviction: bool,
 }
 
 impl ServedSocket {
-    pub(crate) fn new(stream: Stream, activity: Arc<Activity>) -> Self {
-        Self { io: TokioIo::new(stream), activity, blocked: None, ignores_eviction: false }
+    pub(crate) fn new(stream: Stream, activity: Arc<ConnectionActivity>) -> Self {
+        Self {
+            io: TokioIo::new(stream),
+            activity,
+            blocked_write_guard: None,
+            ignores_eviction: false,
+        }
     }
 
     /// Wraps the socket of an HTTP/2 connection. HTTP/2 can announce the close to the caller, so
     /// reads ignore an eviction.
-    pub(crate) fn for_http2(stream: Stream, activity: Arc<Activity>) -> Self {
+    pub(crate) fn for_http2(stream: Stream, activity: Arc<ConnectionActivity>) -> Self {
         Self { ignores_eviction: true, ..Self::new(stream, activity) }
     }
 
@@ -47,11 +52,11 @@ impl ServedSocket {
     }
 
     /// Marks the connection as busy while the write is pending, and passes the result through.
-    fn after_write<T>(&mut self, written: Poll<T>) -> Poll<T> {
+    fn track_blocked_write<T>(&mut self, written: Poll<T>) -> Poll<T> {
         if written.is_ready() {
-            self.blocked = None;
-        } else if self.blocked.is_none() {
-            self.blocked = Some(self.activity.busy());
+            self.blocked_write_guard = None;
+        } else if self.blocked_write_guard.is_none() {
+            self.blocked_write_guard = Some(self.activity.mark_busy());
         }
         written
     }
@@ -85,7 +90,7 @@ impl Write for ServedSocket {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.io).poll_write(cx, bytes);
-        self.after_write(written)
+        self.track_blocked_write(written)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -97,20 +102,20 @@ impl Write for ServedSocket {
         cx: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let mut joined = [0; COALESCE_BYTES_MAX];
+        let mut joined = [0; COALESCED_WRITE_BYTES_MAX];
         if let Ok(length) = io::Write::write_vectored(&mut &mut joined[..], parts)
-            && length < COALESCE_BYTES_MAX
+            && length < COALESCED_WRITE_BYTES_MAX
         {
             return self.poll_write(cx, joined.split_at(length).0);
         }
         let written = Pin::new(&mut self.io).poll_write_vectored(cx, parts);
-        self.after_write(written)
+        self.track_blocked_write(written)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         // With TLS, the last bytes of a response can block here rather than in a write.
         let flushed = Pin::new(&mut self.io).poll_flush(cx);
-        self.after_write(flushed)
+        self.track_blocked_write(flushed)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -140,7 +145,7 @@ mod tests {
         let (stream, _) = listener.accept().unwrap();
         stream.set_nonblocking(true).unwrap();
         caller.write_all(b"GET").unwrap();
-        let activity = Arc::new(Activity::new());
+        let activity = Arc::new(ConnectionActivity::new());
         let mut socket = ServedSocket::new(plain(stream), Arc::clone(&activity));
         let mut read = async |is_ready_now: bool| {
             activity.evict_now();
@@ -167,10 +172,10 @@ mod tests {
         let _caller = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (stream, _) = listener.accept().unwrap();
         stream.set_nonblocking(true).unwrap();
-        let activity = Arc::new(Activity::new());
+        let activity = Arc::new(ConnectionActivity::new());
         let mut socket = ServedSocket::new(plain(stream), Arc::clone(&activity));
         activity.evict_now();
-        let _busy = activity.busy();
+        let _busy = activity.mark_busy();
         // If the read reported the end, the server would drop the request.
         let mut bytes = [0; 8];
         let mut buffer = ReadBuf::new(&mut bytes);
@@ -204,7 +209,7 @@ mod tests {
         tls.write_tls(&mut record).unwrap();
         let (part, rest) = record.split_at(record.len() / 2);
 
-        let activity = Arc::new(Activity::new());
+        let activity = Arc::new(ConnectionActivity::new());
         let mut socket = ServedSocket::new(stream, Arc::clone(&activity));
         activity.evict_now();
         tcp.write_all(part).await.unwrap();

@@ -12,8 +12,10 @@ use hyper::StatusCode;
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
-use super::connection::LAST_REQUEST_TIMEOUT;
-use super::handshake::{HANDSHAKE_TIMEOUT, TLS_HANDSHAKE, open};
+use super::connection::LAST_REQUEST_WAIT_AFTER_CERT_EXPIRY;
+use super::handshake::{
+    HANDSHAKE_TIMEOUT, TLS_HANDSHAKE_FIRST_BYTE, detect_protocol_and_handshake,
+};
 use super::*;
 use crate::address::Address;
 use crate::bind;
@@ -326,7 +328,7 @@ async fn half_a_handshake_keeps_no_slot_that_others_need() {
     let service = Encrypted(tls_with(&certificates), Arc::new(FnService(async |_| ok())));
     let server = Server::start_with(limits, service).await;
     let mut half = RawConnection::open(&server.address).await;
-    half.write([TLS_HANDSHAKE]).await;
+    half.write([TLS_HANDSHAKE_FIRST_BYTE]).await;
     sleep(Duration::from_millis(50)).await;
     let began = Instant::now();
     let _other = RawConnection::open(&server.address).await;
@@ -355,7 +357,9 @@ async fn a_caller_who_completes_the_handshake_keeps_the_slot() {
             }
         };
         tokio::select! {
-        opened = open(stream, Some(&certificates), true, &activity, TIMEOUT) => opened,
+        opened = detect_protocol_and_handshake(
+            stream, Some(&certificates), true, &activity, TIMEOUT,
+        ) => opened,
             () = others => None,
         }
     };
@@ -443,7 +447,7 @@ async fn connections_end_when_the_authority_of_the_caller_is_removed() {
     };
     let (mut idle, mut asking, mut newer) = (open(&old).await, open(&old).await, open(&new).await);
     tls.set(certified(new.pem.clone()));
-    sleep(LAST_REQUEST_TIMEOUT / 10).await;
+    sleep(LAST_REQUEST_WAIT_AFTER_CERT_EXPIRY / 10).await;
     asking.write(GET).await;
     assert!(asking.read_response().await.0.contains("connection: close"));
     assert_eq!(asking.read_to_end().await, "");

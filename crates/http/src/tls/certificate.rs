@@ -18,7 +18,7 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 use x509_parser::parse_x509_certificate;
 
-use super::{TlsError, certificates};
+use super::{TlsError, decode_certificates};
 
 const LOCALHOST: &str = "localhost";
 
@@ -31,7 +31,7 @@ pub struct Certificate {
     common_name: Arc<str>,
     /// Whether the extended key usage allows server authentication. A caller's certificate need not
     /// allow it.
-    is_for_servers: bool,
+    allows_server_auth: bool,
     /// Whether the certificate is valid for `localhost`, 127.0.0.1 and another DNS name, as the
     /// manual requires for every node.
     has_standard_node_names: bool,
@@ -46,7 +46,7 @@ pub struct Certificate {
     /// A cache for [`Issuers::issued`]: the digest of the last issuers that checked this
     /// certificate, with the result in the lowest bit. So a connection verifies signatures once,
     /// and not for each request.
-    issuer_cache: Arc<AtomicU64>,
+    cached_issuer_verdict: Arc<AtomicU64>,
 }
 
 /// The names that the certificate of a listed node must have. Each node checks its own certificate
@@ -114,14 +114,14 @@ impl Certificate {
         Ok(Self {
             names,
             common_name: common_name(&parsed).unwrap_or_default().into(),
-            is_for_servers: key_usage
+            allows_server_auth: key_usage
                 .is_none_or(|key_usage| key_usage.value.any || key_usage.value.server_auth),
             has_standard_node_names,
             is_from_callers_ca: false,
             ends: SystemTime::UNIX_EPOCH + Duration::from_secs(ends),
             chain: chain.to_vec(),
             presented_at: UnixTime::now(),
-            issuer_cache: Arc::default(),
+            cached_issuer_verdict: Arc::default(),
         })
     }
 
@@ -130,7 +130,7 @@ impl Certificate {
     /// names](Self::has_names_of_a_node).
     #[must_use]
     pub const fn is_of_a_node(&self) -> bool {
-        self.is_for_servers && !self.is_from_callers_ca
+        self.allows_server_auth && !self.is_from_callers_ca
     }
 
     /// Returns whether this is a node certificate for the node name or host `name`. A wildcard name
@@ -198,7 +198,7 @@ impl fmt::Display for Certificate {
             [] => write!(f, "the certificate of {}", self.common_name.escape_debug())?,
             names => write!(f, "the certificate of {}", names.join(", "))?,
         }
-        f.write_str(if self.is_for_servers { "" } else { " for clients alone" })?;
+        f.write_str(if self.allows_server_auth { "" } else { " for clients alone" })?;
         f.write_str(if self.is_from_callers_ca { " from the CA of the callers" } else { "" })
     }
 }
@@ -213,7 +213,7 @@ impl Issuers {
     /// Parses the CAs in the PEM `texts`. The verifier also accepts a client without a certificate,
     /// because the guard decides later what such a client may do.
     pub(super) fn read(texts: &[&str]) -> Result<Self, TlsError> {
-        let roots = Arc::new(roots(texts)?);
+        let roots = Arc::new(parse_root_store(texts)?);
         let verifier =
             WebPkiClientVerifier::builder_with_provider(roots, default_provider().into());
         let verifier = verifier.allow_unauthenticated().build();
@@ -226,14 +226,16 @@ impl Issuers {
     /// expires.
     #[must_use]
     pub fn issued(&self, certificate: &Certificate) -> bool {
-        let cached = certificate.issuer_cache.load(Ordering::Relaxed);
+        let cached = certificate.cached_issuer_verdict.load(Ordering::Relaxed);
         if cached & !1 == self.digest {
             return cached & 1 == 1;
         }
         let is_issued = certificate.chain.split_first().is_some_and(|(leaf, intermediates)| {
             self.verifier.verify_client_cert(leaf, intermediates, certificate.presented_at).is_ok()
         });
-        certificate.issuer_cache.store(self.digest | u64::from(is_issued), Ordering::Relaxed);
+        certificate
+            .cached_issuer_verdict
+            .store(self.digest | u64::from(is_issued), Ordering::Relaxed);
         is_issued
     }
 }
@@ -247,10 +249,10 @@ impl PartialEq for Issuers {
 impl Eq for Issuers {}
 
 /// Parses the CAs in the PEM `texts` into a root store.
-pub(super) fn roots(texts: &[&str]) -> Result<RootCertStore, TlsError> {
+pub(super) fn parse_root_store(texts: &[&str]) -> Result<RootCertStore, TlsError> {
     let mut roots = RootCertStore::empty();
     for text in texts {
-        for authority in certificates("CA file", text)? {
+        for authority in decode_certificates("CA file", text)? {
             let damaged = |error: rustls::Error| TlsError::Damaged("CA file", error.to_string());
             roots.add(authority).map_err(damaged)?;
         }
@@ -263,7 +265,7 @@ pub(super) fn roots(texts: &[&str]) -> Result<RootCertStore, TlsError> {
 #[must_use]
 pub fn descends_from(text: &str, authorities: &str) -> bool {
     let [chain, authorities] =
-        [text, authorities].map(|pem| certificates("CA file", pem).unwrap_or_default());
+        [text, authorities].map(|pem| decode_certificates("CA file", pem).unwrap_or_default());
     let [chain, authorities] = [&chain, &authorities].map(|all| {
         all.iter().filter_map(|der| Some(parse_x509_certificate(der).ok()?.1)).collect::<Vec<_>>()
     });

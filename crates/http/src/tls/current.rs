@@ -16,7 +16,7 @@ use super::{Certificate, Certificates, Secured, TlsMode};
 use crate::stream::Stream;
 
 /// The longest timer for the expiry of a certificate. No connection stays open for longer.
-const TIMER_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+const EXPIRY_TIMER_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// Why an open connection must be closed for reasons of TLS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -38,7 +38,7 @@ pub struct Tls {
     certificates: Arc<watch::Sender<Option<Arc<Certificates>>>>,
     /// An address, and the host name that the certificate at that address must be valid for, in
     /// place of the address itself.
-    alias: Arc<Mutex<Option<(String, String)>>>,
+    verified_name_override: Arc<Mutex<Option<(String, String)>>>,
 }
 
 impl Tls {
@@ -58,7 +58,7 @@ impl Tls {
     /// name.
     #[doc(hidden)]
     pub fn set_alias(&self, address_and_host: Option<(String, String)>) {
-        *self.alias.lock() = address_and_host;
+        *self.verified_name_override.lock() = address_and_host;
     }
 
     /// Completes when a connection must close, because the peer's certificate has expired or its CA
@@ -70,7 +70,7 @@ impl Tls {
             current.as_ref().is_some_and(|current| match (secured, presented) {
                 (None, _) => current.mode() == TlsMode::Required,
                 (Some(_), None) => false,
-                (Some(_), Some(presented)) => !current.trusts(presented),
+                (Some(_), Some(presented)) => !current.still_trusts_issuer_of(presented),
             })
         };
         let mut changes = self.certificates.subscribe();
@@ -96,7 +96,7 @@ impl Tls {
         dial: impl Fn() -> F,
     ) -> io::Result<Stream> {
         let Some(certificates) = self.now() else { return dial().await.map(Stream::Plain) };
-        let alias = self.alias.lock().clone();
+        let alias = self.verified_name_override.lock().clone();
         let name =
             alias.as_ref().filter(|(address, _)| address == name).map_or(name, |(_, host)| host);
         match certificates.connect(dial().await?, name).await {
@@ -114,7 +114,7 @@ impl Tls {
 async fn until_expired(certificate: Option<&Certificate>) {
     match certificate {
         // Cap the duration, because tokio's timers cannot run for more than about two years.
-        Some(certificate) => sleep(certificate.left().min(TIMER_MAX)).await,
+        Some(certificate) => sleep(certificate.left().min(EXPIRY_TIMER_MAX)).await,
         None => pending().await,
     }
 }

@@ -11,20 +11,20 @@ use super::pem::{decode_pem, parse_der};
 
 /// A certificate whose total lifetime is not known should be replaced when it has fewer days left
 /// than this.
-const DAYS_MIN: u64 = 30;
+const EXPIRES_SOON_BELOW_DAYS: u64 = 30;
 
-/// A certificate is due for renewal in the last `1 / LIFETIME_DIVISOR` of its lifetime. Automatic
-/// renewals happen earlier: cert-manager renews when a third is left.
-const LIFETIME_DIVISOR: u64 = 5;
+/// A certificate is due for renewal in the last `1 / RENEWAL_LIFETIME_DIVISOR` of its lifetime.
+/// Automatic renewals happen earlier: cert-manager renews when a third is left.
+const RENEWAL_LIFETIME_DIVISOR: u64 = 5;
 
 /// A certificate becomes due for renewal at most this many days before it expires, so that a
 /// long-lived CA is not reported for years.
-const DUE_DAYS_MAX: u64 = 180;
+const RENEWAL_WINDOW_DAYS_MAX: u64 = 180;
 
-const DAY_S: u64 = 24 * 60 * 60;
+const SECONDS_PER_DAY: u64 = 24 * 60 * 60;
 
 /// The maximum length of a chain. The limit also ends the search if two CAs have signed each other.
-const CHAIN_MAX: usize = 8;
+const CHAIN_LENGTH_MAX: usize = 8;
 
 /// The position of a certificate in its chain.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -70,8 +70,8 @@ impl Renewal {
                 let validity = certificate.validity();
                 let [from_s, at_s] = [validity.not_before, validity.not_after]
                     .map(|time| u64::try_from(time.timestamp()).unwrap_or(0));
-                let due_for_s =
-                    (at_s.saturating_sub(from_s) / LIFETIME_DIVISOR).min(DUE_DAYS_MAX * DAY_S);
+                let due_for_s = (at_s.saturating_sub(from_s) / RENEWAL_LIFETIME_DIVISOR)
+                    .min(RENEWAL_WINDOW_DAYS_MAX * SECONDS_PER_DAY);
                 Self { due_s: at_s - due_for_s, expiry: Expiry { at_s, position } }
             });
         // Put issuers first: of two certificates with the same expiry, the issuer must be replaced
@@ -107,14 +107,14 @@ impl Expiry {
     /// certificate that lasts a year.
     #[must_use]
     pub fn days_if_soon(&self) -> Option<u64> {
-        Some(self.days()).filter(|days| *days < DAYS_MIN)
+        Some(self.days()).filter(|days| *days < EXPIRES_SOON_BELOW_DAYS)
     }
 
     /// Returns the number of full days left.
     #[doc(hidden)]
     #[must_use]
     pub fn days(&self) -> u64 {
-        self.at_s.saturating_sub(now_s()) / DAY_S
+        self.at_s.saturating_sub(now_s()) / SECONDS_PER_DAY
     }
 
     /// Describes the expiry as the end of a sentence, such as `expires in 3 days`.
@@ -178,7 +178,7 @@ pub(super) fn issuer_path<'a, 'c>(
 ) -> Vec<(&'a X509Certificate<'c>, Position)> {
     let Some((mut last, rest)) = chain.split_first() else { return Vec::new() };
     let mut issuer_path = vec![(last, Position::Own)];
-    while issuer_path.len() < CHAIN_MAX && !has_signed(last, last) {
+    while issuer_path.len() < CHAIN_LENGTH_MAX && !has_signed(last, last) {
         // A CA may be renewed with its old key. In that case, use the certificate that expires
         // last.
         let issuer_in = |file: &mut dyn Iterator<Item = &'a X509Certificate<'c>>| {
@@ -292,8 +292,8 @@ mod tests {
         let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let end = SystemTime::now() + Duration::from_secs(days * DAY_S + 3600);
-        params.not_before = (end - Duration::from_secs(life * DAY_S)).into();
+        let end = SystemTime::now() + Duration::from_secs(days * SECONDS_PER_DAY + 3600);
+        params.not_before = (end - Duration::from_secs(life * SECONDS_PER_DAY)).into();
         params.not_after = end.into();
         let made = by.map_or_else(|| params.self_signed(&key), |by| params.signed_by(&key, by));
         (made.unwrap().pem(), Issuer::new(params, key))

@@ -38,7 +38,7 @@ use tracing::{debug, warn};
 
 #[doc(hidden)]
 pub use self::certificate::descends_from;
-use self::certificate::roots;
+use self::certificate::parse_root_store;
 pub use self::certificate::{AllowedPeers, Certificate, Issuers, ListedNode};
 pub use self::current::{Outdated, Tls};
 #[doc(hidden)]
@@ -46,7 +46,7 @@ pub use self::expiry::Renewal;
 pub use self::expiry::{Expiry, Position, is_not_valid_yet};
 pub(super) use self::refusal::is_certificate_error;
 pub use self::refusal::why_refused;
-use self::refusal::{describe_error, find_tls_error, is_validity_period_error};
+use self::refusal::{describe_certificate_error, find_tls_error, is_validity_period_error};
 use self::verifier::ExplainingVerifier;
 use super::http2::{ALPN_PROTOCOLS, HTTP2};
 use super::stream::{Socket, Stream};
@@ -116,32 +116,32 @@ pub struct OpenedPlain;
 
 /// How long a connection stays open after a failed handshake, so that the caller can read the
 /// alert.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+const FAILED_HANDSHAKE_DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The minimum time between two identical warnings about refused connections.
-const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+const REPEATED_WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The maximum number of distinct warnings within [`WARNING_INTERVAL`].
-const WARNINGS_MAX: usize = 16;
+/// The maximum number of distinct warnings within [`REPEATED_WARNING_INTERVAL`].
+const WARNINGS_PER_INTERVAL_MAX: usize = 16;
 
 /// The TLS configurations of a process, built from its PEM files.
 pub struct Certificates {
     /// The recent warnings about refused connections, each with the time when it was logged.
     recent_warnings: Mutex<BTreeMap<String, Instant>>,
     pem: Pem,
-    client: Arc<ClientConfig>,
+    client_config: Arc<ClientConfig>,
     /// `None` if this process has no certificate of its own.
-    node: Option<NodeTls>,
+    own_identity: Option<NodeTls>,
     /// A URI scheme that encodes the mode and the trusted CAs. The client's pool keys connections
     /// by scheme, so it does not reuse those that were opened under other settings.
-    scheme: Scheme,
+    pool_key_scheme: Scheme,
     /// Whether these certificates belong to a separate port for callers.
-    are_for_callers: bool,
+    is_for_callers_port: bool,
 }
 
 /// The TLS state that exists only if the process has its own certificate, as every node does.
 struct NodeTls {
-    server: Arc<ServerConfig>,
+    server_config: Arc<ServerConfig>,
     own: Certificate,
     renewals: Vec<Renewal>,
     /// Verifies the certificates of the nodes that this node calls.
@@ -151,7 +151,7 @@ struct NodeTls {
     /// The CAs that certify callers.
     caller_cas: Issuers,
     /// The CAs of nodes and callers together, which the handshake accepts for client certificates.
-    client_cas: Issuers,
+    node_and_caller_cas: Issuers,
 }
 
 impl fmt::Debug for Certificates {
@@ -191,10 +191,10 @@ impl Certificates {
         Self::build(pem, suites, true)
     }
 
-    fn build(pem: Pem, suites: &[String], are_for_callers: bool) -> Result<Self, TlsError> {
+    fn build(pem: Pem, suites: &[String], is_for_callers_port: bool) -> Result<Self, TlsError> {
         let unusable = |error: &dyn fmt::Display| TlsError::Unusable(error.to_string());
-        let provider = Arc::new(provider_with(suites));
-        let roots = Arc::new(roots(&[&pem.authorities])?);
+        let provider = Arc::new(crypto_provider_with_suites(suites));
+        let roots = Arc::new(parse_root_store(&[&pem.authorities])?);
         let server_verifier = WebPkiServerVerifier::builder_with_provider(roots, provider.clone());
         let server_verifier = server_verifier.build().map_err(|error| unusable(&error))?;
         let client = ClientConfig::builder_with_provider(provider.clone())
@@ -208,10 +208,10 @@ impl Certificates {
             return Ok(Self {
                 recent_warnings: Mutex::default(),
                 pem,
-                client,
-                node: None,
-                scheme,
-                are_for_callers,
+                client_config: client,
+                own_identity: None,
+                pool_key_scheme: scheme,
+                is_for_callers_port,
             });
         };
         let node_cas = Issuers::read(&[&pem.authorities])?;
@@ -221,7 +221,7 @@ impl Certificates {
             }
             Some(_) | None => (node_cas.clone(), node_cas.clone()),
         };
-        let chain = certificates("certificate file", certificate)?;
+        let chain = decode_certificates("certificate file", certificate)?;
         let own = Certificate::read(&chain)?;
         let key = PrivateKeyDer::from_pem_slice(key.as_bytes())
             .map_err(|error| TlsError::Damaged("key file", error.to_string()))?;
@@ -229,28 +229,28 @@ impl Certificates {
             .with_client_auth_cert(chain.clone(), key.clone_key())
             .map_err(|error| unusable(&error))?;
         client.resumption = Resumption::disabled();
-        let skips_client_auth = are_for_callers && pem.client_authorities.is_none();
+        let skips_client_auth = is_for_callers_port && pem.client_authorities.is_none();
         let verifier =
             if skips_client_auth { Arc::new(NoClientAuth) } else { client_cas.verifier.clone() };
-        let server = server(provider, verifier, chain, key);
+        let server = build_server_config(provider, verifier, chain, key);
         let server = Arc::new(server.map_err(|error| unusable(&error))?);
         let renewals = Renewal::all(certificate, &pem.authorities);
         let node = Some(NodeTls {
-            server,
+            server_config: server,
             own,
             renewals,
             server_verifier,
             node_cas,
             caller_cas,
-            client_cas,
+            node_and_caller_cas: client_cas,
         });
         Ok(Self {
             recent_warnings: Mutex::default(),
             pem,
-            client: Arc::new(client),
-            node,
-            scheme,
-            are_for_callers,
+            client_config: Arc::new(client),
+            own_identity: node,
+            pool_key_scheme: scheme,
+            is_for_callers_port,
         })
     }
 
@@ -261,7 +261,7 @@ impl Certificates {
     /// # Errors
     /// When the other nodes would refuse the certificate.
     pub fn check_own(&self, names: &[&str]) -> Result<(), TlsError> {
-        let Some(NodeTls { own, server_verifier, node_cas, .. }) = &self.node else {
+        let Some(NodeTls { own, server_verifier, node_cas, .. }) = &self.own_identity else {
             return Ok(());
         };
         let Some((own, intermediates)) = own.chain.split_first() else { return Ok(()) };
@@ -274,7 +274,7 @@ impl Certificates {
                 Ok(())
             }
             Err(rustls::Error::InvalidCertificate(certificate_error)) => {
-                Err(TlsError::Refused(describe_error(&certificate_error)))
+                Err(TlsError::Refused(describe_certificate_error(&certificate_error)))
             }
             Err(other) => Err(TlsError::Refused(format!("cannot be checked: {other}"))),
         };
@@ -291,8 +291,11 @@ impl Certificates {
 
     /// Returns whether the CA of `certificate`, which an earlier handshake accepted, is still
     /// trusted. Expiry is ignored here.
-    fn trusts(&self, certificate: &Certificate) -> bool {
-        let Some(NodeTls { node_cas, client_cas, .. }) = &self.node else { return true };
+    fn still_trusts_issuer_of(&self, certificate: &Certificate) -> bool {
+        let Some(NodeTls { node_cas, node_and_caller_cas: client_cas, .. }) = &self.own_identity
+        else {
+            return true;
+        };
         let issuers = if certificate.is_of_a_node() { node_cas } else { client_cas };
         let Some((own, intermediates)) = certificate.chain.split_first() else { return false };
         match issuers.verifier.verify_client_cert(own, intermediates, UnixTime::now()) {
@@ -314,25 +317,26 @@ impl Certificates {
     /// Returns the CAs whose certificates identify callers by their common names.
     #[must_use]
     pub fn issuers(&self) -> Option<&Issuers> {
-        self.node.as_ref().map(|node| &node.caller_cas)
+        self.own_identity.as_ref().map(|node| &node.caller_cas)
     }
 
     /// Returns the TLS details of the caller on a `stream` that these certificates accepted, or
     /// `None` without TLS. This also determines which CA issued the caller's certificate, which the
     /// handshake does not report.
-    pub(super) fn caller_on(&self, stream: &Stream) -> Option<Secured> {
+    pub(super) fn caller_tls_details(&self, stream: &Stream) -> Option<Secured> {
         let Secured { certificate } = stream.secured()?;
         let certificate =
-            certificate.map(|presented| self.classify(Arc::unwrap_or_clone(presented)));
+            certificate.map(|presented| self.mark_issuing_ca(Arc::unwrap_or_clone(presented)));
         Some(Secured { certificate })
     }
 
     /// Records in a caller's certificate whether only the callers' CA, and not the nodes' CA, has
     /// issued it.
-    fn classify(&self, mut presented: Certificate) -> Arc<Certificate> {
-        let is_from_nodes_ca =
-            |node: &NodeTls| node.node_cas == node.client_cas || node.node_cas.issued(&presented);
-        presented.is_from_callers_ca = !self.node.as_ref().is_some_and(is_from_nodes_ca);
+    fn mark_issuing_ca(&self, mut presented: Certificate) -> Arc<Certificate> {
+        let is_from_nodes_ca = |node: &NodeTls| {
+            node.node_cas == node.node_and_caller_cas || node.node_cas.issued(&presented)
+        };
+        presented.is_from_callers_ca = !self.own_identity.as_ref().is_some_and(is_from_nodes_ca);
         Arc::new(presented)
     }
 
@@ -340,13 +344,13 @@ impl Certificates {
     /// This is for tests: it does not verify the certificate.
     #[doc(hidden)]
     pub fn secured_by(&self, text: &str) -> Result<Secured, TlsError> {
-        let presented = Certificate::read(&certificates("", text)?)?;
-        Ok(Secured { certificate: Some(self.classify(presented)) })
+        let presented = Certificate::read(&decode_certificates("", text)?)?;
+        Ok(Secured { certificate: Some(self.mark_issuing_ca(presented)) })
     }
 
     /// Returns the URI scheme under which the client pools connections that use these certificates.
     pub(super) const fn scheme(&self) -> &Scheme {
-        &self.scheme
+        &self.pool_key_scheme
     }
 
     /// Returns whether connections must be encrypted.
@@ -364,7 +368,7 @@ impl Certificates {
     /// Returns the certificate that this process presents.
     #[must_use]
     pub fn own(&self) -> Option<&Certificate> {
-        self.node.as_ref().map(|node| &node.own)
+        self.own_identity.as_ref().map(|node| &node.own)
     }
 
     /// Returns the earliest expiry among the certificates of this node's chain.
@@ -376,7 +380,7 @@ impl Certificates {
     /// Returns when each certificate of this node's chain should be replaced.
     #[doc(hidden)]
     pub fn renewals(&self) -> &[Renewal] {
-        self.node.as_ref().map_or(&[], |node| &node.renewals)
+        self.own_identity.as_ref().map_or(&[], |node| &node.renewals)
     }
 
     /// Performs the server side of the TLS handshake within `timeout`. Returns `None` if the
@@ -388,7 +392,7 @@ impl Certificates {
         takes_http2: bool,
     ) -> Option<Stream> {
         let from = stream.peer_addr().map(|from| from.ip().to_string()).unwrap_or_default();
-        let mut server = self.node.as_ref()?.server.clone();
+        let mut server = self.own_identity.as_ref()?.server_config.clone();
         if !takes_http2 {
             Arc::make_mut(&mut server).alpn_protocols.retain(|protocol| protocol != HTTP2);
         }
@@ -398,7 +402,7 @@ impl Certificates {
             Err(refused) => refused,
         };
         if let Some(why) = why_refused(&error) {
-            let why = if self.are_for_callers {
+            let why = if self.is_for_callers_port {
                 why.replace("(tls.ca_file)", "(callers.ca_file)")
             } else {
                 why
@@ -416,7 +420,7 @@ impl Certificates {
             while stream.read(&mut [0; 1024]).await? > 0 {}
             io::Result::Ok(())
         };
-        drop(tokio::time::timeout(DRAIN_TIMEOUT, drain).await);
+        drop(tokio::time::timeout(FAILED_HANDSHAKE_DRAIN_TIMEOUT, drain).await);
         None
     }
 
@@ -432,11 +436,11 @@ impl Certificates {
         };
         if matches!(certificate_error, InvalidPurpose | InvalidPurposeContext { .. }) {
             "; that of a caller needs only `clientAuth`, by that name"
-        } else if *certificate_error == UnknownIssuer && self.are_for_callers {
+        } else if *certificate_error == UnknownIssuer && self.is_for_callers_port {
             ", or the caller has left out an intermediate certificate"
         } else if matches!(certificate_error, UnknownIssuer | BadSignature)
             && self.pem().client_authorities.is_some()
-            && !self.are_for_callers
+            && !self.is_for_callers_port
         {
             "; a caller needs one from tls.client_ca_file, with its intermediate certificates"
         } else {
@@ -454,8 +458,9 @@ impl Certificates {
     /// with the same mistake do not fill the log.
     pub fn warn(&self, text: &str) {
         let mut recent_warnings = self.recent_warnings.lock();
-        recent_warnings.retain(|_, at| at.elapsed() < WARNING_INTERVAL);
-        if recent_warnings.len() < WARNINGS_MAX && !recent_warnings.contains_key(text) {
+        recent_warnings.retain(|_, at| at.elapsed() < REPEATED_WARNING_INTERVAL);
+        if recent_warnings.len() < WARNINGS_PER_INTERVAL_MAX && !recent_warnings.contains_key(text)
+        {
             recent_warnings.insert(text.to_owned(), Instant::now());
             warn!("{text}");
         }
@@ -463,7 +468,8 @@ impl Certificates {
 
     async fn connect(&self, stream: TcpStream, name: &str) -> io::Result<Stream> {
         let name = ServerName::try_from(name.to_owned()).map_err(io::Error::other)?;
-        let connecting = TlsConnector::from(self.client.clone()).connect(name, stream.into());
+        let connecting =
+            TlsConnector::from(self.client_config.clone()).connect(name, stream.into());
         let stream = connecting.await?;
         Ok(Stream::Tls(Box::new(TlsStream::Client(stream))))
     }
@@ -471,7 +477,7 @@ impl Certificates {
 
 /// Returns a crypto provider with all TLS 1.3 suites, and only these TLS 1.2 `suites` unless the
 /// list is empty. A name may omit `_SHA256`, because Go does that for two suites.
-fn provider_with(suites: &[String]) -> CryptoProvider {
+fn crypto_provider_with_suites(suites: &[String]) -> CryptoProvider {
     let mut provider = default_provider();
     provider.cipher_suites.retain(|suite| {
         let name = suite.suite().as_str().unwrap_or_default();
@@ -484,7 +490,7 @@ fn provider_with(suites: &[String]) -> CryptoProvider {
 
 /// Builds the server configuration. Session resumption is disabled, because it would skip the check
 /// of the caller's certificate.
-fn server(
+fn build_server_config(
     provider: Arc<CryptoProvider>,
     caller_cas: Arc<dyn ClientCertVerifier>,
     chain: Vec<CertificateDer<'static>>,
@@ -502,7 +508,10 @@ fn server(
 
 /// Decodes all certificates in the PEM `text`, of which there must be at least one. `file` names
 /// the file in errors.
-fn certificates(file: &'static str, text: &str) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+fn decode_certificates(
+    file: &'static str,
+    text: &str,
+) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let found = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>();
     let found = found.map_err(|error| TlsError::Damaged(file, error.to_string()))?;
     if found.is_empty() { Err(TlsError::Empty(file)) } else { Ok(found) }

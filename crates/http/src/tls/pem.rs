@@ -14,10 +14,10 @@ use x509_parser::parse_x509_certificate;
 
 use super::expiry::{Position, issuer_path};
 
-const BEGIN: &str = "-----BEGIN ";
+const PEM_BEGIN_MARKER: &str = "-----BEGIN ";
 
-/// [`BEGIN`] in base64, as Kubernetes shows a secret.
-const BEGIN_IN_BASE64: &str = "LS0tLS1CRUdJT";
+/// [`PEM_BEGIN_MARKER`] in base64, as Kubernetes shows a secret.
+const PEM_BEGIN_MARKER_IN_BASE64: &str = "LS0tLS1CRUdJT";
 
 /// What a file must contain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,7 +74,10 @@ impl Content {
                 "the key has a password, and paxosd cannot ask for one; remove it with `openssl \
                  pkey -in {file} -out plain.key`, and use that file"
             )
-        } else if text.lines().any(|line| line.contains(BEGIN) && line.contains("-----END ")) {
+        } else if text
+            .lines()
+            .any(|line| line.contains(PEM_BEGIN_MARKER) && line.contains("-----END "))
+        {
             "its line breaks were lost; copy the original file again".to_owned()
         } else if matches!(error, PemError::MissingSectionEnd { .. }) {
             "it ends before the line that begins with -----END; copy the whole file".to_owned()
@@ -89,10 +92,11 @@ impl Content {
     fn describe_other_content(self, file: &str, text: &str) -> String {
         let wanted = if self == Self::Key { "private key" } else { "certificate" };
         let has = |label: &str| text.contains(&format!("{label}-----"));
-        let is_indented = |line: &str| !line.starts_with(BEGIN) && line.contains(BEGIN);
+        let is_indented =
+            |line: &str| !line.starts_with(PEM_BEGIN_MARKER) && line.contains(PEM_BEGIN_MARKER);
         if text.trim().is_empty() {
             format!("it is empty; it must contain a {wanted} in the PEM format")
-        } else if text.trim_start().starts_with(BEGIN_IN_BASE64) {
+        } else if text.trim_start().starts_with(PEM_BEGIN_MARKER_IN_BASE64) {
             format!("it is encoded in base64; decode it with `base64 -d {file}`")
         } else if text.lines().any(is_indented) {
             "its lines are indented; each must begin in the first column".to_owned()

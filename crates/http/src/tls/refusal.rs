@@ -5,7 +5,7 @@ use std::io;
 
 use rustls::{AlertDescription, CertificateError};
 
-use super::verifier::Flaw;
+use super::verifier::CertificateFlaw;
 
 /// Returns whether a certificate was refused only because it has expired or is not valid yet.
 pub(super) fn is_validity_period_error(certificate_error: &CertificateError) -> bool {
@@ -49,7 +49,10 @@ pub(super) fn find_tls_error<'e>(error: &'e (dyn StdError + 'static)) -> Option<
 pub fn why_refused(error: &(dyn StdError + 'static)) -> Option<String> {
     let text = match find_tls_error(error)? {
         rustls::Error::InvalidCertificate(certificate_error) => {
-            return Some(format!("its certificate {}", describe_error(certificate_error)));
+            return Some(format!(
+                "its certificate {}",
+                describe_certificate_error(certificate_error)
+            ));
         }
         rustls::Error::AlertReceived(alert) => match alert {
             AlertDescription::CertificateExpired => {
@@ -81,7 +84,7 @@ pub(crate) fn is_certificate_error(error: &(dyn StdError + 'static)) -> bool {
 
 /// Certificate errors that can be recognized only by the names in their `Debug` output, each with
 /// its explanation.
-const EXPLANATIONS_BY_NAME: [(&str, &str); 7] = [
+const EXPLANATIONS_BY_ERROR_NAME: [(&str, &str); 7] = [
     (
         "CaUsedAsEndEntity",
         "is self-signed or that of a CA; let a trusted CA (tls.ca_file) sign one with `CA:FALSE`",
@@ -107,7 +110,7 @@ const EXPLANATIONS_BY_NAME: [(&str, &str); 7] = [
 /// Describes what is wrong with a certificate, as the end of a sentence that begins with "the
 /// certificate".
 #[expect(clippy::wildcard_enum_match_arm, reason = "the library describes the others")]
-pub(super) fn describe_error(certificate_error: &CertificateError) -> String {
+pub(super) fn describe_certificate_error(certificate_error: &CertificateError) -> String {
     let text = match certificate_error {
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => "has expired",
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
@@ -130,10 +133,12 @@ pub(super) fn describe_error(certificate_error: &CertificateError) -> String {
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
             "is not made for both servers and clients (extended key usage)"
         }
-        CertificateError::Other(other) if other.0.is::<Flaw>() => return other.to_string(),
+        CertificateError::Other(other) if other.0.is::<CertificateFlaw>() => {
+            return other.to_string();
+        }
         other => {
             let name = format!("{other:?}");
-            let known = EXPLANATIONS_BY_NAME.iter().find(|(part, _)| name.contains(part));
+            let known = EXPLANATIONS_BY_ERROR_NAME.iter().find(|(part, _)| name.contains(part));
             let Some((_, text)) = known else { return format!("cannot be used: {other}") };
             text
         }

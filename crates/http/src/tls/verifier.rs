@@ -14,22 +14,24 @@ use x509_parser::public_key::PublicKey;
 
 use super::refusal::is_validity_period_error;
 
-const RSA_BITS_MIN: usize = 2048;
+const RSA_KEY_BITS_MIN: usize = 2048;
 
 /// The prefix of the object identifiers of all RSA signature algorithms.
-const RSA: &str = "1.2.840.113549.1.1.";
+const RSA_SIGNATURE_OID_PREFIX: &str = "1.2.840.113549.1.1.";
 
-/// Wraps a verifier, and replaces its misleading errors by a [`Flaw`]. It accepts exactly the same
-/// certificates.
+/// Wraps a verifier, and replaces its misleading errors by a [`CertificateFlaw`]. It accepts
+/// exactly the same certificates.
 #[derive(Debug)]
 pub(super) struct ExplainingVerifier(pub(super) Arc<dyn ClientCertVerifier>);
 
 /// A more exact reason for refusing a certificate than rustls gives.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Flaw {
-    #[error("has an RSA key below {RSA_BITS_MIN} bits; create it again with a longer key")]
+pub(super) enum CertificateFlaw {
+    #[error("has an RSA key below {RSA_KEY_BITS_MIN} bits; create it again with a longer key")]
     ShortKey,
-    #[error("is from a CA with an RSA key below {RSA_BITS_MIN} bits; use a CA with a longer key")]
+    #[error(
+        "is from a CA with an RSA key below {RSA_KEY_BITS_MIN} bits; use a CA with a longer key"
+    )]
     ShortKeyOfCa,
     #[error("has an intermediate certificate that has expired, or is not valid yet")]
     IntermediateOutsideValidity,
@@ -64,7 +66,7 @@ impl ClientCertVerifier for ExplainingVerifier {
             && parse_x509_certificate(leaf).is_ok_and(|(_, leaf)| leaf.validity().is_valid())
         {
             return Err(CertificateError::Other(OtherError(Arc::new(
-                Flaw::IntermediateOutsideValidity,
+                CertificateFlaw::IntermediateOutsideValidity,
             )))
             .into());
         }
@@ -107,13 +109,16 @@ fn explain_short_key(error: Error, certificate: &CertificateDer<'_>) -> Error {
 }
 
 /// Checks whether `certificate`, or the CA that signed it, has an RSA key that is too short.
-fn find_short_key(certificate: &CertificateDer<'_>) -> Option<Flaw> {
+fn find_short_key(certificate: &CertificateDer<'_>) -> Option<CertificateFlaw> {
     let (_, parsed) = parse_x509_certificate(certificate).ok()?;
     // An RSA signature is as long as the key that made it.
-    let is_signed_by_rsa = parsed.signature_algorithm.algorithm.to_id_string().starts_with(RSA);
-    if is_signed_by_rsa && parsed.signature_value.data.len() * 8 < RSA_BITS_MIN {
-        return Some(Flaw::ShortKeyOfCa);
+    let is_signed_by_rsa =
+        parsed.signature_algorithm.algorithm.to_id_string().starts_with(RSA_SIGNATURE_OID_PREFIX);
+    if is_signed_by_rsa && parsed.signature_value.data.len() * 8 < RSA_KEY_BITS_MIN {
+        return Some(CertificateFlaw::ShortKeyOfCa);
     }
-    let PublicKey::RSA(key) = parsed.public_key().parsed().ok()? else { return None };
-    (key.key_size() < RSA_BITS_MIN).then_some(Flaw::ShortKey)
+    let PublicKey::RSA(key) = parsed.public_key().parsed().ok()? else {
+        return None;
+    };
+    (key.key_size() < RSA_KEY_BITS_MIN).then_some(CertificateFlaw::ShortKey)
 }

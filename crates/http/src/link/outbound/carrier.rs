@@ -25,14 +25,14 @@ use crate::tls::Secured;
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The transport that carries the frames of one open outbound link.
-pub(super) enum Carrier {
+pub(super) enum LinkTransport {
     /// A link inside a trunk.
     Shared(LinkSender),
     /// A separate connection, with the peer's incarnation and TLS details.
     Dedicated(Box<Connection>, Incarnation, Option<Secured>),
 }
 
-impl Carrier {
+impl LinkTransport {
     /// Opens a link to `node`: inside the existing trunk to its address if possible, and otherwise
     /// over a new connection.
     pub(super) async fn open(
@@ -53,7 +53,7 @@ impl Carrier {
             Ok::<_, DialError>(Self::Dedicated(Box::new(connection), peer.incarnation, secured))
         };
         let Some(trunks) = &config.listed.trunks else { return dial_new().await };
-        let route = trunks.route(config.listed.locate(address).0);
+        let route = trunks.dial_state_for(config.listed.locate(address).0);
         // The lock is held during the dial below, so that other links to this address wait for the
         // new trunk instead of each opening a connection.
         let mut route_state = route.lock().await;
@@ -75,7 +75,8 @@ impl Carrier {
         };
         // Use the trunk only if the certificate at its other end is also valid for `node`.
         if trunk.secured.as_ref().is_none_or(covers)
-            && let Some(link_sender) = trunk.join(&link_headers(node, config, duplicates)?, budget)
+            && let Some(link_sender) =
+                trunk.request_link(&link_headers(node, config, duplicates)?, budget)
         {
             match timeout(config.connect_timeout, link_sender.wait_for_change(Status::Requested))
                 .await
@@ -148,10 +149,10 @@ impl Carrier {
                 if let Some(Status::Ended(why)) = status {
                     return DownReason::Broken(io::Error::other(why));
                 }
-                timeout(FLUSH_TIMEOUT, link_sender.drained()).await.map(Ok)
+                timeout(FLUSH_TIMEOUT, link_sender.until_drained()).await.map(Ok)
             }
             Self::Dedicated(connection, ..) => {
-                if let Err(end) = write(connection, stop).await {
+                if let Err(end) = write_until_stopped(connection, stop).await {
                     return end;
                 }
                 timeout(FLUSH_TIMEOUT, connection.flush()).await
@@ -166,13 +167,16 @@ impl Carrier {
 
 /// Writes frames until `stop` is cancelled. The peer sends nothing, but the socket is still read,
 /// because the end of the stream is the first sign that the peer is gone.
-async fn write(connection: &Connection, stop: &CancellationToken) -> Result<(), DownReason> {
+async fn write_until_stopped(
+    connection: &Connection,
+    stop: &CancellationToken,
+) -> Result<(), DownReason> {
     loop {
         tokio::select! {
             biased;
             () = stop.cancelled() => return Ok(()),
             end = connection.until_closed() => return Err(end),
-            () = connection.wake.notified() => {}
+            () = connection.wake_writer_task.notified() => {}
         }
         tokio::select! {
             biased;

@@ -13,9 +13,9 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
-use super::carrier::Carrier;
+use super::carrier::LinkTransport;
 use super::upgrade::{DialError, query_identity};
-use super::{CurrentCarrier, LinksConfig};
+use super::{CurrentTransport, LinksConfig};
 use crate::address::Address;
 use crate::budget::MemoryBudget;
 use crate::link::LinkEvent;
@@ -28,16 +28,16 @@ pub(super) struct Dialler {
     pub(super) config: Arc<LinksConfig>,
     pub(super) events: mpsc::Sender<LinkEvent>,
     pub(super) address: watch::Receiver<Address>,
-    pub(super) current_carrier: CurrentCarrier,
+    pub(super) current_transport: CurrentTransport,
     /// Notified when the peer has opened a link to this node, which shows that it is running again.
     pub(super) inbound_link_opened: Arc<Notify>,
     pub(super) budget: Arc<MemoryBudget>,
-    pub(super) old_peers: Arc<AtomicUsize>,
+    pub(super) old_format_peer_count: Arc<AtomicUsize>,
     pub(super) duplicates: DuplicateDetector,
     pub(super) stop: CancellationToken,
     pub(super) rng: ChaCha8Rng,
     /// The last error that was logged, so that an unreachable peer is logged only once.
-    pub(super) last_failure: Option<String>,
+    pub(super) last_logged_error: Option<String>,
 }
 
 impl Dialler {
@@ -49,8 +49,13 @@ impl Dialler {
         loop {
             let address = self.address.borrow_and_update().clone();
             let requested_at = Instant::now();
-            let open =
-                Carrier::open(self.node, &address, &self.config, &self.duplicates, &self.budget);
+            let open = LinkTransport::open(
+                self.node,
+                &address,
+                &self.config,
+                &self.duplicates,
+                &self.budget,
+            );
             let dialled = tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
@@ -69,7 +74,7 @@ impl Dialler {
                 Ok(carrier) => {
                     let linked_at = Instant::now();
                     let (incarnation, _) = carrier.peer();
-                    self.duplicates.on_response(
+                    self.duplicates.record_responding_process(
                         self.node,
                         incarnation,
                         address.clone(),
@@ -83,11 +88,11 @@ impl Dialler {
                         backoff = Backoff::default();
                     }
                 }
-                Err(error) => self.on_failure(&address, &error),
+                Err(error) => self.on_dial_failure(&address, &error),
             }
             backoff.grow();
             let pause_max = backoff.wait(self.config.retry_min).min(self.config.retry_max);
-            let pause = self.pause(pause_max)
+            let pause = self.random_redial_pause(pause_max)
                 + if is_duplicate { DUPLICATE_REDIAL_PAUSE } else { Duration::ZERO };
             let peer_has_connected = async {
                 tokio::join!(sleep(self.config.retry_min), self.inbound_link_opened.notified());
@@ -108,12 +113,12 @@ impl Dialler {
 
     /// Returns a random pause between `retry_min` and `pause_max`, so that nodes do not all dial at
     /// the same time.
-    fn pause(&mut self, pause_max: Duration) -> Duration {
+    fn random_redial_pause(&mut self, pause_max: Duration) -> Duration {
         let spread = pause_max.saturating_sub(self.config.retry_min);
         self.config.retry_min + spread.mul_f64(self.rng.random_range(0.0..=1.0))
     }
 
-    fn on_failure(&mut self, address: &Address, error: &DialError) {
+    fn on_dial_failure(&mut self, address: &Address, error: &DialError) {
         let node = self.node;
         let text = error.to_string();
         let (address, _) = self.config.listed.locate(address);
@@ -121,26 +126,26 @@ impl Dialler {
         if matches!(error, DialError::Duplicate { is_real_node_running: true, .. }) {
             self.duplicates.on_refused_as_duplicate();
         }
-        if self.last_failure.as_ref() == Some(&text) {
+        if self.last_logged_error.as_ref() == Some(&text) {
             debug!(%node, %name, %address, %error, "still cannot reach the peer");
         } else if error.is_misconfiguration() {
             warn!(%node, %name, %address, %error, "cannot link to the peer; trying again");
         } else {
             info!(%node, %name, %address, %error, "cannot reach the peer; trying again");
         }
-        self.last_failure = Some(text);
+        self.last_logged_error = Some(text);
     }
 
     /// Reports the link as up, runs it until it ends, and then reports it as down.
-    async fn run_link(&mut self, carrier: Arc<Carrier>, address: &Address) {
+    async fn run_link(&mut self, carrier: Arc<LinkTransport>, address: &Address) {
         let node = self.node;
         let format = carrier.format();
         let (incarnation, secured) = carrier.peer();
         let (address, _) = self.config.listed.locate(address);
         let is_old = usize::from(format < FormatVersion::NEWEST);
-        self.old_peers.fetch_add(is_old, Ordering::Relaxed);
-        self.current_carrier.set(Some(carrier.clone()));
-        self.last_failure = None;
+        self.old_format_peer_count.fetch_add(is_old, Ordering::Relaxed);
+        self.current_transport.set(Some(carrier.clone()));
+        self.last_logged_error = None;
         let name = self.config.names.of(node);
         info!(%node, %name, %address, "outbound link is up");
         self.report_event(LinkEvent::OutboundUp(node)).await;
@@ -150,16 +155,16 @@ impl Dialler {
             outdated = self.config.tls.until_outdated(secured) => DownReason::Outdated(outdated),
             () = PollOnWake::new(self.until_peer_moved(incarnation)) => DownReason::Moved,
         };
-        self.current_carrier.set(None);
-        self.old_peers.fetch_sub(is_old, Ordering::Relaxed);
+        self.current_transport.set(None);
+        self.old_format_peer_count.fetch_sub(is_old, Ordering::Relaxed);
         match (&*carrier, &end) {
-            (Carrier::Dedicated(connection, ..), _) => connection.close(),
+            (LinkTransport::Dedicated(connection, ..), _) => connection.close(),
             // The trunk leads to the wrong process or has outdated TLS. Close all of it, so that
             // the next link does not open inside the same connection.
-            (Carrier::Shared(link_sender), DownReason::Moved | DownReason::Outdated(_)) => {
+            (LinkTransport::Shared(link_sender), DownReason::Moved | DownReason::Outdated(_)) => {
                 link_sender.trunk.close_all(&end.to_string());
             }
-            (Carrier::Shared(_), _) => {}
+            (LinkTransport::Shared(_), _) => {}
         }
         if matches!(end, DownReason::Stopped) {
             info!(%node, %name, "outbound link is down: {end}");
@@ -176,17 +181,17 @@ impl Dialler {
     async fn until_peer_moved(&self, linked: Incarnation) {
         let Self { node, config, duplicates, .. } = self;
         loop {
-            duplicates.until_check_needed(*node).await;
+            duplicates.until_address_check_needed(*node).await;
             let address = self.address.borrow().clone();
             let requested_at = Instant::now();
             match query_identity(*node, &address, config).await {
                 Ok(peer) if peer.incarnation == linked => {
-                    duplicates.on_response(*node, linked, address, requested_at);
+                    duplicates.record_responding_process(*node, linked, address, requested_at);
                 }
                 Ok(_) => return,
                 // A proxy may not forward the identity query. In that case drop the link, and let
                 // the next handshake show which process is there.
-                Err(_) if duplicates.is_in_doubt(*node) => return,
+                Err(_) if duplicates.has_unverified_claimant(*node) => return,
                 Err(error) => debug!(%node, %error, "cannot ask who is at the peer's address"),
             }
             sleep(config.retry_min).await;

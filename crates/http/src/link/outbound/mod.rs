@@ -24,7 +24,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 use tracing::Instrument as _;
 
-use self::carrier::Carrier;
+use self::carrier::LinkTransport;
 use self::dialler::Dialler;
 #[cfg(test)]
 pub(super) use self::upgrade::dial;
@@ -96,18 +96,18 @@ pub struct Links {
     stop: CancellationToken,
     _stop_on_drop: DropGuard,
     /// The lock is never held across an `await`.
-    peers: RwLock<BTreeMap<NodeId, Peer>>,
+    peers: RwLock<BTreeMap<NodeId, DiallerHandle>>,
     /// The budget for the queued frames of all peers together.
     budget: Arc<MemoryBudget>,
     /// The number of open links to binaries that cannot read the newest format version.
-    old_peers: Arc<AtomicUsize>,
+    old_format_peer_count: Arc<AtomicUsize>,
     duplicates: DuplicateDetector,
 }
 
 /// The handle to the dialler task of one peer.
-struct Peer {
+struct DiallerHandle {
     address: watch::Sender<Address>,
-    current_carrier: CurrentCarrier,
+    current_transport: CurrentTransport,
     /// Notified when the peer has opened a link to this node.
     inbound_link_opened: Arc<Notify>,
     stop: CancellationToken,
@@ -116,14 +116,14 @@ struct Peer {
 /// The carrier of a peer's link, or `None` while the link is down. Each carrier has its own queue,
 /// so frames that were queued for a broken link are never sent over a later link.
 #[derive(Clone, Default)]
-struct CurrentCarrier(Arc<RwLock<Option<Arc<Carrier>>>>);
+struct CurrentTransport(Arc<RwLock<Option<Arc<LinkTransport>>>>);
 
-impl CurrentCarrier {
-    fn set(&self, connection: Option<Arc<Carrier>>) {
+impl CurrentTransport {
+    fn set(&self, connection: Option<Arc<LinkTransport>>) {
         *self.0.write() = connection;
     }
 
-    fn get(&self) -> Option<Arc<Carrier>> {
+    fn get(&self) -> Option<Arc<LinkTransport>> {
         self.0.read().clone()
     }
 
@@ -153,7 +153,7 @@ impl Links {
             stop,
             peers: RwLock::new(BTreeMap::new()),
             budget: Budgets::of_process().outbound_frames.create(),
-            old_peers: Arc::default(),
+            old_format_peer_count: Arc::default(),
         }
     }
 
@@ -171,9 +171,9 @@ impl Links {
             return;
         }
         let (sender, receiver) = watch::channel(address);
-        let peer = Peer {
+        let peer = DiallerHandle {
             address: sender,
-            current_carrier: CurrentCarrier::default(),
+            current_transport: CurrentTransport::default(),
             inbound_link_opened: Arc::default(),
             stop: self.stop.child_token(),
         };
@@ -182,16 +182,16 @@ impl Links {
             config: Arc::clone(&self.config),
             events: self.events.clone(),
             address: receiver,
-            current_carrier: peer.current_carrier.clone(),
+            current_transport: peer.current_transport.clone(),
             inbound_link_opened: peer.inbound_link_opened.clone(),
             budget: self.budget.clone(),
-            old_peers: self.old_peers.clone(),
+            old_format_peer_count: self.old_format_peer_count.clone(),
             duplicates: self.duplicates.clone(),
             stop: peer.stop.clone(),
             rng: ChaCha8Rng::seed_from_u64(
                 self.config.seed.wrapping_mul(100).wrapping_add(u64::from(node.get())),
             ),
-            last_failure: None,
+            last_logged_error: None,
         };
         self.tracker.spawn(dialler.run().in_current_span());
         peers.insert(node, peer);
@@ -210,7 +210,7 @@ impl Links {
     pub fn remove(&self, node: NodeId) {
         let removed = self.peers.write().remove(&node);
         if let Some(peer) = removed {
-            peer.current_carrier.set(None);
+            peer.current_transport.set(None);
             peer.stop.cancel();
         }
     }
@@ -227,8 +227,8 @@ impl Links {
     /// Like [`Links::send`], for a frame whose payload may be shared with other frames.
     #[doc(hidden)]
     pub fn send_parts(&self, node: NodeId, frame: Parts) -> Result<(), SendError> {
-        self.check_size(&frame)?;
-        self.connection(node)?.push(node, frame, self.config.queue_frames_max)
+        self.check_frame_size(&frame)?;
+        self.transport_to(node)?.push(node, frame, self.config.queue_frames_max)
     }
 
     /// Queues frames for `node`, and writes them before it returns if the peer reads fast enough.
@@ -246,10 +246,10 @@ impl Links {
         let mut trunks = Vec::new();
         for (node, mut frames) in by_node {
             frames.retain(|frame| {
-                self.check_size(frame).map_err(|error| refused.push(error)).is_ok()
+                self.check_frame_size(frame).map_err(|error| refused.push(error)).is_ok()
             });
-            match self.connection(node).as_deref() {
-                Ok(Carrier::Shared(link_sender)) => {
+            match self.transport_to(node).as_deref() {
+                Ok(LinkTransport::Shared(link_sender)) => {
                     let push =
                         |frame| link_sender.push(node, frame, self.config.queue_frames_max).err();
                     refused.extend(frames.into_iter().filter_map(push));
@@ -257,9 +257,9 @@ impl Links {
                         trunks.push(link_sender.trunk.clone());
                     }
                 }
-                Ok(Carrier::Dedicated(connection, ..)) => {
+                Ok(LinkTransport::Dedicated(connection, ..)) => {
                     let frames = frames.into_iter().map(Parts::joined).collect();
-                    refused.extend(connection.push_now(node, frames));
+                    refused.extend(connection.push_and_write_now(node, frames));
                 }
                 Err(error) => refused.extend(frames.iter().map(|_| error)),
             }
@@ -270,16 +270,16 @@ impl Links {
         refused
     }
 
-    fn check_size(&self, frame: &Parts) -> Result<(), SendError> {
+    fn check_frame_size(&self, frame: &Parts) -> Result<(), SendError> {
         let bytes = frame.bytes();
         let bytes_max = self.config.frame_bytes_max;
         if bytes > bytes_max { Err(SendError::TooLarge { bytes, bytes_max }) } else { Ok(()) }
     }
 
-    fn connection(&self, node: NodeId) -> Result<Arc<Carrier>, SendError> {
+    fn transport_to(&self, node: NodeId) -> Result<Arc<LinkTransport>, SendError> {
         let peers = self.peers.read();
         let peer = peers.get(&node).ok_or(SendError::Unknown(node))?;
-        peer.current_carrier.get().ok_or(SendError::Down(node))
+        peer.current_transport.get().ok_or(SendError::Down(node))
     }
 
     /// Returns the tracker of duplicate processes, which these links keep up to date.
@@ -291,7 +291,7 @@ impl Links {
     /// Returns whether there is a link to a binary that cannot read the newest format version.
     #[must_use]
     pub fn has_old_peers(&self) -> bool {
-        self.old_peers.load(Ordering::Relaxed) > 0
+        self.old_format_peer_count.load(Ordering::Relaxed) > 0
     }
 
     /// Returns whether there is a link to paxosd 0.2.0 or older, which has no trunks.
@@ -300,7 +300,7 @@ impl Links {
         let peers = self.peers.read();
         peers
             .values()
-            .filter_map(|peer| peer.current_carrier.get())
+            .filter_map(|peer| peer.current_transport.get())
             .any(|carrier| carrier.trunk().is_none())
     }
 
@@ -308,14 +308,14 @@ impl Links {
     /// it.
     #[must_use]
     pub fn format_of(&self, node: NodeId) -> Option<FormatVersion> {
-        self.connection(node).ok().map(|connection| connection.format())
+        self.transport_to(node).ok().map(|connection| connection.format())
     }
 
     /// Returns whether the link to `node` is up and accepts frames.
     #[must_use]
     pub fn is_up(&self, node: NodeId) -> bool {
         let peers = self.peers.read();
-        peers.get(&node).is_some_and(|peer| peer.current_carrier.is_open())
+        peers.get(&node).is_some_and(|peer| peer.current_transport.is_open())
     }
 }
 

@@ -18,17 +18,20 @@ use super::LinksConfig;
 use crate::address::{self, Address};
 use crate::body::collect;
 use crate::link::connection::DownReason;
-use crate::link::duplicates::{DUPLICATE_DETECTION_FORMAT, DUPLICATE_FIELD, DuplicateDetector};
+use crate::link::duplicates::{
+    DUPLICATE_PROCESS_JSON_FIELD, DuplicateDetector, FIRST_FORMAT_WITH_DUPLICATE_DETECTION,
+};
 use crate::link::trunk::Checks;
 use crate::link::{
-    CALLED_NODE, Identity, IdentityError, PROTOCOL, enable_keepalive, into_raw_stream,
+    CALLED_NODE_HEADER, Identity, IdentityError, UPGRADE_PROTOCOL, enable_keepalive,
+    into_raw_stream,
 };
 use crate::resolver::RESOLVER;
 use crate::stream::Stream;
 use crate::tls::why_refused;
 
 /// The maximum number of bytes that are read of an error response.
-const REFUSAL_BYTES_MAX: usize = 16 * 1024;
+const ERROR_RESPONSE_BYTES_MAX: usize = 16 * 1024;
 
 /// Why a link could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -92,21 +95,22 @@ pub(in crate::link) async fn dial(
     duplicates: &DuplicateDetector,
 ) -> Result<(Stream, Identity, Option<Checks>), DialError> {
     if duplicates.is_twin_itself()
-        && query_identity(node, address, config).await?.format < DUPLICATE_DETECTION_FORMAT
+        && query_identity(node, address, config).await?.format
+            < FIRST_FORMAT_WITH_DUPLICATE_DETECTION
     {
         return Err(DialError::DuplicateWithOldPeer);
     }
-    let mut request = request(address, config)?;
+    let mut request = build_upgrade_request(address, config)?;
     request.headers_mut().extend(link_headers(node, config, duplicates)?);
     if config.listed.trunks.is_some() {
         Checks::All.write(request.headers_mut());
     }
-    call(node, address, config, |mut sender| async move {
+    connect_and_exchange(node, address, config, |mut sender| async move {
         let response = sender.send_request(request).await?;
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             return Err(error_from_response(response).await);
         }
-        let peer = identify(node, &response, config)?;
+        let peer = verify_responder_identity(node, &response, config)?;
         let checks = Checks::read(response.headers());
         let (stream, already_read) =
             into_raw_stream(hyper::upgrade::on(response).await?, TokioIo::into_inner)?;
@@ -125,11 +129,12 @@ pub(super) fn link_headers(
     duplicates: &DuplicateDetector,
 ) -> Result<HeaderMap, DialError> {
     let called = HeaderValue::from(u16::from(node.get()));
-    let mut headers = HeaderMap::from_iter([(UPGRADE, PROTOCOL), (CALLED_NODE, called)]);
+    let mut headers =
+        HeaderMap::from_iter([(UPGRADE, UPGRADE_PROTOCOL), (CALLED_NODE_HEADER, called)]);
     config.me.write(&mut headers)?;
-    config.listed.write_machine(&mut headers);
+    config.listed.write_machine_header(&mut headers);
     config.bearer.write(&mut headers);
-    duplicates.write_address(&mut headers);
+    duplicates.write_own_address_header(&mut headers);
     Ok(headers)
 }
 
@@ -140,20 +145,20 @@ pub(super) async fn query_identity(
     address: &Address,
     config: &LinksConfig,
 ) -> Result<Identity, DialError> {
-    let mut request = request(address, config)?;
+    let mut request = build_upgrade_request(address, config)?;
     *request.version_mut() = Version::HTTP_10;
-    call(node, address, config, |mut sender| async move {
+    connect_and_exchange(node, address, config, |mut sender| async move {
         let response = sender.send_request(request).await?;
         if !matches!(response.status(), StatusCode::OK | StatusCode::SWITCHING_PROTOCOLS) {
             return Err(error_from_response(response).await);
         }
-        identify(node, &response, config)
+        verify_responder_identity(node, &response, config)
     })
     .await
 }
 
 /// Connects to `node` at `address`, and runs `exchange` over the connection.
-async fn call<T, F: Future<Output = Result<T, DialError>>>(
+async fn connect_and_exchange<T, F: Future<Output = Result<T, DialError>>>(
     node: NodeId,
     address: &Address,
     config: &LinksConfig,
@@ -182,7 +187,7 @@ async fn connect(
     config: &LinksConfig,
 ) -> Result<Stream, DialError> {
     let dial = async || {
-        let stream = address::connect(resolved, config.connect_timeout).await?;
+        let stream = address::connect_to_first_reachable(resolved, config.connect_timeout).await?;
         stream.set_nodelay(true)?;
         enable_keepalive(&stream)?;
         Ok(stream)
@@ -197,22 +202,25 @@ async fn connect(
 }
 
 /// Builds the upgrade request for a link, with this node's identity and credential.
-fn request(address: &Address, config: &LinksConfig) -> Result<Request<Empty<Bytes>>, DialError> {
+fn build_upgrade_request(
+    address: &Address,
+    config: &LinksConfig,
+) -> Result<Request<Empty<Bytes>>, DialError> {
     let (address, path) = config.listed.locate(address);
     let mut request = Request::builder()
         .uri(path)
         .header(HOST, address.to_string())
         .header(CONNECTION, HeaderValue::from_static("upgrade"))
-        .header(UPGRADE, PROTOCOL)
+        .header(UPGRADE, UPGRADE_PROTOCOL)
         .body(Empty::new())?;
     config.me.write(request.headers_mut())?;
-    config.listed.write_machine(request.headers_mut());
+    config.listed.write_machine_header(request.headers_mut());
     config.bearer.write(request.headers_mut());
     Ok(request)
 }
 
 /// Reads the peer's identity from its response, and checks that the peer is `node` of this cluster.
-fn identify(
+fn verify_responder_identity(
     node: NodeId,
     response: &Response<Incoming>,
     config: &LinksConfig,
@@ -227,11 +235,12 @@ fn identify(
 /// Converts the peer's error response into an error, with the reason from its body if there is one.
 async fn error_from_response(response: Response<Incoming>) -> DialError {
     let status = response.status();
-    let text = collect(&mut response.into_body(), REFUSAL_BYTES_MAX).await.unwrap_or_default();
+    let text =
+        collect(&mut response.into_body(), ERROR_RESPONSE_BYTES_MAX).await.unwrap_or_default();
     let problem: serde_json::Value = serde_json::from_slice(&text).unwrap_or_default();
     let detail = problem.get("detail").and_then(serde_json::Value::as_str).unwrap_or_default();
     if let Some(is_real_node_running) =
-        problem.get(DUPLICATE_FIELD).and_then(serde_json::Value::as_bool)
+        problem.get(DUPLICATE_PROCESS_JSON_FIELD).and_then(serde_json::Value::as_bool)
     {
         return DialError::Duplicate { detail: detail.to_owned(), is_real_node_running };
     }

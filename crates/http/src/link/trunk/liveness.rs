@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::Checks;
 
 /// An end that has written nothing for this long sends an ALIVE record.
-const PERIOD: Duration = Duration::from_secs(2);
+const KEEP_ALIVE_PERIOD: Duration = Duration::from_secs(2);
 
 /// The trunk is closed after this many periods without incoming data. Periods are counted instead
 /// of time, so a pause of this process counts as only one period.
@@ -18,17 +18,17 @@ const SILENT_PERIODS_MAX: u32 = 5;
 /// Whether one end of a trunk has read and written anything in the current period.
 #[derive(Debug, Default)]
 pub(super) struct Liveness {
-    has_read: AtomicBool,
-    has_written: AtomicBool,
+    has_read_in_period: AtomicBool,
+    has_written_in_period: AtomicBool,
 }
 
 impl Liveness {
     pub(super) fn on_read(&self) {
-        self.has_read.store(true, Ordering::Relaxed);
+        self.has_read_in_period.store(true, Ordering::Relaxed);
     }
 
     pub(super) fn on_write(&self) {
-        self.has_written.store(true, Ordering::Relaxed);
+        self.has_written_in_period.store(true, Ordering::Relaxed);
     }
 
     /// Calls `send_alive` after each period without a write. Returns an error once the other end
@@ -39,12 +39,15 @@ impl Liveness {
         }
         let mut silent_periods = 0;
         while silent_periods < SILENT_PERIODS_MAX {
-            tokio::time::sleep(PERIOD).await;
-            if !self.has_written.swap(false, Ordering::Relaxed) {
+            tokio::time::sleep(KEEP_ALIVE_PERIOD).await;
+            if !self.has_written_in_period.swap(false, Ordering::Relaxed) {
                 send_alive();
             }
-            silent_periods =
-                if self.has_read.swap(false, Ordering::Relaxed) { 0 } else { silent_periods + 1 };
+            silent_periods = if self.has_read_in_period.swap(false, Ordering::Relaxed) {
+                0
+            } else {
+                silent_periods + 1
+            };
         }
         io::Error::new(io::ErrorKind::TimedOut, "the peer is silent")
     }

@@ -9,8 +9,8 @@
 //!  dialler                                                  listener
 //!     the upgrade of link 0, with `paxos-trunk`  ────────►
 //!     Open(link 1, its headers)                  ────────►  checks them as for an upgrade
-//!     ◄────────────────────────────────────  Opened, Later or Close
-//!     Frame, Begin, More, Repeat                 ────────►  passes each frame to its link
+//!     ◄────────────────────────────────────  Opened, NotStarted or Close
+//!     Frame, Begin, Piece, Repeat                ────────►  passes each frame to its link
 //!     ◄────────────────────────────────────  Credit, when a role has taken frames
 //! ```
 //!
@@ -37,24 +37,26 @@ use paxosd_core::types::locks::Mutex;
 
 pub(super) use self::checks::Checks;
 pub use self::checks::damaged_records;
-pub(super) use self::receiver::{ConnectionInfo, LinkReceiver, Listener, receive};
+pub(super) use self::receiver::{
+    ConnectionInfo, LinkReceiver, TrunkLinkAcceptor, spawn_trunk_receiver,
+};
 pub(super) use self::sender::{LinkSender, Status, Trunk};
 use crate::address::Address;
 
 /// The flow-control window of a link. The sender starts no further frame while this many bytes have
 /// been sent but not yet consumed by the receiving role.
-const WINDOW_BYTES: usize = 4 << 20;
+const LINK_WINDOW_BYTES: usize = 4 << 20;
 
 /// A partly received frame is considered stuck if none of its bytes has arrived for this long.
-const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(1);
+const STALLED_FRAME_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The shared state of all links to one address. The link that dials holds the lock, so that the
 /// other links wait for its trunk instead of each performing a handshake.
-type Route = Arc<tokio::sync::Mutex<RouteState>>;
+type SharedDialState = Arc<tokio::sync::Mutex<DialState>>;
 
 /// The result of the last dial of an address.
 #[derive(Debug, Default)]
-pub(super) struct RouteState {
+pub(super) struct DialState {
     pub(super) trunk: Weak<Trunk>,
     /// Whether an older release without trunks runs at the address, so that links need not wait for
     /// each other's dials.
@@ -63,16 +65,16 @@ pub(super) struct RouteState {
 
 /// For the long frame that a trunk is receiving, if any: when it began to arrive, and when its
 /// latest bytes arrived.
-type Progress = Mutex<Option<(Instant, Instant)>>;
+type LongFrameProgress = Mutex<Option<(Instant, Instant)>>;
 
 /// The registry of all trunks of a process, which its nodes share.
 #[derive(Debug)]
 pub struct Trunks {
-    routes: Mutex<BTreeMap<Address, Route>>,
+    dial_states: Mutex<BTreeMap<Address, SharedDialState>>,
     /// An entry for each node of this process, which is set once that node accepts links.
-    listeners: BTreeMap<NodeId, OnceLock<Weak<dyn Listener>>>,
+    link_acceptors: BTreeMap<NodeId, OnceLock<Weak<dyn TrunkLinkAcceptor>>>,
     /// The progress of the long frame on each inbound trunk.
-    arrivals: Mutex<Vec<Weak<Progress>>>,
+    inbound_frame_progress: Mutex<Vec<Weak<LongFrameProgress>>>,
 }
 
 impl Trunks {
@@ -80,32 +82,36 @@ impl Trunks {
     #[must_use]
     pub fn of(nodes: &BTreeSet<NodeId>) -> Self {
         let listeners = nodes.iter().map(|node| (*node, OnceLock::new())).collect();
-        Self { routes: Mutex::default(), listeners, arrivals: Mutex::default() }
+        Self {
+            dial_states: Mutex::default(),
+            link_acceptors: listeners,
+            inbound_frame_progress: Mutex::default(),
+        }
     }
 
     /// Returns for how long the oldest incomplete frame has been arriving, or `None` if no long
     /// frame is making progress.
     pub fn arriving_for(&self) -> Option<Duration> {
-        let arrivals = self.arrivals.lock();
+        let arrivals = self.inbound_frame_progress.lock();
         let frames = arrivals.iter().filter_map(|progress| *progress.upgrade()?.lock());
-        let progressing = frames.filter(|(_, last)| last.elapsed() < ARRIVAL_TIMEOUT);
+        let progressing = frames.filter(|(_, last)| last.elapsed() < STALLED_FRAME_TIMEOUT);
         progressing.map(|(began, _)| began.elapsed()).max()
     }
 
     /// Returns the shared state for `address`, and removes the entries that are no longer in use.
-    pub(super) fn route(&self, address: Address) -> Route {
-        let is_in_use = |route: &Route| {
+    pub(super) fn dial_state_for(&self, address: Address) -> SharedDialState {
+        let is_in_use = |route: &SharedDialState| {
             Arc::strong_count(route) > 1
                 || route.try_lock().is_ok_and(|state| state.trunk.strong_count() > 0)
         };
-        let mut routes = self.routes.lock();
+        let mut routes = self.dial_states.lock();
         routes.retain(|_, route| is_in_use(route));
         routes.entry(address).or_default().clone()
     }
 
     /// Registers `listener` to accept the links for `node` that open inside a trunk.
-    pub(super) fn listen(&self, node: NodeId, listener: Weak<dyn Listener>) {
-        if let Some(entry) = self.listeners.get(&node) {
+    pub(super) fn register_acceptor(&self, node: NodeId, listener: Weak<dyn TrunkLinkAcceptor>) {
+        if let Some(entry) = self.link_acceptors.get(&node) {
             entry.get_or_init(|| listener);
         }
     }

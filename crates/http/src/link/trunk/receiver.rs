@@ -16,34 +16,36 @@ use tokio::sync::Notify;
 use tracing::{debug, warn};
 
 use super::liveness::Liveness;
-use super::record::{Assembler, BODY_BYTES_MAX, Record, encode_u32, invalid_data_error, kind};
-use super::{Checks, Progress, Trunks, WINDOW_BYTES, window_cost};
+use super::record::{
+    FrameAssembler, RECORD_BODY_BYTES_MAX, Record, encode_u32, invalid_data_error, kind,
+};
+use super::{Checks, LINK_WINDOW_BYTES, LongFrameProgress, Trunks, window_cost};
 use crate::access::SeparatePort;
-use crate::link::{CALLED_NODE, CalledFrom, InboundConfig, parse_header};
+use crate::link::{CALLED_NODE_HEADER, CalledFrom, InboundConfig, parse_header};
 use crate::poll_on_wake::PollOnWake;
 use crate::stream::Stream;
 use crate::tls::Secured;
 
 /// The minimum free space in the buffer for a read. When there is less, four times this much is
 /// reserved.
-const READ_BYTES_MIN: usize = 16 << 10;
+const READ_BUFFER_FREE_BYTES_MIN: usize = 16 << 10;
 
 /// The size of a read between two pieces of a long frame. The read is small, so that most of the
 /// next piece can be read directly into the frame.
-const BETWEEN_PIECES_BYTES: usize = 4 << 10;
+const READ_BYTES_BETWEEN_PIECES: usize = 4 << 10;
 
 /// Once this many frames are queued for a link, further short frames are copied, so that they do
 /// not keep whole read buffers in memory.
 const UNCOPIED_FRAMES_MAX: usize = 16;
 
 /// The maximum number of links in one trunk: one for each pair of nodes.
-const LINKS_MAX: usize = 50 * 50;
+const LINKS_PER_TRUNK_MAX: usize = 50 * 50;
 
 /// A node that accepts links inside a trunk.
-pub(in crate::link) trait Listener: Send + Sync {
+pub(in crate::link) trait TrunkLinkAcceptor: Send + Sync {
     /// Checks the handshake `headers` of a new link, and starts reading its frames from
     /// `link_receiver`. Returns `false` if the link is refused.
-    fn join(
+    fn accept_link(
         self: Arc<Self>,
         headers: &HeaderMap,
         caller: &ConnectionInfo,
@@ -78,16 +80,16 @@ impl ConnectionInfo {
 /// The receiving end of one link in a trunk. Dropping it closes the link.
 pub(in crate::link) struct LinkReceiver {
     link: u32,
-    arrived: Arc<Mailbox<ReceivedFrames>>,
-    replies: Arc<Replies>,
+    received_frames: Arc<NotifyingMutex<ReceivedFrames>>,
+    replies: Arc<RecordsToDialler>,
     /// The flow-control credit, in bytes, for frames that were consumed but not yet reported to the
     /// sender.
-    taken: usize,
+    unreported_credit_bytes: usize,
 }
 
 /// A value behind a lock, with a notification for the one task that waits for changes.
 #[derive(Default)]
-struct Mailbox<T> {
+struct NotifyingMutex<T> {
     content: Mutex<T>,
     changed: Notify,
 }
@@ -95,9 +97,9 @@ struct Mailbox<T> {
 /// The outgoing direction of the listener's end: encoded records that wait to be sent to the
 /// dialler.
 #[derive(Default)]
-struct Replies {
+struct RecordsToDialler {
     checks: Checks,
-    records: Mailbox<BytesMut>,
+    records: NotifyingMutex<BytesMut>,
     liveness: Liveness,
 }
 
@@ -109,22 +111,22 @@ struct ReceivedFrames {
     has_ended: bool,
 }
 
-struct Receiver {
+struct TrunkReceiver {
     trunks: Arc<Trunks>,
     caller: ConnectionInfo,
-    assembler: Assembler,
-    links: BTreeMap<u32, Arc<Mailbox<ReceivedFrames>>>,
-    replies: Arc<Replies>,
-    progress: Arc<Progress>,
+    assembler: FrameAssembler,
+    links: BTreeMap<u32, Arc<NotifyingMutex<ReceivedFrames>>>,
+    replies: Arc<RecordsToDialler>,
+    long_frame_progress: Arc<LongFrameProgress>,
     /// The maximum total `window_cost`, in bytes, of the frames queued for a link. It allows for a
     /// full window, one frame of the maximum size, and a margin. A peer that exceeds this is
     /// violating flow control.
-    cost_max: usize,
+    queued_bytes_per_link_max: usize,
 }
 
 /// Spawns the task that reads an upgraded connection as a trunk, and returns the trunk's first
 /// link. `already_read` has the bytes that arrived together with the upgrade.
-pub(in crate::link) fn receive(
+pub(in crate::link) fn spawn_trunk_receiver(
     stream: Stream,
     already_read: Bytes,
     trunks: Arc<Trunks>,
@@ -135,16 +137,16 @@ pub(in crate::link) fn receive(
     let progress = Arc::default();
     let tls = config.tls.clone();
     let secured = caller.secured.clone();
-    trunks.arrivals.lock().retain(|progress| progress.strong_count() > 0);
-    trunks.arrivals.lock().push(Arc::downgrade(&progress));
-    let mut receiver = Receiver {
+    trunks.inbound_frame_progress.lock().retain(|progress| progress.strong_count() > 0);
+    trunks.inbound_frame_progress.lock().push(Arc::downgrade(&progress));
+    let mut receiver = TrunkReceiver {
         trunks,
         caller,
-        assembler: Assembler::new(config.frame_bytes_max),
+        assembler: FrameAssembler::new(config.frame_bytes_max),
         links: BTreeMap::new(),
-        replies: Arc::new(Replies { checks, ..Replies::default() }),
-        progress,
-        cost_max: 2 * WINDOW_BYTES + config.frame_bytes_max,
+        replies: Arc::new(RecordsToDialler { checks, ..RecordsToDialler::default() }),
+        long_frame_progress: progress,
+        queued_bytes_per_link_max: 2 * LINK_WINDOW_BYTES + config.frame_bytes_max,
     };
     let first = receiver.add_link(0);
     let replies = receiver.replies.clone();
@@ -171,14 +173,17 @@ pub(in crate::link) fn receive(
             }
             Ok(()) | Err(_) => debug!(?ended, "an inbound trunk has ended"),
         }
-        receiver.links.values().for_each(|link| link.change(|arrived| arrived.has_ended = true));
+        receiver
+            .links
+            .values()
+            .for_each(|link| link.modify_and_notify(|arrived| arrived.has_ended = true));
     });
     first
 }
 
-impl Replies {
+impl RecordsToDialler {
     fn send(&self, kind: u8, link: u32, body: &[u8]) {
-        self.records.change(|out| self.checks.put_record(out, kind, link, &[body]));
+        self.records.modify_and_notify(|out| self.checks.put_record(out, kind, link, &[body]));
     }
 
     async fn write(&self, mut stream: WriteHalf<Stream>) -> io::Result<()> {
@@ -192,7 +197,7 @@ impl Replies {
     }
 }
 
-impl Receiver {
+impl TrunkReceiver {
     async fn read(&mut self, mut stream: ReadHalf<Stream>, mut buffer: BytesMut) -> io::Result<()> {
         // When the current long frame began to arrive, if there is one.
         let mut began = None;
@@ -202,13 +207,13 @@ impl Receiver {
             while let Some(Record { kind, link, body }) = checks.take_record(&mut buffer)? {
                 match kind {
                     kind::ALIVE => {}
-                    kind::OPEN => self.open(link, &body)?,
-                    kind::CLOSE => self.close(link),
+                    kind::OPEN => self.on_open_record(link, &body)?,
+                    kind::CLOSE => self.on_close_record(link),
                     _ => match self.assembler.add(kind, body)? {
                         Some(frame) => {
-                            if kind == kind::MORE {
+                            if kind == kind::PIECE {
                                 began = None;
-                                *self.progress.lock() = None;
+                                *self.long_frame_progress.lock() = None;
                             }
                             self.enqueue_frame(link, frame)?;
                         }
@@ -217,24 +222,25 @@ impl Receiver {
                 }
             }
             if let Some(began) = began {
-                *self.progress.lock() = Some((began, Instant::now()));
+                *self.long_frame_progress.lock() = Some((began, Instant::now()));
                 // Read the rest of an incomplete piece directly into its frame, to save a copy.
-                if let Some(mut rest) = self.assembler.rest_of_piece(checks, &mut buffer) {
+                if let Some(mut rest) = self.assembler.space_for_rest_of_piece(checks, &mut buffer)
+                {
                     while rest.has_remaining_mut() {
                         if stream.read_buf(&mut rest).await? == 0 {
                             return Ok(());
                         }
                         self.replies.liveness.on_read();
-                        *self.progress.lock() = Some((began, Instant::now()));
+                        *self.long_frame_progress.lock() = Some((began, Instant::now()));
                     }
                     continue;
                 }
             }
-            if buffer.capacity() - buffer.len() < READ_BYTES_MIN {
-                buffer.reserve(4 * READ_BYTES_MIN);
+            if buffer.capacity() - buffer.len() < READ_BUFFER_FREE_BYTES_MIN {
+                buffer.reserve(4 * READ_BUFFER_FREE_BYTES_MIN);
             }
             let may_be_piece = began.is_some() && buffer.is_empty();
-            let read_limit = if may_be_piece { BETWEEN_PIECES_BYTES } else { usize::MAX };
+            let read_limit = if may_be_piece { READ_BYTES_BETWEEN_PIECES } else { usize::MAX };
             if stream.read_buf(&mut (&mut buffer).limit(read_limit)).await? == 0 {
                 return Ok(());
             }
@@ -242,25 +248,26 @@ impl Receiver {
     }
 
     /// Handles an OPEN record: offers the new link to the called node, and replies with OPENED,
-    /// LATER or CLOSE.
-    fn open(&mut self, link: u32, json: &[u8]) -> io::Result<()> {
+    /// `NOT_STARTED` or CLOSE.
+    fn on_open_record(&mut self, link: u32, json: &[u8]) -> io::Result<()> {
         let texts: HashMap<String, String> = serde_json::from_slice(json)?;
         let headers = HeaderMap::try_from(&texts).map_err(io::Error::other)?;
         // Replies pile up if the peer keeps opening links without reading.
-        let is_flooding = self.replies.records.content.lock().len() > WINDOW_BYTES;
-        if is_flooding || self.links.len() >= LINKS_MAX || self.links.contains_key(&link) {
+        let is_flooding = self.replies.records.content.lock().len() > LINK_WINDOW_BYTES;
+        if is_flooding || self.links.len() >= LINKS_PER_TRUNK_MAX || self.links.contains_key(&link)
+        {
             return Err(invalid_data_error("the peer opens too many links"));
         }
-        let called = parse_header(&headers, CALLED_NODE, str::parse)
+        let called = parse_header(&headers, CALLED_NODE_HEADER, str::parse)
             .ok()
             .and_then(|id| NodeId::new(id).ok());
-        let entry = called.and_then(|node| self.trunks.listeners.get(&node));
+        let entry = called.and_then(|node| self.trunks.link_acceptors.get(&node));
         let reply = match entry.map(|entry| entry.get()?.upgrade()) {
             None => kind::CLOSE,
-            Some(None) => kind::LATER,
+            Some(None) => kind::NOT_STARTED,
             Some(Some(listener)) => {
                 let link_receiver = self.add_link(link);
-                if listener.join(&headers, &self.caller, link_receiver) {
+                if listener.accept_link(&headers, &self.caller, link_receiver) {
                     kind::OPENED
                 } else {
                     kind::CLOSE
@@ -271,30 +278,35 @@ impl Receiver {
         Ok(())
     }
 
-    fn close(&mut self, link: u32) {
+    fn on_close_record(&mut self, link: u32) {
         if let Some(link) = self.links.remove(&link) {
-            link.change(|arrived| arrived.has_ended = true);
+            link.modify_and_notify(|arrived| arrived.has_ended = true);
         }
     }
 
     fn add_link(&mut self, link: u32) -> LinkReceiver {
         let arrived = self.links.entry(link).or_default().clone();
-        LinkReceiver { link, arrived, replies: self.replies.clone(), taken: 0 }
+        LinkReceiver {
+            link,
+            received_frames: arrived,
+            replies: self.replies.clone(),
+            unreported_credit_bytes: 0,
+        }
     }
 
     /// Queues a complete frame for `link`. The frame is dropped if the link has been closed.
     fn enqueue_frame(&self, link: u32, frame: Parts) -> io::Result<()> {
         let Some(link) = self.links.get(&link) else { return Ok(()) };
-        link.change(|arrived| {
+        link.modify_and_notify(|arrived| {
             if arrived.has_ended {
                 return Ok(());
             }
             arrived.window_cost += window_cost(&frame);
-            if arrived.window_cost > self.cost_max {
+            if arrived.window_cost > self.queued_bytes_per_link_max {
                 return Err(invalid_data_error("the peer exceeds the window of a link"));
             }
             let may_share_buffer =
-                arrived.frames.len() < UNCOPIED_FRAMES_MAX || frame.bytes() > BODY_BYTES_MAX;
+                arrived.frames.len() < UNCOPIED_FRAMES_MAX || frame.bytes() > RECORD_BODY_BYTES_MAX;
             arrived.frames.push(if may_share_buffer { frame } else { frame.copied().into() });
             Ok(())
         })
@@ -306,21 +318,21 @@ impl LinkReceiver {
     /// this only after the role has taken the previous frames, because the call returns their
     /// credit to the sender.
     pub(in crate::link) async fn next(&mut self) -> Option<Vec<Parts>> {
-        if self.taken >= WINDOW_BYTES / 4 {
-            let credit = encode_u32(std::mem::take(&mut self.taken));
+        if self.unreported_credit_bytes >= LINK_WINDOW_BYTES / 4 {
+            let credit = encode_u32(std::mem::take(&mut self.unreported_credit_bytes));
             self.replies.send(kind::CREDIT, self.link, &credit);
         }
         loop {
             {
-                let mut arrived = self.arrived.content.lock();
+                let mut arrived = self.received_frames.content.lock();
                 if !arrived.frames.is_empty() {
-                    self.taken += std::mem::take(&mut arrived.window_cost);
+                    self.unreported_credit_bytes += std::mem::take(&mut arrived.window_cost);
                     return Some(std::mem::take(&mut arrived.frames));
                 } else if arrived.has_ended {
                     return None;
                 }
             }
-            self.arrived.changed.notified().await;
+            self.received_frames.changed.notified().await;
         }
     }
 }
@@ -330,14 +342,14 @@ impl Drop for LinkReceiver {
         let ended = ReceivedFrames { has_ended: true, ..ReceivedFrames::default() };
         // Send CLOSE only if the dialler has not closed the link itself. A dialler that has exited
         // would respond with a TCP reset, which discards its last frames.
-        if !std::mem::replace(&mut *self.arrived.content.lock(), ended).has_ended {
+        if !std::mem::replace(&mut *self.received_frames.content.lock(), ended).has_ended {
             self.replies.send(kind::CLOSE, self.link, &[]);
         }
     }
 }
 
-impl<T> Mailbox<T> {
-    fn change<R>(&self, change: impl FnOnce(&mut T) -> R) -> R {
+impl<T> NotifyingMutex<T> {
+    fn modify_and_notify<R>(&self, change: impl FnOnce(&mut T) -> R) -> R {
         let result = change(&mut self.content.lock());
         self.changed.notify_one();
         result

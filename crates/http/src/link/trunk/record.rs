@@ -15,9 +15,9 @@ use paxosd_core::paxos::codec::frame::Parts;
 
 use super::checks::{Checks, count_damaged_record};
 
-const HEAD_BYTES: usize = 9;
+const RECORD_HEAD_BYTES: usize = 9;
 const CHECKSUM_BYTES: usize = 5;
-pub(super) const BODY_BYTES_MAX: usize = 128 << 10;
+pub(super) const RECORD_BODY_BYTES_MAX: usize = 128 << 10;
 
 /// The shortest payload that both ends cache for REPEAT records.
 const CACHED_PAYLOAD_BYTES_MIN: usize = 1 << 10;
@@ -34,7 +34,7 @@ pub(super) mod kind {
     /// The listener has accepted the link.
     pub(crate) const OPENED: u8 = 2;
     /// The listener refuses the link for now, because the called node has not started yet.
-    pub(crate) const LATER: u8 = 3;
+    pub(crate) const NOT_STARTED: u8 = 3;
     /// Either end refuses or closes the link.
     pub(crate) const CLOSE: u8 = 4;
     /// Returns flow-control credit. The body is the number of bytes that the receiver has consumed.
@@ -42,9 +42,9 @@ pub(super) mod kind {
     /// The body is a complete frame.
     pub(crate) const FRAME: u8 = 6;
     /// Begins a long frame. The body is the frame's length. A trunk has one long frame at a time.
-    pub(crate) const BEGIN: u8 = 7;
+    pub(crate) const BEGIN_LONG_FRAME: u8 = 7;
     /// The body is the next piece of the long frame.
-    pub(crate) const MORE: u8 = 8;
+    pub(crate) const PIECE: u8 = 8;
     /// A frame whose payload was sent recently. The body is the payload's position in the cache,
     /// followed by the frame's bytes before that payload.
     pub(crate) const REPEAT: u8 = 9;
@@ -61,15 +61,15 @@ pub(super) struct Record {
 
 /// The fields of a record that precede its body.
 #[derive(Debug, Clone, Copy)]
-struct Head {
+struct RecordHead {
     kind: u8,
     link: u32,
     length: usize,
     checksum: Option<u32>,
 }
 
-impl Head {
-    fn verify(self, body: &[u8]) -> io::Result<()> {
+impl RecordHead {
+    fn verify_checksum(self, body: &[u8]) -> io::Result<()> {
         let is_intact = |expected| expected == checksum(self.kind, self.link, &[body]);
         if self.checksum.is_none_or(is_intact) { Ok(()) } else { Err(count_damaged_record()) }
     }
@@ -79,11 +79,11 @@ impl Checks {
     /// Removes the first record from `buffer` and verifies it. Returns `None` if the record is not
     /// complete yet.
     pub(super) fn take_record(self, buffer: &mut BytesMut) -> io::Result<Option<Record>> {
-        let is_complete = |head: &Head| buffer.len() >= self.head_bytes() + head.length;
-        let Some(head) = self.head(buffer)?.filter(is_complete) else { return Ok(None) };
+        let is_complete = |head: &RecordHead| buffer.len() >= self.head_bytes() + head.length;
+        let Some(head) = self.peek_head(buffer)?.filter(is_complete) else { return Ok(None) };
         buffer.advance(self.head_bytes());
         let body = buffer.split_to(head.length).freeze();
-        head.verify(&body)?;
+        head.verify_checksum(&body)?;
         Ok(Some(Record { kind: head.kind, link: head.link, body }))
     }
 
@@ -103,33 +103,33 @@ impl Checks {
         out.put_u32_le(link);
         out.put_slice(&encode_u32(length));
         if self == Self::All {
-            out.put_u8(parity(length));
+            out.put_u8(length_parity_byte(length));
             out.put_u32_le(checksum(kind, link, parts));
         }
     }
 
     /// Parses the head at the start of `buffer` without consuming it. Returns `None` if the head is
     /// not complete yet.
-    fn head(self, buffer: &[u8]) -> io::Result<Option<Head>> {
+    fn peek_head(self, buffer: &[u8]) -> io::Result<Option<RecordHead>> {
         let Some(mut head) = buffer.get(..self.head_bytes()) else { return Ok(None) };
         let kind = head.get_u8();
         let link = head.get_u32_le();
         let length = take_u32(&mut head)?;
-        if head.try_get_u8().is_ok_and(|received| received != parity(length)) {
+        if head.try_get_u8().is_ok_and(|received| received != length_parity_byte(length)) {
             return Err(count_damaged_record());
         }
-        if length > BODY_BYTES_MAX {
+        if length > RECORD_BODY_BYTES_MAX {
             return Err(invalid_data_error("a record is too long"));
         }
-        Ok(Some(Head { kind, link, length, checksum: head.try_get_u32_le().ok() }))
+        Ok(Some(RecordHead { kind, link, length, checksum: head.try_get_u32_le().ok() }))
     }
 
     fn head_bytes(self) -> usize {
-        HEAD_BYTES + if self == Self::All { CHECKSUM_BYTES } else { 0 }
+        RECORD_HEAD_BYTES + if self == Self::All { CHECKSUM_BYTES } else { 0 }
     }
 }
 
-fn parity(length: usize) -> u8 {
+fn length_parity_byte(length: usize) -> u8 {
     encode_u32(length).into_iter().fold(u8::MAX, |sum, byte| sum ^ byte)
 }
 
@@ -179,7 +179,7 @@ impl PayloadCache {
     /// payload.
     pub(super) fn find<'f>(&self, frame: &'f Parts) -> Option<(usize, &'f [u8])> {
         let (head, payload) = frame.split();
-        if payload.len() < CACHED_PAYLOAD_BYTES_MIN || head.len() > BODY_BYTES_MAX / 2 {
+        if payload.len() < CACHED_PAYLOAD_BYTES_MIN || head.len() > RECORD_BODY_BYTES_MAX / 2 {
             return None;
         }
         let is_same = |cached: &Bytes| std::ptr::eq(cached.as_ref(), payload) || cached == payload;
@@ -190,41 +190,43 @@ impl PayloadCache {
 /// Reassembles frames from records. It must see all data records, even those of closed links, so
 /// that its payload cache stays equal to the sender's.
 #[derive(Debug)]
-pub(super) struct Assembler {
+pub(super) struct FrameAssembler {
     frame_bytes_max: usize,
     payload_cache: PayloadCache,
     /// The bytes of the current long frame so far, and the frame's total length.
-    long: Option<(Vec<u8>, usize)>,
+    long_frame: Option<(Vec<u8>, usize)>,
     /// The head of the piece that is being read directly into the long frame. The next call of
     /// `add` verifies its checksum.
-    unverified: Option<Head>,
+    unverified_piece_head: Option<RecordHead>,
 }
 
-impl Assembler {
+impl FrameAssembler {
     pub(super) fn new(frame_bytes_max: usize) -> Self {
         Self {
             frame_bytes_max,
             payload_cache: PayloadCache::default(),
-            long: None,
-            unverified: None,
+            long_frame: None,
+            unverified_piece_head: None,
         }
     }
 
     /// Processes a data record, and returns the frame that it completes, if any.
     pub(super) fn add(&mut self, kind: u8, mut body: Bytes) -> io::Result<Option<Parts>> {
-        if let Some((piece, (frame, _))) = self.unverified.take().zip(self.long.as_ref()) {
-            piece.verify(frame.split_at(frame.len() - piece.length).1)?;
+        if let Some((piece, (frame, _))) =
+            self.unverified_piece_head.take().zip(self.long_frame.as_ref())
+        {
+            piece.verify_checksum(frame.split_at(frame.len() - piece.length).1)?;
         }
-        let frame = match (kind, &mut self.long) {
+        let frame = match (kind, &mut self.long_frame) {
             (kind::FRAME, _) => body,
-            (kind::BEGIN, None) => {
-                let length = self.check_length(take_u32(&mut body)?)?;
-                self.long = Some((Vec::with_capacity(length), length));
+            (kind::BEGIN_LONG_FRAME, None) => {
+                let length = self.check_frame_length(take_u32(&mut body)?)?;
+                self.long_frame = Some((Vec::with_capacity(length), length));
                 return Ok(None);
             }
-            (kind::MORE, Some((frame, length))) if frame.len() + body.len() <= *length => {
+            (kind::PIECE, Some((frame, length))) if frame.len() + body.len() <= *length => {
                 frame.extend_from_slice(&body);
-                let whole = self.long.take_if(|(frame, length)| frame.len() == *length);
+                let whole = self.long_frame.take_if(|(frame, length)| frame.len() == *length);
                 let Some((frame, _)) = whole else { return Ok(None) };
                 frame.into()
             }
@@ -232,12 +234,12 @@ impl Assembler {
                 let payload = self.payload_cache.payloads.get(take_u32(&mut body)?);
                 let payload =
                     payload.ok_or_else(|| invalid_data_error("a repeated payload is unknown"))?;
-                self.check_length(body.len() + payload.len())?;
+                self.check_frame_length(body.len() + payload.len())?;
                 return Ok(Some(Parts { head: body, shared: payload.clone() }));
             }
             _ => return Err(invalid_data_error("a record is unknown, or out of place")),
         };
-        self.check_length(frame.len())?;
+        self.check_frame_length(frame.len())?;
         let frame = frame.into();
         self.payload_cache.add(&frame);
         Ok(Some(frame))
@@ -245,28 +247,28 @@ impl Assembler {
 
     /// Lets the caller read the rest of a piece directly into the long frame, to save a copy.
     ///
-    /// If `buffer` holds only the beginning of a MORE record, moves those bytes into the frame, and
-    /// returns the space for the missing bytes, which the caller must fill completely. An empty
-    /// MORE record replaces the original in `buffer`, so that the next `add` verifies the piece.
-    pub(super) fn rest_of_piece(
+    /// If `buffer` holds only the beginning of a PIECE record, moves those bytes into the frame,
+    /// and returns the space for the missing bytes, which the caller must fill completely. An empty
+    /// PIECE record replaces the original in `buffer`, so that the next `add` verifies the piece.
+    pub(super) fn space_for_rest_of_piece(
         &mut self,
         checks: Checks,
         buffer: &mut BytesMut,
     ) -> Option<Limit<&mut Vec<u8>>> {
-        let (frame, frame_bytes) = self.long.as_mut()?;
-        let head @ Head { link, length, .. } =
-            checks.head(buffer).ok()?.filter(|head| head.kind == kind::MORE)?;
+        let (frame, frame_bytes) = self.long_frame.as_mut()?;
+        let head @ RecordHead { link, length, .. } =
+            checks.peek_head(buffer).ok()?.filter(|head| head.kind == kind::PIECE)?;
         let (_, arrived) = buffer.split_at(checks.head_bytes());
         let fits = frame.len() + length <= *frame_bytes;
         let missing = length.checked_sub(arrived.len()).filter(|_| fits)?;
         frame.extend_from_slice(arrived);
         buffer.clear();
-        checks.put_record(buffer, kind::MORE, link, &[]);
-        self.unverified = Some(head);
+        checks.put_record(buffer, kind::PIECE, link, &[]);
+        self.unverified_piece_head = Some(head);
         Some(frame.limit(missing))
     }
 
-    fn check_length(&self, length: usize) -> io::Result<usize> {
+    fn check_frame_length(&self, length: usize) -> io::Result<usize> {
         if length <= self.frame_bytes_max {
             Ok(length)
         } else {

@@ -20,7 +20,7 @@ use tokio::sync::{Notify, watch};
 use super::Checks;
 use super::liveness::Liveness;
 use super::outbox::Outbox;
-use super::record::{BODY_BYTES_MAX, Record, invalid_data_error, kind, take_u32};
+use super::record::{RECORD_BODY_BYTES_MAX, Record, invalid_data_error, kind, take_u32};
 use crate::budget::MemoryBudget;
 use crate::link::socket::LinkSocket;
 use crate::link::{Identity, SendError, UNRESPONSIVE_TIMEOUT};
@@ -29,20 +29,20 @@ use crate::stream::Stream;
 use crate::tls::Secured;
 
 /// After this many writes in a row, a thread leaves the rest to the trunk's task.
-const WRITES_MAX: usize = 8;
+const CONSECUTIVE_WRITES_MAX: usize = 8;
 
 /// How often a stopping node checks whether its frames have been written.
-const DRAIN_POLL: Duration = Duration::from_millis(5);
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-const CLOSED: &str = "the peer closed it";
+const CLOSED_BY_PEER_REASON: &str = "the peer closed it";
 
 /// The dialler's end of a shared connection, with its links. The connection closes with its last
 /// link.
 pub(in crate::link) struct Trunk {
     socket: LinkSocket,
-    state: Mutex<State>,
+    state: Mutex<TrunkState>,
     /// Wakes the trunk's task when there is something to write.
-    wake: Notify,
+    wake_writer_task: Notify,
     liveness: Liveness,
     /// The node that responded to the upgrade. The other nodes of its process have the same
     /// incarnation and format version.
@@ -50,19 +50,19 @@ pub(in crate::link) struct Trunk {
     pub(in crate::link) secured: Option<Secured>,
 }
 
-struct State {
+struct TrunkState {
     outbox: Outbox,
     /// Encoded records that the socket has not taken yet. `None` while a thread is writing them,
     /// which keeps other threads from writing.
-    unwritten: Option<Chain<BytesMut, Bytes>>,
-    links: BTreeMap<u32, Link>,
-    next_link: u32,
+    unwritten_records: Option<Chain<BytesMut, Bytes>>,
+    links: BTreeMap<u32, LinkState>,
+    next_link_id: u32,
 }
 
-struct Link {
+struct LinkState {
     status: watch::Sender<Status>,
     /// When a sender first found the link's window full, since the last credit.
-    stalled_since: Option<Instant>,
+    window_full_since: Option<Instant>,
 }
 
 /// The state of one link in a trunk.
@@ -92,16 +92,22 @@ impl Trunk {
         checks: Checks,
         budget: &Arc<MemoryBudget>,
     ) -> io::Result<LinkSender> {
-        limit_unsent(stream.tcp(), BODY_BYTES_MAX)?;
+        limit_kernel_unsent_bytes(stream.tcp(), RECORD_BODY_BYTES_MAX)?;
         let outbox = Outbox::new(checks);
         let unwritten = Some(BytesMut::new().chain(Bytes::new()));
-        let state = Mutex::new(State { outbox, unwritten, links: BTreeMap::new(), next_link: 0 });
+        let state = Mutex::new(TrunkState {
+            outbox,
+            unwritten_records: unwritten,
+            links: BTreeMap::new(),
+            next_link_id: 0,
+        });
         let secured = stream.secured();
         let socket = LinkSocket::new(stream)?;
         let wake = Notify::new();
         let liveness = Liveness::default();
-        let trunk = Arc::new(Self { socket, state, wake, liveness, peer, secured });
-        let link_sender = trunk.add(&mut trunk.state.lock(), None, budget);
+        let trunk =
+            Arc::new(Self { socket, state, wake_writer_task: wake, liveness, peer, secured });
+        let link_sender = trunk.add_link(&mut trunk.state.lock(), None, budget);
         // The task is not tracked by any node, because the trunk serves all of them. It exits when
         // the last link is dropped.
         tokio::spawn(trunk.run(checks));
@@ -110,7 +116,7 @@ impl Trunk {
 
     /// Requests another link in this trunk, with these handshake `headers`. Returns `None` if the
     /// trunk has closed.
-    pub(in crate::link) fn join(
+    pub(in crate::link) fn request_link(
         self: &Arc<Self>,
         headers: &HeaderMap,
         budget: &Arc<MemoryBudget>,
@@ -119,8 +125,8 @@ impl Trunk {
             headers.iter().filter_map(|(name, value)| Some((name.as_str(), value.to_str().ok()?)));
         let json = serde_json::to_vec(&texts.collect::<BTreeMap<_, _>>()).ok()?;
         let mut state = self.state.lock();
-        self.wake.notify_one();
-        (!state.links.is_empty()).then(|| self.add(&mut state, Some(&json), budget))
+        self.wake_writer_task.notify_one();
+        (!state.links.is_empty()).then(|| self.add_link(&mut state, Some(&json), budget))
     }
 
     pub(in crate::link) fn is_open(&self) -> bool {
@@ -131,16 +137,16 @@ impl Trunk {
     pub(in crate::link) fn close_all(&self, why: &str) {
         let mut state = self.state.lock();
         while let Some(&link) = state.links.keys().next() {
-            state.end(link, Status::Ended(why.to_owned()));
+            state.end_link(link, Status::Ended(why.to_owned()));
         }
         drop(SockRef::from(self.socket.tcp()).shutdown(Shutdown::Both));
-        self.wake.notify_one();
+        self.wake_writer_task.notify_one();
     }
 
     /// Wakes the trunk's task to write the queued frames, together with any that are queued before
     /// it runs.
     pub(in crate::link) fn write_soon(&self) {
-        self.wake.notify_one();
+        self.wake_writer_task.notify_one();
     }
 
     /// Writes the queued frames on the calling thread, as far as possible without blocking. The
@@ -148,27 +154,27 @@ impl Trunk {
     pub(in crate::link) fn write_now(&self) {
         // On an error, wake the task too. It will get the same error and handle it.
         if self.try_write().unwrap_or(true) {
-            self.wake.notify_one();
+            self.wake_writer_task.notify_one();
         }
     }
 
-    fn add(
+    fn add_link(
         self: &Arc<Self>,
-        state: &mut State,
+        state: &mut TrunkState,
         headers: Option<&[u8]>,
         budget: &Arc<MemoryBudget>,
     ) -> LinkSender {
-        let link = state.next_link;
-        state.next_link += 1;
+        let link = state.next_link_id;
+        state.next_link_id += 1;
         let (sender, status) = watch::channel(headers.map_or(Status::Open, |_| Status::Requested));
-        state.links.insert(link, Link { status: sender, stalled_since: None });
+        state.links.insert(link, LinkState { status: sender, window_full_since: None });
         state.outbox.open(link, headers, budget);
         LinkSender { trunk: self.clone(), link, status }
     }
 
     async fn run(self: Arc<Self>, checks: Checks) {
         let silence = self.liveness.until_silent(checks, || {
-            self.state.lock().outbox.send_alive();
+            self.state.lock().outbox.queue_keep_alive();
             self.write_now();
         });
         let read_and_monitor = PollOnWake::new(async {
@@ -183,21 +189,23 @@ impl Trunk {
             ended = self.write() => ended,
             ended = read_and_monitor => ended,
         };
-        self.close_all(&ended.map_or_else(|error| error.to_string(), |()| CLOSED.to_owned()));
+        self.close_all(
+            &ended.map_or_else(|error| error.to_string(), |()| CLOSED_BY_PEER_REASON.to_owned()),
+        );
     }
 
     async fn write(&self) -> io::Result<()> {
         while self.is_open() {
             match self.try_write() {
                 Ok(true) => {
-                    self.on_wait(Duration::ZERO)?;
+                    self.adapt_piece_size_to_wait(Duration::ZERO)?;
                     tokio::task::yield_now().await;
                 }
-                Ok(false) => self.wake.notified().await,
+                Ok(false) => self.wake_writer_task.notified().await,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     let began = Instant::now();
                     self.socket.tcp().writable().await?;
-                    self.on_wait(began.elapsed())?;
+                    self.adapt_piece_size_to_wait(began.elapsed())?;
                 }
                 Err(error) => return Err(error),
             }
@@ -208,31 +216,31 @@ impl Trunk {
 
     /// Adapts the piece size, and the kernel's limit on unsent bytes, to how long the socket was
     /// blocked.
-    fn on_wait(&self, wait: Duration) -> io::Result<()> {
-        let piece_bytes = self.state.lock().outbox.on_wait(wait);
-        piece_bytes.map_or(Ok(()), |bytes| limit_unsent(self.socket.tcp(), bytes))
+    fn adapt_piece_size_to_wait(&self, wait: Duration) -> io::Result<()> {
+        let piece_bytes = self.state.lock().outbox.adapt_piece_size_to_wait(wait);
+        piece_bytes.map_or(Ok(()), |bytes| limit_kernel_unsent_bytes(self.socket.tcp(), bytes))
     }
 
-    /// Writes queued records without blocking. Returns `true` if it stopped at [`WRITES_MAX`], so
-    /// that more may be queued. If another thread is writing, returns `false` at once, because that
-    /// thread also writes the new records.
+    /// Writes queued records without blocking. Returns `true` if it stopped at
+    /// [`CONSECUTIVE_WRITES_MAX`], so that more may be queued. If another thread is writing,
+    /// returns `false` at once, because that thread also writes the new records.
     fn try_write(&self) -> io::Result<bool> {
         let mut state = self.state.lock();
-        for _ in 0..WRITES_MAX {
-            let Some(mut bytes) = state.unwritten.take() else { return Ok(false) };
+        for _ in 0..CONSECUTIVE_WRITES_MAX {
+            let Some(mut bytes) = state.unwritten_records.take() else { return Ok(false) };
             if !bytes.has_remaining() {
-                *bytes.last_mut() = state.outbox.fill(bytes.first_mut());
+                *bytes.last_mut() = state.outbox.encode_next_write(bytes.first_mut());
             }
             if !bytes.has_remaining() {
-                state.unwritten = Some(bytes);
+                state.unwritten_records = Some(bytes);
                 return self.socket.try_flush().map(|()| false);
             }
             drop(state);
             self.liveness.on_write();
-            let written = self.socket.try_write_both(bytes.first_ref(), bytes.last_ref());
+            let written = self.socket.try_write_two_buffers(bytes.first_ref(), bytes.last_ref());
             let written = written.map(|count| bytes.advance(count));
             state = self.state.lock();
-            state.unwritten = Some(bytes);
+            state.unwritten_records = Some(bytes);
             written?;
         }
         Ok(true)
@@ -254,7 +262,7 @@ impl Trunk {
             while let Some(record) = checks.take_record(&mut buffer)? {
                 self.liveness.on_read();
                 self.state.lock().on_record(record)?;
-                self.wake.notify_one();
+                self.wake_writer_task.notify_one();
             }
         }
     }
@@ -262,28 +270,28 @@ impl Trunk {
 
 /// Limits the unsent bytes in the kernel's send buffer, because a heartbeat cannot overtake data
 /// that the kernel has already taken.
-fn limit_unsent(socket: &TcpStream, bytes: usize) -> io::Result<()> {
+fn limit_kernel_unsent_bytes(socket: &TcpStream, bytes: usize) -> io::Result<()> {
     SockRef::from(socket).set_tcp_notsent_lowat(u32::try_from(bytes).unwrap_or(u32::MAX))
 }
 
-impl State {
+impl TrunkState {
     fn on_record(&mut self, Record { kind, link, mut body }: Record) -> io::Result<()> {
         let Some(link_state) = self.links.get_mut(&link) else { return Ok(()) };
         match kind {
             kind::OPENED => drop(link_state.status.send_replace(Status::Open)),
             kind::ALIVE => {}
-            kind::LATER => self.end(link, Status::NotStarted),
-            kind::CLOSE => self.end(link, Status::Ended(CLOSED.to_owned())),
+            kind::NOT_STARTED => self.end_link(link, Status::NotStarted),
+            kind::CLOSE => self.end_link(link, Status::Ended(CLOSED_BY_PEER_REASON.to_owned())),
             kind::CREDIT => {
-                link_state.stalled_since = None;
-                self.outbox.credit(link, take_u32(&mut body)?);
+                link_state.window_full_since = None;
+                self.outbox.add_window_credit(link, take_u32(&mut body)?);
             }
             _ => return Err(invalid_data_error("the peer sent an unknown record")),
         }
         Ok(())
     }
 
-    fn end(&mut self, link: u32, status: Status) {
+    fn end_link(&mut self, link: u32, status: Status) {
         self.outbox.close(link);
         if let Some(link) = self.links.remove(&link) {
             link.status.send_replace(status);
@@ -304,10 +312,11 @@ impl LinkSender {
     ) -> Result<(), SendError> {
         let state = &mut *self.trunk.state.lock();
         let link = state.links.get_mut(&self.link).ok_or(SendError::Down(to))?;
-        if state.outbox.is_stalled(self.link)
-            && link.stalled_since.get_or_insert_with(Instant::now).elapsed() > UNRESPONSIVE_TIMEOUT
+        if state.outbox.is_window_full(self.link)
+            && link.window_full_since.get_or_insert_with(Instant::now).elapsed()
+                > UNRESPONSIVE_TIMEOUT
         {
-            state.end(self.link, Status::Ended("the peer takes no frames".to_owned()));
+            state.end_link(self.link, Status::Ended("the peer takes no frames".to_owned()));
             return Err(SendError::Down(to));
         }
         state.outbox.push(self.link, frame, frames_max).then_some(()).ok_or(SendError::Full(to))
@@ -325,21 +334,24 @@ impl LinkSender {
     }
 
     /// Waits until all frames of this link have been handed to the kernel, or the link is closed.
-    pub(in crate::link) async fn drained(&self) {
-        let is_drained = |state: &State| {
+    pub(in crate::link) async fn until_drained(&self) {
+        let is_drained = |state: &TrunkState| {
             state.outbox.is_drained(self.link)
-                && state.unwritten.as_ref().is_some_and(|unwritten| !unwritten.has_remaining())
-                && !self.trunk.socket.has_unsent()
+                && state
+                    .unwritten_records
+                    .as_ref()
+                    .is_some_and(|unwritten| !unwritten.has_remaining())
+                && !self.trunk.socket.has_unsent_tls_data()
         };
         while !self.is_closed() && !is_drained(&self.trunk.state.lock()) {
-            tokio::time::sleep(DRAIN_POLL).await;
+            tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
         }
     }
 }
 
 impl Drop for LinkSender {
     fn drop(&mut self) {
-        self.trunk.state.lock().end(self.link, Status::Ended(String::new()));
+        self.trunk.state.lock().end_link(self.link, Status::Ended(String::new()));
         self.trunk.write_soon();
     }
 }

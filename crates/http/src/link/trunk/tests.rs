@@ -9,8 +9,8 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::outbox::Outbox;
-use super::record::{Assembler, Record, encode_u32, kind};
-use super::{Checks, WINDOW_BYTES, window_cost};
+use super::record::{FrameAssembler, Record, encode_u32, kind};
+use super::{Checks, LINK_WINDOW_BYTES, window_cost};
 use crate::budget::Budgets;
 
 const ACCEPT: u8 = 0x14;
@@ -53,7 +53,7 @@ fn pieces_shrink_on_a_slow_link_and_grow_again() {
     let mut trunk = TestTrunk::new();
     trunk.push(0, frame(ACCEPT, 1, MIB));
     for (wait_ms, kib) in [(100, 4), (0, 128)] {
-        while trunk.outbox.on_wait(Duration::from_millis(wait_ms)).is_some() {}
+        while trunk.outbox.adapt_piece_size_to_wait(Duration::from_millis(wait_ms)).is_some() {}
         trunk.bytes = 0;
         trunk.write();
         assert_eq!(trunk.bytes >> 10, kib);
@@ -67,8 +67,8 @@ fn a_stalled_role_gets_one_window_and_blocks_no_other() {
     let mut trunk = TestTrunk { stalled: Some(0), ..TestTrunk::new() };
     (0..20).for_each(|fill| trunk.push(u32::from(fill % 2), frame(ACCEPT, fill, MIB)));
     trunk.drain();
-    assert_eq!((trunk.received[&0].len(), trunk.received[&1].len()), (WINDOW_BYTES / MIB, 10));
-    assert!(trunk.outbox.is_stalled(0) && !trunk.outbox.is_stalled(1));
+    assert_eq!((trunk.received[&0].len(), trunk.received[&1].len()), (LINK_WINDOW_BYTES / MIB, 10));
+    assert!(trunk.outbox.is_window_full(0) && !trunk.outbox.is_window_full(1));
 }
 
 #[test]
@@ -83,25 +83,25 @@ fn a_link_that_ends_within_a_frame_disturbs_no_other() {
 
 #[test]
 fn a_piece_that_overruns_its_frame_is_not_read_into_it() {
-    let (mut assembler, mut buffer) = (Assembler::new(MIB), BytesMut::new());
-    assembler.add(kind::BEGIN, encode_u32(10).to_vec().into()).unwrap();
-    Checks::All.put_head(&mut buffer, kind::MORE, 0, &[&[0; 11]]);
-    assert!(assembler.rest_of_piece(Checks::All, &mut buffer).is_none());
+    let (mut assembler, mut buffer) = (FrameAssembler::new(MIB), BytesMut::new());
+    assembler.add(kind::BEGIN_LONG_FRAME, encode_u32(10).to_vec().into()).unwrap();
+    Checks::All.put_head(&mut buffer, kind::PIECE, 0, &[&[0; 11]]);
+    assert!(assembler.space_for_rest_of_piece(Checks::All, &mut buffer).is_none());
 }
 
 #[test]
 fn each_flipped_bit_is_noticed_without_further_bytes() {
     let mut intact = BytesMut::new();
-    Checks::All.put_record(&mut intact, kind::MORE, 3, &[b"pay ", b"1000"]);
+    Checks::All.put_record(&mut intact, kind::PIECE, 3, &[b"pay ", b"1000"]);
     for bit in 0..8 * intact.len() {
         let mut record = intact.clone();
         record[bit / 8] ^= 1 << (bit % 8);
         assert!(Checks::All.take_record(&mut record.clone()).is_err(), "bit {bit}");
 
         let (mut assembler, second_part) =
-            (Assembler::new(MIB), record.split_off(intact.len() - 5));
-        assembler.add(kind::BEGIN, encode_u32(8).to_vec().into()).unwrap();
-        match assembler.rest_of_piece(Checks::All, &mut record) {
+            (FrameAssembler::new(MIB), record.split_off(intact.len() - 5));
+        assembler.add(kind::BEGIN_LONG_FRAME, encode_u32(8).to_vec().into()).unwrap();
+        match assembler.space_for_rest_of_piece(Checks::All, &mut record) {
             Some(mut rest) => rest.put_slice(&second_part),
             None => record.put_slice(&second_part),
         }
@@ -132,7 +132,7 @@ proptest! {
     fn no_records_give_a_frame_above_the_limit(
         records in vec((5..11_u8, 0..40_u32, 0..30_usize), 0..200),
     ) {
-        let mut assembler = Assembler::new(20);
+        let mut assembler = FrameAssembler::new(20);
         for (kind, number, more) in records {
             let body = [&number.to_le_bytes()[..], &vec![0; more]].concat();
             let frame = assembler.add(kind, body.into()).unwrap_or_default();
@@ -149,7 +149,7 @@ fn frame(kind: u8, fill: u8, length: usize) -> Bytes {
 /// Simulates both ends of a trunk with three links.
 struct TestTrunk {
     outbox: Outbox,
-    assembler: Assembler,
+    assembler: FrameAssembler,
     /// The link whose receiving role never returns credit.
     stalled: Option<u32>,
     sent: BTreeMap<u32, Vec<Bytes>>,
@@ -163,7 +163,14 @@ impl TestTrunk {
         let budget = Budgets::of_process().outbound_frames.create();
         (0..3).for_each(|link| outbox.open(link, None, &budget));
         let (sent, received) = Default::default();
-        Self { outbox, assembler: Assembler::new(2 * MIB), stalled: None, sent, received, bytes: 0 }
+        Self {
+            outbox,
+            assembler: FrameAssembler::new(2 * MIB),
+            stalled: None,
+            sent,
+            received,
+            bytes: 0,
+        }
     }
 
     fn push(&mut self, link: u32, frame: Bytes) {
@@ -178,13 +185,13 @@ impl TestTrunk {
     /// write.
     fn write(&mut self) -> bool {
         let mut out = BytesMut::new();
-        let piece = self.outbox.fill(&mut out);
+        let piece = self.outbox.encode_next_write(&mut out);
         let length = out.len() + piece.len();
         // Split the piece, to simulate a read that ends within it or after it.
         let (first_part, second_part) = piece.split_at(piece.len().min(self.bytes % 200_000));
         out.put_slice(first_part);
         self.receive(&mut out);
-        if let Some(mut rest) = self.assembler.rest_of_piece(Checks::All, &mut out) {
+        if let Some(mut rest) = self.assembler.space_for_rest_of_piece(Checks::All, &mut out) {
             assert_eq!(rest.remaining_mut(), second_part.len());
             rest.put_slice(second_part);
         }
@@ -198,8 +205,10 @@ impl TestTrunk {
             if kind != kind::CLOSE
                 && let Some(frame) = self.assembler.add(kind, body).unwrap()
             {
-                self.outbox
-                    .credit(link, if self.stalled == Some(link) { 0 } else { window_cost(&frame) });
+                self.outbox.add_window_credit(
+                    link,
+                    if self.stalled == Some(link) { 0 } else { window_cost(&frame) },
+                );
                 self.received.entry(link).or_default().push(frame.joined());
             }
         }
