@@ -142,7 +142,8 @@ pub enum Effect {
         /// The first slot to send.
         from_slot: Slot,
     },
-    /// Read a part of a snapshot from disk, and send it to another learner.
+    /// Send a part of a snapshot to another learner. Read the part from disk, or through
+    /// `Learner::lend_stream` if the snapshot is of the current state.
     SendSnapshot {
         /// The learner that requested the part.
         to: LearnerId,

@@ -25,9 +25,9 @@ use super::Effect;
 /// How long after its last tick a learner proposes the next one.
 const TICK_PERIOD: Duration = Duration::from_millis(200);
 
-/// The wait for the next tick is this much longer while no lease is about to begin or to expire
-/// (the leases are *quiet*). No time is lost, because a single tick can advance the leases' clock
-/// by the entire wait.
+/// The wait for the next tick is normally this much longer while no lease is about to begin or to
+/// expire (the leases are *quiet*). No time is lost, because a single tick can advance the leases'
+/// clock by the entire wait.
 const EXTRA_WAIT_WHILE_LEASES_QUIET: Duration = Duration::from_millis(600);
 
 /// The minimum time for which the other learners wait for a tick before they take over. Each adds a

@@ -66,9 +66,9 @@ pub struct ProposerSettings {
     pub batch_bytes_max: usize,
     /// Maximum number of commands in a batch.
     pub batch_commands_max: usize,
-    /// Maximum number of commands in the queue.
+    /// Maximum number of commands in each lane of the queue. Lease renewals have their own lane.
     pub queue_commands_max: usize,
-    /// Maximum number of bytes in the queue.
+    /// Maximum number of bytes in each lane of the queue.
     pub queue_bytes_max: usize,
     /// Maximum number of empty slots that a leader fills with no-ops for one request of a learner.
     pub fill_slots_max: u64,

@@ -138,7 +138,8 @@ impl Joining {
         out: &mut Vec<Effect>,
     ) {
         common.catch_up.on_entries(reply.sender_last_slot);
-        // There is no state to apply the slots to. The learner fetches them after it has joined.
+        // Without a restored backup, there is no state to apply the slots to. The learner fetches
+        // them after it has joined.
         let Some(Backup { replica, .. }) = self.backup.as_deref_mut() else { return };
         let mut progress = PageProgress::before_applying(&reply, replica.log());
         let mut notices = Notices::default();

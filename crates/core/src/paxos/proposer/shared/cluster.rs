@@ -60,7 +60,7 @@ impl Cluster {
     ///
     /// # Panics
     /// If no epoch is known, which can only be so in the phases `Forming` and `Left`. The same
-    /// holds for the other methods that need the epoch and do not return an `Option`.
+    /// holds for the other methods that need the epoch, unless they say otherwise.
     pub(crate) const fn membership(&self) -> &Membership {
         self.membership.as_ref().expect("a proposer without an epoch takes no part in elections")
     }
@@ -140,9 +140,8 @@ impl Cluster {
         self.quorum().is_phase1(tally)
     }
 
-    /// Returns whether `node` runs on a voting machine. Only such a node may lead, and only its
-    /// binary limits the format version. If the epoch has no table of machines, this is true of
-    /// every node.
+    /// Returns whether `node` runs on a voting machine. Only such a node may lead. If the epoch has
+    /// no table of machines, this is true of every node.
     pub(crate) fn is_on_voting_machine(&self, node: NodeId) -> bool {
         let epoch = self.known_membership().map(Membership::epoch);
         let Some(epoch @ Epoch { machines: Some(table), .. }) = epoch else { return true };
@@ -170,6 +169,9 @@ impl Cluster {
     /// Callers wait for this learner, so a learner near the leader is preferred. The next choice is
     /// a learner of the epoch, because one that joined later may be far away. Returns `None`, so
     /// that all learners count, if the leader cannot reach them all.
+    ///
+    /// # Panics
+    /// If no epoch is known.
     pub(crate) fn vote_counting_learner(&self) -> Option<LearnerId> {
         let Peers { learners, near, .. } = &self.peers;
         let nearby = learners.iter().find(|learner| near.contains(&learner.node()));
@@ -190,7 +192,8 @@ impl Cluster {
 
     /// Returns the highest format version that all other voting members, proposers and learners can
     /// read, and that the settings allow. A node without a link is assumed to read
-    /// `if_disconnected`. Returns `None` without an epoch, or without any such node.
+    /// `if_disconnected`. Nodes on machines without a vote are left out, unless they are learners
+    /// of the epoch. Returns `None` without an epoch, or without any such node.
     pub(crate) fn highest_common_format(
         &self,
         config: &ProposerConfig,

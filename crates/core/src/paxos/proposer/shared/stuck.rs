@@ -41,8 +41,8 @@ struct ResolveRequest {
 }
 
 impl StuckLearners {
-    /// Records that `learner` has asked the leader to decide `slot`. `timeout` is the election
-    /// timeout.
+    /// Records that `learner` has asked the leader to decide `slot`. `timeout` is the configured
+    /// election timeout.
     pub(crate) fn on_request(
         &mut self,
         now: Instant,
@@ -65,7 +65,7 @@ impl StuckLearners {
     }
 
     /// Returns whether `learner` may only be slow, because it has not been asking for the same slot
-    /// for long. `timeout` is the election timeout.
+    /// for long. `timeout` is the configured election timeout.
     pub(crate) fn may_be_slow(&self, now: Instant, learner: LearnerId, timeout: Duration) -> bool {
         self.0.get(&learner).is_some_and(|request| {
             now.since(request.first_asked_at) < timeout * SLOW_LEARNER_ELECTION_TIMEOUTS

@@ -54,9 +54,9 @@ impl ControlCommands {
 }
 
 impl Leading {
-    /// Proposes the highest format version that all voting members, proposers and learners can
-    /// read. Nodes send each other nothing that the receiver cannot read, so an older binary that
-    /// comes back later waits instead of misreading anything.
+    /// Proposes the highest format version that all nodes on voting machines, and all learners of
+    /// the epoch, can read. Nodes send each other nothing that the receiver cannot read, so an
+    /// older binary that comes back later waits instead of misreading anything.
     pub(super) fn propose_format_raise(&mut self, shared: &Shared) {
         let Some(version) = shared.format_to_raise_to() else { return };
         if self.is_resigning_or_epoch_ending()
