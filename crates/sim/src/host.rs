@@ -249,6 +249,21 @@ pub(crate) struct ProposerHost {
     near: BTreeSet<NodeId>,
     /// The epoch of the messages that are sent now.
     epoch: Option<EpochId>,
+    /// The machine's time of day at the simulated time zero, in milliseconds since 1970.
+    clock_ms_at_zero: u64,
+}
+
+/// Returns a machine's time of day. Every two seconds, its clock is set an hour ahead, an hour
+/// behind, or back to normal, so that the timestamps of consecutive slots can jump and fall.
+fn stepping_clock_ms(clock_ms_at_zero: u64, now: Instant) -> u64 {
+    const STEP_MS: u64 = 3_600_000;
+    const STEP_INTERVAL_MS: u64 = 2_000;
+    let steady_ms = clock_ms_at_zero + now.as_nanos() / 1_000_000;
+    match steady_ms / STEP_INTERVAL_MS % 3 {
+        0 => steady_ms,
+        1 => steady_ms + STEP_MS,
+        _ => steady_ms - STEP_MS,
+    }
 }
 
 impl ProposerHost {
@@ -280,6 +295,7 @@ impl ProposerHost {
                     continue;
                 }
                 Arrival::Timer => {
+                    proposer.set_clock(now, stepping_clock_ms(self.clock_ms_at_zero, now));
                     proposer.tick(now, &mut effects);
                     continue;
                 }
@@ -315,10 +331,12 @@ pub(crate) fn start_proposer(
     file: Members,
     near: BTreeSet<NodeId>,
     known: Known,
+    clock_ms_at_zero: u64,
     now: Instant,
 ) -> Host {
     proposer.step(now, proposer::Input::Peers(known.peers(near.clone())), &mut Vec::new());
-    Host::Proposer(Box::new(ProposerHost { proposer, edits: Edits::new(file), near, epoch: None }))
+    let edits = Edits::new(file);
+    Host::Proposer(Box::new(ProposerHost { proposer, edits, near, epoch: None, clock_ms_at_zero }))
 }
 
 /// A gateway.

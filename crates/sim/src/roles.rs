@@ -61,6 +61,7 @@ impl World {
             self.file_of(me.node()),
             self.neighbours(me.node()).into_iter().collect(),
             self.known_to(me.node()),
+            clock_ms_at_zero,
             self.now,
         )
     }

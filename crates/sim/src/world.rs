@@ -460,10 +460,15 @@ impl World {
             return;
         }
         let Some(host) = &mut node.host else { return };
-        if let (Host::Learner(learner), Some(_)) = (&mut *host, self.options.bandwidth)
-            && let Some(span) = self.network.arriving_for(id, now)
-        {
-            learner.on_arriving(now, span);
+        if let Host::Learner(learner) = host {
+            if self.options.bandwidth.is_some()
+                && let Some(span) = self.network.arriving_for(id, now)
+            {
+                learner.on_arriving(now, span);
+            }
+            // Version 0.3.0 was the first to read this format.
+            let is_older = |format: &FormatVersion| *format < FormatVersion::MACHINES;
+            learner.set_beside_older(self.programs.values().any(is_older));
         }
         let arrivals = std::mem::take(&mut node.inbox);
         let out = host.turn(now, arrivals);

@@ -270,7 +270,7 @@ impl Computer {
             },
         };
         let proposer = Proposer::new(config, now, rng.random());
-        start_proposer(proposer, members, self.own.nodes.into(), Known::default(), now)
+        start_proposer(proposer, members, self.own.nodes.into(), Known::default(), CLOCK_MS, now)
     }
 
     fn new_acceptor(&self, now: Instant) -> Host {

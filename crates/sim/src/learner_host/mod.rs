@@ -194,6 +194,11 @@ impl LearnerHost {
         self.learner.on_arriving(now, span);
     }
 
+    /// Reports whether any node runs a binary of paxosd 0.2.0 or older.
+    pub(crate) const fn set_beside_older(&mut self, is_beside_older: bool) {
+        self.learner.set_beside_older(is_beside_older);
+    }
+
     /// Whether the log needed a checkpoint to delete old slots when its last write ended.
     pub(crate) const fn wants_checkpoint(&self) -> bool {
         self.wants_checkpoint
