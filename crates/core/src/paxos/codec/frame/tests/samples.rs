@@ -87,7 +87,8 @@ fn to_acceptor() -> Named<ToAcceptor> {
     vec![
         ("identify", ToAcceptor::Identify { nonce: NONCE }),
         ("form", ToAcceptor::Form { epoch: first_epoch() }),
-        ("begun", ToAcceptor::Begun { epoch: later_epoch() }),
+        ("begun-with-file", ToAcceptor::Begun { epoch: later_epoch(Some(listing())) }),
+        ("begun-with-table", ToAcceptor::Begun { epoch: epoch_with_table() }),
         ("prepare", ToAcceptor::Prepare { ballot: ballot(), from_slot: SLOT }),
         ("accept", accept(None)),
         ("accept-with-learner", accept(Some(learner()))),
@@ -356,12 +357,16 @@ fn first_epoch() -> Epoch {
     }
 }
 
-fn later_epoch() -> Epoch {
-    let file = Some(listing());
+fn later_epoch(file: Option<Listing>) -> Epoch {
     let succession = Succession { number: 3, founded: FOUNDED, seal: SLOT, ballot: ballot(), file };
+    Epoch { succession: Some(succession), ..first_epoch() }
+}
+
+/// An epoch has either a record of the configuration file or a table of machines, never both.
+fn epoch_with_table() -> Epoch {
     let table = br#"{"entries":[],"removed":[],"free":[],"last_number":3}"#;
     let machines = SealedTable::decode(table).unwrap();
-    Epoch { succession: Some(succession), machines: Some(machines), ..first_epoch() }
+    Epoch { machines: Some(machines), ..later_epoch(None) }
 }
 
 fn identity() -> Identity {
