@@ -222,9 +222,10 @@ impl Machine {
     }
 }
 
-/// What an acceptor shows of itself before what it was told by learners, who tell it again.
+/// Returns the part of an acceptor's `Debug` text that must survive a restart. The fields from
+/// `learner_reports` on need not, because the learners repeat their reports.
 fn durable_part(shown: &str) -> &str {
-    shown.split_once(", durable: ").expect("an acceptor shows all its fields").0
+    shown.split_once(", learner_reports: ").expect("an acceptor shows all its fields").0
 }
 
 pub(super) fn open(place: usize, disk: &Rc<RefCell<Disk>>) -> Durable<SimStorage> {
