@@ -111,7 +111,9 @@ fn diff_says_what_an_edit_does() {
 fn the_build_of_the_image_gets_no_file_of_the_user() {
     let rules = read(".dockerignore");
     assert!(rules.contains("\n*\n") && !rules.contains("!config"), "{rules}");
-    assert!(!read("scripts/optimize.sh").contains("config/"));
+    // The CLI's sources have a folder `config` too, which is not the user's.
+    let script = read("scripts/optimize.sh").replace("crates/cli/src/connect/config/", "");
+    assert!(!script.contains("config/"));
 }
 
 /// A directory in which the commands run.

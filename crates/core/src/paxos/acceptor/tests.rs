@@ -532,11 +532,21 @@ proptest! {
                 }
             }
             prop_assert!(harness.promised() >= promised);
-            let before =
-                (harness.promised(), harness.votes(), harness.trimmed(), harness.highest_vote(), harness.standing());
+            let before = (
+                harness.promised(),
+                harness.votes(),
+                harness.trimmed(),
+                harness.highest_vote(),
+                harness.standing(),
+            );
             harness.restart();
-            let after =
-                (harness.promised(), harness.votes(), harness.trimmed(), harness.highest_vote(), harness.standing());
+            let after = (
+                harness.promised(),
+                harness.votes(),
+                harness.trimmed(),
+                harness.highest_vote(),
+                harness.standing(),
+            );
             prop_assert_eq!(after, before);
         }
     }

@@ -628,7 +628,8 @@ fn any_incident() -> impl Strategy<Value = Incident> {
         1 => (1..=3_u64).prop_map(Incident::Elect),
         2 => (0..8_usize).prop_map(Incident::Refuse),
         1 => (0..8_usize).prop_map(Incident::Abandon),
-        3 => (0..8_usize, any::<bool>()).prop_map(|(message, is_notified)| Incident::Choose { message, is_notified }),
+        3 => (0..8_usize, any::<bool>())
+            .prop_map(|(message, is_notified)| Incident::Choose { message, is_notified }),
         1 => Just(Incident::OthersWrite),
     ]
 }

@@ -86,7 +86,9 @@ mod tests {
             lengths in prop::collection::vec(select(&LENGTHS), 0..6),
             ends: [Index; 2],
         ) {
-            let mut body = Body::default(); let mut whole = BytesMut::new(); let mut parts = Vec::new();
+            let mut body = Body::default();
+            let mut whole = BytesMut::new();
+            let mut parts = Vec::new();
             for (length, byte) in lengths.into_iter().zip(1..) {
                 let record = vote(vec![byte; length].into());
                 body.push(&record);
