@@ -32,8 +32,12 @@ fn two_acceptors_vote_again_when_their_journals_can_be_read() {
     for (name, ..) in &journals {
         cluster.wait_logged(name, "the files stay");
     }
-    for (name, path, good) in &journals {
+    // Restore both journals before waiting. Once there is a quorum, the leader may replace the
+    // other damaged journal by itself, which deletes the file.
+    for (_, path, good) in &journals {
         overwrite(path, 0, &good[..64]);
+    }
+    for (name, ..) in &journals {
         cluster.wait_healthy(name);
         put(&cluster, "later", name);
     }
