@@ -30,28 +30,33 @@ use super::request::{is_linearizable, timeout_of};
 use super::routes::{ADMINISTER, Endpoint, RouteTarget};
 use super::{audit, options};
 
-/// How long a call that works without a quorum waits for this node's copy of the users to be
-/// updated. After this time, the call continues with the old copy.
+/// How long to wait for an update of this node's copy of the user table, in a call that must also
+/// work without a quorum. After this time, the call continues with the old copy.
 pub(super) const USERS_REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Receives a new `Guard` whenever the tokens, certificates or users change.
+/// Receives a new `Guard`, a snapshot of the access rules, whenever the tokens, certificates or
+/// users change.
 type GuardReceiver = watch::Receiver<Arc<Guard>>;
 
-/// How a call is protected against a revoked user whom this node's copy of the users still lists.
+/// How a call detects that its user was revoked. The check is needed because this node's copy of
+/// the user table may be out of date.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum RevocationCheck {
-    /// The call's commands and lookups carry the user's pass, which the learners check.
+    /// The call's commands and lookups carry the user's pass, a number that changes whenever the
+    /// user may have lost a permission. The learners refuse an outdated pass.
     Pass,
-    /// The node updates its copy of the users by a linearizable lookup before it runs the call.
+    /// The node updates its copy of the user table by a linearizable lookup before it runs the
+    /// call.
     Confirm,
     /// Like `Confirm`, unless the caller requests a stale read.
     ConfirmUnlessStale,
-    /// The node trusts its local copy of the users, because the call must work without a quorum.
+    /// The node trusts its own copy of the user table, because the call must work without a quorum.
     LocalCopy,
 }
 
-/// Checks that the caller may make this call, according to the newest guard in `guards`, and makes
-/// the request's query canonical. Logs and audits a refusal by the guard.
+/// Checks that the caller may make this call, according to the newest access rules in `guards`.
+/// Logs and audits a refusal by those rules. Also normalizes the percent-encoding of the request's
+/// query.
 pub(super) async fn admit(
     shared: &Shared,
     guards: &mut GuardReceiver,
@@ -67,9 +72,8 @@ pub(super) async fn admit(
         }
     };
     canonicalize_and_check_options(shared, endpoint, &admission.caller, request)?;
-    // If the learners refuse a line of an NDJSON stream because the user's permissions have
-    // changed, the line is not retried. So update this node's copy of the users before the first
-    // line.
+    // A line of an NDJSON stream is not retried if the learners refuse it because the user's
+    // permissions have changed. So update this node's copy of the user table before the first line.
     let is_line_stream = endpoint == Endpoint::Send && is_ndjson(request.headers());
     let check =
         if is_line_stream { RevocationCheck::Confirm } else { revocation_check_of(endpoint) };
@@ -79,7 +83,8 @@ pub(super) async fn admit(
         if shared.access.depends_on_users(&admission) && !check.skips_users_refresh(request) {
             match Box::pin(refresh_users_and_authorize(shared, guards, route, request)).await {
                 // Recovery from a lost quorum starts with a snapshot. So a node that is cut off
-                // serves the snapshot as a stale read, with the users that it knows.
+                // from the leader still serves the snapshot, as a stale read. It authorizes the
+                // caller by its old copy of the user table.
                 Err(Denial::Other(problem))
                     if endpoint == Endpoint::Etcd(Rpc::Snapshot)
                         && problem.status().is_server_error()
@@ -89,8 +94,8 @@ pub(super) async fn admit(
         }
         admission.is_unchecked = was_user_check_skipped(shared, route, &admission, request);
     } else if matches!(endpoint, Endpoint::LookUpKeys | Endpoint::ScanRange) {
-        // These lookups state which user they are made for (by the user's pass), and only a node is
-        // trusted to state that.
+        // The body of these lookups states on behalf of which user they are made. Only another node
+        // is trusted to state that, so any other caller counts as unchecked.
         admission.is_unchecked = admission.caller != Caller::Node;
     }
     refuse_if_user_check_skipped(shared, &admission)?;
@@ -134,16 +139,16 @@ const fn revocation_check_of(endpoint: Endpoint) -> RevocationCheck {
 }
 
 impl RevocationCheck {
-    /// Returns whether `request` is authorized by the local copy of the users, without confirming
-    /// it.
+    /// Returns whether `request` is authorized by this node's copy of the user table as it is,
+    /// without updating that copy first.
     fn skips_users_refresh(self, request: &Request<Incoming>) -> bool {
         let is_stale = || matches!(is_linearizable(Query::of(request.uri())), Ok(false));
         self == Self::LocalCopy || self == Self::ConfirmUnlessStale && is_stale()
     }
 }
 
-/// Updates this node's copy of the users, and authorizes a refused call again. The caller may be a
-/// new user, or have a new login, that the old copy does not contain.
+/// Updates this node's copy of the user table, and authorizes a refused call again. The old copy
+/// may have lacked the caller, if the user or its login is new.
 async fn retry_denied_with_newer_users(
     shared: &Shared,
     guards: &mut GuardReceiver,
@@ -158,8 +163,8 @@ async fn retry_denied_with_newer_users(
     if !revocation_check_of(endpoint).skips_users_refresh(request) {
         return refresh_users_and_authorize(shared, guards, route, request).await;
     }
-    // The call must work without a quorum, so wait only briefly. A failed update is an error only
-    // if the old copy cannot judge the caller.
+    // The call must work without a quorum, so wait only briefly for the user table. A failed update
+    // is an error only if this node has no copy of the table, or the copy lacks the caller's login.
     let confirmed =
         confirm_users(shared, guard.unknown_login(request), USERS_REFRESH_TIMEOUT).await;
     let guard = guards.borrow_and_update().clone();
@@ -169,7 +174,7 @@ async fn retry_denied_with_newer_users(
     authorize_or_report_denial(shared, &guard, route, request).await
 }
 
-/// Updates this node's copy of the users with every change that has completed so far, and then
+/// Updates this node's copy of the user table with every change that has completed so far, and then
 /// authorizes the call.
 async fn refresh_users_and_authorize(
     shared: &Shared,
@@ -188,8 +193,9 @@ async fn refresh_users_and_authorize(
     authorize_or_report_denial(shared, &guard, route, request).await
 }
 
-/// Returns the error for a call whose users could not be confirmed. A call of etcd's API gets
-/// etcd's own error text, by which clients decide whether to retry, and where.
+/// Returns the error for a call that failed because this node could not update its copy of the user
+/// table. A call of etcd's API gets etcd's own error text, by which clients decide whether to
+/// retry, and where.
 fn users_refresh_error(
     shared: &Shared,
     error: CallError,
@@ -204,7 +210,8 @@ fn users_refresh_error(
     Problem::from(error).detail(text)
 }
 
-/// Makes the final decision with `guard`, and reports a refusal.
+/// Authorizes `request` by the access rules in `guard`, without any retry. Logs and audits a
+/// refusal.
 async fn authorize_or_report_denial(
     shared: &Shared,
     guard: &Guard,
@@ -217,8 +224,8 @@ async fn authorize_or_report_denial(
     }
 }
 
-/// Rejects a call whose caller was not checked against the users, if authentication is enabled. A
-/// node without `api.users` must not become a way around authentication.
+/// Rejects a call if authentication is enabled, but its caller was not checked against the user
+/// table. A node that runs without `api.users` must not become a way around authentication.
 ///
 /// Repeat this check after a read, because the learner may have learned of `auth enable` meanwhile.
 pub(super) fn refuse_if_user_check_skipped(
@@ -233,9 +240,9 @@ pub(super) fn refuse_if_user_check_skipped(
     }
 }
 
-/// Returns whether the original caller was not checked against the table of users: either this node
-/// runs without `api.users`, or the node that forwards the call to this learner does. A caller from
-/// the token file needs no such check.
+/// Returns whether no node has checked the original caller against the user table. That happens if
+/// this node runs without `api.users`, or if such a node has forwarded the call to this learner. A
+/// caller from the token file needs no such check.
 fn was_user_check_skipped(
     shared: &Shared,
     RouteTarget { needs, endpoint }: RouteTarget,
@@ -261,23 +268,25 @@ async fn report_denial(
     if needs == Needs::Node {
         log_refused_link(shared, request, &denial.clone().into());
     }
-    // Nodes retry their links and their gossip constantly, which would flood the audit trail.
+    // Do not audit refused node-to-node connections or gossip. Nodes retry both constantly, which
+    // would flood the audit trail.
     if !matches!(endpoint, Endpoint::Peer | Endpoint::Gossip) {
         audit::record_denial(&shared.access, route, request, &denial).await;
     }
     denial
 }
 
-/// Makes the query canonical, and rejects options that `endpoint` would ignore (ADR 0050).
+/// Normalizes the percent-encoding of the query, and rejects options that `endpoint` would ignore
+/// (ADR 0050).
 fn canonicalize_and_check_options(
     shared: &Shared,
     endpoint: Endpoint,
     caller: &Caller,
     request: &mut Request<Incoming>,
 ) -> Result<(), Problem> {
-    // Leave a forwarded query as it is. The client node has checked its caller's permissions, and
-    // an older client node did so without decoding the query. If the learner read the query
-    // differently, it could return keys that were not checked.
+    // Do not normalize a query that a client node has forwarded. That node has already checked the
+    // caller's permissions, and an older version does so without decoding the query. If the learner
+    // read the query differently, it could return keys that were not checked.
     let is_forwarded = || matches!(caller, Caller::Node) && shared.me.role == Role::Learner;
     if request.uri().query().is_some() && !is_forwarded() && !shared.config().api.literal_plus {
         Query::make_canonical(request.uri_mut())?;
@@ -285,7 +294,8 @@ fn canonicalize_and_check_options(
     options::check(endpoint, request)
 }
 
-/// Logs that another node's link was refused. Without TLS, the other node's own log is enough.
+/// Logs a warning that this node has refused a connection from another node. Does nothing without
+/// TLS, because the other node's own log is then enough.
 fn log_refused_link(shared: &Shared, request: &Request<Incoming>, problem: &Problem) {
     let Some(certificates) = shared.access.tls().now() else { return };
     if let Some(node) = link::caller(request.headers()) {

@@ -27,8 +27,8 @@ const ANONYMOUS_MEMBER_LIST_HINT: &str = "\
 pub(super) struct AuditedCall {
     /// Who made the call, and by which route.
     pub(super) origin: Origin,
-    /// The call's audit entry, which is written when it is dropped. `None` if the call is audited
-    /// only when it is refused.
+    /// The call's entry in the audit trail. Dropping the entry writes it. `None` if the call is
+    /// audited only when it is refused.
     audit_entry: Option<Box<Line>>,
 }
 
@@ -67,8 +67,8 @@ impl AuditedCall {
         Self { audit_entry: action.map(|action| origin.clone().line(action, None)), origin }
     }
 
-    /// Records the outcome of the call. A call without its own entry is recorded only if the
-    /// handler refused it, or if its caller was revoked while it ran.
+    /// Records the outcome of the call in the audit trail. A call without an `audit_entry` is
+    /// recorded only if the handler refused it, or if its caller was revoked while it ran.
     pub(super) fn end(self, access: &Access, uri: &Uri, result: &HttpResult) {
         let status = result.as_ref().map_or_else(Problem::status, status_for_metrics);
         if let Some(mut line) = self.audit_entry {
@@ -95,7 +95,7 @@ impl AuditedCall {
     }
 }
 
-/// Records in the audit trail that the guard has refused `request`.
+/// Records in the audit trail that the access check has refused `request`.
 pub(super) async fn record_denial(
     access: &Access,
     RouteTarget { needs, endpoint }: RouteTarget,

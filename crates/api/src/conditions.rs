@@ -16,8 +16,8 @@ use serde_json::value::RawValue;
 use super::options::CONDITION_OPTIONS;
 use super::request::read_raw_body;
 
-/// Names that count as conditions in a query, but are allowed as fields of a body, where they may
-/// simply be metadata of the value.
+/// Field names that a request body may contain, because they may simply be metadata of the value.
+/// As query options, the same names count as conditions.
 const FIELDS_ALLOWED_AS_METADATA: [&str; 5] = ["revision", "rev", "index", "version", "etag"];
 
 /// The length of the shortest possible condition in a JSON object, including its comma.
@@ -47,7 +47,8 @@ pub(super) async fn reject_conditions_in_optional_body(
     if request.body().is_end_stream() {
         return Ok(());
     }
-    // A deletion has no value that a field such as `revision` could describe.
+    // In the body of a write, a field such as `revision` may be metadata of the value. A deletion
+    // has no value, so there such a field counts as a condition.
     let allowed_fields =
         if request.method() == Method::DELETE { &[][..] } else { &FIELDS_ALLOWED_AS_METADATA };
     reject_condition(

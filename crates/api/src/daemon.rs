@@ -67,8 +67,8 @@ pub async fn run(
     let (failed, mut failures) = mpsc::channel(1);
     let log = Arc::new(log);
     let neighbours = Arc::new(Neighbours::new(nodes.iter().map(|(me, _)| me.id).collect()));
-    // All nodes of the process share one incarnation. By it, a node distinguishes the other nodes
-    // of its own process from those of a duplicate process.
+    // All nodes of the process share one incarnation, a random id of this run. A node uses the id
+    // to tell the nodes of its own process from those of a duplicate process.
     let incarnation = Incarnation(rng().next_u64() | 1);
     let mut starting = Vec::new();
     let other_roles = OtherRoles::default();

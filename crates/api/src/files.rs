@@ -24,8 +24,8 @@ const CONNECTIONS_PER_PORT_MIN: usize = 8;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Port {
     Api,
-    /// This port has a quarter of all connections to itself, so that probes still succeed when
-    /// callers have exhausted the API port.
+    /// The port for health probes and metrics. A quarter of all connections is reserved for it, so
+    /// that probes still succeed when callers have exhausted the API port.
     Monitor,
 }
 
@@ -55,7 +55,8 @@ fn connections_for_file_limit(limit: usize, port: Port, role: Role, peers: usize
         FILES_RESERVED_FOR_NON_CONNECTIONS + FILES_RESERVED_PER_PEER * peers + 2 * REFUSALS_MAX;
     let files_per_connection = match role {
         Role::Acceptor => 1,
-        // Serving a caller may open a segment, or a connection to another node.
+        // Besides its own connection, a call may open a log segment file, or a connection to
+        // another node.
         Role::Learner | Role::Client | Role::Proposer => 2,
     };
     let callers = limit.saturating_sub(reserved) / files_per_connection;

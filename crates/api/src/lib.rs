@@ -78,9 +78,9 @@ pub struct App {
     pub roles: Roles,
     /// The handle of the gossip task.
     pub gossip: GossipHandle,
-    /// Accepts the links of other nodes.
+    /// Accepts the persistent connections (links) that other nodes open to this node.
     pub inbound: Arc<InboundLinks<Arc<Inboxes>>>,
-    /// Runs the surveys behind `GET /cluster`.
+    /// Queries the status of all nodes for `GET /cluster`.
     pub live: LiveCluster,
     /// The handle of the task that carries the watches of a client node.
     pub feed: Feed,

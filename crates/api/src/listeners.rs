@@ -30,7 +30,7 @@ pub(super) enum BindAddress {
 /// Which nodes a listener serves.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum ListenerTarget {
-    /// Only this node.
+    /// Only this node, on its API port or its monitor port.
     Own(Port),
     /// All nodes of the machine. The prefix of a request's path selects the node.
     Shared(PortAudience),
@@ -94,8 +94,8 @@ fn ports_to_open<'c>(
     if me.role != Role::Client {
         return vec![own(Port::Api, me.api_port), monitor];
     }
-    // Treat a client node's API port as shared even without machines, because a later version of
-    // the configuration file may list machines.
+    // Treat a client node's API port as a machine's shared port, even if the configuration lists no
+    // machines. The configuration file may be edited to list them later.
     let callers = ListenerTarget::Shared(PortAudience::Callers);
     let Some(machine) = config.machine_of(&me.name) else {
         return vec![(callers, Some(me.api_port), &[]), monitor];

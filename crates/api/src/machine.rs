@@ -53,8 +53,9 @@ impl OtherRoles {
         self.0.read().get(&name).cloned()
     }
 
-    /// Returns the API port of the learner or proposer on the machine of `client`, if that port has
-    /// this route and callers other than nodes may use it.
+    /// Returns the service of another node on the machine of `client` that can handle this route.
+    /// Tries the learner and then the proposer. Returns `None` if neither has the route, or if only
+    /// nodes may call it.
     pub(super) fn port_serving(
         &self,
         client: &Shared,
@@ -75,14 +76,15 @@ pub(super) enum PortAudience {
     Callers,
     /// Other machines. The port serves all API routes.
     Machines,
-    /// Probes and scrapers. The port serves the monitor routes.
+    /// Health probes and metrics scrapers. The port serves the monitor routes.
     Monitoring,
 }
 
 /// Dispatches the requests of one shared port to the nodes of the machine.
 pub(super) struct MachinePort {
     pub(super) audience: PortAudience,
-    /// The port's own rules, if `callers.separate` is set.
+    /// The TLS settings and access rules of this port, if `callers.separate` gives each port its
+    /// own.
     pub(super) access_rules: Option<PortAccessRules>,
     pub(super) shared: Arc<Shared>,
     /// The client node's service, which handles all paths without a role prefix.
@@ -140,7 +142,8 @@ impl MachinePort {
         };
         let is_for_nodes = || node.api.service().is_node_only(request.method(), uri.path());
         let service = match self.audience {
-            // Hide the route: the client node responds that the path does not exist.
+            // Hide node-only routes from applications: pass the request to the client node, which
+            // responds that the path does not exist.
             PortAudience::Callers if is_for_nodes() == Some(true) => {
                 return self.client_node_service.clone().call(request).await;
             }

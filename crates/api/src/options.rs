@@ -354,9 +354,9 @@ impl OptionRules {
             }
             let folded = name.to_ascii_lowercase().replace(['_', '-'], "");
             let is_listed_in = |names: &str| names.split(' ').any(|entry| entry == folded);
-            // Clients of etcd v2 send `dir=false` or an empty `ttl=` to request nothing, so these
-            // pass. But for a condition or a selection, as in `prevExist=false`, `false` is a real
-            // value.
+            // Clients of etcd v2 send `dir=false` or an empty `ttl=` for a feature that they do not
+            // use, so accept these. But in a condition or a selection, as in `prevExist=false`,
+            // `false` is a real value.
             let takes_any_text = || {
                 [CONDITION_OPTIONS, SELECTION_OPTIONS, "prefix suffix value"]
                     .into_iter()

@@ -116,8 +116,8 @@ pub fn start(
 }
 
 /// Spawns the server for one listener. `place` is the address at which to reopen the listener. It
-/// is given only for a machine's port for callers, which restarts whenever the machine starts or
-/// stops refusing callers.
+/// is `Some` only for the port on which a machine serves applications. That port's server restarts
+/// whenever the machine starts or stops refusing callers.
 fn spawn_port_server(
     shared: &Arc<Shared>,
     port: Port,
@@ -162,8 +162,8 @@ fn port_limits(shared: &Shared, port: Port) -> ServerLimits {
     }
 }
 
-/// Returns whether a call is served even when the port has no connection slot left for its caller.
-/// This applies to probes, to the calls of `paxosd why`, and to administrative calls.
+/// Returns whether a call is served even when its caller has reached the port's connection limit.
+/// This applies to health probes, to the calls of `paxosd why`, and to administrative calls.
 fn is_exempt_from_connection_limit(needs: Needs, endpoint: Endpoint, query: Query<'_>) -> bool {
     use Endpoint::{Cluster, Health, Livez, Members, Metrics, Readyz, ViewLogs};
     needs == ADMINISTER
@@ -264,8 +264,8 @@ impl PortService {
     }
 
     /// Authorizes the caller of `route`, and calls the handler. `param` is the route's path
-    /// parameter, or empty. Also returns the admission if the handler ran, so that a streamed
-    /// response can be ended when the admission is revoked.
+    /// parameter, or empty. If the handler ran, also returns the caller's `Admission`, so that a
+    /// streamed response can be ended when the caller loses its permissions.
     async fn authorize_and_handle(
         &self,
         route: RouteTarget,
@@ -295,7 +295,8 @@ impl PortService {
             }
             Err(denial) => return (Err(denial.into()), None),
         };
-        // The caller is known now, so the connection can be counted against its share of the port.
+        // The caller is known now, so count the connection against that caller's share of the
+        // port's connection limit.
         if let Some(claim) = request.extensions().get::<Claim>()
             && let Some(refusal) =
                 claim.charge_or_refuse((!needs.is_open()).then_some(&admission.caller))
@@ -320,8 +321,8 @@ impl PortService {
                     .ok_or_else(|| revocation::revoked_call_error(&audited.origin.method))
             }
         };
-        // Authentication may have been enabled while a read ran. A write is not checked again,
-        // because it may have been applied.
+        // Check a read again, because authentication may have been enabled while it ran. A write is
+        // not checked again, because it may have been applied.
         let is_read = needs == Needs::Node || audited.origin.method.is_safe();
         let result = if is_read {
             refuse_if_user_check_skipped(&self.shared, &admission).and(result)
@@ -341,9 +342,9 @@ impl PortService {
         Box::pin(self.call(request))
     }
 
-    /// Returns `route` with the permissions that the current settings require.
-    /// `api.open_member_list` opens `MemberList`, and `callers.separate` opens `/metrics` on the
-    /// ports for callers.
+    /// Returns `route`, without its permission check if a setting makes the route public.
+    /// `api.open_member_list` does that for `MemberList`, and `callers.separate` for `/metrics` on
+    /// the ports for callers.
     fn with_configured_permissions(
         &self,
         route: RouteTarget,

@@ -38,8 +38,8 @@ pub(super) async fn run_callers_port(
     loop {
         let refusal = shared.life.refusal();
         let stop_server = shared.closing.child_token();
-        // A removed member of etcd exits, and load balancers rely on that. So a machine that was
-        // started with etcd's flags closes the port.
+        // A removed member of etcd exits, and load balancers rely on its port closing. So a removed
+        // machine closes the port too, if it was started with etcd's flags (`paxosd etcd`).
         if refusal == Some(ServiceRefusal::Removed) && shared.config().is_from_flags() {
             open = None;
         } else {
@@ -68,9 +68,10 @@ async fn reopen_with_retries(place: &BindAddress) -> Listener {
 
 /// Returns the error response if this machine refuses callers, or `None` if the call may run.
 ///
-/// A refusing machine still serves other nodes, probes, diagnostic calls and stale backups. It also
-/// serves membership changes and leader transfers, because its proposer may still be the leader if
-/// the cluster has no member table.
+/// A machine refuses callers after it was removed from the cluster, or has formed a second cluster.
+/// It still serves other nodes, health probes, diagnostic calls and stale backups. It also serves
+/// membership changes and leader transfers, because its proposer may still be the leader if the
+/// cluster has no table of machines.
 #[rustfmt::skip]
 pub(super) fn error_if_machine_refuses_callers(
     shared: &Shared,

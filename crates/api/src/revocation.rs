@@ -24,8 +24,9 @@ const TIME_TO_FINISH_AFTER_REVOCATION: Duration = Duration::from_secs(1);
 /// The error text for a call or stream that ends because its caller was revoked.
 pub(super) const REVOKED_ERROR_TEXT: &str = "the permissions of the caller have changed";
 
-/// Completes when a new guard no longer allows `admission`. Only future changes are checked, so the
-/// caller must already have checked `admission` against the last value that `guards` has seen.
+/// Completes when the access rules in `guards` change so that they no longer allow `admission`.
+/// Only future changes are checked, so `admission` must already have been checked against the last
+/// value that `guards` has seen.
 async fn until_revoked(guards: &mut watch::Receiver<Arc<Guard>>, admission: &Admission) {
     if admission.is_lasting() {
         return pending().await;
@@ -33,8 +34,8 @@ async fn until_revoked(guards: &mut watch::Receiver<Arc<Guard>>, admission: &Adm
     while guards.changed().await.is_ok() {
         let guard = guards.borrow().clone();
         if !guard.still_allows(admission) {
-            // Let the next wait see this change again: the call may still respond with a stream,
-            // which must end too.
+            // Leave this change unseen for the next call of this function. The handler may still
+            // respond with a stream, which must end too.
             guards.mark_changed();
             return;
         }

@@ -18,7 +18,7 @@ const PROBE_PATHS: [&str; 4] = ["/health", "/livez", "/readyz", "/metrics"];
 /// The TLS settings and the access rules of one listener.
 pub(super) struct PortAccessRules {
     pub(super) tls: Tls,
-    /// Added to each request, so that the guard knows at which kind of port it arrived.
+    /// The kind of this port. It is attached to each request, for the later access check.
     port: SeparatePort,
     needs_tls: bool,
     needs_certificate: bool,
@@ -47,7 +47,7 @@ impl PortAccessRules {
         let callers = &config.callers;
         let of_callers = SeparatePort::Callers { common_names: callers.common_names };
         let (port, tls, needs_tls) = match (audience, is_https) {
-            // On the peer port, the guard enforces TLS itself.
+            // The peer port needs no TLS check here, because the later access check enforces TLS.
             (PortAudience::Machines, _) => (SeparatePort::Peers, access.tls(), false),
             (_, true) => (of_callers, access.callers_tls.clone(), true),
             (_, false) => (of_callers, Tls::default(), false),
@@ -61,8 +61,9 @@ impl PortAccessRules {
         callers.separate.then_some(Self { tls, port, needs_tls, needs_certificate, served_calls })
     }
 
-    /// Checks `request` against the rules of this listener, before the guard authorizes it.
-    /// `path_after_prefix` is the request's path without its role prefix, if it has one.
+    /// Checks `request` against the rules of this listener, before its caller is authorized.
+    /// `path_after_prefix` is the request's path without a role prefix such as `/learner`, if it
+    /// has one.
     pub(super) fn admit<B>(
         &self,
         request: &mut Request<B>,

@@ -28,9 +28,11 @@ use super::{App, admin, conditions, etcd, manual, openapi, page};
 pub(super) struct Services {
     shared: Arc<Shared>,
     inbound_links: Arc<InboundLinks<Arc<Inboxes>>>,
+    /// Queries the status of all nodes for `GET /cluster`.
     cluster_surveys: LiveCluster,
     admin: AdminService,
     members: Option<MembersService>,
+    /// Serves the hand-written `/prepare` and `/accept` calls, on an acceptor.
     ballots: Option<BallotService>,
     list: Option<ListService>,
     kv: Option<KvService>,

@@ -25,8 +25,8 @@ use super::kv::prefixes_of;
 use super::request::read_json_body;
 use super::response::HttpResult;
 
-/// The maximum number of key prefixes of a new user. Each of the user's requests that involves a
-/// lease carries all prefixes in the log.
+/// The maximum number of key prefixes of a new user. The number is limited because each lease
+/// request of the user writes all its prefixes into the log.
 const PREFIXES_PER_USER_MAX: usize = 1000;
 
 /// Serves the users on a client node.
@@ -171,8 +171,9 @@ impl UsersService {
         Err(Problem::conflict("Not possible").detail(why))
     }
 
-    /// Returns whether some client node may be too old to read a user with two tokens. The format
-    /// version cannot show this, because it rises without waiting for client nodes.
+    /// Returns whether some client node may be too old for token rotation, during which a user has
+    /// two tokens. The cluster's data format version cannot show this, because it rises without
+    /// waiting for client nodes.
     async fn may_have_client_without_rotation(&self) -> bool {
         // `None` if the node does not respond.
         let is_older = async |to: Address| {
@@ -189,15 +190,15 @@ impl UsersService {
             .map(|peer| is_older(peer.address.clone()))
             .collect();
         let are_older = join_all(queries).await;
-        // A client node that does not respond may be older. But if the cluster consists of
-        // machines, each client node runs the same binary as its machine's learner, so the format
-        // version already rules that out.
+        // A client node that does not respond may be older. That is impossible if the cluster
+        // consists of machines. Each client node then runs the same binary as its machine's
+        // learner, and the data format version shows that the learners are new enough.
         are_older.contains(&Some(true))
             || are_older.contains(&None) && self.shared.config().machines.is_empty()
     }
 
-    /// Returns the error for a name that no user in the log has. If the token file has the name,
-    /// the hint tells the operator to do `action` in that file.
+    /// Returns the error for a name that is not in the replicated user table. If the token file has
+    /// the name, the hint tells the operator to do `action` in that file.
     fn not_found_error(&self, name: &str, action: &str) -> Problem {
         if self.is_in_token_file(name) {
             return token_file_conflict(name)
@@ -208,7 +209,8 @@ impl UsersService {
             .hint("`paxosd users list` shows the users")
     }
 
-    /// Returns the guard, once it reflects every change of the users that was confirmed before.
+    /// Updates this node's copy of the user table with every change that was confirmed before, and
+    /// returns the resulting access rules.
     pub(super) async fn guard_with_fresh_users(&self) -> Result<Arc<Guard>, UsersError> {
         check_users_supported(&self.shared.access)?;
         self.kv.confirm_users().await?;
@@ -250,7 +252,8 @@ impl UsersService {
         if !unsupported.is_empty() {
             return Err(UsersError::Unsupported(unsupported));
         }
-        // With etcd's flags, every member has `api.users`, so an unreachable node is no obstacle.
+        // In a cluster that was started with etcd's flags, every member runs with `api.users`. So
+        // an unreachable node need not be asked.
         if unreachable.is_empty() || config.is_from_flags() {
             Ok(())
         } else {
@@ -324,7 +327,8 @@ fn not_ready_error(error: &UsersError) -> Problem {
     Problem::conflict("The cluster is not ready for users").detail(error.to_string())
 }
 
-/// Returns the error for a name that belongs to the token file, and not to a user in the log.
+/// Returns the error for a name that belongs to the token file, and not to the replicated user
+/// table.
 fn token_file_conflict(name: &str) -> Problem {
     Problem::conflict("Not possible").detail(format!("`{name}` is a caller of the token file"))
 }

@@ -31,7 +31,8 @@ use tokio::task::spawn_blocking;
 use super::backup::{self, BackupParts, backup_unavailable};
 use crate::response::HttpResult;
 
-/// The maximum number of archive increments that a learner sends at the same time.
+/// The maximum number of archive increments (incremental backups) that a learner sends at the same
+/// time.
 const CONCURRENT_INCREMENTS_MAX: usize = 4;
 
 /// Serves `/backup` and the paths below it, on a learner.
@@ -42,7 +43,7 @@ pub(crate) struct ArchiveService {
     clock: Clock,
     metrics: Metrics,
     local_learner: LocalLearner,
-    /// Has one permit for each increment that is being sent.
+    /// Limits how many incremental backups are sent at once. Each transfer holds one permit.
     increment_permits: Arc<Semaphore>,
 }
 
@@ -74,8 +75,9 @@ impl ArchiveService {
         backup::backup(&self.settings, &self.streams, &self.local_learner, caller, request).await
     }
 
-    /// Handles `GET /backup/base`: streams the base of a new archive chain, which is a `Head`
-    /// followed by an ordinary backup.
+    /// Handles `GET /backup/base`: streams the full backup on which an archive's later incremental
+    /// backups build. The body is a `Head`, which describes the learner's state, followed by an
+    /// ordinary backup.
     pub(crate) async fn stream_chain_base(&self) -> HttpResult {
         let learner = self.caught_up_learner().await?;
         let permit = backup::acquire_backup_permit(&self.local_learner, learner)?;
@@ -123,8 +125,8 @@ impl ArchiveService {
                 "this learner has deleted the slots after the chain, or has another history",
             )
         })?;
-        // The request also reports how far the archive reaches and how old it is, so that the node
-        // can warn about an archive that falls behind.
+        // In the same request, the archiver reports how far its archive reaches and how old it is.
+        // Record that report, so that the node can warn about an archive that falls behind.
         if let Some(age_ms) = age_ms {
             let url = query
                 .get("to")
@@ -176,8 +178,9 @@ async fn read_stored_log<T: Send + 'static>(
     read.map_err(|error| backup_unavailable(&format!("it cannot read its log: {error}")))
 }
 
-/// A learner's log files, as the archive code of the core reads them.
+/// Gives the archive code in the core crate read access to a learner's log files.
 struct LearnerLogFiles {
+    /// Where the log begins on disk.
     start: Start,
     reader: Reader,
 }

@@ -45,12 +45,13 @@ const SNAPSHOT_PARTS_PER_BATCH: usize = 8;
 
 /// The data that a backup sends after its header.
 pub(super) enum BackupParts {
-    /// A snapshot of the state. The values of the list are read and sent after it.
+    /// A snapshot of the learner's state. The list of values is read and sent after the snapshot.
     Copy(Box<Snapshot>),
     /// The log as it is stored on disk.
     Log(PartsLeft),
-    /// A range of slots for an archive. They are sent without pauses, because the learner might
-    /// otherwise delete the following slots before the archiver requests them.
+    /// A range of slots, as an incremental backup for an archive. The slots are sent without
+    /// pauses, because the learner might otherwise delete the following slots before the archiver
+    /// requests them.
     Increment(PartsLeft),
 }
 
@@ -77,8 +78,8 @@ pub(super) async fn backup(
     Ok(stream_backup_response(streams, local, permit, contents.to_bytes(), contents, source))
 }
 
-/// Acquires the permit to make a backup. A learner makes only one backup at a time, and none while
-/// it is missing values.
+/// Acquires the permit to make a backup. Fails if this learner is already making a backup, or if it
+/// has lost values from its disk.
 pub(super) fn acquire_backup_permit(
     local: &LocalLearner,
     learner: &LearnerHandle,
@@ -93,8 +94,9 @@ pub(super) fn acquire_backup_permit(
         .map_err(|_| backup_unavailable("it is making another backup"))
 }
 
-/// Returns the learner's current position, as an archive `Head` and as a backup's `Contents`. With
-/// `with_snapshot`, also returns a snapshot of the state, if the cluster has keys.
+/// Returns how far the learner's log reaches now, in two forms: as the `Head` for an archive, and
+/// as the `Contents` header for a backup. With `with_snapshot`, also returns a snapshot of the
+/// state, if the cluster has keys.
 pub(super) async fn current_position_and_snapshot(
     learner: &LearnerHandle,
     with_snapshot: bool,
@@ -159,8 +161,8 @@ pub(super) async fn backup_parts_at(
     }
     let Start { deleted, marks, snapshots, volumes } = stored_log_start(learner, last).await?;
     let mark = marks.before(deleted.slot.next());
-    // The snapshot file is sent without verification, so only the caller would notice damage. Have
-    // the learner check the file too.
+    // This node sends the snapshot file without verifying it, so only the caller would notice
+    // damage. Ask the learner to check the file too.
     learner.reader.suspect(FileId::Snapshot(deleted));
     let snapshot = (deleted.slot > Slot::ZERO).then(|| snapshots.open(deleted)).transpose();
     let snapshot = snapshot.map_err(|_| backup_unavailable("it is deleting old values"))?;
@@ -238,8 +240,8 @@ async fn send_values(
                 next = next_value(through.next());
                 has_begun = true;
             }
-            // The backup starts at the oldest value that still exists. After that, a missing value
-            // would leave a hole.
+            // Skip deleted values only at the start, so that the backup begins at the oldest value
+            // that still exists. Later, a missing value would leave a hole in the backup.
             Err(Missing::Deleted { oldest, .. }) if !has_begun => next = oldest,
             Err(missing) => {
                 warn!(?missing, "a backup broke off");
@@ -290,7 +292,7 @@ async fn send_part(sender: &mut BodySender, part: Vec<u8>) -> Option<()> {
 /// `pause_if_clients_write` after.
 struct Throttle {
     started_at: Instant,
-    /// The learner's newest index when the part was started.
+    /// The index of the newest delivered value at the time of `begin`.
     delivered_at_start: Index,
 }
 

@@ -31,14 +31,15 @@ use super::AdminService;
 use crate::request::millis_option;
 use crate::response::RawJsonFields;
 
-/// How many of its newest values a learner includes in a brief response.
+/// How many of its newest values a learner includes in the response to `/view-logs?brief=true`.
 const NEWEST_VALUES_SHOWN: usize = 10;
 
-/// The maximum total size of the values in a brief response. The newest value is always included.
+/// The maximum total size of the values in the response to `/view-logs?brief=true`. The newest
+/// value is always included.
 const SHOWN_VALUES_BYTES_MAX: usize = 64 << 10;
 
-/// If a busy learner needs longer than this to find its newest values, it responds without them. A
-/// survey would consider the learner dead after one second.
+/// How long a busy learner may take to find its newest values, before it responds without them.
+/// Tools that poll the cluster's status consider a node dead after one second without a response.
 const NEWEST_VALUES_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The number of events in a response, unless `?limit=` sets another.
@@ -50,7 +51,7 @@ const EVENT_WAIT_MAX: Duration = Duration::from_secs(10);
 /// How long a waiting request collects further events after the first one has arrived.
 const EVENT_BATCH_DELAY: Duration = Duration::from_millis(20);
 
-/// A value of the list, with its text shortened for display.
+/// An entry of the list of values, with its text shortened for display.
 #[derive(Serialize)]
 struct TruncatedValue {
     index: u64,
@@ -116,8 +117,8 @@ impl AdminService {
         Ok(Some(json_response(StatusCode::OK, &body)))
     }
 
-    /// Returns the part of this node's state that cluster surveys use. Returns `None` if the role's
-    /// task does not respond.
+    /// Returns a summary of this node's state, for tools that poll the status of all nodes. Returns
+    /// `None` if the task of the node's role does not respond.
     async fn brief_status(&self) -> Option<Brief> {
         let shared = &self.shared;
         let role_fields = self.brief_with_role_fields().await?;
@@ -156,15 +157,15 @@ impl AdminService {
         })
     }
 
-    /// Returns the usage of the limits that all callers share: the connections of each port, and on
-    /// a client node the watches.
+    /// Returns how much of this node's capacity for callers is in use. There is one entry for the
+    /// connections of each port. A client node adds an entry for the memory budget of its watches.
     pub(super) fn shared_limit_usage(&self) -> Vec<Used> {
         let mut all = self.shared.ports.used();
         all.extend((self.shared.me.role == Role::Client).then(watches_used));
         all
     }
 
-    /// Returns the ids of the nodes to which this node has a working link.
+    /// Returns the ids of the nodes to which this node has a working connection.
     fn linked_nodes(&self) -> Vec<u64> {
         let known: Vec<NodeId> = self.shared.peers.known().0.keys().copied().collect();
         known.into_iter().filter(|node| self.shared.peers.is_up(*node)).map(node_number).collect()
@@ -221,8 +222,8 @@ impl AdminService {
         }
     }
 
-    /// Returns the fields of `brief_with_membership`, together with those of this node's role.
-    /// Returns `None` if the role's task does not respond.
+    /// Returns a status summary with the leader, the members, and the fields that are specific to
+    /// this node's role. Returns `None` if the role's task does not respond.
     async fn brief_with_role_fields(&self) -> Option<Brief> {
         let name_of = |node| self.shared.name_of(node);
         Some(match self.shared.me.role {

@@ -20,7 +20,7 @@ use tokio::time::sleep;
 
 use crate::response::HttpResult;
 
-/// The period over which a survey counts restarts and leader changes.
+/// `GET /cluster` counts the restarts and leader changes of this recent period.
 const RECENT_CHANGES_WINDOW: Duration = Duration::from_secs(600);
 
 /// How often the incarnations in the gossip view are checked, to detect restarts.
@@ -29,10 +29,12 @@ const RESTART_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The maximum number of restart times that are stored for each node, and of leader change times.
 const STORED_CHANGE_TIMES_MAX: usize = 100;
 
-/// Runs this node's surveys of the cluster, and shares their results among concurrent requests.
+/// Runs surveys, which query the status of all nodes, and shares each result among concurrent
+/// requests.
 pub type LiveCluster = Arc<Live<Nodes>>;
 
-/// Tells a survey which nodes to query: those in the configuration, and those found by gossip.
+/// Supplies the nodes whose status `GET /cluster` queries: those in the configuration, and those
+/// found by gossip.
 #[derive(Debug)]
 pub struct Nodes {
     shared: Arc<Shared>,
@@ -49,7 +51,8 @@ struct RecentChanges {
 }
 
 impl RecentChanges {
-    /// Records a restart for each node whose incarnation differs from the one seen last.
+    /// Records a restart for each node whose incarnation (a random id of its process) has changed
+    /// since the last call.
     fn observe_incarnations(
         &mut self,
         now: Instant,
@@ -85,8 +88,8 @@ fn push_time_dropping_oldest(times: &mut VecDeque<Instant>, now: Instant) {
     times.push_back(now);
 }
 
-/// Starts the task that counts restarts and leader changes, and returns the handle for surveys. No
-/// survey runs until the first request.
+/// Starts the task that counts restarts and leader changes. Returns the handle that runs surveys,
+/// which query the status of all nodes. No survey runs until the first request.
 pub(crate) fn start_surveys(shared: &Arc<Shared>, gossip: &GossipHandle) -> LiveCluster {
     let recent_changes = Arc::<Mutex<RecentChanges>>::default();
     let nodes = Nodes {
@@ -118,8 +121,8 @@ async fn record_restarts_and_leader_changes(
     loop {
         tokio::select! {
             Ok(()) = leader.changed() => {
-                // This is not a leader change: the same leader has resumed after it changed the
-                // member table.
+                // Do not count a leader change if the same leader has merely resumed after changing
+                // the cluster's list of machines.
                 if leader.borrow().is_some_and(|it| it.is_continued) {
                     continue;
                 }
@@ -147,8 +150,8 @@ impl Source for Nodes {
                 config.sharing_machine(&target.name).and_then(MachineConfig::open_peer_port);
             target.ask_at.port = peer_port.unwrap_or(target.ask_at.port);
         }
-        // Use a local address only if the configuration has no machines, because a machine's
-        // certificate may name only its host.
+        // This node queries itself at a local address, but only if the configuration lists no
+        // machines. A machine's TLS certificate may be valid only for its host name.
         let is_standalone_self =
             |target: &&mut Target| target.id == shared.me.id && config.machines.is_empty();
         if let Some(me) = plan.nodes.iter_mut().find(is_standalone_self) {
@@ -190,7 +193,8 @@ fn unlisted_nodes(
     view.nodes.iter().filter(is_live_and_unlisted)
 }
 
-/// Returns the survey target for a node that is known only from gossip.
+/// Returns the name and addresses with which to query the status of a node that is known only from
+/// gossip.
 fn survey_target_from_gossip(node: &NodeStatus, name: String, scheme: &'static str) -> Target {
     let member = &node.member;
     let at = |port: std::num::NonZeroU16| Address::new(member.address.host.as_str(), port.get());
@@ -210,8 +214,9 @@ fn survey_target_from_gossip(node: &NodeStatus, name: String, scheme: &'static s
     }
 }
 
-/// If `me` reaches the unlisted node `target` through the shared ports of the target's machine,
-/// replaces the target's addresses with those ports. Otherwise returns `target` unchanged.
+/// Adjusts the addresses of `target`, a node that the configuration does not list. If `me` must
+/// reach `target` through the ports that the nodes of its machine share, the result has those
+/// ports. Otherwise `target` is returned unchanged.
 fn with_machine_ports(target: Target, config: &Config, me: &NodeConfig) -> Target {
     let Address { host, port } = target.api.clone();
     let endpoint = config.peer_entrance(&me.host, &host, port);
@@ -223,8 +228,8 @@ fn with_machine_ports(target: Target, config: &Config, me: &NodeConfig) -> Targe
     Target { api, ask_at, prefix: endpoint.prefix.to_owned(), ..target }
 }
 
-/// Handles `GET /cluster`: returns the newest survey. `write_path` is the path at which the
-/// request's port accepts values, if it has one.
+/// Handles `GET /cluster`: returns the newest status report on all nodes. `write_path` is the path
+/// at which the request's port accepts values, if it has one.
 pub(crate) async fn cluster(
     live: &LiveCluster,
     write_path: Option<&'static str>,
@@ -234,8 +239,8 @@ pub(crate) async fn cluster(
     Ok(live.cluster(fresh, write_path).await)
 }
 
-/// Handles `GET /cluster/events`: streams the surveys and the events of all nodes. `write_path` is
-/// the path at which the request's port accepts values, if it has one.
+/// Handles `GET /cluster/events`: streams the status reports and the events of all nodes.
+/// `write_path` is the path at which the request's port accepts values, if it has one.
 pub(crate) fn cluster_events(
     live: &LiveCluster,
     write_path: Option<&'static str>,

@@ -12,9 +12,9 @@ const PROMETHEUS_TEXT_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=u
 /// Returns a response with `metrics`, which must be in the `OpenMetrics` format. Converts them to
 /// the text format if the `Accept` header prefers that.
 ///
-/// A caller without a preference gets `OpenMetrics`, as from older nodes. With
-/// `defaults_to_text_format`, when the node also exports etcd's metrics, such a caller gets the
-/// text format.
+/// A caller without a preference gets `OpenMetrics`, which older nodes send too. If
+/// `defaults_to_text_format` is set, such a caller gets the text format instead. A node sets that
+/// flag when it also exports etcd's metrics.
 pub(super) fn metrics_response(
     request: &HeaderMap,
     metrics: String,

@@ -63,7 +63,8 @@ impl AdminService {
             "checks": checks,
         });
         if let Some(body) = body.as_object_mut().filter(|_| self.shared.me.role == Role::Client) {
-            // etcd's clients read the field `health`, a string, and expect it to cover the quorum.
+            // etcd's clients read the string field `health`, and expect "false" if there is no
+            // quorum.
             let has_checked_quorum = self.shared.config().etcd.quorum_health;
             let is_serving = healthy && (has_checked_quorum || !self.shared.is_cut_off());
             body.insert("health".to_owned(), is_serving.to_string().into());
@@ -85,7 +86,7 @@ impl AdminService {
         Some(HealthCheck::failed("disk", format!("its disk {failure}")))
     }
 
-    /// Returns the format version that is in force in the cluster, or `None` if it is unknown.
+    /// Returns the data format version that the cluster currently uses, or `None` if it is unknown.
     async fn cluster_format_version(&self) -> Option<u32> {
         let format = match self.shared.me.role {
             Role::Proposer => self.roles.proposer_status().await?.format,
@@ -96,8 +97,9 @@ impl AdminService {
         Some(format.get())
     }
 
-    /// Returns the format version on a client node, which has no log and must query a learner. The
-    /// version only rises, so the queries stop once it has reached the newest one.
+    /// Queries a learner for the cluster's data format version. A client node needs this, because
+    /// it has no log. The version only rises, so the queries stop once it has reached the newest
+    /// one.
     async fn query_learners_format_version(&self) -> Option<u32> {
         if self.highest_learner_format_version.load(Ordering::Relaxed) < FormatVersion::NEWEST.get()
         {
@@ -196,8 +198,9 @@ impl AdminService {
                         None => HealthCheck::passed("journal"),
                         Some(why) => HealthCheck::failed("journal", why),
                     });
-                    // The acceptor may have lost its directory. A rolling restart that waits for
-                    // its health must not stop the next acceptor until this one votes again.
+                    // An acceptor with an empty directory may have lost its data, and does not
+                    // vote. Report it as unhealthy, so that a rolling restart does not stop the
+                    // next acceptor until this one votes again.
                     if status.state == AcceptorState::Unformed {
                         checks.push(HealthCheck::failed("epoch", NOT_YET_A_MEMBER_REASON));
                     }
@@ -242,8 +245,8 @@ impl AdminService {
     }
 }
 
-/// Returns the response to a probe: 200 if all `checks` passed, or else 503. The body lists the
-/// checks only with `?verbose`.
+/// Returns the response to a health probe: 200 if all `checks` passed, or else 503. The body lists
+/// the checks only with `?verbose`.
 fn probe_response(request: &Request<Incoming>, checks: &[HealthCheck]) -> HttpResult {
     let ok = checks.iter().all(|check| check.ok);
     let status = if ok { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };

@@ -46,8 +46,8 @@ struct EpochBody {
 }
 
 impl MembersService {
-    /// Handles `POST /members/machines`: reads or changes the member table. Any proposer accepts
-    /// the call, and forwards it to the leader.
+    /// Handles `POST /members/machines`: reads or changes the cluster's table of machines. Any
+    /// proposer accepts the call, and forwards it to the leader.
     pub(crate) async fn change_machines(&self, mut request: Request<Incoming>) -> HttpResult {
         let timeout = timeout_or_default(
             millis_option(Query::of(request.uri()), "timeout_ms")?,
@@ -58,8 +58,8 @@ impl MembersService {
         Origin::name_object(Some(body.call.to_string()));
         let mut files_agree = self.shared.config().lines().is_some();
         match &body.call {
-            // These calls need no `api.admin_calls`, because the caller does not choose the
-            // members.
+            // These calls are allowed without the setting `api.admin_calls`, because they do not
+            // let the caller choose the members.
             MemberCall::Read | MemberCall::Arrive(..) => {}
             MemberCall::Start(_, name) => check_machine_name(name.as_deref())?,
             MemberCall::Edit(epoch, edit) => {
@@ -70,16 +70,16 @@ impl MembersService {
             | MemberCall::Update(..)
             | MemberCall::Remove(_) => self.check_admin_call_allowed(&request)?,
         }
-        // The call may remove this machine. The guard keeps the machine serving until it has
-        // responded.
+        // The call may remove this machine from the cluster. While `_call_guard` is held, the
+        // machine keeps serving, so that it can still send the response.
         let _call_guard = self.shared.life.member_call().await;
         let response = if !files_agree {
             CallResponse { result: Err(CallRefusal::FilesDiffer), has_begun: false }
         } else if let Some(why) = address_fault(&self.shared, &body.call) {
             return Err(Problem::unprocessable("No machine can have this address").detail(why));
         } else if body.has_begun.is_some() {
-            // Another node has forwarded the call to this node as the leader. Do not forward it
-            // again.
+            // Another node has forwarded the call here, because it takes this node for the leader.
+            // Do not forward the call again.
             self.run_member_call_locally(body, timeout).await?
         } else {
             ask_leader(&self.shared, body.call, timeout).await
@@ -92,8 +92,8 @@ impl MembersService {
         Ok(json_response(status, &response))
     }
 
-    /// Applies the member changes in this leader's configuration file, on an operator's request,
-    /// even though too few machines report the same file.
+    /// Applies the member changes in this leader's configuration file, because an operator has
+    /// asked for it. This skips the usual check that enough machines have the same file.
     pub(super) async fn force_config_file_edit(
         &self,
         member_table: LocalMemberTable,
@@ -126,9 +126,9 @@ impl MembersService {
         Ok(json_response(StatusCode::OK, &joins::answer(&self.shared, &body).await))
     }
 
-    /// Handles `POST /members/epoch`, by which two machines compare their epochs. The caller may be
-    /// a machine that this node does not list, so the route is open and the handler checks the
-    /// caller.
+    /// Handles `POST /members/epoch`, by which two machines compare their epochs (membership
+    /// configurations). The caller may be a machine that this node does not list. So the route
+    /// requires no permission, and this handler checks the caller itself.
     pub(crate) async fn compare_epochs(&self, mut request: Request<Incoming>) -> HttpResult {
         let certificate = self.check_caller_is_machine(&request)?;
         let caller = match self.shared.access.guard().admit(Needs::Node, &request) {
@@ -148,14 +148,14 @@ impl MembersService {
         Ok(json_response(StatusCode::OK, &epochs::answer(&self.shared, proven.as_ref())))
     }
 
-    /// Rejects a caller that cannot be a machine, whether listed or not. Returns the caller's peer
-    /// certificate, if it has presented one.
+    /// Rejects a caller that cannot be a paxosd machine. The machine need not be a member of the
+    /// cluster. Returns the caller's peer certificate, if it has presented one.
     fn check_caller_is_machine(
         &self,
         request: &Request<Incoming>,
     ) -> Result<Option<Arc<Certificate>>, Problem> {
-        // Without shared machine ports there is no peer port, and ordinary callers reach this port
-        // too.
+        // Only a machine whose nodes share their ports has a separate port for peers. Anywhere
+        // else, ordinary callers reach this port too, so refuse the call.
         if self.shared.config().sharing_machine(&self.shared.me.name).is_none() {
             return Err(Problem::not_found("Only a machine's peer port takes this call"));
         }
@@ -171,7 +171,8 @@ impl MembersService {
         }
     }
 
-    /// Runs a member call on this node's proposer, without forwarding it.
+    /// Runs a request to read or change the table of machines on this node's proposer, without
+    /// forwarding it to another node.
     async fn run_member_call_locally(
         &self,
         request: CallRequest,
@@ -182,9 +183,9 @@ impl MembersService {
             .ok_or_else(stopping)
     }
 
-    /// Returns whether enough machines report a configuration file with `edit`. The leader counts
-    /// these reports itself, and does not trust the caller. An edit for an earlier epoch passes,
-    /// because it changes nothing.
+    /// Returns whether enough machines report, by gossip, that their configuration file contains
+    /// the membership change `edit`. The leader counts these reports itself, and does not trust the
+    /// caller. An edit for an earlier epoch returns `true`, because it changes nothing.
     async fn do_enough_machines_report_edit(&self, epoch: u64, edit: &FileEdit) -> bool {
         let known = self.gossip.ask(Call::View).await.zip(self.shared.member_table());
         known.is_some_and(|(view, member_table)| {
@@ -196,8 +197,9 @@ impl MembersService {
 }
 
 impl AdminService {
-    /// Handles `POST /peer/epoch`, by which another machine sends its epoch to this learner. The
-    /// learner accepts only an epoch of the cluster whose data it has on disk.
+    /// Handles `POST /peer/epoch`, by which another machine sends its epoch (membership
+    /// configuration) to this learner. Fails unless the learner's data on disk belongs to the same
+    /// cluster as that epoch.
     pub(crate) async fn receive_epoch(&self, mut request: Request<Incoming>) -> HttpResult {
         let EpochBody { epoch } =
             parse_object(&read_node_call_body(&self.shared.config(), &mut request).await?)?;

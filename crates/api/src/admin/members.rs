@@ -31,8 +31,8 @@ use crate::response::HttpResult;
 /// How often a handler polls the proposer while it waits for a change to start or finish.
 const PROPOSER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// How long a request waits for this proposer to be elected and to learn the format version. The
-/// request fails at once if another proposer leads.
+/// How long a request to change the members waits for this proposer to be elected, and to learn the
+/// cluster's data format version. The request fails at once if another proposer leads.
 const ELECTION_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// How long a request waits for a membership change, unless `?timeout_ms=` sets another time.
@@ -44,7 +44,8 @@ pub(super) const DEFAULT_CHANGE_TIMEOUT_MS: u64 = 30_000;
 struct MembersBody {
     /// The acceptors that vote after the change, by name or id.
     acceptors: Vec<String>,
-    /// Those of `acceptors` that are members already, but have a new, empty directory.
+    /// The entries of `acceptors` that are members already, but start again with an empty data
+    /// directory.
     #[serde(default)]
     renewed: Vec<String>,
     /// The learners that are members after the change. Default: the current ones.
@@ -118,11 +119,13 @@ impl MembersService {
             let started = self.proposer.change(request.clone()).await.ok_or_else(stopping)?;
             let Err(refusal) = started else { break };
             let is_transient = match refusal {
-                // After a previous change, this proposer must be elected again.
+                // After each membership change, this proposer must be elected again. So keep
+                // waiting, unless another proposer leads.
                 ChangeRefusal::NotLeader => {
                     self.shared.leader_node().is_none_or(|leader| leader == self.shared.me.id)
                 }
-                // A new leader receives the format version from the learners a moment later.
+                // A new leader does not know the cluster's data format version yet. The learners
+                // report it a moment later.
                 ChangeRefusal::Format(_) => true,
                 ChangeRefusal::OtherEpoch(_) | ChangeRefusal::Busy | ChangeRefusal::Nobody => false,
             };
@@ -179,7 +182,8 @@ impl MembersService {
             let Some(refusal) = started.err().filter(|_| !is_under_way) else {
                 if next == current {
                     // The members stay the same, so there is no new epoch to wait for. Instead,
-                    // poll until the log has recorded the file, after which `plan` is `None`.
+                    // poll until the log has recorded the edited configuration file. `plan` is
+                    // `None` from then on.
                     if Instant::now() >= deadline {
                         return Err(outcome_unknown("The log does not have the file yet"));
                     }
@@ -188,7 +192,8 @@ impl MembersService {
                 }
                 return self.wait_for_change(epoch.number(), &next, deadline).await;
             };
-            // Retry for a moment: the other proposers report their files only once a second.
+            // Retry for a moment: the other proposers report their configuration files only once a
+            // second.
             if Instant::now() < start_deadline {
                 sleep(PROPOSER_POLL_INTERVAL).await;
             } else if waits_for.is_empty() {
@@ -245,7 +250,8 @@ impl MembersService {
         }
     }
 
-    /// Records in the audit trail which members the current call adds, removes or renews.
+    /// Records in the audit trail which members the current call adds or removes. `renewed` are the
+    /// acceptors that stay members, but start again with an empty directory.
     fn audit_member_change(&self, old: &Members, new: &Members, renewed: &BTreeSet<AcceptorId>) {
         let only_in = |one: &Members, other: &Members| {
             let acceptors = one.acceptors.difference(&other.acceptors).map(|it| it.node());
@@ -348,8 +354,9 @@ impl MembersService {
                 "given_up": change.is_over,
             })
         });
-        // Until this leader has settled and no change is running, another leader may still start an
-        // epoch with other acceptors. So no acceptor may be reported as unused.
+        // Report acceptors as unused only if the members are final: this leader has had a slot of
+        // its own chosen (`is_settled`), and no change is running. Until then, another leader may
+        // still start an epoch with other acceptors.
         let are_members_final =
             status.is_settled && status.change.as_ref().is_none_or(|it| it.is_over);
         let known = self.shared.peers.known();
@@ -383,8 +390,8 @@ impl MembersService {
         edit: Option<&Edit>,
     ) -> (Vec<NodeId>, Vec<NodeId>) {
         let view = self.gossip.ask(Call::View).await;
-        // A proposer that started after an acceptor left can learn only from gossip that the
-        // acceptor was once a member.
+        // An acceptor that has ever made a promise was once a member. Ask gossip, because a
+        // proposer that started after the acceptor left has no other record of it.
         let has_promised = |node: NodeId| {
             let mut nodes = view.iter().flat_map(|view| &view.nodes);
             let status = nodes.find(|status| status.member.id == node);

@@ -79,7 +79,8 @@ impl AdminService {
         }
         let config = self.shared.config();
         let mut text = metrics.text();
-        // On a machine, only the client node exports etcd's metrics, on behalf of all four nodes.
+        // A machine runs four nodes, one for each role. Only its client node exports etcd's
+        // metrics, on behalf of all four.
         if config.etcd.metrics
             && (config.machines.is_empty() || self.shared.me.role == Role::Client)
         {

@@ -1,4 +1,5 @@
-//! The routes for operators and their tools: health, metrics, events, surveys, members and backups.
+//! The routes for operators and their tools: health, metrics, events, cluster status, members and
+//! backups.
 
 mod archive;
 mod backup;
@@ -32,8 +33,8 @@ pub(super) struct AdminService {
     shared: Arc<Shared>,
     roles: Roles,
     gossip: GossipHandle,
-    /// On a client node: the highest format version that a learner has reported, or 0 before the
-    /// first report.
+    /// On a client node: the highest data format version that a learner has reported, or 0 before
+    /// the first report.
     highest_learner_format_version: AtomicU32,
 }
 

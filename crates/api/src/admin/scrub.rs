@@ -7,13 +7,14 @@ use paxosd_http::body::json;
 use super::AdminService;
 
 impl AdminService {
-    /// Handles `GET /scrub`: returns the disk report.
+    /// Handles `GET /scrub`: returns the report on the state of this node's files.
     pub(crate) fn disk_report(&self) -> Response<Body> {
         json(StatusCode::OK, &*self.shared.disk.report())
     }
 
-    /// Handles `POST /scrub`: requests a scrub pass, and returns the disk report without waiting.
-    /// The pass has finished when `scrub.ended` in the report reaches `scrub.wanted`.
+    /// Handles `POST /scrub`: requests a scrub, which checks all of this node's files for damage.
+    /// Returns the report on the files without waiting. The check has finished when `scrub.ended`
+    /// in the report reaches `scrub.wanted`.
     pub(crate) fn start_scrub(&self) -> Response<Body> {
         self.shared.disk.scrub_now();
         self.disk_report()

@@ -16,10 +16,10 @@ use super::AdminService;
 use crate::list::{ResponseBody, ValueBody, raw_json, render_values};
 use crate::response::RawJsonFields;
 
-/// How many of the newest values or responses are shown with all their details.
+/// How many of the newest values or responses `/view-logs` shows with all their details.
 const ENTRIES_SHOWN_IN_DETAIL: usize = 10;
 
-/// How many of the newest values a learner shows without details.
+/// How many of a learner's newest values `/view-logs` shows without details.
 const NEWEST_VALUES_SHOWN: usize = 100;
 
 /// The maximum total size of the values that a learner shows. The newest value is always shown.
@@ -31,6 +31,7 @@ const NEWEST_VALUES_TIMEOUT: Duration = Duration::from_secs(1);
 /// An acceptor's newest accepted proposal in `/view-logs`. Both fields are null if there is none.
 #[derive(Serialize)]
 struct AcceptedProposalBody {
+    /// The proposal number of the vote's ballot.
     number: Option<u64>,
     value: Option<Box<RawValue>>,
 }
@@ -38,9 +39,11 @@ struct AcceptedProposalBody {
 /// The proposal in flight, as `/view-logs` shows it.
 #[derive(Serialize)]
 struct InFlightProposalBody {
+    /// The proposal number of the ballot, or `None` if no proposal is in flight.
     number: Option<u64>,
     value: Option<Box<RawValue>>,
     accepted_count: usize,
+    /// Whether a proposal is in flight.
     waiting_for_response: bool,
 }
 

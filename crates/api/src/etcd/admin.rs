@@ -29,8 +29,8 @@ impl EtcdCall {
         Ok(StatusResponse {
             version: self.service.shared.config().client.etcd_version.clone(),
             dbSize: to_i64(EMPTY_DB_BYTES + keys + history),
-            // Report the same size as in use. A difference would make maintenance jobs defragment,
-            // which frees nothing here.
+            // Report `dbSizeInUse` equal to `dbSize`. A difference would make maintenance jobs
+            // defragment, which frees nothing here.
             dbSizeInUse: to_i64(EMPTY_DB_BYTES + keys + history),
             leader: leader.unwrap_or(0),
             isLearner: self.is_etcd_learner(),

@@ -80,8 +80,8 @@ impl EtcdCall {
             Rpc::UserChangePassword => {
                 let PasswordRequest { name, password, hashedPassword: given } =
                     format.read(body)?;
-                // As in etcd, a request with neither field stores an empty hash, which no password
-                // matches.
+                // As in etcd, a request with neither `password` nor `hashedPassword` stores an
+                // empty hash, which no password matches.
                 let hash = if password.is_empty() || !given.is_empty() {
                     STANDARD.decode(given).map_err(|_| Refusal::InvalidUsers)?.into()
                 } else {
@@ -146,8 +146,8 @@ impl EtcdCall {
         Ok(permissions.iter().map(Permission::from).collect())
     }
 
-    /// Returns the caller's name if it is a user in the log, as opposed to an entry of the token
-    /// file.
+    /// Returns the caller's name if the caller is in the replicated user table. Returns `None` for
+    /// other callers, such as those from the token file.
     fn user_name(&self) -> Option<&str> {
         let Caller::Named(name) = &self.caller.caller else { return None };
         self.caller.user_pass.map(|_| &**name)

@@ -56,8 +56,8 @@ impl CallOptions {
         if self.needs_leader {
             return Some(Break::Short);
         }
-        // A lease would expire while its holder waits here. Fail the call, so that the holder
-        // renews the lease at another node.
+        // Abort a lease renewal after a long outage, even if it does not require a leader. The
+        // lease would expire while its holder waits here, so the holder must try another node.
         (self.rpc == Rpc::LeaseKeepAlive).then_some(Break::Long)
     }
 
@@ -95,8 +95,8 @@ impl CallOptions {
         tokio::select! {
             biased;
             () = deadline_passed => deadline_exceeded(),
-            // Callers take "no leader" to mean that nothing was written, but the outcome of a write
-            // in flight is unknown.
+            // An aborted write reports a lost connection, because its outcome is unknown. Callers
+            // would take "no leader" to mean that nothing was written.
             () = shared.until_break(outage) => {
                 Error::unavailable(if is_write(self.rpc) {
                     CONNECTION_LOST_ERROR_TEXT
@@ -110,9 +110,9 @@ impl CallOptions {
     /// Converts the `error` of a failed call into the error that makes etcd's clients react
     /// correctly.
     ///
-    /// The gateway abandons a write at the caller's deadline, and may notice the deadline first.
-    /// Its error then becomes `DeadlineExceeded`. Errors of calls that are safe to repeat become
-    /// retryable.
+    /// An `Unavailable` error after the caller's deadline becomes `DeadlineExceeded`. This case
+    /// occurs because the gateway abandons a write at that deadline, and may notice the deadline
+    /// first. Errors of calls that are safe to repeat become retryable.
     pub(super) fn map_error(&self, error: Error) -> Error {
         let is_late = self.time_left().is_some_and(|left| left.is_zero());
         if is_late && error.code == Code::Unavailable {

@@ -22,12 +22,13 @@ const MEMORY_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Splits and joins the text of a watch stream, so that each HTTP chunk is exactly one line.
 #[derive(Debug, Default)]
 pub(super) struct LineChunker {
-    /// The protobuf size of the last revision that arrived in pieces.
+    /// The protobuf size of the latest revision that was large enough to arrive in pieces. It
+    /// determines how much memory is reserved for that revision's JSON line.
     announced_revision_bytes: usize,
     /// Whether the text so far ends in the middle of a line.
     is_inside_line: bool,
-    /// The unfinished line, with its memory permit. `None` if there is no such line, or if it is
-    /// sent in several chunks.
+    /// The buffered start of the current line, with its memory permit. `None` between lines, and
+    /// while a line is sent unbuffered, in several chunks.
     partial_line: Option<(Vec<u8>, Permit)>,
 }
 

@@ -47,7 +47,7 @@ pub(super) fn retryable_login_error(error: Error) -> Error {
     }
 }
 
-/// Returns the response to a call that the guard refused, before its message was read.
+/// Returns the response to a call that failed the access check, before its message was read.
 pub(crate) fn denied_call_response(headers: &HeaderMap, denial: &Denial) -> Response<Body> {
     Format::of(headers).error_response(&denied(denial, headers.contains_key(AUTHORIZATION)))
 }

@@ -34,8 +34,8 @@ impl EtcdCall {
         let ttl = u64::try_from(request.TTL.max(LEASE_TTL_SECONDS_MIN)).unwrap_or_default();
         let changed = self.apply_change(Change::Grant(Grant { lease, ttl })).await?;
         let header = self.response_header(changed.after);
-        // The lease exists now, so any error must be a timeout. Other errors would tell the caller
-        // that nothing was written.
+        // The lease exists now, so report any later failure as a timeout. Any other error would
+        // tell the caller that nothing was written.
         let ttl = self.ttl_to_report(lease, &changed, received_at).await.ok();
         let ttl = ttl.filter(|ttl| *ttl > 0).ok_or_else(Error::timed_out)?;
         Ok(LeaseGrantResponse { header, ID: lease.get(), TTL: ttl, error: String::new() })

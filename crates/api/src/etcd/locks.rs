@@ -99,7 +99,8 @@ impl Drop for LockWaiter {
         let change = if self.owns_lease {
             Change::Revoke(self.lease)
         } else {
-            // Rule 1: keep the key if another call has written it since.
+            // Delete the key only if it is unchanged since this call wrote or found it. Another
+            // call that has written the key may hold the lock (rule 1 of the module documentation).
             let is_unchanged = compare_equal(
                 &self.key,
                 Target::Modified(revision_to_i64(self.last_seen_mod_revision)),
@@ -221,7 +222,7 @@ impl EtcdCall {
         let mut revisions = self.service.kv.revisions(queue, after.next());
         loop {
             let changes = revisions.next().await?;
-            // While there is a leader, only changes of its own key matter.
+            // While the election has a leader, only changes of the leader's own key matter.
             let is_relevant =
                 |entry: &&Entry| leader.as_ref().is_none_or(|leader| leader.key() == entry.key());
             let Some(change) = changes.iter().map(|it| &it.entry).find(is_relevant) else {
@@ -237,8 +238,8 @@ impl EtcdCall {
         }
     }
 
-    /// Sends `first`, the leader at the revision `at`, unless it equals `last_seen` or there is no
-    /// leader. Stores `first` in `last_seen`.
+    /// Sends `first` to the caller, unless it is `None` or equals `last_seen`. `first` is the key
+    /// of the election's leader at the revision `at`. Stores `first` in `last_seen`.
     async fn send_leader_if_changed(
         &self,
         last_seen: &mut Option<Entry>,
@@ -315,7 +316,8 @@ impl EtcdCall {
             first.entries.first().is_some_and(|first| first.key() == own.key());
         let created = own.head().created;
         let last_written = own.modified();
-        // Rule 2: an existing key that is first may hold the lock for another call.
+        // Never delete a key that already existed and is first in the queue, because it may hold
+        // the lock for another call (rule 2 of the module documentation).
         let deletes_key_on_drop = created > changed.before || !was_first_in_queue;
         let waiter = LockWaiter {
             etcd: self,
@@ -359,8 +361,8 @@ impl EtcdCall {
         let exists = match own.filter(|own| own.head().created == waiter.create_revision) {
             None => false,
             Some(own) if own.modified() == waiter.last_seen_mod_revision => true,
-            // Rule 3: a later call has written the key, and would delete it if that call were
-            // cancelled. Write the key again to prevent this.
+            // A later call has written the key, and would delete it if that call were cancelled.
+            // Write the key again to prevent this (rule 3 of the module documentation).
             Some(_) => {
                 let rewrite =
                     Put { value: None, lease: Attach::Keep, ..Put::new(waiter.key.clone(), "") };

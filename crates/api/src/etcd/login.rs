@@ -34,7 +34,8 @@ impl EtcdCall {
         let token = match (guard.log_in(&request.password), guard.users_in_force()) {
             (None, Some(users)) => self.log_in(users, &request).await?,
             (None, None) if guard.tokens.is_none() => {
-                // After this error, clients continue without a token. They may have a certificate.
+                // This error tells clients to continue without a token. They may still authenticate
+                // with a certificate.
                 let text = "etcdserver: authentication is not enabled";
                 return Err(Error::new(Code::FailedPrecondition, text));
             }
@@ -81,8 +82,8 @@ impl EtcdCall {
         })
     }
 
-    /// Checks the password of a user in the log, records a new login, and returns its token.
-    /// Returns `None` if the name or the password is wrong.
+    /// Checks `password` against the replicated user table, records a new login, and returns its
+    /// token. Returns `None` if the name or the password is wrong.
     async fn log_in(
         &self,
         users: &Users,

@@ -18,11 +18,13 @@ use paxosd_node::machines::calls::{address_fault, ask_leader};
 use super::admin::NO_LEADER_ERROR_TEXT;
 use super::{CallOptions, EtcdCall, Format};
 
-/// The longest time that a member call may take. The caller's deadline can shorten it.
+/// The longest time that a change of the members, such as `MemberAdd`, may take. The caller's
+/// deadline can shorten it.
 const MEMBER_CALL_TIMEOUT_MAX: Duration = Duration::from_secs(20);
 
 impl EtcdCall {
-    /// Sends a member call to the leader, and returns the resulting list of members.
+    /// Sends a change of the members, such as `MemberAdd`, to the leader, and returns the resulting
+    /// list of members.
     pub(super) async fn change_members(
         &self,
         rpc: Rpc,
@@ -46,8 +48,8 @@ impl EtcdCall {
         let timeout = options
             .time_left()
             .map_or(MEMBER_CALL_TIMEOUT_MAX, |left| MEMBER_CALL_TIMEOUT_MAX.min(left.mul_f64(0.9)));
-        // The call may remove this machine. The guard keeps the machine serving until it has
-        // responded.
+        // The call may remove this machine from the cluster. While `_call_guard` is held, the
+        // machine keeps serving, so that it can still send the response.
         let _call_guard = shared.life.member_call().await;
         let response = ask_leader(shared, call, timeout).await;
         if response.is_unknown() {
@@ -64,8 +66,8 @@ impl EtcdCall {
     }
 }
 
-/// Parses the request of a member call. `id` becomes the id of a member that is added. `scheme` is
-/// the URL scheme that all peers use.
+/// Parses a request to add, promote, update or remove a member. `id` becomes the id of a member
+/// that is added. `scheme` is the URL scheme that all peers use.
 fn parse_member_call(
     rpc: Rpc,
     format: Format,
@@ -87,7 +89,8 @@ fn parse_member_call(
     })
 }
 
-/// Picks a member's address from its peer URLs: the best-ranked URL that has `scheme`.
+/// Picks a member's address from those of its peer URLs that have `scheme`. All members pick the
+/// same URL, and prefer one that is not loopback.
 fn peer_address_from_urls(urls: &[String], scheme: &str) -> Result<PeerAddress, Error> {
     let urls: Option<Vec<Url>> = urls.iter().map(|url| url.parse().ok()).collect();
     let urls = urls.filter(|urls| !urls.is_empty());

@@ -32,8 +32,8 @@ const MEMBER_LIST_READ_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl EtcdCall {
-    /// Handles `MemberList`. The members come from the member table, or else from the client nodes
-    /// that gossip knows.
+    /// Handles `MemberList`. The members come from the cluster's table of machines, or else from
+    /// the client nodes that gossip knows.
     pub(super) async fn members(&self) -> Result<MemberListResponse, Error> {
         if let Some(listed) = Box::pin(self.member_list_from_table()).await {
             return listed;
@@ -66,18 +66,19 @@ impl EtcdCall {
         Ok(MemberListResponse { header, members: members.collect() })
     }
 
-    /// Lists the members from the newest member table. Returns `None` if the cluster has no such
-    /// table.
+    /// Lists the members from the newest table of machines that this node knows. Returns `None` if
+    /// the cluster has no such table.
     async fn member_list_from_table(&self) -> Option<Result<MemberListResponse, Error>> {
         let shared = &self.service.shared;
         let kv = &self.service.kv;
         shared.member_table()?;
-        // After a linearizable read, this node has every finished membership change. Without a
-        // quorum, the last known table is listed.
+        // Do a linearizable read first, so that this node knows every finished membership change.
+        // If the read fails for lack of a quorum, list the last known members.
         kv.revision(true, MEMBER_LIST_READ_TIMEOUT).await.ok();
         let epoch = TableEpoch::of(&shared.member_table()?);
-        // Callers wipe a machine as soon as it leaves the list. So keep listing removed machines
-        // until a slot of the new epoch is delivered, which shows that a quorum has that epoch.
+        // Callers wipe a machine's data as soon as it is no longer listed. So keep listing removed
+        // machines until a slot of the new epoch is delivered, which shows that a quorum has that
+        // epoch.
         let is_settled = kv
             .summary()
             .await
@@ -115,7 +116,8 @@ impl EtcdCall {
             }
         };
         let members = epoch.table().entries.iter().chain(leaving).map(member).collect();
-        // A member that has just removed itself may reach no learner.
+        // Fall back to revision 0, because a member that has just removed itself may reach no
+        // learner.
         let revision =
             self.service.kv.revision(false, MEMBER_LIST_READ_TIMEOUT).await.unwrap_or_default();
         Ok(MemberListResponse { header: self.response_header(revision), members })

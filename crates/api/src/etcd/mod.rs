@@ -85,8 +85,8 @@ fn storage_version(config: &Config) -> String {
     format!("{}.0", server.rsplit_once('.').map_or(&**server, |(minor, _)| minor))
 }
 
-/// Rewrites the token of an etcd client as `Authorization: Bearer`, which the guard understands.
-/// etcd's clients send it in the header `token`, or in `Authorization` without a scheme.
+/// Rewrites the token of an etcd client as `Authorization: Bearer`, the form that the access check
+/// expects. etcd's clients send it in the header `token`, or in `Authorization` without a scheme.
 pub(super) fn normalize_token(headers: &mut HeaderMap) {
     let header = headers.get(TOKEN_HEADER).or_else(|| headers.get(AUTHORIZATION));
     let text = header.and_then(|value| value.to_str().ok()).map(str::trim);
@@ -107,7 +107,7 @@ pub(super) struct EtcdService {
     gossip: GossipHandle,
     /// The client URLs that the other machines advertised last.
     last_advertised_client_urls: Receiver<LastUrls>,
-    /// Empty until a learner has reported the id.
+    /// The cluster id for response headers. Empty until a learner has reported it.
     cluster_id: OnceCell<u64>,
     member_id: u64,
     /// Cancelled once this node may serve stale data. Serializable reads and watches wait for it,
@@ -144,8 +144,8 @@ impl EtcdService {
             Ok(options) => options,
             Err(error) => return format.error_response(&error),
         };
-        // Only a single write is limited by the caller's deadline. A lock call must still write
-        // after its caller has given up, to leave the queue.
+        // Apply the caller's deadline to writes only in a call that is a single write, such as
+        // `Put`. A lock call must still write after its caller has given up, to leave the queue.
         let write_options = is_write(rpc).then_some(options);
         let etcd = EtcdCall {
             service: self.clone(),
@@ -295,7 +295,8 @@ impl EtcdCall {
         })
     }
 
-    /// Rejects a call that reads or writes without the caller having that permission at all.
+    /// Rejects a call that `reads` or `writes` if the caller has no read or write permission for
+    /// any key.
     fn check_permissions(&self, reads: bool, writes: bool) -> Result<(), Error> {
         let Admission { may_read, may_write, user_pass, .. } = self.caller;
         // A user of the replicated user table is not rejected here. The later check of the accessed
@@ -394,8 +395,9 @@ impl EtcdCall {
         Ok(response)
     }
 
-    /// Returns `result`, after recording a permission error in the audit trail. The port cannot
-    /// record an error inside a stream, because it has only seen the status 200.
+    /// Records `result` in the audit trail if it is a permission error, and returns it unchanged.
+    /// Streams need this, because the HTTP layer, which audits other calls, sees only their status
+    /// 200.
     fn audit_if_denied(&self, result: Result<(), Error>) -> Result<(), Error> {
         if let Err(Error { code: Code::PermissionDenied, text }) = &result {
             self.service.shared.access.audit_refusal(Origin::current(), "call", text);
@@ -403,13 +405,14 @@ impl EtcdCall {
         result
     }
 
-    /// Returns the header for a response that cannot contain stale keys. It has the newest term.
+    /// Returns the header for a response that cannot contain stale keys. The header reports the
+    /// newest Raft term that this node knows.
     fn response_header(&self, revision: Revision) -> Option<ResponseHeader> {
         self.header_ids().header_in(self.service.shared.terms.borrow().newest(), revision)
     }
 
-    /// Returns the header for the result of a read at `revision`. If the read `may_lag`, the header
-    /// has the term of that revision, and not the newest term.
+    /// Returns the header for the result of a read at `revision`. If the read may be stale
+    /// (`may_lag`), the header reports the Raft term of that revision, and not the newest term.
     fn read_response_header(&self, may_lag: bool, revision: Revision) -> Option<ResponseHeader> {
         if !may_lag {
             return self.response_header(revision);

@@ -11,7 +11,7 @@ use paxosd_http::budget::{Budgets, Permit};
 use paxosd_node::client::etcd_error::too_many_requests;
 use tokio::time::timeout;
 
-/// A write of up to this size never waits.
+/// A write of up to this size starts at once. A larger write must first wait for a permit.
 const UNTHROTTLED_WRITE_BYTES_MAX: usize = 32 << 10;
 
 /// How long a large write waits for its permit before it fails.

@@ -25,8 +25,8 @@ use super::call_options::CallOptions;
 use super::format::{Format, ResponseStream};
 use super::{EtcdCall, EtcdService, denied_call_response};
 
-/// A JSON response is sent in one piece, which `?pretty` needs, if its keys have at most this size
-/// in protobuf.
+/// The largest result, measured in protobuf bytes, whose JSON response is sent in one piece.
+/// `?pretty` works only for such a response.
 const BUFFERED_JSON_BYTES_MAX: u64 = 256 << 10;
 
 /// The approximate size of one `RangeStream` message, when a result that arrived in one piece is
@@ -40,7 +40,7 @@ const QUEUED_CHUNKS_MAX: usize = 2;
 const ETCDCTL_HEALTH_KEY: &str = "health";
 
 impl EtcdService {
-    /// Returns the response to a `Range` that the guard has refused.
+    /// Returns the response to a `Range` that has failed the access check.
     pub(crate) async fn refuse_range(
         &self,
         headers: &HeaderMap,
@@ -65,8 +65,9 @@ impl EtcdService {
         self.check_own_machine_votes().await
     }
 
-    /// With `etcd.quorum_health`, checks that this machine takes part in the quorum itself. A
-    /// rolling restart stops the next machine as soon as `etcdctl endpoint health` passes.
+    /// Checks that the cluster could rely on this machine if another one stopped. Does nothing
+    /// unless `etcd.quorum_health` is set. This matters because a rolling restart stops the next
+    /// machine as soon as `etcdctl endpoint health` passes.
     async fn check_own_machine_votes(&self) -> Result<(), Error> {
         if !self.shared.config().etcd.quorum_health {
             return Ok(());
@@ -89,7 +90,7 @@ impl EtcdCall {
                 header: self.read_response_header(may_lag, revision),
                 ..result.into()
             })),
-            // Boxed, so that the long path does not enlarge the future of short reads.
+            // Boxed, so that the code for long results does not enlarge the future of short reads.
             RangeRead::Parts(parts) => {
                 Box::pin(self.stream_long_range_response(parts, may_lag, format, options)).await
             }

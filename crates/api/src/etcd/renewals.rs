@@ -27,8 +27,11 @@ use super::lease::server_stopped_error;
 /// The maximum number of renewals that one stream has in flight.
 const RENEWALS_IN_FLIGHT_MAX: usize = 64;
 
-/// After a renewal was denied, how long the stream waits to see whether the client has a second
-/// lease. Clients send all renewals that are due together.
+/// How long a keep-alive stream waits for another request after a renewal got "permission denied".
+///
+/// If the client renews only that lease, it gets the error, which ends the stream. If it has a
+/// second lease, the stream must stay open, so the denied lease is reported as expired. A short
+/// wait suffices, because clients send all due renewals together.
 const WAIT_FOR_SECOND_LEASE_AFTER_DENIAL: Duration = Duration::from_millis(100);
 
 type RenewalResult = Result<LeaseKeepAliveResponse, Error>;
@@ -38,6 +41,7 @@ type RenewalResult = Result<LeaseKeepAliveResponse, Error>;
 struct Renewals {
     /// Each renewal with its lease id, in the order of the requests.
     in_flight: VecDeque<(i64, BoxFuture<'static, RenewalResult>)>,
+    /// The id of the first lease that this stream was asked to renew.
     first_lease_id: Option<i64>,
     /// Whether the stream has renewed a lease other than `first_lease_id`.
     has_multiple_leases: bool,

@@ -24,8 +24,8 @@ const ALLOWED_MESSAGE_OVERHEAD_BYTES: usize = 512 << 10;
 const REQUEST_READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl EtcdCall {
-    /// Reads the request's message, and decompresses it. For a large write, also waits for the
-    /// permit from `pace`, and returns it.
+    /// Reads the request's message, and decompresses it. For a large write, also waits for and
+    /// returns a permit, which limits how many large writes run at once.
     ///
     /// Most callers need not send a content type, but pages in a browser must declare JSON. The
     /// browser then sends a CORS preflight request, so other websites cannot write to this node.

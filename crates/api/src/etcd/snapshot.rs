@@ -27,8 +27,9 @@ impl EtcdCall {
             .await;
     }
 
-    /// Fetches the snapshot file from a learner, and sends it on in messages. A node that is cut
-    /// off takes a stale snapshot, because recovery from a lost quorum needs one.
+    /// Fetches the snapshot file from a learner, and sends it on in messages. If this node is cut
+    /// off from the leader, it requests a stale snapshot, because recovery from a lost quorum needs
+    /// one.
     async fn forward_snapshot(&self, responses: &mut ResponseStream) -> Result<(), Error> {
         let interrupted = || Error::unavailable("the learner stopped sending the snapshot");
         let shared = &self.service.shared;

@@ -62,13 +62,15 @@ enum PendingCreate {
 struct WatchCall {
     etcd: EtcdCall,
     watches: WatchStream,
+    /// Encodes the responses, and buffers them until they are sent.
     writer: WatchWriter,
     /// Present for JSON over HTTP/1.1, where callers may rely on one message for each chunk.
     line_chunker: Option<LineChunker>,
-    /// The watches by their numbers. A watch stays here until its last response is written.
+    /// The open watches, by the internal number that `WatchStream` gave them. A watch stays here
+    /// until its last response is written.
     watches_by_number: BTreeMap<u64, OpenWatch>,
-    /// The number of each watch in `watches_by_number`, by its id. The number is `None` once the
-    /// caller has cancelled the watch.
+    /// Maps the watch id that the caller knows to the watch's key in `watches_by_number`. The value
+    /// is `None` once the caller has cancelled the watch.
     numbers_by_watch_id: BTreeMap<i64, Option<u64>>,
     /// The next id to try for a watch whose caller did not choose one.
     next_watch_id: i64,
@@ -122,8 +124,8 @@ impl WatchCall {
         requests: RequestStream<WatchRequest>,
         responses: &mut ResponseStream,
     ) -> Result<(), Error> {
-        // Poll the requests only after a wake-up: they are rare, and each poll locks the
-        // connection.
+        // Poll the request stream only when it has woken this task. Requests are rare, and each
+        // poll locks the connection.
         let next_of = |mut requests: RequestStream<_>| {
             PollOnWake::new(async move { (requests.next().await, requests) })
         };
@@ -159,8 +161,8 @@ impl WatchCall {
                 self.on_request(deferred).await?;
             }
             self.write_refused_creates();
-            // Attach the batch's receipt to the bytes. Dropping the receipt lets the learner send
-            // more events, which must happen only after the connection has taken these bytes.
+            // Keep `receipt` alive until the connection has taken these bytes. It provides
+            // backpressure: dropping it lets the learner send more events.
             let bytes = self.writer.take();
             match &mut self.line_chunker {
                 _ if bytes.is_empty() => {}
@@ -323,8 +325,8 @@ impl WatchCall {
         Ok(())
     }
 
-    /// Writes the refusals at the front of `pending_creates`, unless a revision is only partly
-    /// written.
+    /// Writes the responses of the refused create requests at the front of `pending_creates`. Does
+    /// nothing while a revision is only partly written, because no other message may interrupt it.
     fn write_refused_creates(&mut self) {
         while !self.writer.is_inside_revision()
             && let Some(PendingCreate::Refused(response)) = self.pending_creates.front()

@@ -19,7 +19,8 @@ use crate::list::{IDEMPOTENCY_KEY_HEADER, idempotency_key_text};
 use crate::request::timeout_of;
 
 /// The path prefix under which a write requires an idempotency key, and is refused if the cluster
-/// cannot honour it. Without the prefix, a cluster in an older format ignores the key.
+/// cannot honour the key. Without the prefix, a cluster with an older data format version ignores
+/// the key.
 pub(crate) const IDEMPOTENT_PATH_PREFIX: &str = "/once";
 
 /// The outcome of a transaction that was applied.
@@ -33,7 +34,8 @@ pub(super) struct AppliedTxn {
     /// The store's revision after the transaction. It equals `revision_before` if no key has
     /// changed.
     pub(super) revision_after: Revision,
-    /// Present if the transaction had extras: an idempotency key, or a use of the list.
+    /// The short outcome that the cluster stores for retries. Present if the transaction had an
+    /// idempotency key, or used the list of values.
     pub(super) receipt: Option<Receipt>,
     /// Whether the request had an idempotency key.
     has_idempotency_key: bool,
@@ -92,7 +94,8 @@ impl AppliedTxn {
         self.receipt.filter(|_| self.has_idempotency_key).map(|it| it.is_repeat)
     }
 
-    /// Adds the field `repeated` to a response body, if the cluster has stored the idempotency key.
+    /// Adds the field `repeated`, which says whether the request was a retry, to a response body.
+    /// The field is added only if the cluster has stored the idempotency key.
     pub(super) fn add_repeated_field(&self, mut body: Value) -> Value {
         if let (Value::Object(fields), Some(repeated)) = (&mut body, self.was_retry()) {
             fields.insert("repeated".to_owned(), repeated.into());
@@ -100,8 +103,9 @@ impl AppliedTxn {
         body
     }
 
-    /// Adds `repeated` to the error for a failed condition or a missing key. The field tells a
-    /// client that no other attempt with its idempotency key can be applied any more.
+    /// Adds the field `repeated` to the error for a failed condition or a missing key. Its presence
+    /// tells a client that the outcome is final: no other attempt with this idempotency key can be
+    /// applied.
     pub(super) fn add_repeated_to_error(&self, problem: Problem) -> Problem {
         self.was_retry()
             .into_iter()
@@ -157,8 +161,8 @@ fn idempotency_key<B>(
     Ok(digest.first_chunk().map(|half| IdempotencyKey(u128::from_le_bytes(*half))))
 }
 
-/// Returns the error for an append that has a `key`, when the cluster's format version is too old
-/// to store named values.
+/// Returns the error for an append that has a `key`, when the cluster's data format version is too
+/// old to store named values.
 fn named_appends_unsupported_error() -> Problem {
     Problem::unavailable("Not all nodes know this transaction yet", RETRY)
         .detail("an append with a `key` needs format version 10")
@@ -167,9 +171,9 @@ fn named_appends_unsupported_error() -> Problem {
         .hint("start and upgrade all nodes, and check cluster.format_max")
 }
 
-/// Returns the error for an idempotency key that belongs to a different write. `first` is that
-/// write's receipt, if known: a caller that has restarted must learn whether its first attempt has
-/// done the work.
+/// Returns the error for an idempotency key that was already used for a different write. `first` is
+/// the stored outcome of that write, if known. The error reports that outcome, because a caller
+/// that has restarted must learn whether its first attempt succeeded.
 fn key_reused_error(id: CommandId, first: Option<Receipt>) -> Problem {
     let hint = match first.map(|it| it.succeeded) {
         Some(true) => {

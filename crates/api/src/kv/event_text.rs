@@ -16,9 +16,11 @@ use super::json::change_json;
 /// Buffers the text of one event stream. Write revisions or pieces, and then call `take`.
 #[derive(Debug, Default)]
 pub(super) struct SseEventBuffer {
+    /// The text that was written since the last `take`.
     out: Vec<u8>,
     /// Whether the current revision already has a change, so that the next change needs a comma.
     needs_comma: bool,
+    /// The large value that is being written in pieces, if any.
     partial_value: Option<PartialValue>,
 }
 
@@ -65,7 +67,8 @@ impl SseEventBuffer {
             Piece::Outline(Outline { event, value_len: 0, .. }) => self.write_change(&event, true),
             Piece::Outline(Outline { event, value_len, is_text, .. }) => {
                 self.write_change(&event, false);
-                // Reopen the object by removing its `}`. The value follows in `Piece::Value`s.
+                // Reopen the JSON object by removing its `}`, so that the value can be appended.
+                // The value's bytes arrive in later `Piece::Value`s.
                 self.out.pop();
                 self.write_text(if is_text { ",\"value\":\"" } else { ",\"value_base64\":\"" });
                 let base64 = (!is_text).then(Base64Writer::default);
@@ -85,7 +88,8 @@ impl SseEventBuffer {
         written.expect("changes are plain structures");
     }
 
-    /// Writes the next `bytes` of the open value, and closes the change after its last byte.
+    /// Writes the next `bytes` of `partial_value`. After the value's last byte, closes the JSON
+    /// object of the change.
     fn write_value_bytes(&mut self, bytes: &[u8]) {
         let Some(mut value) = self.partial_value.take() else { return };
         match &mut value.base64_encoder {

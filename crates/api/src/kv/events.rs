@@ -22,9 +22,9 @@ use crate::response::{HttpResult, abort_body_if_incomplete};
 /// The maximum number of text chunks that are queued for the connection.
 const QUEUED_CHUNKS_MAX: usize = 1;
 
-/// The approximate maximum interval between two notices from the learner for a watch, unless the
+/// The learner sends a watch its changes or its progress at least about this often, unless the
 /// watch starts at a future revision. After a longer silence, the stream checks whether this node
-/// is cut off.
+/// is cut off from the leader.
 const EXPECTED_NOTICE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The lowest and highest value of `?progress_ms=`, the minimum time between two progress events.
@@ -70,7 +70,8 @@ impl KvService {
         self.streams.tracker.spawn(async move {
             let events = forwarder.forward_notices(first, stream, || kv.is_cut_off());
             disconnected.run_until_cancelled(closing.run_until_cancelled(events)).await;
-            // A reader must not take half an event for the end of the stream.
+            // Abort the body if it ends inside an event, so that the caller does not mistake the
+            // truncation for a normal end.
             abort_body_if_incomplete(forwarder.is_between_events, forwarder.sender);
         });
         let mut response = sse::stream(body);
@@ -103,7 +104,7 @@ async fn wait_until_watch_is_valid(
     }
 }
 
-/// Forwards the notices of one watch to its caller as server-sent events.
+/// Forwards the changes and progress reports of one watch to its caller as server-sent events.
 struct EventSender {
     sender: BodySender,
     text: SseEventBuffer,
@@ -133,7 +134,8 @@ impl EventSender {
                 has_begun = true;
                 self.send_batch(batch).await?;
             } else if !has_begun && self.is_progress_due() {
-                // A watch of a future revision gets no notices yet. Keep its connection alive.
+                // A watch that starts at a future revision gets nothing from the learner yet. Send
+                // a heartbeat to keep its connection alive.
                 self.last_sent_at = Some(Instant::now());
                 self.sender.send_data(sse::HEARTBEAT_TEXT).await.ok()?;
             }

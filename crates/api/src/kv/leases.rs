@@ -26,7 +26,8 @@ use crate::conditions;
 use crate::request::{is_linearizable, read_json_body, timeout_of};
 use crate::response::{HttpResult, build_inline_or_on_blocking_thread, is_quick_to_build};
 
-/// The exclusive upper bound of new lease ids. Lua prints only 14 digits of a number.
+/// The exclusive upper bound of new lease ids. Ids keep to 14 digits, because clients written in
+/// Lua print only 14 digits of a number.
 const NEW_LEASE_ID_UPPER_BOUND: u64 = 100_000_000_000_000;
 
 /// The body of a request for a lease.

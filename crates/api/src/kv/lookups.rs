@@ -21,7 +21,7 @@ use super::StoreService;
 use crate::request::{is_linearizable, read_node_call_body, timeout_of};
 use crate::response::HttpResult;
 
-/// The maximum length of a message from a client node to the hub, which serves a learner's watches.
+/// The maximum length of a message that a client node sends on its watch connection to a learner.
 /// The keys of any watch fit into it.
 const WATCH_MESSAGE_BYTES_MAX: usize = 8 << 20;
 
@@ -40,8 +40,8 @@ impl StoreService {
         self.read_blocking(query, move || encoded_response(&store.look_up(&lookup))).await
     }
 
-    /// Handles `GET /peer/store`: returns the cluster id, the store's quota and the learner's
-    /// slots.
+    /// Handles `GET /peer/store`: returns the cluster id, the store's quota, and the highest slots
+    /// that the learner has seen and delivered.
     pub(crate) async fn store_summary(&self) -> HttpResult {
         let summary = self.learner.summary().await.ok_or(CallError::NotCaughtUp)?;
         Ok(json(StatusCode::OK, &summary))
@@ -79,8 +79,9 @@ impl StoreService {
         Ok(Response::new(Body::full(result)))
     }
 
-    /// Handles `GET /peer/watches`: upgrades the connection to a channel between a client node and
-    /// this learner's hub. The channel carries all watches of the client node.
+    /// Handles `GET /peer/watches`: upgrades the connection to a channel that carries all watches
+    /// of a client node. The channel leads to the hub, the part of this learner that serves
+    /// watches.
     pub(crate) async fn open_watch_channel(
         &self,
         caller: &Admission,
@@ -96,8 +97,8 @@ impl StoreService {
             async move {
                 tokio::select! {
                     biased;
-                    // A client node that does not check users loses its channel as soon as
-                    // authentication is enabled.
+                    // Close the channel as soon as authentication is enabled, if the client node
+                    // does not check its callers against the user table.
                     _ = demands_users.wait_for(|is_enabled| *is_enabled), if is_unchecked => {}
                     ended = async {
                         forward_watch_messages(opened.await?, &learner, channel).await
@@ -113,7 +114,8 @@ impl StoreService {
     }
 }
 
-/// Forwards messages between the connection and the hub until either side closes.
+/// Forwards messages between a client node's connection and the learner's watch hub, until either
+/// side closes.
 async fn forward_watch_messages(
     Duplex { mut reader, writer }: Duplex,
     learner: &LearnerHandle,

@@ -189,8 +189,8 @@ impl StoreService {
     }
 }
 
-/// Returns whether the caller requests the numbers of keys and leases. These reveal more about
-/// other callers than the size does, so they need the permission to read all keys.
+/// Returns whether the caller requests the numbers of keys and leases. These numbers reveal more
+/// about other callers than the store's size does, so they need the permission to read all keys.
 fn wants_key_and_lease_counts(query: Query<'_>) -> Result<bool, Problem> {
     query.flag("counts", false)
 }
@@ -205,7 +205,7 @@ fn has_short_value(entry: &Entry) -> bool {
     entry.value().len() <= SHOWN_LOCK_VALUE_BYTES_MAX
 }
 
-/// Formats a lease as JSON. `idle` is in seconds.
+/// Formats a lease as JSON. `idle` is the time since its last renewal, in seconds.
 fn lease_json(LeaseSummary { id, ttl, left, key_count, keys }: &LeaseSummary, idle: u64) -> Value {
     let keys: Value = keys.iter().map(|key| key_name_json(key.as_bytes())).collect();
     let id = id.get();

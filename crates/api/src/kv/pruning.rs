@@ -38,8 +38,9 @@ impl KvService {
             return Err(Problem::bad_request("Bad lease").detail("there are too many").hint(hint));
         }
         let timeout = timeout_of(&config, Query::of(request.uri()))?;
-        // Learners revoke a lease only if the caller may write all its keys. With a scope that has
-        // no keys, they therefore revoke exactly the empty leases, without a race against new keys.
+        // Revoke as a caller that may write no key. Learners revoke a lease only if the caller may
+        // write all its keys, so exactly the empty leases are revoked. This avoids a race with a
+        // write that attaches a new key.
         let mut without_keys = Admission::of_node();
         without_keys.scope = Scope::of(&[], &[]);
         let revoke = |lease| self.kv.change_for(&without_keys, Change::Revoke(lease), timeout);

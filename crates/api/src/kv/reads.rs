@@ -19,8 +19,9 @@ use crate::request::{is_linearizable, timeout_of};
 use crate::response::{HttpResult, with_served_by_header};
 
 impl KvService {
-    /// Handles `GET /keys` and `GET /keys/{key}`. The read of one key uses the link to a learner if
-    /// it can. Other reads are forwarded over HTTP, because learners serve the same paths.
+    /// Handles `GET /keys` and `GET /keys/{key}`. The read of one key uses the persistent
+    /// node-to-node connection (link) to a learner if it can. Other reads are forwarded over HTTP,
+    /// because learners serve the same paths.
     pub(crate) async fn read_keys(
         &self,
         caller: &Admission,
@@ -78,10 +79,12 @@ impl KvService {
         Ok(with_served_by_header(self.settings.name_of(learner.node()), response))
     }
 
-    /// Reads one key over the link to a learner, or returns `UseHttp` if the read must use HTTP.
+    /// Reads one key over the persistent node-to-node connection (link) to a learner. Returns
+    /// `UseHttp` if the read must be forwarded over HTTP instead.
     ///
-    /// Lists of keys, invalid options and refusals are left to HTTP. The learner explains errors
-    /// there, and another learner may have a revision that this one lacks.
+    /// HTTP is needed for a list of keys, for invalid options, and if the learner refuses the read.
+    /// Over HTTP, the learner explains the error, and another learner may have a revision that this
+    /// one lacks.
     async fn read_over_link(
         &self,
         pass: Option<Pass>,

@@ -20,7 +20,8 @@ use crate::response::HttpResult;
 /// The body of `POST /revision`.
 #[derive(Deserialize)]
 struct RaiseRevisionBody {
-    /// The newest revision of the other store.
+    /// The store's revision is raised above this number, normally the newest revision of the store
+    /// from which the keys are migrated.
     above: u64,
 }
 

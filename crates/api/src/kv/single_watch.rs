@@ -1,6 +1,7 @@
 //! Serves `POST /watch` on a learner: the stream of one watch, for an older client node during an
-//! upgrade. Such a node cannot use the learner's hub, so this module polls the history of the store
-//! for its events.
+//! upgrade. Newer client nodes get their events pushed over one shared channel
+//! (`GET /peer/watches`). An older node cannot use that channel, so this module polls the history
+//! of the store for its events.
 
 use std::time::Duration;
 
@@ -58,8 +59,9 @@ impl StoreService {
         // Subscribe before taking the first copy of the store, so that no change is missed between
         // them.
         let changes = self.learner.serving()?.keys.subscribe();
-        // This copy has every change that was confirmed before. So a learner that is cut off, or
-        // lags, does not accept the watch.
+        // This copy of the store has every change that was confirmed before the request. A learner
+        // that lags or is cut off from the quorum cannot provide such a copy, and so rejects the
+        // watch.
         let store = self.store_copy(Query::of(request.uri())).await?;
         let from = from.unwrap_or(store.revision().next());
         let (mut sender, disconnected, body) = Body::channel(QUEUED_MESSAGES_MAX);
@@ -132,8 +134,9 @@ impl StoreService {
                 }
             }
             if store.is_none() {
-                // Fetch the next copy. If no change has arrived, a quorum must confirm that there
-                // was none, because this learner may be cut off.
+                // Fetch the next copy of the store. If no change has arrived, fetch it
+                // linearizably: this learner may be cut off, so a quorum must confirm that there
+                // was no change.
                 store = self.fetch_store(!has_more).await;
             }
         }

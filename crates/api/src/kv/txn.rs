@@ -66,7 +66,8 @@ impl KvService {
     }
 }
 
-/// A parsed transaction. `txn` has the operations on keys, and `extras` those on the list.
+/// A parsed transaction. `txn` has the operations on keys, and `extras` those on the list of
+/// values.
 #[derive(Debug)]
 struct ParsedTxn {
     txn: Txn,
@@ -74,8 +75,8 @@ struct ParsedTxn {
     kinds: OperationKinds,
 }
 
-/// The kinds of the operations in both branches, in the caller's order. They are needed to merge
-/// the results for the keys and for the list back into that order.
+/// The kinds of the operations in both branches, in the caller's order. Operations on keys and on
+/// the list of values have separate results, which must be merged back into that order.
 #[derive(Debug)]
 struct OperationKinds {
     then: Vec<OperationKind>,
@@ -115,7 +116,8 @@ fn parse(limits: &Limits, body: &[u8]) -> Result<ParsedTxn, Problem> {
     Ok(ParsedTxn { txn: Txn { compares, then: ops(then)?, or_else: ops(or_else)? }, extras, kinds })
 }
 
-/// Checks the values that one branch appends to the list, and returns them in their stored form.
+/// Checks the values that one branch of a transaction appends to the list of values, and returns
+/// them in their stored form.
 fn appended_values(limits: &Limits, actions: &[Action]) -> Result<Vec<Bytes>, Problem> {
     let values: Vec<_> = actions.iter().filter_map(Action::appended).collect();
     check_values(limits, &values)?;
@@ -125,8 +127,8 @@ fn appended_values(limits: &Limits, actions: &[Action]) -> Result<Vec<Bytes>, Pr
     appends.map(stored_value).collect()
 }
 
-/// Returns the bytes that the list stores for an append: its JSON value, joined with its name if
-/// the append has a `key`.
+/// Returns the bytes that an append stores in the list of values: its JSON value, joined with its
+/// name if the append has a `key`.
 fn stored_value(AppendBody { key, key_base64, value }: &AppendBody) -> Result<Bytes, Problem> {
     let json = value.get().as_bytes();
     let Some(name) = optional_text_or_base64("key", key.clone(), key_base64.clone())? else {
@@ -164,7 +166,8 @@ fn compares_of(condition: ConditionBody) -> Result<Vec<Compare>, Problem> {
     Ok(compares)
 }
 
-/// Converts an action into an operation on keys. Returns `None` for an append to the list.
+/// Converts an action into an operation on keys. Returns `None` for an append to the list of
+/// values.
 fn key_op_of(action: Action) -> Result<Option<Op>, Problem> {
     Ok(Some(match action {
         Action::Append(_) => return Ok(None),

@@ -103,8 +103,8 @@ impl KvService {
             parse_condition_headers(request.headers(), key)?.into_iter().collect();
         let is_unconditional = compares.is_empty();
         let read = Range { content: Content::Keys, ..Range::of(KeyRange::One(key.clone())) };
-        // The `else` branch reads the key's revision for the error. Omit it without a condition, so
-        // that the caller needs no permission to read.
+        // The `else` branch reads the key's current revision, which the 412 error reports. Omit the
+        // branch for an unconditional write, so that the caller needs no permission to read.
         let or_else = if is_unconditional { Vec::new() } else { vec![Op::Range(read)] };
         let txn = Txn { compares, then: vec![op], or_else };
         let applied = self.apply_txn(caller, request, txn, Extras::default()).await?;

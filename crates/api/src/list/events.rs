@@ -32,7 +32,8 @@ use crate::response::{HttpResult, with_served_by_header};
 /// The longest time that a page waits for an event. Many proxies time out after a minute.
 const EVENT_WAIT_MAX: Duration = Duration::from_secs(50);
 
-/// A parsed request for events, whose caller may read the selected names.
+/// A parsed `GET /events` request. The caller's permission to read the selected event names has
+/// already been checked.
 struct EventsRequest {
     selection: Selection,
     is_stream: bool,
@@ -80,7 +81,8 @@ impl EventsRequest {
     }
 
     /// Returns the path and query that forward this request to a learner. The query is built anew,
-    /// so that the learner cannot read other names from it than those that were authorized.
+    /// so that the learner cannot parse it differently and return events whose names were not
+    /// authorized.
     fn forwarding_path(&self, query: Query<'_>) -> String {
         let kept = ["key", "prefix", "limit", "values", "consistency", "timeout_ms", "pretty"];
         let option = |name| {
@@ -99,8 +101,9 @@ impl EventsRequest {
 }
 
 impl ListService {
-    /// Handles `GET /events` on a client node. The learner in this process serves the request if it
-    /// is ready. Otherwise the request is forwarded to another learner.
+    /// Handles `GET /events` on a client node, which reads named values (events) from the list of
+    /// values. The learner in this process serves the request if it is ready. Otherwise the request
+    /// is forwarded to another learner.
     pub(crate) async fn events(&self, scope: &Scope, request: &Request<Incoming>) -> HttpResult {
         let params = EventsRequest::of(&self.settings.config(), scope, request)?;
         if let Some((name, local)) = self.local_learner_service()
@@ -147,9 +150,9 @@ impl ValuesService {
         self.open_value_stream(from, Some(params.selection.clone())).await
     }
 
-    /// Returns the position in the list at which the reader starts. If a restore from a backup has
-    /// skipped the indices there, the position is moved past that gap. Fails if the reader has seen
-    /// values that the restore lost.
+    /// Returns the position in the list of values at which the reader starts. A restore from a
+    /// backup can leave a gap in the indices, and a position in that gap is moved past it. Fails if
+    /// the reader has seen values that the restore lost.
     async fn start_position(
         &self,
         params: &EventsRequest,
@@ -164,8 +167,8 @@ impl ValuesService {
         match params.cursor.filter(|cursor| cursor.history != history) {
             // The values at `next` are already deleted. The read that follows reports that error.
             Some(_) if next < oldest => return Ok(start),
-            // A stream that has resumed with `Last-Event-ID` may be far beyond its original cursor,
-            // whose values are deleted and cannot be verified.
+            // Skip the verification if the cursor's values are deleted. A stream that has resumed
+            // with `Last-Event-ID` may be far beyond its original cursor.
             Some(cursor) if params.from.is_some() && cursor.next <= oldest => {}
             Some(cursor) => {
                 self.verify_cursor_after_restore(cursor, Bookmark { next: end, ..start }, params)
@@ -175,7 +178,8 @@ impl ValuesService {
         }
         start.last = match params.cursor.filter(|_| params.from.is_none()) {
             Some(cursor) => cursor.last,
-            // Ignore errors: the reader may start here because the previous value is damaged.
+            // Ignore a failure to read the previous value. That value may be damaged, which may be
+            // the very reason why the reader starts after it.
             None => self.digest_of_previous_value(start, params.timeout).await.unwrap_or(0),
         };
         let gap =
@@ -183,9 +187,9 @@ impl ValuesService {
         Ok(Bookmark { next: gap.map_or(next, |gap| gap.until), ..start })
     }
 
-    /// Verifies a `cursor` from before a restore of the list. Fails with 410 unless the list still
-    /// contains the last value that the cursor's reader has seen. `end` is the position after the
-    /// list's newest value.
+    /// Verifies a `cursor` that was issued before the cluster was restored from a backup. Fails
+    /// with 410 unless the list of values still contains the last value that the reader has seen.
+    /// `end` is the position after the newest value.
     async fn verify_cursor_after_restore(
         &self,
         cursor: Bookmark,
@@ -208,8 +212,8 @@ impl ValuesService {
             .hint("go on with from=INDEX; without it, reading begins at the oldest value"))
     }
 
-    /// Returns the digest of the last value before `start`, or 0 if the list does not have that
-    /// value.
+    /// Returns the digest of the last value before `start`, or 0 if the list of values does not
+    /// have that value.
     async fn digest_of_previous_value(
         &self,
         start: Bookmark,
@@ -222,7 +226,8 @@ impl ValuesService {
         }
         let plan =
             self.learner.plan(Reading { limit: 1, ..stale_reading(Some(last)) }, timeout).await?;
-        // Read the value with a selection that matches no name, only to advance the bookmark.
+        // Scan the value with a filter that matches no event. Nothing is output, but the scan
+        // stores the value's digest in the bookmark.
         let no_names =
             Selection { names: KeyRange::One(Bytes::new()), limit: 1, has_values: false };
         let mut text = Text::event_page(no_names, &plan, start);
@@ -231,7 +236,7 @@ impl ValuesService {
         Ok(text.bookmark().unwrap_or(start).last)
     }
 
-    /// Responds with the next page of events. At the end of the list, waits for an event until the
+    /// Responds with the next page of events. If there is no event yet, waits for one until the
     /// request's deadline.
     async fn respond_with_event_page(
         &self,
@@ -261,8 +266,9 @@ impl ValuesService {
             drop((caller, first));
             sleep(PAUSE_AFTER_NO_MATCH).await;
             let grown = async { delivered.wait_for(|index| *index >= start.next).await.is_ok() };
-            // An idle list looks the same as a learner that is cut off. So after a quiet period,
-            // the next read confirms the end of the list with a quorum.
+            // A learner that is cut off also receives no values, so it cannot tell whether writes
+            // have stopped. After a quiet period, the next read therefore asks a quorum whether
+            // there are newer values.
             let quiet = sleep_until(deadline.min(Instant::now() + IDLE_QUORUM_CHECK_INTERVAL));
             needs_quorum = tokio::select! {
                 has_grown = grown => !has_grown,
@@ -273,8 +279,8 @@ impl ValuesService {
     }
 }
 
-/// Returns a stale read of all values from the index `from` on, or of only the newest value if
-/// `from` is `None`.
+/// Returns the parameters for a stale read of all values from the index `from` on, or of only the
+/// newest value if `from` is `None`.
 const fn stale_reading(from: Option<Index>) -> Reading {
     let limit = if from.is_some() { u32::MAX } else { 1 };
     Reading { linearizable: false, after: Index::ZERO, from, limit }

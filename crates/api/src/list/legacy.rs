@@ -30,8 +30,8 @@ struct HeartbeatBody {
 }
 
 impl ListService {
-    /// Handles `POST /notify`: validates the fields, and does nothing else. Learners notify
-    /// gateways over links.
+    /// Handles the obsolete `POST /notify`: validates the fields, and does nothing else. Learners
+    /// send their real notifications over node-to-node connections.
     pub(crate) async fn notify(&self, request: &mut Request<Incoming>) -> HttpResult {
         let body = read_json_body(&self.settings.config(), request).await?;
         let fields: NotifyBody<'_> = parse_object(&body)?;
@@ -42,8 +42,8 @@ impl ListService {
         Ok(json_response(StatusCode::OK, &json!({ "status": "acknowledged" })))
     }
 
-    /// Handles `POST /heartbeat`: validates the fields, and does nothing else. A leader sends its
-    /// heartbeats to the acceptors, over links.
+    /// Handles the obsolete `POST /heartbeat`: validates the fields, and does nothing else. A
+    /// leader sends its real heartbeats to the acceptors, over node-to-node connections.
     pub(crate) async fn heartbeat(&self, request: &mut Request<Incoming>) -> HttpResult {
         let body: Bytes = read_json_body(&self.settings.config(), request).await?;
         let _checked: HeartbeatBody = parse_object(&body)?;

@@ -147,8 +147,11 @@ enum ReplyState {
 }
 
 impl ListService {
-    /// Handles `POST /send` with an NDJSON body. Returns the response at once, while a background
-    /// task reads the lines and writes their results.
+    /// Handles `POST /send` with an NDJSON body: appends each line of the request as one value, and
+    /// streams back one result line for each.
+    ///
+    /// The streaming response is returned at once. A background task then reads the request body,
+    /// and writes the results into the response body.
     pub(crate) async fn send_lines(
         &self,
         caller: &Admission,
@@ -167,7 +170,7 @@ impl ListService {
             service: Arc::new(self.clone()),
             caller: caller.clone(),
             body: request.into_body(),
-            // A line may end in a carriage return too.
+            // Allow one extra byte, because a line may end in `\r` before its line feed.
             splitter: Splitter::new(limits.value_bytes + 1),
             next_line_number: 1,
             value_bytes_max: limits.value_bytes,
@@ -213,7 +216,8 @@ impl ListService {
                 return settled;
             }
             let timeout_ms = Some(u64::try_from(left.as_millis()).unwrap_or(u64::MAX));
-            // The refused attempt was certainly not applied, so the next one may have another id.
+            // The refused attempt was certainly not applied, so it is safe to resubmit the line
+            // under a new request id.
             submitted = self.submit(pass, Write { timeout_ms, ..write.clone() }).await;
         }
     }
@@ -238,7 +242,8 @@ impl Reader {
         };
         let number = self.next_line_number;
         let hint = if self.idempotency_key.is_some() {
-            // Each line's idempotency key is derived from its line number.
+            // Advise resending all lines, not just the rest, because each line's idempotency key is
+            // derived from its line number.
             format!(
                 "nothing from line {number} on was taken: send all lines again under the same key, \
                  and none is applied twice"
@@ -289,13 +294,14 @@ impl Reader {
         }
     }
 
-    /// Submits one line as soon as it has its permits, and queues its reply. An invalid line gets
-    /// an error response, and an empty line gets no response.
+    /// Submits the value of one line, and queues its reply. First waits until the limits on
+    /// unanswered lines and on memory allow another line. An invalid line gets an error response,
+    /// and an empty line gets no response.
     async fn submit_line(&mut self, line: &Line) -> Result<(), StopReason> {
         let value = parse_line_value(line, self.value_bytes_max).transpose();
         let Some(value) = value else { return Ok(()) };
-        // Take this permit before any memory. A caller that does not read its responses then waits
-        // here, and holds no memory that others need.
+        // Take the permit for an unanswered line before reserving any memory. A caller that does
+        // not read its responses then waits here, and holds no memory that others need.
         let permit = self
             .in_flight_line_permits
             .clone()
@@ -357,7 +363,8 @@ impl Reader {
     }
 }
 
-/// Waits for a permit of the budget that the lines of all requests share.
+/// Reserves `bytes` of the memory budget for NDJSON lines, which all requests share. Fails with 429
+/// if the memory does not become free in time.
 async fn acquire_shared_line_memory(bytes: usize) -> Result<Permit, Problem> {
     timeout(BODY_IDLE_TIMEOUT, Budgets::of_process().lines.take(bytes)).await.map_err(|_| {
         Problem::too_many_requests("Too many lines in flight", RETRY)
@@ -485,8 +492,8 @@ fn idle_timeout_error() -> Problem {
         .detail(format!("nothing arrived for {} ms", BODY_IDLE_TIMEOUT.as_millis()))
 }
 
-/// Derives the idempotency key of a line from the key of its request. A repeated request gets the
-/// same keys, and a single write may use such a key too.
+/// Derives the idempotency key of a line from the key of its request, as `KEY/NUMBER`. So the lines
+/// of a repeated request get the same keys. A caller may also pass such a key with a single write.
 fn idempotency_key_of_line(key: &[u8], number: u64) -> IdempotencyKey {
     IdempotencyKey::of(&[key, b"/", number.to_string().as_bytes()].concat())
 }

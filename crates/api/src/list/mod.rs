@@ -26,7 +26,8 @@ pub(super) use self::write::{
     IDEMPOTENCY_KEY_HEADER, check_value, check_values, idempotency_key_text, render_values,
 };
 
-/// Serves the list on a node with a gateway: writes, their outcomes, and forwarded reads.
+/// Serves the list of values on a client node or a proposer: accepts writes, reports their
+/// outcomes, and forwards reads to learners.
 #[derive(Debug, Clone)]
 pub(super) struct ListService {
     pub(super) settings: Settings,
@@ -37,7 +38,7 @@ pub(super) struct ListService {
     pub(super) proposer: Option<ProposerHandle>,
 }
 
-/// Serves the list on a learner.
+/// Serves reads of the list of values on a learner.
 #[derive(Debug, Clone)]
 pub(super) struct ValuesService {
     settings: Settings,

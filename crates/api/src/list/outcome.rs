@@ -13,8 +13,9 @@ use crate::request::parse_request_id;
 use crate::response::{HttpResult, RawJsonFields};
 
 impl ListService {
-    /// Handles `GET /requests/{id}` on a node with a gateway. The gateway cancels a write that is
-    /// no longer being retried, so that the reported outcome is final.
+    /// Handles `GET /requests/{id}` on a client node or a proposer: reports the outcome of an
+    /// earlier write. If the write is no longer being retried, this node's gateway cancels it, so
+    /// that the reported outcome is final.
     pub(crate) async fn request_outcome(&self, id: &str) -> HttpResult {
         let id = parse_request_id(id)?;
         let (outcome, chosen) = self.list.outcome(id).await?;

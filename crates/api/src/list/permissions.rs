@@ -19,7 +19,8 @@ use crate::response::{HttpResult, abort_body_if_incomplete};
 use crate::revocation;
 
 /// Returns `response`, but lets its data through only while `caller` still has its permissions. A
-/// page is checked once, and a stream before each chunk. Only users from the log are checked.
+/// page is checked once, and a stream before each chunk. Only callers from the replicated user
+/// table are checked.
 pub(crate) async fn recheck_permissions_while_sending<B>(
     shared: &Arc<Shared>,
     caller: &Admission,
@@ -30,7 +31,8 @@ pub(crate) async fn recheck_permissions_while_sending<B>(
         return Ok(response);
     }
     if response.headers().get(CONTENT_TYPE) == Some(&JSON) {
-        // As with keys, a stale read relies on this node's copy of the users.
+        // A stale read skips the check, and relies on this node's copy of the user table. Stale
+        // reads of keys do the same.
         if is_linearizable(Query::of(request.uri()))? {
             refresh_users_and_recheck(shared, caller).await?;
         }
@@ -53,7 +55,7 @@ pub(crate) async fn recheck_permissions_while_sending<B>(
     Ok(response)
 }
 
-/// Updates this node's copy of the users, and fails if `caller` has lost its permissions.
+/// Updates this node's copy of the user table, and fails if `caller` has lost its permissions.
 /// Concurrent readers share one lookup.
 async fn refresh_users_and_recheck(shared: &Shared, caller: &Admission) -> Result<(), Problem> {
     confirm_users(shared, None, shared.client_timeout()).await?;

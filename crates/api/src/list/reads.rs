@@ -12,17 +12,19 @@ use super::ListService;
 use crate::request::{is_linearizable, timeout_of};
 use crate::response::{HttpResult, with_served_by_header};
 
-/// The most values that a read over a link may ask for. Longer reads use HTTP.
+/// The maximum number of values in a read that uses the persistent node-to-node connection (link)
+/// to a learner. Longer reads use HTTP.
 const VALUES_PER_LINK_READ_MAX: u32 = 16;
 
 impl ListService {
-    /// Handles `GET /read`. A short read uses the link to a learner if it can, and all others use
-    /// HTTP.
+    /// Handles `GET /read` by forwarding it to a learner. A short read uses the persistent
+    /// node-to-node connection (link) if it can. All other reads use HTTP.
     pub(crate) async fn read(&self, request: Request<Incoming>) -> HttpResult {
         let query = Query::of(request.uri());
         let timeout = timeout_of(&self.settings.config(), query)?;
         let mut use_http = UseHttp::default();
-        // While authentication is enabled, a learner declines reads over links.
+        // While authentication is enabled, a learner serves reads only over HTTP, so do not try the
+        // node-to-node connection.
         if let Some(reading) = parse_read_if_short(query)
             && !self.list.are_users_enabled()
         {
@@ -47,8 +49,8 @@ impl ListService {
     }
 }
 
-/// Returns the read that `query` requests, if the query is valid and the read is short enough for a
-/// link.
+/// Returns the read that `query` requests, or `None` if the query is invalid or the read is too
+/// long for the node-to-node connection.
 fn parse_read_if_short(query: Query<'_>) -> Option<Reading> {
     let linearizable = is_linearizable(query).ok()?;
     let limit = query.parse("limit").ok()??;

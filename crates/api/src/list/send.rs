@@ -149,8 +149,9 @@ impl ListService {
         self.write(caller, write, "proposal received").await
     }
 
-    /// Hands a write to the gateway, which keeps writes in the order of these calls. `pass` lets
-    /// the learners check that the user has not been revoked.
+    /// Hands a write to this node's gateway, which sends it to the leader. Writes keep the order of
+    /// these calls. `pass` identifies the version of the user's permissions, so that the learners
+    /// can refuse a revoked user.
     pub(super) async fn submit(
         &self,
         pass: Option<Pass>,

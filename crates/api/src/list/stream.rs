@@ -21,22 +21,22 @@ use super::ValuesService;
 use crate::request::first_event_id;
 use crate::response::{HttpResult, abort_body_if_incomplete};
 
-/// The response header that names the history of the list in which a watch runs. Each restore from
-/// a backup starts a new history.
+/// The response header that identifies which history of the list of values a watch reads. Each
+/// restore from a backup starts a new history.
 const HISTORY_HEADER: HeaderName = HeaderName::from_static("paxos-history");
 
 /// The maximum number of chunks that are queued for the connection. A response has only one piece
 /// in memory at a time, so a longer queue would stay empty.
 const QUEUED_CHUNKS_MAX: usize = 1;
 
-/// How long a quorum may take to confirm the end of the list for a new watch. A client node then
-/// has time left for another learner.
+/// How long a new watch waits for a quorum to confirm the index of the newest value. The timeout is
+/// short, so that a client node has time left to try another learner.
 const NEW_WATCH_QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// After this time without a value, a watch asks a quorum whether the list has really not grown.
+/// After this time without a new value, a watch asks a quorum to confirm that there really is none.
 pub(super) const IDLE_QUORUM_CHECK_INTERVAL: Duration = Duration::from_secs(3);
-/// How long a quorum may take to confirm the end of the list for a running watch. It is long
-/// enough to outlast an election.
+/// How long a running watch waits for a quorum to confirm the index of the newest value. The
+/// timeout is long enough to outlast an election.
 const RUNNING_WATCH_QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// While an event stream only skips values whose names do not match, it reports its position to the
@@ -59,14 +59,15 @@ impl ValuesService {
         if let Some(values) = plan.short(&text) {
             return Ok(json_bytes(StatusCode::OK, text.whole(values)));
         }
-        // Sending may take long, and the plan keeps values in memory.
+        // Release the values that `plan` keeps in memory, because sending may take long.
         drop(plan);
         let (caller, first) = self.produce_first_piece(&mut text, timeout).await?;
         Ok(self.respond_starting_with_piece(caller, first, text))
     }
 
-    /// Produces the first piece of `text`. Also returns the reader's share of the memory budget,
-    /// which the later pieces need. Fails with 429 if no memory is free within `timeout`.
+    /// Produces the first piece of the response body `text`. Also returns this response's share of
+    /// the memory budget, which the later pieces need. Fails with 429 if no memory is free within
+    /// `timeout`.
     pub(super) async fn produce_first_piece(
         &self,
         text: &mut Text,
@@ -77,7 +78,8 @@ impl ValuesService {
         Ok((caller, first.map_err(|_| out_of_memory_error())??))
     }
 
-    /// Responds with the piece `first`. If `text` has more, a background task streams the rest.
+    /// Returns a response that begins with the bytes `first`. If the body `text` has more pieces, a
+    /// background task streams them.
     pub(super) fn respond_starting_with_piece(
         &self,
         caller: Caller,
@@ -116,8 +118,8 @@ impl ValuesService {
         let next = self.learner.serving_for(false)?.delivered.borrow().next();
         let from = match start {
             Some(from) if from < next => from.max(Index::FIRST),
-            // This learner has nothing to send yet. Confirm that with a quorum: if the learner is
-            // cut off, another learner should serve the watch.
+            // This learner has no value to send yet. Ask a quorum for the real end of the list: if
+            // this learner is cut off, the query fails, and another learner serves the watch.
             _ => {
                 let end = self.quorum_confirmed_end_index(NEW_WATCH_QUORUM_TIMEOUT).await?;
                 start.unwrap_or(end)
@@ -169,8 +171,8 @@ impl ValuesService {
                 // rate of such pieces.
                 if found.is_some() && found == text.found() {
                     if Instant::now() < next_position_at && text.is_whole() {
-                        // Keep a copy, because the next piece is produced only after this piece is
-                        // dropped.
+                        // Hold back a copy of the bytes. The original must be dropped, because the
+                        // learner produces the next piece only after that.
                         unsent_position = Some(Bytes::copy_from_slice(&piece));
                         sleep(PAUSE_AFTER_NO_MATCH).await;
                         continue;
@@ -195,8 +197,9 @@ impl ValuesService {
         }
     }
 
-    /// Completes when a quorum fails to confirm the end of the list. Without this check, a learner
-    /// that is cut off would look like an idle list.
+    /// Periodically asks a quorum for the index of the newest value, and completes when that fails.
+    /// Without this check, a watch on a cut-off learner would look as if nothing were being
+    /// written.
     async fn until_quorum_check_fails(&self) {
         loop {
             sleep(IDLE_QUORUM_CHECK_INTERVAL).await;
@@ -206,7 +209,8 @@ impl ValuesService {
         }
     }
 
-    /// Sends the rest of `text`. Returns whether all of it was sent.
+    /// Sends the remaining pieces of the response body `text`. Returns whether all of them were
+    /// sent.
     async fn send_remaining_pieces(
         &self,
         caller: &Caller,
@@ -223,8 +227,9 @@ impl ValuesService {
     }
 }
 
-/// Returns a response that consists of one piece. The learner's budget already counts the piece
-/// until the caller has read it, so the node's budget for responses must not count it again.
+/// Returns a response whose whole body is `piece`. The learner's memory budget already counts these
+/// bytes until the caller has read them, so the node's budget for responses must not count them
+/// again.
 fn single_piece_response(piece: Bytes) -> Response<Body> {
     response_with_json_type(Body::counted(piece))
 }

@@ -23,8 +23,8 @@ use crate::response::HttpResult;
 /// The default number of values on a page.
 const PAGE_VALUES_DEFAULT: usize = 1000;
 
-/// `/deliveries` searches this many of the newest values for those that the requested gateway
-/// wrote.
+/// How many of the newest values `/deliveries/{client}` searches to find those that were written
+/// through the node `client`.
 const VALUES_SEARCHED_FOR_DELIVERIES: u64 = 10_000;
 
 /// The maximum total size of the values that `/deliveries` returns.
@@ -54,9 +54,9 @@ impl ValuesService {
         .await
     }
 
-    /// Converts the error of a read into an HTTP error. If the requested index lies in a gap that a
-    /// restore from a backup has left, the error includes the range of that gap. A reader whose
-    /// next index is the start of the gap then knows that it has missed no value.
+    /// Converts the error of a read into an HTTP error. A restore from a backup can leave a gap in
+    /// the indices. If the requested index lies in such a gap, the error includes the range of the
+    /// gap. A reader that is at the start of the gap then knows that it has missed no value.
     pub(super) fn read_error(&self, error: CallError) -> Problem {
         let CallError::Deleted { from, .. } = error else { return error.into() };
         let history = self.learner.history().map(|history| history.to_string());
@@ -151,7 +151,8 @@ impl<'a> ValueBody<'a> {
     }
 }
 
-/// The response of `/deliveries/{client}`, for a gateway that has restarted.
+/// The response of `/deliveries/{client}`: the newest values that were written through one node.
+/// That node requests them after a restart.
 #[derive(Serialize)]
 struct DeliveriesBody<'a> {
     learner_id: u8,

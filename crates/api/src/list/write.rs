@@ -20,7 +20,7 @@ pub(crate) const IDEMPOTENCY_KEY_HEADER: HeaderName = HeaderName::from_static("i
 /// The longest `Idempotency-Key`, in bytes.
 const IDEMPOTENCY_KEY_BYTES_MAX: usize = 255;
 
-/// A parsed request to append values to the list.
+/// A parsed request to append to the list of values.
 #[derive(Debug, Clone)]
 pub struct Write {
     /// The values, each exactly as the caller wrote it.
@@ -69,8 +69,9 @@ impl Write {
             return Err(value_required());
         }
         check_values(limits, &given)?;
-        // Search the body for a condition only if it is long enough to contain one besides the
-        // values and their JSON punctuation. This spares the usual body a second parse.
+        // Conditions such as an `if` field must be rejected, but finding them takes a second parse.
+        // Skip that parse if the values and their JSON punctuation leave no room in the body for
+        // such a field.
         let punctuation_bytes =
             if has_values_array { r#"{"values":[}"# } else { r#"{"value":"# }.len();
         let explained_bytes =
@@ -163,7 +164,8 @@ pub(crate) fn render_values(batch: &Batch) -> Option<Box<RawValue>> {
 /// Returns the error for a write with `count` values, which is more than `limits` allow.
 fn too_many_values(limits: &Limits, count: usize) -> Problem {
     let limit = limits.request_values;
-    // Older clients read the two counts from `limit_bytes` and `size_bytes`, so those fields stay.
+    // `too_large` reports the limit and the count as `limit_bytes` and `size_bytes`, although they
+    // are not bytes. Older clients read those fields, so they stay.
     too_large("limits.request_values", limit, Some(count))
         .detail(format!("the request has {count} values; limits.request_values allows {limit}"))
         .member("limit_values", limit)

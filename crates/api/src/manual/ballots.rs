@@ -25,8 +25,8 @@ use crate::list::{check_value, render_values};
 use crate::request::{missing_field_error, parse_object, read_json_body};
 use crate::response::HttpResult;
 
-/// How far the round of a hand-written ballot may be ahead of the clock. Rounds are Unix times in
-/// milliseconds. Without a limit, one call could use up all ballots.
+/// How far the round number of a hand-written ballot may be ahead of the clock. Round numbers are
+/// Unix times in milliseconds. Without a limit, one call could use up all ballots.
 const ROUND_AHEAD_OF_CLOCK_MS_MAX: u64 = 24 * 3600 * 1000;
 
 #[derive(Deserialize)]
@@ -50,10 +50,13 @@ struct AcceptBody<'a> {
 #[derive(Serialize)]
 struct PromiseBody {
     status: &'static str,
+    /// The proposal number of the vote with the highest slot in the acceptor's reply, or 0.
     accepted_proposal_number: u64,
     accepted_value: Option<Box<RawValue>>,
     accepted: Vec<AcceptedBody>,
+    /// The first slot of the next page of `accepted`. `None` on the last page.
     next_slot: Option<u64>,
+    /// The acceptor has discarded its votes up to and including this slot. These slots are chosen.
     trimmed_slot: u64,
 }
 

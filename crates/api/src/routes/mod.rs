@@ -28,20 +28,21 @@ pub(super) enum Endpoint {
     /// Receives another node's gossip.
     Gossip,
     GossipNodes,
-    /// Upgrades the connection to a link from another node.
+    /// Upgrades an HTTP connection from another node to a link, which carries protocol messages.
     Peer,
     Propose,
     Heartbeat,
     Members,
     ChangeMembers,
-    /// Applies the leader's configuration file without waiting for the other proposers.
+    /// Applies the member changes in the leader's configuration file, without waiting until the
+    /// other proposers have the same file.
     ApplyFile,
     MoveLeader,
-    /// Reads or changes the member table.
+    /// Reads or changes the cluster's table of machines.
     ChangeMachines,
     Join,
     CompareEpochs,
-    /// Receives another machine's epoch, on a learner.
+    /// Receives another machine's epoch (membership configuration), on a learner.
     TakeEpoch,
     Prepare,
     Accept,
@@ -51,24 +52,24 @@ pub(super) enum Endpoint {
     Watch,
     /// The outcome of a write according to a learner's log.
     Outcome,
-    /// The newest values that one gateway has written.
+    /// The newest values that were written through one node.
     Deliveries,
     Backup,
-    /// The full backup that starts an archive chain.
+    /// The full backup on which an archive's incremental backups build.
     Base,
-    /// The slots after the end of an archive chain.
+    /// An incremental backup: the slots that an archive does not have yet.
     Increment,
-    /// Discards the progress reports of archivers.
+    /// Discards the progress that archivers (`paxosd archive`) have reported.
     Retire,
     /// The state of the node's files.
     Files,
     Scrub,
     Send,
-    /// The outcome of a write, which a gateway resolves.
+    /// The outcome of a write, on the client node or proposer that takes writes.
     Request,
     Notify,
     Read,
-    /// A watch of the list on a client node, which forwards it to a learner.
+    /// A watch of the list of values on a client node, which forwards it to a learner.
     ForwardWatch,
     Events,
     GetResponses,
@@ -147,7 +148,8 @@ const WRITE_KEYS: Needs = Needs::OnKeys(&WRITE);
 /// The requirement for transactions and locks, which both read and write.
 const READ_AND_WRITE: Needs = Needs::OnKeys(&Needs::AllOf(&[Permission::Read, Permission::Write]));
 const READ_OR_WRITE: Needs = Needs::OnKeys(&Needs::OneOf(&[Permission::Read, Permission::Write]));
-/// The requirement for querying the outcome of a write, which a write-only caller must meet too.
+/// The permission needed to query the outcome of a write. A caller that may only write must be able
+/// to query too.
 const MAY_QUERY_OUTCOME: Needs = READ_OR_WRITE;
 /// The requirement for reading users and roles. The handler limits a user to its own entry and its
 /// own roles.
