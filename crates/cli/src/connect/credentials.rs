@@ -21,9 +21,9 @@ pub(crate) const PAXOSD_CA_FILE: &str = "PAXOSD_CA_FILE";
 /// `PAXOSD_TOKEN_FILE`. There is no option for the token, because other users of the machine can
 /// read command lines.
 ///
-/// Without a token or a client certificate, this process presents the key of the nodes, if this
-/// user may read it. That lets commands work on a node's machine and in its container. The key is
-/// used only with a `config`, so it is never sent to an arbitrary URL.
+/// Without a token or a client certificate, this process presents the secret key with which nodes
+/// authenticate, if this user may read it. That lets commands work on a node's machine and in its
+/// container. The key is used only with a `config`, so it is never sent to an arbitrary URL.
 pub(crate) fn load_bearer(config: Option<&Config>, env: &Env) -> Result<Bearer, Failure> {
     let (source, token) = if let Some(token) = variable(env, PAXOSD_TOKEN) {
         (PAXOSD_TOKEN, token.to_owned())
@@ -86,9 +86,9 @@ pub(crate) fn load_client_tls(config: Option<&Config>, env: &Env) -> Result<Tls,
     Ok(tls)
 }
 
-/// Returns `trusted` with the certificate of one of the machines in `config`, if this user may read
-/// its private key and has no token. A cluster from `paxosd init` needs this, because it has no key
-/// of the nodes.
+/// Returns `trusted` with the certificate of one of the machines in `config` as the client
+/// certificate. Returns `None` if the user has a token, or may read no machine's private key. A
+/// cluster from `paxosd init` needs this, because its nodes have no shared secret key.
 fn with_machine_certificate(
     config: &Config,
     trusted: &Certificates,

@@ -32,12 +32,16 @@ struct UsersResponse {
 #[derive(Deserialize)]
 struct User {
     name: String,
+    /// How the user authenticates, such as `token`, `password` or `certificate`.
     credential: String,
     roles: Vec<String>,
+    /// The user's permissions, such as `read` and `write`.
     may: Vec<String>,
     /// Whether the user may access only some of the keys.
     is_limited: bool,
+    /// The key prefixes that the user may write.
     prefixes: Vec<String>,
+    /// The key prefixes that the user may only read.
     read_prefixes: Vec<String>,
 }
 

@@ -26,8 +26,8 @@ const PROGRESS_PRINT_INTERVAL: Duration = Duration::from_secs(2);
 /// How long to wait for a repair that makes no progress.
 const REPAIR_STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Scrubs the nodes and prints one line for each. Only one node reads its files at a time, so a
-/// majority stays fast.
+/// Makes each node check its files for damage, and prints one line for each. Only one node reads
+/// its files at a time, so a majority stays fast.
 pub(crate) async fn scrub(args: ScrubArgs, env: &Env) -> Result<(), Failure> {
     let nodes = Nodes::find(&args.at.urls, args.config.as_deref(), env).await?;
     let mut damaged = Vec::new();
@@ -120,7 +120,8 @@ async fn scrub_node(nodes: &Nodes, node: &Node) -> Result<(FileReport, FileRepor
     Ok((first, files))
 }
 
-/// Calls `/scrub` on `node`. `POST` requests a pass, and `GET` only reads the progress.
+/// Calls `/scrub` on `node`. `POST` requests a check of all its files, and `GET` only reads the
+/// progress.
 async fn call_scrub_route(
     nodes: &Nodes,
     node: &Node,
@@ -133,7 +134,8 @@ async fn call_scrub_route(
         .into_inner())
 }
 
-/// Describes the result for a node that reported `first` before its pass, and `files` at the end.
+/// Describes the result of checking one node's files. `first` is the node's report from before the
+/// check, and `files` its report at the end.
 fn describe_result(first: &FileReport, files: &FileReport) -> String {
     let ScrubReport { files: count, found, error, .. } = &files.scrub;
     let count = count_with_noun(u64::try_from(*count).unwrap_or(u64::MAX), "file");

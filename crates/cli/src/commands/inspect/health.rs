@@ -82,7 +82,8 @@ async fn endpoints_to_check(args: &HealthArgs, env: &Env) -> Result<Vec<Endpoint
 
 /// Requests `/health` from `endpoint`. Returns the node's problem, or `None` if it is healthy.
 async fn health_problem_of(endpoint: &Endpoint, env: &Env) -> Result<Option<String>, Failure> {
-    // Probes need no TLS, and a certificate is rarely valid for the address that they use.
+    // Use TLS only if the endpoint asks for it. Health probes need no TLS, and a certificate is
+    // rarely valid for the address that they use.
     let tls = if endpoint.is_https { load_client_tls(None, env)? } else { Tls::default() };
     let client = anonymous_client(tls);
     let client = endpoint.cluster.clone().map_or(client.clone(), |cluster| client.within(cluster));

@@ -57,7 +57,9 @@ struct Layout {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 #[serde(default)]
 struct Event {
+    /// The event's sequence number on its node. A restarted node counts from 1 again.
     seq: u64,
+    /// The time of the event.
     at: String,
     kind: String,
     ballot: Option<u64>,
@@ -79,6 +81,7 @@ type PageResult = Result<Vec<Event>, Failure>;
 struct EventSource {
     http: HttpClient,
     name: String,
+    /// The node's monitor port, which serves `/view-logs`.
     monitor: Endpoint,
 }
 
@@ -154,8 +157,8 @@ pub(crate) async fn logs(args: LogsArgs, env: &Env) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the error for the case that no node sent events. It is a node's refusal of the
-/// credentials if there is one, and otherwise has the first node's reason.
+/// Returns the error for the case that no node sent events. If a node has refused the credentials,
+/// returns that refusal. Otherwise the error gives the reason why the first node failed.
 fn no_response_error(pages: Vec<PageResult>) -> Failure {
     let count = pages.len();
     let failures = pages.into_iter().filter_map(Result::err);
@@ -275,8 +278,8 @@ async fn print_new_events(
     for (source, page) in sources.into_iter().zip(pages) {
         let newest = page.as_ref().ok().and_then(|page| page.last()).map(EventCursor::of);
         let named = since.map(|seq| EventCursor { seq, event_time: None });
-        // A node that did not respond has no newest event, so it starts at `--since` or at its
-        // first event.
+        // Continue after the node's newest event. If the node did not respond, start at `--since`,
+        // or else at its first event.
         let cursor = newest.or(named);
         let is_disconnected = page.is_err();
         let updates = updates.clone();
@@ -453,8 +456,8 @@ fn has_restarted(seq: u64, at: &str, found: Option<&Event>) -> bool {
         // A node discards only its oldest events, so only a restart can remove `seq` and all later
         // ones.
         None => true,
-        // If `seq` has been discarded, continuing after it yields all remaining events, with or
-        // without a restart.
+        // The same number with another time proves a restart. If `seq` has been discarded, a
+        // restart does not matter: continuing after `seq` yields all remaining events anyway.
         Some(event) => event.seq == seq && event.at != at,
     }
 }

@@ -21,7 +21,8 @@ struct JsonOutput<'c> {
     findings: &'c [Finding],
 }
 
-/// Prints the findings. The exit code reflects their severity.
+/// Prints the problems (findings) that the cluster's status shows. The exit code reflects their
+/// severity.
 pub(crate) async fn why(args: WhyArgs, env: &Env) -> Result<(), Failure> {
     let nodes = Nodes::find(&args.at.urls, args.config.as_deref(), env).await?;
     let mut cluster = fetch_cluster_state(&nodes, env).await?;
@@ -49,8 +50,9 @@ pub(crate) async fn why(args: WhyArgs, env: &Env) -> Result<(), Failure> {
     if exit == Exit::Done { Ok(()) } else { Err(Failure::new(exit, "")) }
 }
 
-/// Returns a finding if the configuration belongs to a member that was removed. The survey cannot
-/// detect that, because the remaining members respond normally and have forgotten it.
+/// Returns a warning if the configuration belongs to a member that was removed from the cluster.
+/// Querying the nodes cannot detect that, because the remaining members respond normally and have
+/// forgotten the removed member.
 fn finding_if_own_member_removed(nodes: &Nodes) -> Option<Finding> {
     let NodeListSource::File(config) = &nodes.source else { return None };
     let local_table = member_table::load(&config.data_dir.join(Config::MEMBER_TABLE_OF_FLAGS))?;
@@ -65,7 +67,8 @@ fn finding_if_own_member_removed(nodes: &Nodes) -> Option<Finding> {
     })
 }
 
-/// Returns the exit code for the findings. Informational findings alone are not a failure.
+/// Returns the exit code for the problems that were found in `cluster`. Informational findings
+/// alone are not a failure.
 fn exit_code_for_findings(cluster: &Cluster) -> Exit {
     let is_problem = |finding: &Finding| finding.severity != Severity::Info;
     if !cluster.can_write {
@@ -77,7 +80,7 @@ fn exit_code_for_findings(cluster: &Cluster) -> Exit {
     }
 }
 
-/// Formats the findings, each with its advice on the next line.
+/// Formats the problems that were found in `cluster`, each with its advice on the next line.
 fn format_findings(cluster: &Cluster, colour: bool) -> String {
     if cluster.findings.is_empty() {
         let well = Tone::Good.paint("All is well.", colour);

@@ -37,10 +37,10 @@ struct MembersResponse {
     /// newer versions.
     #[serde(default)]
     unused_acceptors: Option<Vec<String>>,
-    /// The acceptors that may be about to join, and the learners that are not members. Earlier
-    /// versions do not send them.
+    /// The acceptors that may be about to join. Earlier versions do not send this field.
     #[serde(default)]
     waiting_acceptors: Vec<String>,
+    /// The learners that are not members. Earlier versions do not send this field.
     #[serde(default)]
     other_learners: Vec<String>,
     /// The ids of the nodes that the proposer's configuration does not list, by name.
@@ -48,7 +48,8 @@ struct MembersResponse {
     unlisted: BTreeMap<String, u64>,
     #[serde(default)]
     leader: Option<String>,
-    /// The change of members in the proposer's configuration file that is not yet in effect.
+    /// The change of members that the proposer's configuration file requests, if it is not yet in
+    /// effect.
     #[serde(default)]
     file: Option<PendingEdit>,
     /// The table of machines, if the cluster has one.
@@ -63,18 +64,20 @@ struct MembersChange {
     learners: Vec<String>,
     /// The acceptors that remain members, but start again with an empty directory.
     renewed: Vec<String>,
+    /// The number of the epoch on which the change is based. The change fails if the members have
+    /// changed since.
     epoch: u64,
 }
 
-/// The name, id and role of each node that this command knows from its configuration or from a
-/// survey.
+/// The name, id and role of each node that this command knows from its configuration or from
+/// querying the cluster.
 type KnownNodes<'n> = [(&'n str, u64, Role)];
 
 /// What one run of `paxosd members` does.
 enum Action<'a> {
     /// Changes nothing.
     Show,
-    /// Confirms the edit of the leader's configuration file.
+    /// Applies the member changes in the leader's configuration file.
     ApplyFile,
     /// Makes the proposer or the machine `to` the leader.
     MoveLeader { to: &'a str },
@@ -277,8 +280,9 @@ async fn remove_machines(
     Ok(endpoints(&proposers))
 }
 
-/// Fails if the leader's file removes a node that the user's file (`nodes`) still lists.
-/// `members apply` confirms the leader's file, but the user expects their own to apply.
+/// Fails if the leader's configuration file removes a node that the user's own file (`nodes`) still
+/// lists. `members apply` applies the leader's file, but the user expects their own file to take
+/// effect.
 fn check_leader_file_matches_own(current: &MembersResponse, nodes: &Nodes) -> Result<(), Failure> {
     let is_listed = |name: &String| nodes.all.iter().any(|node| node.name == *name);
     let Some(edit) = current.file.as_ref().filter(|edit| edit.removes.iter().any(is_listed)) else {
@@ -289,9 +293,9 @@ fn check_leader_file_matches_own(current: &MembersResponse, nodes: &Nodes) -> Re
         .hint("give the leader your file; if its own is right, name that with --config"))
 }
 
-/// Returns the members that result from applying `commands`. If that fails, retries with the node
-/// names from a survey of the cluster, because `paxosd why` may have suggested a name that only
-/// other nodes remember.
+/// Returns the members that result from applying `commands`. If that fails, collects the node names
+/// from all nodes and retries. `paxosd why` may have suggested a name that only other nodes
+/// remember.
 async fn build_members_change(
     commands: &[MembersCommand],
     current: &MembersResponse,
@@ -404,8 +408,8 @@ impl MembersResponse {
         };
         let names: Vec<_> =
             machines.iter().filter(is_member).map(|machine| machine.name.clone()).collect();
-        // If the user's file omits some members, the plain title would imply that they are not
-        // members.
+        // If the user's configuration file omits some members, say so in the title. The plain title
+        // would imply that the omitted machines are not members.
         let is_listed = |name: &String| machines.iter().any(|machine| machine.nodes.contains(name));
         let title = if self.acceptors.iter().all(is_listed) {
             "machines that are members"
@@ -418,8 +422,8 @@ impl MembersResponse {
     /// Returns the lines about acceptors and learners, the pending edit, and the epoch.
     fn describe_members(&self) -> String {
         let adds = self.file.as_ref().map_or(&[][..], |edit| &edit.adds);
-        // Earlier versions report an acceptor as unused even while the file is adding it. It must
-        // not be offered for deletion.
+        // Earlier versions report an acceptor as unused even while an edit of the configuration
+        // file is adding it. Such an acceptor must not be offered for deletion.
         let not_added = |names: &[String]| -> Vec<String> {
             names.iter().filter(|name| !adds.contains(name)).cloned().collect()
         };
@@ -470,8 +474,8 @@ impl MembersChange {
         current: &MembersResponse,
         known: &KnownNodes<'_>,
     ) -> Result<Self, Failure> {
-        // The role is a placeholder: for unlisted nodes, the lists in `current` show which are
-        // learners.
+        // `Role::Acceptor` is only a placeholder. The real role of an unlisted node follows from
+        // the lists in `current`.
         let unlisted = current.unlisted.iter().map(|(name, id)| (&**name, *id, Role::Acceptor));
         let known = &known.iter().copied().chain(unlisted).collect::<Vec<_>>();
         let acceptors = current.acceptors.clone();

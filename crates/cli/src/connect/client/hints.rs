@@ -10,8 +10,8 @@ pub(crate) const STALE_OPTION: &str = "--stale";
 pub(crate) const TIMEOUT_OPTION: &str = "--timeout-ms";
 pub(crate) const KEY_OPTION: &str = "--key";
 
-/// Maps the name of an HTTP parameter in a hint to its option. If one name contains another, the
-/// longer one comes first.
+/// Maps each HTTP parameter that a node's hint may name to its command line option. If one name
+/// contains another, the longer one comes first.
 const OPTION_BY_HTTP_NAME: [(&str, &str); 4] = [
     ("?consistency=stale", STALE_OPTION),
     ("consistency=stale", STALE_OPTION),
@@ -23,9 +23,9 @@ const OPTION_BY_HTTP_NAME: [(&str, &str); 4] = [
 const HTTP_ONLY_HINT_TEXT: &str = ", or leave out `after`";
 
 impl Failure {
-    /// Uses the node's hint if that hint names HTTP parameters, and all of them correspond to
-    /// `options` of this command. This replaces the current hint, so call it before adding other
-    /// hints.
+    /// Adopts the hint from the node's error, with its HTTP parameters rewritten as command line
+    /// options. Does nothing unless the hint names parameters, and all of them correspond to
+    /// `options`. This replaces the current hint, so call it before adding other hints.
     pub(crate) fn with_option_hints(self, options: &[&str]) -> Self {
         match self
             .cause

@@ -95,16 +95,18 @@ fn dev_cluster_config() -> Result<Config, Failure> {
     Ok(config)
 }
 
-/// Returns the configuration of the cluster to contact: that of `flag`, else of `PAXOSD_CONFIG`,
-/// else the installed one, else that of `paxosd dev`. If a machine on this host has a local member
-/// table, that table replaces the machines of the file.
+/// Returns the configuration of the cluster to contact: that of `flag` (the value of `--config`),
+/// else of `PAXOSD_CONFIG`, else the installed one, else that of `paxosd dev`.
+///
+/// A machine stores the cluster's current table of machines on disk. If this host has such a table,
+/// it replaces the machines that the file lists.
 pub(crate) fn load_cluster_config(flag: Option<&Path>, env: &Env) -> Result<Config, Failure> {
     load_cluster_config_as_written(flag, env)
         .map(|config| running::with_local_member_table(&config))
 }
 
-/// Like `load_cluster_config`, but keeps the machines that the file lists, even if a local member
-/// table differs.
+/// Like `load_cluster_config`, but always keeps the machines that the file lists. It ignores any
+/// table of machines that is stored on this host.
 pub(crate) fn load_cluster_config_as_written(
     flag: Option<&Path>,
     env: &Env,
@@ -143,8 +145,8 @@ pub(crate) fn given_urls(
 }
 
 /// Returns the machine that `flag` (the value of `--name`) or else `PAXOSD_NAME` names, or `None`
-/// if that is not a machine. Also returns the environment for the machine's nodes. It omits the
-/// machine's `PAXOSD_NAME`, because the nodes have other names.
+/// if that is not a machine. Also returns the environment for the machine's nodes. `PAXOSD_NAME` is
+/// removed from that environment if it names the machine, because the nodes have other names.
 pub(crate) fn named_machine_and_env<'c>(
     config: &'c Config,
     flag: Option<&str>,

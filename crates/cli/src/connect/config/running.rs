@@ -43,8 +43,8 @@ fn loaded_or_last_good_config(
     env: &Env,
 ) -> Result<Config, ConfigErrors> {
     static WARNING: Once = Once::new();
-    // If the file only misspells the name of this node, the other nodes of this machine accept it.
-    // So ignore their reports.
+    // The file may be valid, but lack this node's name, for example through a typo. The other nodes
+    // of this machine then accept the file, so keep only the reports that reject it.
     let is_missing = |name| loaded.as_ref().is_ok_and(|config| config.named(name).is_none());
     if variable(env, "PAXOSD_NAME").is_some_and(is_missing) {
         reports.retain(|it| it.refusal.is_some());
@@ -66,8 +66,9 @@ fn loaded_or_last_good_config(
     Ok(running)
 }
 
-/// Returns the configuration `file` with the machines from a local member table, if a machine on
-/// this host has one for this cluster.
+/// Returns the configuration `file`, updated with the cluster's current machines. They come from
+/// the table of machines that a member stores on disk, if this host has such a table for this
+/// cluster.
 pub(super) fn with_local_member_table(file: &Config) -> Config {
     let mut copies = file
         .machines

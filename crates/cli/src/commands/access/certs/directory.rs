@@ -102,8 +102,8 @@ impl CertsDirectory {
             for file in &files {
                 copy_private_file(&self.tls_dir.join(file), &dir, file)?;
             }
-            // The command lists only the changed files, because the machine may have newer versions
-            // of the others.
+            // The printed install command names only the changed files, because the machine may
+            // have newer versions of the others.
             let files: Vec<String> = files.iter().map(|file| format!("{name}/{file}")).collect();
             lines.push(format!("\nCopy {} to {host}, and run there:", shell_quoted(&dir)));
             lines.push(format!(

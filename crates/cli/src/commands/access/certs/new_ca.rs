@@ -35,13 +35,16 @@ use crate::services::certs::{
 use crate::services::files::write_private_file;
 use crate::services::survey::fetch_cluster_state;
 
-/// The directory with the new CA, and the file in it with the number of the last completed step.
+/// The directory that holds the new CA while it replaces the old one.
 const NEW_CA_STATE_DIR: &str = "new-ca";
+/// The file in `NEW_CA_STATE_DIR` with the number of the last completed step.
 const LAST_STEP_FILE: &str = "step";
 
-/// The base names of two certificates in `NEW_CA_STATE_DIR`, one issued by each CA. They are used
-/// only for the test handshakes.
+/// The base name of a certificate of the new CA in `NEW_CA_STATE_DIR`. It is used only for test
+/// handshakes.
 const NEW_CA_TEST_CERT_NAME: &str = "paxosd-ca-check";
+/// The base name of a certificate of the old CA in `NEW_CA_STATE_DIR`. It is used only for test
+/// handshakes.
 const OLD_CA_TEST_CERT_NAME: &str = "old";
 
 /// How long a node may take to respond.
@@ -161,8 +164,9 @@ impl CaChange<'_> {
             !listed.iter().any(|node| node.name == owner)
                 && !alt_names_in_certificate(tls, owner).is_empty()
         });
-        // `others` have a node's certificate, but are not in the configuration. If the
-        // configuration lists machines, they have left the cluster and need no new certificates.
+        // `others` are nodes that have a certificate, but are not in the configuration. Suggest
+        // renewing them only if the configuration lists no machines. Otherwise these nodes have
+        // left the cluster.
         let others = if others.is_empty() || !self.config.machines.is_empty() {
             String::new()
         } else {

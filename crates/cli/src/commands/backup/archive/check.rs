@@ -24,8 +24,8 @@ const ARCHIVER_PRESUMED_STOPPED_AFTER_S: u64 = 60;
 
 const NEW_CHAIN_HINT: &str = "restart the archiver, so that it begins a new chain";
 
-/// Replays the archive at `url` up to `moment`. If that is its end, also checks that the archive is
-/// as recent as the running cluster expects.
+/// Replays the archive at `url` up to `moment`. If `moment` is the end of the archive, also checks
+/// that the archive is as recent as the running cluster expects.
 pub(super) fn check_archive(
     url: &str,
     moment: &MomentArgs,
@@ -72,15 +72,16 @@ pub(super) fn check_archive(
     output::print_line("It can be restored.")
 }
 
-/// Returns whether `cluster` may have been restored from the cluster named `archived`, and so
-/// should be writing to the archive now. The names need not match: a recovery changes the name, and
-/// so does a different set of members with etcd's flags.
+/// Returns whether `cluster` may have been restored from the cluster named `archived`. If so,
+/// `cluster` should be writing to the archive now. The two names need not match: a recovery renames
+/// the cluster, and with etcd's flags, so does a different set of members.
 fn may_be_restored_from(cluster: &Cluster, archived: &str) -> bool {
     cluster.cluster == archived || cluster.archives.is_empty() && !is_drill(&cluster.cluster)
 }
 
-/// Fails if the cluster reports that its archiver is late, and has slots after `end`, the last slot
-/// in the archive. Only warns if that report is merely informational.
+/// Fails if the cluster reports that its archiver is late, and a learner has slots after `end`, the
+/// last slot in the archive. If the cluster's report is merely informational, only prints a
+/// warning.
 fn check_archiver_not_late(cluster: &Cluster, end: u64) -> Result<(), Failure> {
     let has_more =
         cluster.nodes.iter().any(|node| node.role == Role::Learner && node.slot > Some(end));
@@ -118,8 +119,8 @@ async fn fetch_cluster_report(
     responses.reports.pop().map(|(_, report)| report).ok_or(why)
 }
 
-/// Returns the last archived slot that the cluster `id` knows of, and the name of the archive that
-/// has it. Prefers the archive at `url`, unless its archiver has stopped.
+/// Returns the last archived slot that archivers have reported to the cluster `id`, and the name of
+/// the archive with that slot. Prefers the archive at `url`, unless its archiver has stopped.
 fn last_archived_slot(cluster: &Cluster, id: u64, url: &str) -> Result<(u64, String), String> {
     if cluster_id(cluster) != Some(id) {
         return Err("the nodes that answer belong to another cluster".to_owned());

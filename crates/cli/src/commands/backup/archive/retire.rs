@@ -20,6 +20,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Deserialize)]
 struct RetireResponse {
+    /// The learner's setting `backup.max_age_s`. If it is above 0, the cluster still expects an
+    /// archive.
     max_age_s: u64,
 }
 

@@ -16,25 +16,27 @@ use super::processes::{Descendants, exit_code_of};
 use super::uptime;
 use crate::output::exit::Failure;
 
-/// How long the guard may take to kill all processes. After that, `paxosd lock` kills them itself.
+/// How long the guard process, which supervises the command, may take to kill all of the command's
+/// processes. After that, `paxosd lock` kills them itself.
 const GUARD_KILL_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A running command. Dropping it closes the pipe to the guard, which then kills the command.
+/// A running command, supervised by a separate guard process. Dropping this value closes the pipe
+/// to the guard, which then kills the command.
 #[derive(Debug)]
 pub(super) struct GuardedCommand {
     descendants: Descendants,
     guard_pid: Pid,
-    /// The exit status of the guard, once it has been reaped.
+    /// The exit status of the guard process, once it has been reaped.
     guard_status: Option<WaitStatus>,
     guard_pipe: pipe::Sender,
-    /// The read end of the pipe. The guard opens it by its path in `/proc` instead of inheriting
-    /// it, so that the command does not inherit it too.
+    /// The read end of `guard_pipe`. The guard process opens it by its path in `/proc`. If the
+    /// guard inherited the descriptor instead, the command would inherit it too.
     _reader: pipe::Receiver,
 }
 
 impl GuardedCommand {
-    /// Starts `command` with the additional environment `variables`. The guard kills it when the
-    /// machine's uptime reaches `kill_at`.
+    /// Starts `command` under a guard process, with the additional environment `variables`. The
+    /// guard kills the command when the machine's uptime reaches `kill_at`.
     pub(super) fn start(
         command: &[OsString],
         variables: impl IntoIterator<Item = (&'static str, String)>,
@@ -69,8 +71,8 @@ impl GuardedCommand {
                 None => self.descendants.wait_for_sigchld().await,
             }
         };
-        // If the guard was killed by a signal, only this process can still stop the processes that
-        // it left behind.
+        // If the guard process was killed by a signal, the command's processes may still run, and
+        // only this process can stop them.
         let mut empty_scans = 0;
         while status.signaled()
             && self.reap_children()
@@ -88,7 +90,7 @@ impl GuardedCommand {
         send_to_guard(&self.guard_pipe, GuardMessage::Signal(signal));
     }
 
-    /// Sets the uptime of the machine at which the guard kills the command.
+    /// Tells the guard process to kill the command when the machine's uptime reaches `at`.
     pub(super) fn set_kill_deadline(&self, at: Duration) {
         send_to_guard(&self.guard_pipe, GuardMessage::KillAt(at));
     }
@@ -108,8 +110,8 @@ impl GuardedCommand {
         }
     }
 
-    /// Reaps the guard and any orphaned processes that have exited. As PID 1 of a container, this
-    /// process inherits every orphan. Returns whether a child remains.
+    /// Reaps the guard process and any orphaned processes that have exited. As PID 1 of a
+    /// container, this process inherits every orphan. Returns whether a child remains.
     fn reap_children(&mut self) -> bool {
         self.descendants.reap(|id, status| {
             if id == self.guard_pid {
@@ -120,6 +122,7 @@ impl GuardedCommand {
 }
 
 fn send_to_guard(orders: &pipe::Sender, order: GuardMessage) {
-    // The pipe is full only if the guard hangs. A short line is written completely or not at all.
+    // Ignore a failure: the pipe is full only if the guard process hangs. A short line is written
+    // completely or not at all.
     rustix::io::write(orders, format!("{order}\n").as_bytes()).ok();
 }

@@ -30,8 +30,8 @@ use crate::process::{block_on, current_binary_path, die_with_parent};
 /// kill the guard.
 const GUARD_PROCESS_NAME: &str = "lock-guard";
 
-/// How often the guard compares the uptime with its deadline. One long timer would not do, because
-/// timers pause while the machine is suspended.
+/// How often the guard process checks whether its deadline for killing the command has passed. One
+/// long timer would not do, because timers pause while the machine is suspended.
 const DEADLINE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How often to poll while the last processes are exiting.
@@ -44,8 +44,9 @@ pub(super) const EMPTY_PROC_SCANS_BEFORE_EXIT: u8 = 5;
 /// The signals that the keyboard of a terminal sends to all processes of a group.
 const KEYBOARD_SIGNALS: [Signal; 2] = [Signal::INT, Signal::QUIT];
 
-/// How long the guard waits for its own copy of a keyboard signal (such as Ctrl-C) that
-/// `paxosd lock` has forwarded.
+/// When `paxosd lock` forwards a keyboard signal such as Ctrl-C, the guard process waits this long
+/// to see whether it gets that signal directly too. If so, the signal went to the whole process
+/// group.
 const OWN_KEYBOARD_SIGNAL_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The signals with which a terminal suspends a job. The guard catches them, because it must keep
@@ -104,8 +105,8 @@ pub(crate) fn run_guard_or_exec_command(args: &LockChildArgs) -> Result<(), Fail
     Err(Failure::new(Exit::Command(code), message))
 }
 
-/// Spawns `paxosd under` for `command`, after `prepare` has added its options. Without a terminal,
-/// the child gets its own process group.
+/// Spawns the hidden subcommand `paxosd under`, which runs `command`. `prepare` adds the
+/// subcommand's options. Without a terminal, the child gets its own process group.
 pub(super) fn spawn_under_subcommand(
     command: &[OsString],
     prepare: impl FnOnce(&mut Command),
@@ -163,7 +164,8 @@ async fn run_guard(orders: &Path, command: &[OsString]) -> Result<(), Failure> {
                         guard.forward_signal(signal, &mut keyboard).await;
                     }
                     Some(GuardMessage::KillAt(at)) => kill_at = at,
-                    // The pipe is closed, so the lease is no longer renewed.
+                    // `paxosd lock` has closed the pipe, so the lease is no longer renewed. Kill
+                    // the command now.
                     None => kill_at = Duration::ZERO,
                 }
             }
@@ -188,9 +190,9 @@ impl Guard {
     /// Forwards a `signal` that `paxosd lock` has received. `keyboard` yields the signals that the
     /// guard has received itself.
     async fn forward_signal(&self, signal: Signal, keyboard: &mut Signals) {
-        // If the guard has received the signal too, it went to the whole process group, as with
-        // Ctrl-C, and the command already has it. Do not send it again: many programs skip their
-        // cleanup on a second signal.
+        // If the guard process has received the signal too, then the signal went to the whole
+        // process group, as with Ctrl-C. The command already has it, so do not send it again: many
+        // programs skip their cleanup on a second signal.
         if self.has_terminal && KEYBOARD_SIGNALS.contains(&signal) {
             let same = async { while keyboard.next().await != signal {} };
             let is_for_group = timeout(OWN_KEYBOARD_SIGNAL_TIMEOUT, same).await.is_ok();
@@ -223,15 +225,16 @@ impl Guard {
         if self.has_terminal || !has_children {
             return Some(code);
         }
-        // The leftover process may have changed its user since, as `sudo` does.
+        // Forget the remembered descendant if it has exited, has moved, or may no longer be
+        // signalled. It may have changed its user, as `sudo` does.
         self.surviving_descendant.take_if(|(id, process)| {
             !process.runs_with_same_parent_and_group() || !may_signal(*id)
         });
         if self.surviving_descendant.is_none() {
             self.surviving_descendant = self.descendants.list_signalable().pop();
         }
-        // Processes that we may not signal do not keep the lock held, because the guard could not
-        // stop them.
+        // Only processes that this guard may signal keep the lock held, because it could not stop
+        // the others.
         self.empty_proc_scans =
             if self.surviving_descendant.is_some() { 0 } else { self.empty_proc_scans + 1 };
         (self.empty_proc_scans >= EMPTY_PROC_SCANS_BEFORE_EXIT).then_some(code)

@@ -92,8 +92,8 @@ async fn run_command_while_locked(
     let (why, is_gone) = loop {
         tokio::select! {
             code = command.wait_for_exit() => match code {
-                // The lease expired while this process was suspended, so the guard killed the
-                // command.
+                // The lease expired while this process was suspended, so the guard process, which
+                // supervises the command, killed it.
                 1.. if lease.time_left().is_zero() => break ("its lease expired".to_owned(), true),
                 code => return exit_with(code),
             },

@@ -40,6 +40,7 @@ pub(super) struct BatchReader {
 #[derive(Debug)]
 struct Progress {
     values_written: usize,
+    /// The number of the line at which this run started.
     from_line: u64,
     /// The number of the first line that is not yet written, from which to resume after an error.
     first_unwritten_line: u64,

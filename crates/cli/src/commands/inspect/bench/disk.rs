@@ -13,7 +13,8 @@ use crate::endpoint::Endpoint;
 
 const METRICS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The histogram of journal turns. A turn is one write of an acceptor's journal with its sync.
+/// The name of the histogram that measures how long an acceptor takes to write and sync its
+/// journal.
 const SYNC_DURATION_METRIC: &str = "paxosd_fsync_duration_seconds";
 
 /// If writing and syncing the journal takes fewer microseconds than this on average, the disk does

@@ -67,12 +67,12 @@ impl RequestSchedule {
             return Some((number, due));
         }
         sleep_until(due).await;
-        // The caller was ready in time. That the timer fires a little late must not count as
-        // latency.
+        // Measure the latency from now, and not from `due`. The caller was ready in time, and a
+        // timer that fires a little late must not count as latency.
         Some((number, Instant::now()))
     }
 
-    /// Returns when request `number` is due, or `None` in a closed loop.
+    /// Returns when request `number` is due, or `None` if the load test has no fixed request rate.
     fn due_time(&self, number: u64) -> Option<Instant> {
         let rate = self.requests_per_second?;
         let (seconds, rest) = (number / rate, number % rate);
@@ -81,7 +81,7 @@ impl RequestSchedule {
     }
 }
 
-/// The data that all callers share.
+/// The state that all simulated callers of a load test share.
 #[derive(Debug)]
 pub(super) struct Load {
     pub(super) endpoints: Vec<Endpoint>,

@@ -13,6 +13,7 @@ use crate::output::{Cell, Table, wrapped};
 /// The result of a load test. Its fields are what `--output json` prints.
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
+    /// The name of the workload.
     work: &'static str,
     clients: u32,
     /// The target requests per second of an open loop; absent for a closed loop.

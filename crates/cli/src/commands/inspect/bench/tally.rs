@@ -32,7 +32,8 @@ pub(super) struct Results {
     pub(super) failures_by_reason: BTreeMap<String, u64>,
     /// The longest time in which no request succeeded.
     pub(super) longest_gap_without_success: Duration,
-    /// When the longest gap began, measured from the start of the measurement.
+    /// When the longest time without a successful request began, relative to the start of the
+    /// measurement.
     pub(super) longest_gap_start: Duration,
     /// When the last request succeeded, or else the start of the measurement.
     last_success_at: Instant,
@@ -95,7 +96,8 @@ impl Results {
         }
     }
 
-    /// Records the time from the last success until `now`, if it is the longest gap so far.
+    /// Records the time from the last success until `now`, if it is the longest such gap so far.
+    /// `from` is the start of the measurement.
     fn update_longest_gap(&mut self, from: Instant, now: Instant) {
         let gap = now.saturating_duration_since(self.last_success_at);
         if gap > self.longest_gap_without_success {

@@ -23,7 +23,7 @@ const VALUE_NUMBER_HEX_DIGITS: usize = 16;
 /// By default a load overwrites this many keys repeatedly, so that it does not fill the store.
 const DEFAULT_KEY_COUNT: u64 = 1000;
 
-/// The requests of a load.
+/// Builds the requests of a load test.
 #[derive(Debug)]
 pub(super) struct RequestBuilder {
     workload: Work,

@@ -146,8 +146,8 @@ fn client_with_node_credentials(config: &Config) -> Result<HttpClient, Failure> 
 /// The configuration `base`, changed so that all nodes run on this machine and keep their data at
 /// `folder`.
 ///
-/// If no two nodes of `base` share a port, the monitor ports stay as they are. So a second cluster
-/// can have its own ports.
+/// If no two nodes of `base` share a port, the nodes keep their monitor ports. This lets the user
+/// run a second local cluster on other ports.
 fn local_config_for_folder(base: &Config, folder: &DevFolder) -> Result<Config, Failure> {
     let mut config = base.for_dev()?;
     let ports: BTreeSet<u16> =
@@ -158,7 +158,8 @@ fn local_config_for_folder(base: &Config, folder: &DevFolder) -> Result<Config, 
         }
     }
     folder::check_no_reserved_node_names(&config)?;
-    // Each node gets its name as an option, and the cluster has no other nodes.
+    // Clear the name, because each child process gets its own with `--name`. Clear the gossip
+    // seeds, because a local cluster has no other nodes.
     config.name = None;
     config.seeds.clear();
     folder.dir().clone_into(&mut config.data_dir);

@@ -49,7 +49,7 @@ const SERVER_LIMITS: ServerLimits = ServerLimits {
 /// The names of the nodes that are paused.
 pub(super) type PausedNodes = Arc<Mutex<BTreeSet<String>>>;
 
-/// The nodes of a local cluster.
+/// Supplies the nodes of a local cluster whose status the web page shows.
 #[derive(Debug)]
 struct LocalCluster {
     config: watch::Receiver<Config>,
@@ -97,7 +97,7 @@ const ROUTES: [(Method, &str, (Needs, Endpoint)); 6] = [
     (Method::POST, "/send", (Needs::OneOf(&[Permission::Write]), Endpoint::Send)),
 ];
 
-/// The server of the page.
+/// The HTTP server for the web page of `paxosd dev`.
 struct PageServer {
     live_cluster_state: Arc<Live<LocalCluster>>,
     router: Router<(Needs, Endpoint)>,

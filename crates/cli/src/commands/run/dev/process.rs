@@ -31,9 +31,9 @@ impl Process {
     }
 }
 
-/// Groups the nodes of `config` into processes. `original` is the configuration before its
-/// hosts were rewritten to this machine. Each of its hosts gets one process. If it has only one
-/// host, each node gets its own process.
+/// Groups the nodes of `config` into processes. `original` is the configuration before its hosts
+/// were rewritten to this machine. The nodes of each original host share one process. If there was
+/// only one host, each node gets its own process.
 pub(super) fn group_nodes_into_processes(original: &Config, config: &Config) -> Vec<Process> {
     let hosts: BTreeSet<&str> = original.nodes.iter().map(|node| node.host.as_str()).collect();
     let mut processes = Vec::<(&str, Process)>::new();
@@ -48,8 +48,8 @@ pub(super) fn group_nodes_into_processes(original: &Config, config: &Config) -> 
         }
     }
     for (host, process) in &mut processes {
-        // If a node has the same name as this host, the process keeps the name of its first node,
-        // to avoid ambiguity.
+        // Name a process with several nodes after their host. But if a node has that name too, the
+        // process keeps the name of its first node, to avoid ambiguity.
         if process.nodes.len() > 1 && config.named(host).is_none() {
             (*host).clone_into(&mut process.name);
         }

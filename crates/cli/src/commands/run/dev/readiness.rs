@@ -25,13 +25,13 @@ const CLUSTER_START_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long one node may take to become healthy after its start.
 const NODE_START_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The findings that are normal just after a node's start, until its links are up and a leader is
-/// elected.
+/// The problems that a status check normally finds just after a node's start, until the node is
+/// connected and a leader is elected.
 const FINDINGS_WHILE_REJOINING: [Kind; 4] =
     [Kind::NoLeader, Kind::CutOff, Kind::ClientCutOff, Kind::Detour];
 
 /// Waits until the cluster serves and `started` nodes are healthy, or until the timeout. Returns
-/// the last survey.
+/// the last status of the cluster that was seen.
 pub(super) async fn wait_until_serving(
     client: &HttpClient,
     config: &Config,

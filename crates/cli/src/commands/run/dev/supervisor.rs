@@ -46,7 +46,7 @@ pub(super) struct SupervisorInputs {
     pub(super) client: HttpClient,
 }
 
-/// A cluster of child processes.
+/// Runs the child processes of a local cluster, and tracks their state.
 struct Supervisor {
     folder: DevFolder,
     config: Config,
@@ -305,10 +305,11 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Spawns the process of `name`. The error is the reply if nothing is spawned, which is a
-    /// success if the process already runs.
+    /// Spawns the process of `name`. If nothing is spawned, returns the reply for the user as the
+    /// error. That reply reports success if the process is already running.
     fn try_spawn(&mut self, name: &str) -> Result<(Child, Process), Reply> {
-        // An invalid file is a refusal, because the node could not start with it either.
+        // Refuse the command if the configuration file is invalid, because the node could not start
+        // with it either.
         self.reload_config().map_err(|failure| Reply::refused(failure.to_string()))?;
         let Some(process) = process::find_by_process_or_node_name(&self.processes, name).cloned()
         else {

@@ -27,6 +27,7 @@ use super::objects::{KubernetesObjects, Pod};
 use crate::output;
 use crate::output::exit::{Exit, Failure};
 
+/// The output lines that describe what new manifests would change, with tab-separated fields.
 #[derive(Debug, Default)]
 struct RolloutRecords(Vec<String>);
 
@@ -45,8 +46,9 @@ pub(super) fn print_rollout_records(running: &Path, wanted: &Path) -> Result<(),
 impl RolloutRecords {
     fn between(running: &KubernetesObjects, wanted: &KubernetesObjects) -> Self {
         let mut records = Self::default();
-        // If the running file is invalid, the nodes have ignored it. Read the new file with the old
-        // pod's variables instead, because those still apply.
+        // If the deployed configuration file is invalid, the running nodes have ignored it. Fall
+        // back to the new file, read with the old pod's environment variables, because those still
+        // apply.
         let config_of = |old| running.config_of(old).or_else(|| wanted.config_of(old));
         for new in wanted.pods() {
             let old = running.pod(new.name);
@@ -74,7 +76,8 @@ impl RolloutRecords {
                 }
                 Some(Err(_)) | None => continue,
             };
-            // If the cluster was deleted but its data kept, there is no old pod, only the old file.
+            // If the cluster was deleted but its data kept, there is no old pod. Read the old
+            // configuration file with the new pod's variables then.
             let old_config = old.map_or_else(|| running.config_of(new), config_of);
             records.add_node_records(new, &new_config);
             records.add_port_mismatch_record(old, new, &new_config);
@@ -154,8 +157,8 @@ impl RolloutRecords {
         self.add_record(&["memory", new.name, &size(needs), &size(has), &is_worse.to_string()]);
     }
 
-    /// Adds a record for each protection that changes, and `splits` if a restarted pod could not
-    /// talk to the old pods.
+    /// Adds a `weakens` or `demands` record for each security feature that changes. Also adds a
+    /// `splits` record if the restarted pod could not talk to the old pods.
     fn add_security_change_records(
         &mut self,
         pod: Pod<'_>,
@@ -191,8 +194,9 @@ impl RolloutRecords {
         }
     }
 
-    /// Adds an `unlisted` record if the new pods leave out too many of the kept volumes. The data
-    /// can be used only with a majority of its acceptors and one of its learners.
+    /// Adds an `unlisted` record if the new manifests omit too many of the nodes that have a
+    /// persistent volume. The existing data is usable only with a majority of its acceptors and one
+    /// of its learners.
     fn add_unlisted_volume_records(
         &mut self,
         running: &KubernetesObjects,

@@ -19,8 +19,9 @@ use crate::process::block_on;
 use crate::services::files;
 use crate::services::member_calls::{CallFailure, send_member_call};
 
-/// The name of a marker file in `admin`. It exists while the cluster may have a machine that the
-/// administrator's configuration does not list yet.
+/// The name of a marker file in the directory `admin` that records an unfinished attempt to add
+/// machines. While the file exists, the cluster may have a machine that the administrator's
+/// configuration does not list yet.
 pub(super) const UNFINISHED_ADD_MARKER_FILE: &str = "adding";
 
 const ADD_MACHINE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -46,8 +47,8 @@ pub(super) fn add_to_running_cluster(
     )?;
     let mut replaces = leaving.and_then(|name| old.machine(name)).map(MachineConfig::number);
     for line in wanted {
-        // Derive the id from the inputs, so that a repeated command finds its earlier entry instead
-        // of adding another.
+        // Derive the member id from the inputs. If the command is run again, the cluster then
+        // recognizes the machine instead of adding it twice.
         let id = MemberId::from_random(xxh3_64(
             format!("{} {replaces:?} {}", line.address.host, old.text()).as_bytes(),
         ));
@@ -58,8 +59,8 @@ pub(super) fn add_to_running_cluster(
             replaces: replaces.take(),
             number_min: line.number,
         };
-        // A failure proves that the cluster is unchanged only if no earlier request, in this run or
-        // an interrupted one, may have added a machine.
+        // If this request fails, the cluster is certainly unchanged only if it was the first
+        // request. An earlier request, in this run or an interrupted one, may have added a machine.
         let is_first = !is_repeated && added.is_empty();
         let failure = match block_on(async { Ok(add_one_machine(admin, old, new).await) })? {
             Ok(machine) => {

@@ -79,7 +79,8 @@ fn create_or_extend_cluster(args: &InitArgs) -> Result<(), Failure> {
         }
     }
     // If the cluster had a single machine, that machine's configuration may still list only itself.
-    // After losing its disk it would found a new cluster, so it needs a join marker too.
+    // After losing its disk it would found a new cluster. So it too gets a join marker, the file
+    // that prevents this.
     let lone = kept.first().filter(|_| kept.len() == 1);
     if let Some(MachineConfig { name, .. }) = lone {
         let dir = args.dir.join(name);
@@ -96,14 +97,16 @@ fn create_or_extend_cluster(args: &InitArgs) -> Result<(), Failure> {
     // have their files.
     files::write_private_file(&admin, CONFIG_FILE, config.text())?;
     fs::remove_file(admin.join(call::UNFINISHED_ADD_MARKER_FILE)).ok();
-    // If the running cluster has added the machines itself, the others need no new file.
+    // If the running cluster has added the machines itself, the existing machines need no new
+    // configuration file.
     let outdated = if peers.is_some() { &[] } else { kept };
     output::print_line(&install_instructions(&args.dir, lone, outdated, added, is_new))
 }
 
-/// Returns the configuration in `file` with the machines that `args` add, and without the machine
-/// that they replace. If the running cluster has accepted the change, also returns the peer lines
-/// for the join markers of the new machines.
+/// Returns the configuration in `file`, edited to add and replace the machines that `args` name.
+///
+/// If the running cluster has accepted the change, also returns the lines that name the peers to
+/// contact. They go into each new machine's join marker, the file that makes it join the cluster.
 fn add_or_replace_machines(
     args: &InitArgs,
     file: &str,
@@ -119,8 +122,9 @@ fn add_or_replace_machines(
     let Some(added) =
         call::add_to_running_cluster(&args.dir.join("admin"), &old, wanted, replaced)?
     else {
-        // Record in the file which machine is replaced. Omitting its line is not enough: if it was
-        // added through the API, the other machines' files may never have listed it.
+        // Record in the configuration file which machine is replaced. Omitting that machine's line
+        // is not enough: if the machine was added through the API, the other machines' files may
+        // never have listed it.
         let Some(machine) = replaced.and_then(|name| old.machine(name)) else {
             return Ok((planned, None));
         };
@@ -148,7 +152,8 @@ fn load_admin_config(dir: &Path) -> Result<Config, Failure> {
     Ok(old)
 }
 
-/// Returns the lines of a join marker that name `machines` as the peers to contact.
+/// Returns the lines that name `machines` as the peers to contact. They go into a join marker, the
+/// file that makes a machine join a cluster instead of founding one.
 fn join_marker_peer_lines(config: &Config, machines: &[MachineConfig]) -> String {
     let urls =
         machines.iter().filter_map(MachineConfig::line).map(|line| config.peer_url(&line.address));
@@ -176,8 +181,8 @@ fn write_admin_env_file(admin: &Path) -> Result<(), Failure> {
     let full = path::absolute(admin).map_err(|error| Failure::io("find the directory", &error))?;
     let export =
         |(name, file)| format!("export PAXOSD_{name}={}\n", shell_quoted(&full.join(file)));
-    // `PAXOSD_ENDPOINTS` takes precedence over the file, and would direct a restore drill to the
-    // real cluster.
+    // Unset `PAXOSD_ENDPOINTS`, which takes precedence over the configuration file. It would direct
+    // the commands of a test restore (`--drill`) to the real cluster.
     files::write_private_file(
         admin,
         "env",
@@ -207,8 +212,9 @@ fn create_machine_dir(
     files::write_private_file(dir, CONFIG_FILE, config.text())
 }
 
-/// Returns the instructions to install the join marker on a `lone` old machine, to start the
-/// `added` machines, and to give the new configuration to the `kept` machines.
+/// Returns the instructions for the operator: start the `added` machines, and give the new
+/// configuration to the `kept` machines. `lone` is the machine of a former one-machine cluster,
+/// which must install a join marker file.
 fn install_instructions(
     dir: &Path,
     lone: Option<&MachineConfig>,

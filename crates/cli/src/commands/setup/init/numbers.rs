@@ -11,7 +11,7 @@ use paxosd_config::{Config, MachineConfig};
 use crate::output::exit::{Exit, Failure};
 use crate::services::files;
 
-/// The file in `admin` with the highest number that a machine has had.
+/// The file in the directory `admin` that stores the highest machine number ever assigned.
 const LAST_MACHINE_NUMBER_FILE: &str = "last-number";
 
 /// Returns the highest number that any machine of the cluster in `dir` has had. `config` lists the
@@ -44,7 +44,7 @@ pub(super) fn store_highest_machine_number(dir: &Path, config: &Config) -> Resul
 #[derive(Debug, Default)]
 pub(super) struct NodeIdAllocator {
     used_ids: BTreeSet<u64>,
-    /// The group of the newest machine.
+    /// The number of the group of four node ids that the newest machine uses.
     newest_id_group: u64,
 }
 

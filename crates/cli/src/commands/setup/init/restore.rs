@@ -46,8 +46,8 @@ pub(super) fn prepare_restore(args: &InitArgs, is_drill: bool) -> Result<(), Fai
             "The machines have other hosts now. admin/{PREVIOUS_CONFIG_FILE} has the old ones."
         ))?;
     }
-    // Write these two files first, so that the copy for a drill never points to the real cluster,
-    // even if a later step fails.
+    // Write these two files first. For a test restore (`--drill`), the copied directory then never
+    // points to the real cluster, even if a later step fails.
     files::write_private_file(&admin, CONFIG_FILE, config.text())?;
     write_admin_env_file(&admin)?;
     certs::issue_for_machines(&admin.join("tls"), &config, &[])?;
@@ -55,8 +55,8 @@ pub(super) fn prepare_restore(args: &InitArgs, is_drill: bool) -> Result<(), Fai
     for machine in &config.machines {
         let machine_dir = dir.join(&machine.name);
         create_machine_dir(&admin, &machine_dir, machine, &config)?;
-        // This marker names no peers. It overwrites any earlier marker, which would make the
-        // machine contact the old cluster.
+        // The join marker stops the machine from founding a new cluster. Write one without peers
+        // over any earlier marker, whose peers would make the machine contact the old cluster.
         files::write_private_file(
             &machine_dir,
             &Config::join_marker_name(&machine.name),
@@ -70,8 +70,8 @@ pub(super) fn prepare_restore(args: &InitArgs, is_drill: bool) -> Result<(), Fai
     output::print_line(&restore_instructions(&dir, &config.machines))
 }
 
-/// Fails unless `hosts` has one host for each machine, or is empty. A drill needs hosts, and none
-/// of them may belong to the real cluster.
+/// Fails unless `hosts` has one host for each machine, or is empty. For a test restore
+/// (`is_drill`), hosts are required, and none of them may belong to the real cluster.
 fn check_hosts(old: &Config, hosts: &[String], is_drill: bool) -> Result<(), Failure> {
     let names: Vec<&str> = old.machines.iter().map(|it| &*it.name).collect();
     if hosts.len() != names.len() && (is_drill || !hosts.is_empty()) {
@@ -92,7 +92,8 @@ fn check_hosts(old: &Config, hosts: &[String], is_drill: bool) -> Result<(), Fai
     }
 }
 
-/// Creates the directory for a restore drill beside `dir`, with a copy of its `admin`.
+/// Creates the directory for a test restore (`--drill`) beside `dir`, and copies the subdirectory
+/// `admin` into it.
 fn copy_admin_dir_for_drill(dir: &Path) -> Result<PathBuf, Failure> {
     let failed = |error| Failure::io(format_args!("copy {}", dir.display()), &error);
     let named: PathBuf = match dir.file_name() {
@@ -121,9 +122,9 @@ fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the names and contents of the optional files that the configuration refers to: the node
-/// key and the CA of the callers. The node key is generated anew, because the copy in `admin` may
-/// have been replaced on the machines since.
+/// Returns the names and contents of the optional files that the configuration refers to: the
+/// secret key with which nodes authenticate, and the CA of the callers. The key is generated anew,
+/// because the machines may have got another key since the copy in `admin` was written.
 fn renew_node_key_and_read_extra_files(
     admin: &Path,
     config: &Config,

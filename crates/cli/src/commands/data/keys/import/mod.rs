@@ -250,8 +250,8 @@ impl<'a> Import<'a> {
         Ok((response.TTL >= 0).then_some(response.grantedTTL))
     }
 
-    /// Raises the revision above the file's, so that watchers of the old etcd list their keys again
-    /// and fencing tokens keep rising. Warns if the cluster cannot do that.
+    /// Raises the cluster's revision above that of the etcd snapshot. Watchers of the old etcd then
+    /// list their keys again, and fencing tokens keep rising. Warns if the cluster cannot do that.
     async fn raise_revision_above_snapshot(&mut self) -> Result<(), Failure> {
         let saved = self.summary.revision;
         if saved <= RAISE_MAX
@@ -265,7 +265,8 @@ impl<'a> Import<'a> {
             }
             return Ok(());
         }
-        // The cluster has not raised its revision. Read it, to warn only if it is too low.
+        // The cluster could not raise its revision. Read the current revision, and warn only if it
+        // is too low.
         let request =
             RangeRequest { key: vec![0].into(), count_only: true, ..RangeRequest::default() };
         let found: RangeResponse =
@@ -423,7 +424,8 @@ impl<'a> Import<'a> {
             }
             Ok(succeeded) => Ok(Some(succeeded)),
             Err(failure) if failure.has_error_kind(ErrorKind::RequestTooLarge) => Ok(None),
-            // A node may close the connection before all of a long request is sent.
+            // Treat a lost connection as "too large" if the request exceeds the known limit. A node
+            // may close the connection before all of such a request is sent.
             Err(failure)
                 if failure.exit == Exit::Unknown
                     && failure.response_body().is_none()
@@ -466,7 +468,8 @@ impl<'a> Import<'a> {
             return Ok(());
         };
         if self.args.dry_run {
-            // The running cluster may have another limit.
+            // A dry run only warns, because it knows just the local configuration. The running
+            // cluster may have another size limit.
             let limit = self.request_bytes_max;
             output::print_to_stderr(&format!(
                 "warning: if limits.request_bytes is {limit}, {keys}"

@@ -10,8 +10,8 @@ use paxosd_client::internal::{Action, ConditionBody, Effect, PutBody, TxnBody};
 use paxosd_etcd::messages::{Compare, CompareTarget, KeyValue, PutRequest, RequestOp, TxnRequest};
 use serde_json::json;
 
-/// An operation on a key. Creating and comparing are separate steps so that a request contains each
-/// value only once, because values may be large.
+/// An operation that the import applies to a key. Creating and comparing are separate operations,
+/// so that a request contains each value only once. Values may be large.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ImportStep {
     /// Writes the key. Succeeds if it did not exist.
@@ -24,8 +24,8 @@ pub(super) enum ImportStep {
 }
 
 impl ImportStep {
-    /// Returns the effect of this step's request, which decides whether it may be retried on
-    /// another node.
+    /// Returns whether this operation's request reads, writes idempotently, or writes. The client
+    /// library decides by this whether it may retry the request on another node.
     pub(super) const fn effect(self) -> Effect {
         match self {
             Self::Create => Effect::Idempotent,
