@@ -62,7 +62,8 @@ const VALUES_PART: u8 = 5;
 /// A part with the highest revision in an archive. It follows the head of a backup that was
 /// extracted from that archive.
 const HIGHEST_REVISION_PART: u8 = 6;
-/// A part with an [`archive::Head`]. It occurs only in archives, at the start of each response.
+/// A part with an [`archive::Head`]. It occurs only in archives, at the start of each full backup
+/// and each increment.
 const ARCHIVE_HEAD_PART: u8 = 7;
 
 /// The head of a backup, which describes the state of the learner at the backup's last slot.
@@ -74,7 +75,7 @@ pub struct Contents {
     pub slot: Slot,
     /// The highest index of the list of values.
     pub index: Index,
-    /// The format version in force.
+    /// The format version that the cluster had activated at that slot.
     pub format: FormatVersion,
     /// The state hash.
     pub hash: u128,
@@ -115,7 +116,8 @@ impl Contents {
         Self { epoch, slot: log.slot(), index: log.index(), format: log.format(), hash: log.hash() }
     }
 
-    /// Encodes the beginning of a backup: the magic number and the head.
+    /// Encodes the beginning of a backup: the magic number, and the first part (the head) with
+    /// these contents.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         let Self { epoch, slot, index, format, hash } = self.clone();
@@ -161,8 +163,8 @@ pub fn slots_part(entries: Vec<StoredEntry>) -> Vec<u8> {
     encode_entries_part(SLOTS_PART, entries)
 }
 
-/// Encodes a part with the values of slots from before the snapshot. The other commands of those
-/// slots are left out.
+/// Encodes a backup part with the list's values from slots before the snapshot. The other commands
+/// of those slots are left out.
 ///
 /// # Panics
 /// When a slot is longer than the limits of the configuration allow.
@@ -224,9 +226,12 @@ pub struct Backup<R> {
     /// The number of bytes that were read so far.
     bytes_read: u64,
     contents: Contents,
+    /// The state after all slots that were read so far.
     log: StateMachine,
-    /// Verifies the values before the snapshot against the state in the snapshot.
+    /// Checks that the older values of the list, which the backup stores apart from the snapshot,
+    /// match the state in the snapshot.
     value_check: ListCheck,
+    /// Whether `values` has returned all the values from before the snapshot.
     has_read_values: bool,
     /// A part that was read ahead, and is not processed yet.
     peeked_part: Option<Part>,

@@ -77,8 +77,8 @@ impl Continuation {
         let mut operations = vec![Operation::RaiseFormat { version: log.format().max(needs) }];
         operations.extend(self.skip_to.map(|to| Operation::Skip { to }));
         if !self.keeps_revisions {
-            // Skip even if the backup has no keys: clients may know revisions from after the
-            // backup.
+            // Skip revisions even if the backup has no keys: clients may know revisions from after
+            // the backup.
             let request = log.skip_revisions_above(seen).to_bytes();
             operations.push(Operation::Keys { request });
         }
@@ -91,9 +91,9 @@ impl Continuation {
 }
 
 impl<R> Backup<R> {
-    /// Makes a cluster that begins with this backup continue above the revision `seen`, unless it
-    /// keeps its revisions. `seen` is capped at [`RAISE_MAX`], which leaves space for all later
-    /// jumps.
+    /// Makes the restored cluster continue with revisions above `seen`, unless
+    /// `Continuation::keeps_revisions` is set. `seen` is capped at [`RAISE_MAX`], so that later
+    /// restores can still raise the revision.
     #[must_use]
     pub fn continuing_above(self, seen: Revision) -> Self {
         Self {
@@ -182,15 +182,17 @@ fn restored_epoch(cluster: &str, contents: &Contents, continuation: Continuation
     let mut digest = Hash64::default();
     digest.update(&hash.to_le_bytes());
     digest.update(&slot.get().to_le_bytes());
-    // The state hash does not cover indices that were skipped after the last value.
+    // Add the index separately, because the state hash does not cover indices that were skipped
+    // after the last value.
     digest.update(&index.get().to_le_bytes());
     digest.update(&continuation.skip_to.map_or(0, Index::get).to_le_bytes());
     let digest = EpochDigest(digest.digest());
     Epoch::restored(cluster.to_owned(), epoch.limits, digest, (*slot, placeholder_ballot()))
 }
 
-/// Makes the restored `epoch` begin after the slot `last`. Stores `jump` in the otherwise unused
-/// ballot of that slot, so that the first leader can compute how far to raise the revision.
+/// Makes the restored `epoch` begin after the slot `last`. `jump` tells the first leader how far to
+/// raise the revision of the keys. It is stored in the epoch's ballot for `last`, which is
+/// otherwise unused.
 fn set_epoch_start(epoch: &mut Epoch, last: Slot, jump: Option<Jump>) {
     let succession = epoch.succession.as_mut().expect("a restored epoch follows something");
     succession.seal = last;

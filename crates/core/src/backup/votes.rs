@@ -14,8 +14,8 @@ use crate::paxos::state_machine::{StateMachine, UnreadableSlot};
 use crate::types::planted::{Bug, planted};
 use crate::types::{AcceptorId, Ballot, Batch, Epoch, Index, Quorum, Slot, Tally};
 
-/// The votes of one epoch in the remaining journals, including trimmed votes that are still on
-/// disk.
+/// The votes of one epoch in the journals of the surviving acceptors. This includes votes that an
+/// acceptor has discarded (trimmed), if they are still on disk.
 #[derive(Debug)]
 pub struct OldVotes {
     epoch: Epoch,
@@ -28,7 +28,8 @@ pub struct OldVotes {
 pub struct Recovered {
     /// The new entries. If indices are skipped, the first entry is the slot that skips them.
     pub entries: Vec<Entry>,
-    /// The last slot that the log now has, by its number in the old cluster.
+    /// The last recovered slot, numbered as in the old cluster. Its number in the log can be one
+    /// higher, because skipping indices takes a slot.
     pub last: Slot,
     /// How many of the new slots have fewer votes than a quorum.
     pub without_quorum: u64,
@@ -38,8 +39,8 @@ pub struct Recovered {
 }
 
 impl OldVotes {
-    /// Creates an empty collection for the votes of `epoch`. Votes of earlier epochs are ignored:
-    /// they may be in slots after the seal that ended their epoch, where they are void.
+    /// Creates an empty collection for the votes of `epoch`. Votes of earlier epochs are ignored.
+    /// They may be for slots after the end of their epoch, and such votes are void.
     #[must_use]
     pub const fn of(epoch: Epoch) -> Self {
         Self { epoch, slots: BTreeMap::new() }
@@ -85,10 +86,12 @@ impl OldVotes {
     ) -> Result<Recovered, UnreadableSlot> {
         let mut last = log.slot();
         let mut without_quorum = 0;
-        // The skip takes a slot of its own, so each recovered value moves up by one slot.
+        // The command that skips the indices takes a slot of its own, so each recovered batch moves
+        // up by one slot.
         let skip = Continuation { skip_to, keeps_revisions: true };
         let mut entries: Vec<Entry> = skip.deliver(log, now_ms).into_iter().collect();
-        // Stop at a seal. It ends the epoch, so this epoch's votes in later slots are void.
+        // Stop at a seal, the command that ends the epoch. This epoch's votes in later slots are
+        // void.
         while let Some((ballot, batch, has_quorum)) = self.choose(last.next())
             && batch.sealed().is_none()
         {

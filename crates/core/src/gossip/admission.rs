@@ -52,8 +52,9 @@ impl EpochMemberIds {
         all.filter(move |node| self.contains(*node))
     }
 
-    /// Whether `node` is admitted: it is listed in the file, is a member of the epoch, or shares
-    /// its host with an unlisted member.
+    /// Returns whether `node` may take part in gossip. It may if the configuration file lists it,
+    /// or if it is a member of the epoch. It also may if it runs on the same host as a member that
+    /// the file does not list.
     pub(super) fn admits(self, table: &NodeTable, node: &Member) -> bool {
         let is_unlisted_member_on_host = |entry: &Entry| {
             !entry.configured
@@ -67,12 +68,15 @@ impl EpochMemberIds {
 }
 
 impl Gossip {
-    /// Sets whether the cluster is closed. Otherwise any node may join it.
+    /// Sets whether gossip rejects unknown nodes. A closed cluster admits only the nodes in the
+    /// configuration file, and the machines of the epoch's members. Any node may join an open
+    /// cluster.
     pub fn set_closed(&mut self, is_closed: bool) {
         self.admits_only_listed_nodes = is_closed;
     }
 
-    /// Publishes the members of `epoch`, which this acceptor or learner is in.
+    /// Publishes the members of `epoch` by gossip, for the nodes that store no epoch. An acceptor
+    /// or a learner calls this with its current epoch.
     ///
     /// # Panics
     /// When the node has already published the maximum number of other keys, which is a bug.
@@ -84,7 +88,7 @@ impl Gossip {
         self.publish(EPOCH_MEMBERS_METADATA_KEY, &text).expect("a node publishes few keys");
     }
 
-    /// The nodes that may take part now.
+    /// Returns the nodes that may currently take part in the cluster.
     #[must_use]
     pub fn admitted(&self) -> Admitted {
         let Some(members) = self.newest_epoch_members() else { return Admitted::default() };
@@ -95,12 +99,12 @@ impl Gossip {
         Admitted { are_all_in_configuration: nodes.iter().all(is_listed), nodes: Some(nodes) }
     }
 
-    /// Returns the members of the newest epoch that a node of the configuration file publishes.
-    /// Epochs that dead nodes publish are ignored: the live nodes may need the old members in order
-    /// to learn that such an epoch has begun.
+    /// Returns the members of the newest epoch that is known from gossip. Only live nodes that the
+    /// configuration file lists count as sources. If only a dead node knows a newer epoch, the live
+    /// nodes may still need the old members in order to learn of it.
     ///
-    /// Returns `None` if every node is admitted. That includes a cluster in which no listed node
-    /// knows an epoch, because the cluster may be running on unlisted machines.
+    /// Returns `None` if every node is admitted. That is also the case if no listed node knows an
+    /// epoch, because the cluster may be running on machines that the file does not list.
     pub(super) fn newest_epoch_members(&self) -> Option<EpochMemberIds> {
         if !self.admits_only_listed_nodes || planted(Bug::AdmitRemoved) {
             return None;
@@ -118,7 +122,8 @@ impl Gossip {
         listed.filter_map(published).max().map(|(_, members)| members)
     }
 
-    /// Removes the nodes that are no longer admitted from the table.
+    /// Removes the nodes that are no longer admitted to the cluster from gossip's table of known
+    /// nodes.
     pub(super) fn forget_unadmitted_nodes(&mut self, out: &mut Vec<Effect>) {
         if self.table.entries().all(|entry| entry.configured) {
             return;

@@ -17,9 +17,9 @@ pub const METADATA_VALUE_BYTES_MAX: usize = 128;
 pub struct GossipConfig {
     /// The name of the cluster. Messages of other clusters are refused.
     pub cluster: String,
-    /// The average time between two rounds. Each interval varies randomly by up to a tenth.
+    /// The average time between two gossip rounds. Each interval varies randomly by up to a tenth.
     pub interval: Duration,
-    /// How many live nodes to ask in each round.
+    /// With how many live nodes this node exchanges gossip in each round.
     pub fanout: usize,
     /// The minimum silence before a node is suspected.
     pub suspect_after: Duration,
@@ -33,9 +33,11 @@ pub struct GossipConfig {
     pub suspect_phi: f64,
     /// The value of phi, the failure detector's suspicion level, at which a node counts as dead.
     pub dead_phi: f64,
-    /// Maximum number of nodes in the table, including this one. There are at most 99 ids.
+    /// Maximum number of nodes that gossip keeps track of, including this one. There are at most 99
+    /// ids.
     pub members_max: usize,
-    /// Maximum bytes of node records in one message. The others follow in the next rounds.
+    /// Maximum bytes of node records in one message. Records that do not fit follow in later
+    /// messages.
     pub records_bytes_max: usize,
     /// After this time without a reply, the next exchange with the same address can start.
     pub exchange_timeout: Duration,

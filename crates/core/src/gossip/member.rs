@@ -80,7 +80,7 @@ impl fmt::Display for Address {
     }
 }
 
-/// A node's own description.
+/// The id, role and address of a node, as it announces them by gossip.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
     /// The node's id.
@@ -109,7 +109,7 @@ pub struct Seed {
 }
 
 impl Seed {
-    /// The configured member, if the seed has an id and a role.
+    /// Returns the seed as a `Member`, or `None` if its id or its role is unknown.
     #[must_use]
     pub fn member(&self) -> Option<Member> {
         let id = self.id?;

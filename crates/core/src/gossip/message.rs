@@ -13,7 +13,8 @@ use super::config::NUMBER_MAX;
 /// one could need many times its size in memory.
 const MESSAGE_BYTES_MAX: usize = 256 << 10;
 
-/// A request. The simple form has only the first five fields.
+/// The body of `POST /gossip`. External programs may send a simple form with only the first five
+/// fields.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct GossipMessage {
     /// The id of the sender.
@@ -71,10 +72,11 @@ pub struct GossipReply {
     pub leader: Option<LeaderHint>,
 }
 
-/// One node in a message. The simple form has only the first seven fields.
+/// What a gossip message says about one node. External programs may send a simple form with only
+/// the first seven fields.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct NodeRecord {
-    /// The node's id. If it is missing, the key is the id.
+    /// The node's id. If it is missing, the record's key in the map of nodes is used.
     #[serde(default)]
     pub id: Option<u64>,
     /// The node's role.
@@ -83,21 +85,21 @@ pub struct NodeRecord {
     pub address: String,
     /// The node's API port.
     pub port: u16,
-    /// A wall-clock time in the simple form. It is ignored.
+    /// A wall-clock time that external programs may send. It is ignored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_seen: Option<f64>,
     /// The node's metadata. Nodes publish strings. Other values are kept as JSON text.
     #[serde(default)]
     pub metadata: BTreeMap<String, serde_json::Value>,
-    /// The node's heartbeat. It increases in each round.
+    /// The node's heartbeat counter, which the node increments in each gossip round.
     #[serde(default)]
     pub version: u64,
     /// A number that changes at each start of the node. A record with a larger incarnation replaces
     /// everything that was known about the node.
     #[serde(default)]
     pub incarnation: u64,
-    /// The version at which each metadata key was written. A key that is missing here has
-    /// `version`.
+    /// For each metadata key, the heartbeat counter at which it was written. A key that is missing
+    /// here counts as written at `version`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub metadata_versions: BTreeMap<String, u64>,
     /// The node's monitor port.
@@ -116,13 +118,13 @@ pub type Digest = BTreeMap<u8, DigestLine>;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "[u64; 4]", into = "[u64; 4]")]
 pub struct DigestLine {
-    /// The latest known incarnation.
+    /// The latest known incarnation of the node, a number that changes at each of its starts.
     pub incarnation: u64,
     /// The latest heartbeat of this incarnation.
     pub version: u64,
     /// The latest metadata version of this incarnation.
     pub metadata_version: u64,
-    /// Milliseconds since the sender got this news.
+    /// Milliseconds since the sender last got news of this node.
     pub age_ms: u64,
 }
 
@@ -138,8 +140,8 @@ impl From<DigestLine> for [u64; 4] {
     }
 }
 
-/// The node that seems to be the leader. The highest proposal number wins. It is only used to
-/// decide which node to ask first.
+/// The node that gossip believes to be the leader. Of two hints, the one with the higher
+/// `proposal_number` wins. A hint only decides which node is asked first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaderHint {
     /// The leader's ballot as a number: `round * 100 + proposer`.
@@ -173,7 +175,7 @@ pub enum Refusal {
     /// `sender_role` is not a valid role.
     #[error("Bad sender_role: {0}")]
     SenderRole(#[from] RoleError),
-    /// The sender uses the id of a configured node with another role.
+    /// The sender claims the id of a configured node, but a different role than that node has.
     #[error("Node {0} is configured with another role")]
     Impostor(NodeId),
     /// Another process runs, or may still run, with the sender's id.
@@ -185,7 +187,8 @@ pub enum Refusal {
     /// The message is from another cluster.
     #[error("This is another cluster")]
     OtherCluster,
-    /// The cluster admits only listed machines, and the sender is not on one of them.
+    /// The cluster admits only the machines in its configuration, and the sender runs on none of
+    /// them.
     #[error("The configuration does not list node {0}")]
     Unlisted(NodeId),
 }

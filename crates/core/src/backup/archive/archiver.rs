@@ -1,8 +1,10 @@
-//! Writes the chains of an archive, and decides when to begin a new chain.
+//! Writes a continuous backup (an archive) as a series of *chains*, and decides when to begin a new
+//! chain. A chain is a *base*, which is a full backup, followed by *increments* with the later
+//! slots.
 //!
 //! A base can take a long time to store, while learners keep old slots only briefly. So a new chain
-//! receives increments as soon as its base begins, and the previous chain continues until the new
-//! one is complete.
+//! receives increments as soon as the upload of its base begins. The previous chain continues until
+//! the new chain is *complete*, which means that its base was stored and verified.
 
 use std::io::{self, Read};
 use std::sync::{Arc, OnceLock};
@@ -18,87 +20,101 @@ use super::{Bucket, Head, Learners, Tip};
 use crate::types::Instant;
 use crate::types::planted::{Bug, planted};
 
-/// The age of a chain at which a new chain begins.
+/// Once the current backup chain is this old, the archiver begins a new chain with a new full
+/// backup.
 const CHAIN_AGE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// A new chain also begins when the increments are larger than this multiple of the base, and
-/// larger than [`INCREMENT_BYTES_BEFORE_NEW_CHAIN_MIN`].
+/// The archiver begins a new chain once the increments together exceed this multiple of the chain's
+/// full backup (its base). They must also exceed [`INCREMENT_BYTES_BEFORE_NEW_CHAIN_MIN`].
 const INCREMENTS_TO_BASE_RATIO_MAX: u64 = 4;
-/// Increments of up to this total size never cause a new chain, however small the base is.
+/// Increments of up to this total size never trigger a new full backup, however small the previous
+/// full backup is.
 const INCREMENT_BYTES_BEFORE_NEW_CHAIN_MIN: u64 = 1 << 30;
 
-/// A new chain also begins when a chain has made no progress for three intervals, and for at least
-/// this long.
+/// The archiver replaces a stalled chain with a new one. A chain counts as stalled once it has made
+/// no progress for this long, or for three times `Archiver::interval` if that is longer.
 const STALL_BEFORE_NEW_CHAIN_MIN: Duration = Duration::from_secs(30);
 
-/// The maximum pause between two attempts to store a base, in intervals. The pause doubles after
-/// each failure.
+/// The maximum pause between two attempts to store a full backup, as a multiple of
+/// `Archiver::interval`. The pause doubles after each failure.
 const BASE_RETRY_INTERVALS_MAX: u32 = 16;
 
-/// The target size of an increment, which sets how often rounds run. A learner always keeps at
-/// least one segment of its log, and this size is smaller. So the learner still has the next slots
-/// when the next round requests them.
+/// The archiver times its requests so that each increment has about this size. The size is less
+/// than one log segment, and a learner always keeps at least one segment. So the learner has not
+/// yet deleted the next slots when the archiver requests them.
 const TARGET_INCREMENT_BYTES: u64 = 4 << 20;
 
-/// The time from the start of a chain to its second round. Each later period is at most twice the
-/// previous one.
+/// The time between the first two requests for increments of a new chain. Each later period is at
+/// most twice the previous one.
 const FIRST_ROUND_PERIOD: Duration = Duration::from_millis(250);
 
-/// Archives one cluster continuously.
+/// Backs up one cluster continuously, as chains of a full backup (the *base*) and increments.
 ///
-/// The host calls [`Archiver::round`] whenever [`Round::next_at`] is reached. When
-/// [`Archiver::wants_base`] returns `true`, the host requests a base from a learner and passes the
-/// response to [`Archiver::begin`]. It then runs [`Base::store`] concurrently with the rounds, and
-/// reports the result with [`Archiver::on_base`].
+/// The caller does all I/O. It calls [`Archiver::round`] whenever [`Round::next_at`] is reached.
+/// When [`Archiver::wants_base`] returns `true`, the caller requests a base from a learner and
+/// passes the response to [`Archiver::begin`]. It then runs [`Base::store`] concurrently with the
+/// rounds, and reports the result with [`Archiver::on_base`].
 #[derive(Debug)]
 pub struct Archiver {
+    /// The longest time between two requests for an increment.
     interval: Duration,
+    /// The size in bytes at which uploaded data is split into a further object.
     object_bytes: usize,
-    /// The newest complete chain. It receives increments until the next chain is complete.
+    /// The newest chain whose full backup (base) was stored and verified. It receives increments
+    /// until `next_chain` replaces it.
     complete_chain: Option<ChainWriter>,
-    /// The chain whose base is being stored.
+    /// The new chain, while its full backup (base) is still being uploaded.
     next_chain: Option<ChainWriter>,
-    /// When the host last requested a base.
+    /// When `wants_base` last told the caller to request a full backup.
     base_requested_at: Option<Instant>,
-    /// How many intervals after `base_requested_at` the host may request another base.
+    /// The pause after `base_requested_at` before the next request for a full backup, as a multiple
+    /// of `interval`.
     base_retry_intervals: u32,
 }
 
-/// The state of the only writer of a chain.
+/// The state for appending to one chain, which is a full backup followed by increments. No other
+/// archiver writes to that chain.
 #[derive(Debug)]
 struct ChainWriter {
+    /// The name of the chain's folder in the bucket.
     chain: String,
     begun_at: Instant,
-    /// The end of the chain. `None` once the chain cannot be continued.
+    /// The log position up to which the chain is stored. `None` once the chain cannot be continued.
     tip: Option<Tip>,
     /// The chain has every write that was confirmed before this moment.
     up_to_date_at: Instant,
     /// The sequence number of the last learner response that was stored in the chain, or
     /// [`BASE_RESPONSE_NUMBER`] if the chain has no increment yet.
     last_response_number: u64,
-    /// An increment whose last object the bucket has not confirmed yet. The other two items become
-    /// the new `tip` and `up_to_date_at` after that confirmation.
+    /// An increment that is uploaded except for its last object, with the values that `tip` and
+    /// `up_to_date_at` get once the bucket confirms that object.
     unconfirmed_increment: Option<(UncommittedUpload, Tip, Instant)>,
-    /// The uncompressed size of the base, in bytes.
+    /// The uncompressed size of the chain's full backup (its base), in bytes.
     base_size: u64,
     /// The uncompressed size of all increments, in bytes.
     increments_size: u64,
+    /// The objects that were stored so far, for checking that the bucket has lost none.
     inventory: Inventory,
     /// If the chain has ended because the bucket lost one of its objects, the name of that object.
     lost_object: Option<String>,
-    /// The last object of the base. [`Base::store`] sets it, possibly on another thread.
+    /// The last object of the chain's full backup. [`Base::store`] sets it after the upload,
+    /// possibly on another thread.
     last_base_object: Arc<OnceLock<ObjectId>>,
 }
 
-/// The base of a new chain, of which only the head has been read. Call [`Base::store`] next.
+/// The full backup with which a new chain begins, before it is uploaded. Only its header (`head`)
+/// has been read from the learner so far. Call [`Base::store`] next.
 #[derive(Debug)]
 pub struct Base<R> {
     /// The name of the new chain.
     pub chain: String,
-    /// The state at the end of the base.
+    /// Describes the state of the cluster that this full backup contains.
     pub head: Head,
+    /// The unread rest of the learner's response.
     response: R,
+    /// The size in bytes at which the backup is split into a further object.
     object_bytes: usize,
+    /// Shared with the `ChainWriter`, to tell it which object ends the uploaded backup.
     last_base_object: Arc<OnceLock<ObjectId>>,
 }
 
@@ -106,11 +122,12 @@ pub struct Base<R> {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Round {
-    /// When the next round is due.
+    /// When to call `Archiver::round` again.
     pub next_at: Instant,
-    /// The chains that cannot be continued. Their objects stay in the bucket.
+    /// The names of the backup chains that this round found impossible to continue. Their objects
+    /// stay in the bucket.
     pub ended: Vec<String>,
-    /// Why a chain did not get its increment, or could not be checked.
+    /// Why an increment could not be fetched or stored, or why the check for lost objects failed.
     pub error: Option<io::Error>,
 }
 
@@ -118,7 +135,8 @@ pub struct Round {
 #[doc(hidden)]
 #[derive(Debug)]
 pub enum Shortfall {
-    /// No chain is both complete and still receiving increments.
+    /// The archiver has no backup chain that has a verified full backup and still receives
+    /// increments.
     NoChain,
     /// The bucket has lost this object of the chain.
     Lost(String),
@@ -130,7 +148,8 @@ pub enum Shortfall {
 
 impl Archiver {
     /// Creates an archiver that requests an increment at least every `interval`, and stores objects
-    /// of about `object_bytes`. It never continues an existing chain, so archivers need no lock.
+    /// of about `object_bytes`. It always begins a chain of its own, so several archivers can share
+    /// a bucket without a lock.
     #[must_use]
     pub const fn new(interval: Duration, object_bytes: usize) -> Self {
         Self {
@@ -143,13 +162,14 @@ impl Archiver {
         }
     }
 
-    /// Returns the name of this archiver's newest complete chain.
+    /// Returns the name of this archiver's newest chain whose full backup was stored and verified.
     #[must_use]
     pub fn chain(&self) -> Option<&str> {
         self.complete_chain.as_ref().map(|writer| &*writer.chain)
     }
 
-    /// Returns whether this archiver has a complete chain that still receives increments.
+    /// Returns whether this archiver has a chain whose full backup is verified, and which still
+    /// receives increments.
     #[doc(hidden)]
     #[must_use]
     pub fn has_live_chain(&self) -> bool {
@@ -158,17 +178,17 @@ impl Archiver {
             .is_some_and(|writer| writer.tip.is_some() || planted(Bug::ForgetChainEnd))
     }
 
-    /// Returns the name of the object whose loss has ended `chain`, if `chain` is this archiver's
-    /// newest complete chain.
+    /// If `chain` was abandoned because the bucket lost one of its objects, returns the name of
+    /// that object. Only this archiver's newest complete chain is considered.
     #[doc(hidden)]
     #[must_use]
     pub fn lost_object(&self, chain: &str) -> Option<&str> {
         self.complete_chain.as_ref().filter(|writer| writer.chain == chain)?.lost_object.as_deref()
     }
 
-    /// Checks that a restore finds every write that was confirmed before `moment`. The host calls
-    /// this after its last round, because no later round will replace a chain that has lost an
-    /// object.
+    /// Checks that a restore finds every write that was confirmed before `moment`. Call this when
+    /// the archiver stops, after the last call of `round`: from then on, nothing replaces a chain
+    /// that has lost an object.
     ///
     /// # Errors
     /// When a write may be missing from the archive.
@@ -196,8 +216,9 @@ impl Archiver {
         lost_object.map(Shortfall::Lost).map_or(Ok(()), Err)
     }
 
-    /// Returns whether the host must now request a base, and pass it to [`begin`](Self::begin). A
-    /// result of `true` counts as an attempt, and starts the pause before the next one.
+    /// Returns whether the caller must now request a full backup (a base) from a learner, and pass
+    /// it to [`begin`](Self::begin). A result of `true` counts as an attempt, and starts the pause
+    /// before the next attempt.
     pub fn wants_base(&mut self, now: Instant) -> bool {
         let wants = self.next_chain.is_none()
             && self
@@ -211,8 +232,9 @@ impl Archiver {
         wants
     }
 
-    /// Begins a chain with the `response` to a request that was sent at `now`. The host stores the
-    /// base, and then calls [`on_base`](Self::on_base).
+    /// Begins a new chain. `response` is a learner's response to the request for a full backup,
+    /// which was sent at `now`. The caller must store the returned `Base`, and then call
+    /// [`on_base`](Self::on_base).
     ///
     /// # Errors
     /// When the response has no head.
@@ -258,8 +280,8 @@ impl Archiver {
         }
     }
 
-    /// Adds an increment to the complete chain and to the chain whose base is being stored, unless
-    /// they have ended.
+    /// Fetches and stores one increment for `complete_chain`, and one for `next_chain`. Skips a
+    /// chain that can no longer be continued.
     pub fn round(
         &mut self,
         now: Instant,
@@ -272,8 +294,9 @@ impl Archiver {
             let Some(writer) = writer.filter(|writer| writer.tip.is_some()) else { continue };
             let since = now.since(writer.up_to_date_at);
             let size = writer.increments_size;
-            // A chain that cannot be listed still gets its increments. But its age is not reported
-            // to the cluster, because a restore might not find the chain.
+            // If the bucket cannot list the chain's objects, still store the increment. But do not
+            // tell the cluster that the archive is up to date, because a restore might not find the
+            // chain.
             let checked = is_complete.then(|| writer.end_if_object_lost(now, bucket));
             let should_report_age = checked
                 .is_some_and(|result| result.map_err(|error| round.error = Some(error)).is_ok());
@@ -315,7 +338,8 @@ impl ChainWriter {
         Ok(())
     }
 
-    /// Ends the chain because the object `name` is lost. Only the first lost name is recorded.
+    /// Stops extending the chain, because the bucket has lost its object `name`. Only the first
+    /// lost name is recorded.
     fn end_for_loss(&mut self, name: String) {
         self.tip = None;
         self.unconfirmed_increment = None;
@@ -323,8 +347,8 @@ impl ChainWriter {
     }
 
     /// Fetches the next increment from the learners and stores it. Ends the chain if no learner can
-    /// continue it. `should_report_age` says that the chain is complete and verified, so that its
-    /// age is reported to the cluster.
+    /// continue it. If `should_report_age` is set, the request also tells the cluster how long ago
+    /// the chain was up to date. Set it only for a complete and verified chain.
     fn add_increment(
         &mut self,
         now: Instant,
@@ -334,8 +358,8 @@ impl ChainWriter {
         object_bytes: usize,
     ) -> io::Result<()> {
         self.commit_unconfirmed(bucket)?;
-        // Read the marker in every round. An idle chain stores nothing, so it would otherwise not
-        // notice that the bucket was emptied.
+        // Check each time that the chain's completion marker still exists. An idle chain stores
+        // nothing, so the archiver would otherwise not notice that the bucket was emptied.
         let marker = completion_marker_name(&self.chain);
         match should_report_age.then(|| bucket.get(&marker)) {
             Some(Err(error)) if error.kind() == io::ErrorKind::NotFound => {
@@ -373,7 +397,7 @@ impl ChainWriter {
             response,
             object_bytes,
         );
-        // A failed upload may have stored some objects, so its number is used up too.
+        // A failed upload may have stored some objects under `number`, so never reuse that number.
         if uploaded.is_ok() || !planted(Bug::ReuseObjectName) {
             self.last_response_number = number;
         }
@@ -398,8 +422,8 @@ impl ChainWriter {
 }
 
 impl<R: Read> Base<R> {
-    /// Stores the base, reads it back, and marks its chain as complete. Returns the uncompressed
-    /// size of the base, in bytes.
+    /// Uploads this full backup, reads it back to verify it, and marks its chain as complete.
+    /// Returns the uncompressed size of the backup, in bytes.
     ///
     /// # Errors
     /// When the learner or the bucket fails.
@@ -433,8 +457,8 @@ impl<R: Read> Base<R> {
     }
 }
 
-/// Returns the time until the next round, if the last `period` has produced `size` bytes. It aims
-/// for increments of [`TARGET_INCREMENT_BYTES`].
+/// Returns the time until the next request for an increment, given that the last `period` has
+/// produced `size` bytes. It aims for increments of [`TARGET_INCREMENT_BYTES`].
 fn next_round_period(period: Duration, size: u64) -> Duration {
     let steady_us =
         period.as_micros() * u128::from(TARGET_INCREMENT_BYTES) / u128::from(size.max(1));

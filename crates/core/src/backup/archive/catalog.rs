@@ -1,10 +1,13 @@
-//! Finds out which moments an archive covers, and which chains lead to a given moment.
+//! Finds out which moments an archive can restore, and from which of its chains. A chain is a full
+//! backup followed by increments.
 //!
-//! Chains can overlap, be damaged, or belong to different clusters or histories. A restore must not
-//! silently return another state than the operator asked for. So the catalog tries every chain that
-//! has the target, and otherwise reports why it failed and how far a restore can get.
+//! Chains can overlap, be damaged, or belong to different clusters. After a rollback, even the
+//! chains of one cluster can have diverging histories. A restore must not silently return another
+//! state than the operator asked for. So the catalog tries every chain that covers the requested
+//! moment, and otherwise reports why it failed and how far a restore can get.
 //!
-//! A *point* is the state at the end of a response, described by its [`Head`].
+//! A *point* is the state at the end of a full backup or of an increment, described by its
+//! [`Head`].
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -18,13 +21,16 @@ use super::{Bucket, Chain, Extract, Head, is_unreachable};
 use crate::types::planted::{Bug, planted};
 use crate::types::{Index, Revision, Slot};
 
-/// How many responses are tried, from the last one backwards, to find the readable end of a chain.
+/// If the last increment of a chain is unreadable, the ones before it are tried, up to this many in
+/// total.
 const LAST_RESPONSES_TRIED_MAX: usize = 4;
 
-/// A chain whose end is this much older than the end of another chain counts as stopped.
+/// A backup chain counts as no longer written if its newest data is this much older than that of
+/// another chain.
 const STOPPED_CHAIN_LAG_MS: u64 = 60_000;
 
-/// A complete chain, with the heads of its first and its last response.
+/// A complete backup chain, with the descriptions of the first and the last state that it can
+/// restore.
 pub(super) type ChainWithEnds<'a> = (&'a Chain, &'a Head, &'a Head);
 
 /// The moment to restore.
@@ -36,7 +42,7 @@ pub enum Target {
     /// The state before the first slot that was delivered after this time, in milliseconds since
     /// 1970.
     Time(u64),
-    /// The state after the last command that does not raise the revision above this one.
+    /// The latest state in which the key-value store's revision is at most this one.
     Revision(Revision),
 }
 
@@ -44,7 +50,7 @@ pub enum Target {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ArchiveError {
-    /// No chain is complete.
+    /// The archive has no backup chain whose full backup is complete.
     #[error("it has no complete chain")]
     Empty,
     /// The archive has several clusters, and the caller must name one.
@@ -68,41 +74,44 @@ pub enum ArchiveError {
     /// the caller must choose one. Each item has the id of a history and its last state.
     #[error("its cluster has several histories, as after a rollback or a clone")]
     SeveralHistories(Vec<(String, Head)>),
-    /// No chain has the id of the history that the caller has named.
+    /// The id that was passed to `Catalog::choose_history` matches no chain.
     #[error("it has no such history")]
     UnknownHistory,
 }
 
-/// A chain, and the range of moments that it covers.
+/// A backup chain (a full backup and its increments), with the range of moments that it can
+/// restore.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Span {
     /// The chain.
     pub chain: Chain,
-    /// The point at the end of the base. `None` if the chain is not complete, or that point cannot
-    /// be read.
+    /// The earliest state that the chain can restore, which is that of its full backup. `None` if
+    /// the chain is not complete, or that state's description cannot be read.
     pub first: Option<Head>,
-    /// The last point of the chain that can be read.
+    /// The latest state of the chain whose description can be read.
     pub last: Option<Head>,
-    /// Why one of the chain's ends cannot be read.
+    /// Why `first` or `last` could not be read, if there was an error.
     pub fault: Option<String>,
     /// Whether the bucket refuses to send the chain's objects, for example because they are in a
     /// cold storage class.
     is_access_denied: bool,
 }
 
-/// A listing of all chains in an archive, from which a state can be extracted.
+/// A listing of all backup chains in an archive. `Catalog::extract` rebuilds a past state of the
+/// cluster from them.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Catalog {
     /// The chains, the oldest first.
     pub spans: Vec<Span>,
-    /// If the caller has chosen a history: a prefix of the id of one of its chains.
+    /// Selects among the diverging histories of a cluster that was rolled back or cloned. It is a
+    /// prefix of the id of a chain in the chosen history.
     chosen_history_id: Option<String>,
 }
 
 impl Catalog {
-    /// Reads both ends of each chain.
+    /// Lists the chains in `bucket`, and reads the first and the last state that each can restore.
     ///
     /// # Errors
     /// When the bucket cannot be listed or reached.
@@ -129,7 +138,8 @@ impl Catalog {
         Ok(Self { spans, chosen_history_id: None })
     }
 
-    /// Makes [`Catalog::extract`] use the history that has a chain whose id begins with `id`.
+    /// Chooses among the diverging histories of a cluster that was rolled back or cloned.
+    /// [`Catalog::extract`] then uses the history with a chain whose id begins with `id`.
     pub fn choose_history(&mut self, id: &str) {
         self.chosen_history_id = Some(id.to_owned());
     }
@@ -140,17 +150,18 @@ impl Catalog {
         self.complete_spans(None).map(|span| span.chain.cluster).collect()
     }
 
-    /// Returns the highest index at the end of any chain, of any cluster. Clients may have seen it.
+    /// Returns the highest index of the list of values anywhere in the archive, in any cluster.
+    /// Clients may have seen that index.
     #[must_use]
     pub fn highest_index(&self) -> Index {
         self.max_over_last_heads(|head| head.index)
     }
 
-    /// Returns the newest incomplete chain of `cluster` that has writes after `slot`.
+    /// Returns the newest chain of `cluster` that has writes after `slot`, but whose full backup is
+    /// not complete.
     ///
-    /// The flag is `true` if all complete chains stopped long before that chain's end. A base that
-    /// is merely in progress does not explain that, because the previous chain would continue
-    /// meanwhile.
+    /// The flag is `true` if all complete chains stopped long before the returned chain ends. That
+    /// is abnormal: while a new full backup is being uploaded, the previous chain keeps growing.
     #[must_use]
     pub fn incomplete_after(&self, cluster: u64, slot: Slot) -> Option<(&Chain, bool)> {
         let Span { chain, last, .. } =
@@ -180,8 +191,8 @@ impl Catalog {
             return Err(ArchiveError::SeveralClusters);
         }
         let history = self.select_history(bucket, cluster, target)?;
-        // The first damage is the error to report. `furthest_intact` is the furthest point that any
-        // chain reaches, which the operator can restore instead.
+        // If no replay succeeds, report the first `damage` that was found. `furthest_intact` is the
+        // latest state that any chain reaches, which the operator can restore instead.
         let mut damage = self.unreadable_end_error(cluster, &history, target);
         let mut furthest_intact = None::<Box<Head>>;
         // A chain that the store refuses to send may be intact, and may cover the target. Reporting
@@ -196,8 +207,8 @@ impl Catalog {
         }
         let tried = if damage.is_some() { Vec::new() } else { chains_covering(&history, target)? };
         let slot_of = |head: &Option<Box<Head>>| head.as_ref().map(|head| head.tip.slot);
-        // If all chains with the target fail, also replay the chains that end before it, but only
-        // to find out how far a restore can get.
+        // If all chains that cover the target fail, also replay the chains that end before the
+        // target. That only serves to report how far a restore can get.
         let is_earlier = |(chain, _, last): &&ChainWithEnds<'_>| {
             !target.distance_sort_key(last).0
                 && tried.iter().all(|(other, ..)| other.name != chain.name)
@@ -211,8 +222,9 @@ impl Catalog {
             let reached =
                 match replay(bucket, chain, target, scratch().map_err(ArchiveError::Write)?) {
                     Ok(extract) if has_target => {
-                        // Another archiver's chain, whose end is damaged, may have contained a few
-                        // more seconds of writes. Report that damage along with the result.
+                        // Another archiver may have written a parallel chain whose end is damaged.
+                        // That chain may have contained a few more seconds of writes, so report its
+                        // damage along with the result.
                         let is_near = |span: &&Span| {
                             span.last
                                 .iter()
@@ -240,9 +252,10 @@ impl Catalog {
             .map_or(ArchiveError::Empty, |error| ArchiveError::Broken(error, furthest_intact)))
     }
 
-    /// Completes `extract` with the highest revision and the latest jump in the whole archive, so
-    /// that a restored cluster continues above every revision that clients may have seen. `avoided`
-    /// is damage that the extraction has worked around.
+    /// Copies two maxima of the whole archive into the rebuilt state `extract`: the highest
+    /// revision, and the last time at which a restore made the revisions jump ahead. With these, a
+    /// restored cluster continues above every revision that clients may have seen. `avoided` is
+    /// damage that the replay has worked around.
     fn raise_to_archive_maximum<W>(
         &self,
         mut extract: Extract<W>,
@@ -259,8 +272,9 @@ impl Catalog {
         extract
     }
 
-    /// Returns the chains of the history that the caller has chosen, or else of the only history
-    /// that covers `target`. If no history covers it, returns the nearest one.
+    /// Returns the chains to restore from. A rollback can split a cluster's chains into diverging
+    /// histories. This selects the history that the caller has chosen, or else the only history
+    /// that covers `target`, or else the history nearest to `target`.
     fn select_history(
         &self,
         bucket: &impl Bucket,
@@ -277,8 +291,9 @@ impl Catalog {
         let best = |history: &Vec<ChainWithEnds<'_>>| {
             Some(chains_covering(history, target).ok()?.first()?.0.name.clone())
         };
-        // Revisions repeat across histories, so the operator may mean a history whose chains do not
-        // cover the revision. Such a history makes the choice ambiguous too.
+        // Diverging histories reuse the same revision numbers. So the operator may mean the
+        // revision of another history, even if the archive does not cover it there. Such a history
+        // makes the choice ambiguous too.
         let is_candidate =
             |best: &Option<String>| best.is_some() || matches!(target, Target::Revision(_));
         if all.iter().map(best).filter(is_candidate).collect::<BTreeSet<_>>().len() > 1 {
@@ -296,8 +311,8 @@ impl Catalog {
         Ok(all.into_iter().next().unwrap_or_default())
     }
 
-    /// Returns the error of a chain whose end cannot be read, if that chain may reach further than
-    /// `history`. The newest state of the archive is then unknown.
+    /// Looks for a chain whose end is unreadable and may be newer than all chains in `history`, and
+    /// returns its error. If there is such a chain, the newest state of the archive is unknown.
     fn unreadable_end_error(
         &self,
         cluster: Option<u64>,
@@ -327,14 +342,14 @@ impl Catalog {
             .filter(move |span| span.chain.completed_ms.is_some() && is_wanted(&span.chain))
     }
 
-    /// Returns the maximum of `field` over the last points of all chains.
+    /// Returns the maximum of `field` over the last readable state of each chain.
     fn max_over_last_heads<T: Ord + Default>(&self, field: impl Fn(&Head) -> T) -> T {
         self.spans.iter().flat_map(|span| &span.last).map(field).max().unwrap_or_default()
     }
 }
 
-/// Returns the chains of a history that cover `target`, the best first. `known` must begin with the
-/// chain that reaches furthest.
+/// Returns those of the `known` chains that can restore `target`, the best first. `known` must
+/// belong to one history, and begin with the chain that reaches the highest slot.
 fn chains_covering<'a>(
     known: &[ChainWithEnds<'a>],
     target: Target,
@@ -344,16 +359,18 @@ fn chains_covering<'a>(
     let has_target = |(_, first, last): &&ChainWithEnds<'_>| match target {
         Target::Newest => last.tip.has_same_state(newest.tip),
         Target::Revision(revision) => (first.revision..=last.revision).contains(&revision),
-        // An idle chain gets no increments, so its last head can be old. A later head with the same
-        // state, such as the next base, proves that nothing happened in between.
+        // While the cluster is idle, a chain gets no increments, so the time in `last` can be old.
+        // If the archive has the same state with a later time, for example in the next full backup,
+        // then nothing happened in between.
         Target::Time(at_ms) => {
             first.at_ms <= at_ms
                 && heads().any(|head| head.at_ms >= at_ms && head.tip.has_same_state(last.tip))
         }
     };
     let mut found: Vec<_> = known.iter().filter(has_target).collect();
-    // Prefer a chain that continues past the revision: one that ends there may be missing later
-    // values of the list. Then prefer the newest base.
+    // Prefer a chain that continues past the target revision. Appends to the list of values do not
+    // raise the revision, so a chain that ends at it may be missing some. Then prefer the newest
+    // full backup.
     found.sort_by_key(|(_, first, last)| {
         (target == Target::Revision(last.revision), Reverse(first.at_ms))
     });
@@ -365,6 +382,7 @@ fn chains_covering<'a>(
 }
 
 impl Span {
+    /// Like `read_ends`, but records a denied access in `fault` instead of failing.
     fn read(bucket: &impl Bucket, chain: Chain) -> io::Result<Self> {
         match Self::read_ends(bucket, chain.clone()) {
             Err(error) if error.kind() == ErrorKind::PermissionDenied => {
@@ -381,8 +399,8 @@ impl Span {
         Some(io::Error::new(kind, self.fault.clone()?))
     }
 
-    /// Reads the first and the last head of `chain`. Damage is recorded in `fault`; only an
-    /// unreachable bucket is an error.
+    /// Reads the descriptions of the first and the last state of `chain`. Damage is recorded in
+    /// `fault`; only an unreachable bucket is an error.
     fn read_ends(bucket: &impl Bucket, chain: Chain) -> io::Result<Self> {
         let mut fault = None;
         let mut head_of = |last: ObjectId| {
@@ -429,9 +447,9 @@ impl Span {
 }
 
 impl Target {
-    /// Returns a sort key for how far `head` is from this target: whether it lies after the target,
-    /// and by how much it differs. So earlier points sort first, because a later point may include
-    /// the mistake that the operator wants to undo.
+    /// Returns a sort key for how far the state `head` is from this target: whether it lies after
+    /// the target, and by how much it differs. States before the target sort first, because a later
+    /// state may include the mistake that the operator wants to undo.
     fn distance_sort_key(self, head: &Head) -> (bool, u64) {
         match self {
             Self::Newest => (false, u64::MAX - head.at_ms),

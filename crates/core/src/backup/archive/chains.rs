@@ -1,7 +1,8 @@
 //! Finds the chains of an archive from the names of their objects, and deletes old chains.
 //!
-//! A chain is a folder named `CLUSTER-SLOT-RANDOM`: the cluster's id in 16 hexadecimal digits, the
-//! last slot of the base in at least 12 decimal digits, and a random id in 16 hexadecimal digits.
+//! A chain is a full backup (its *base*) followed by increments. It is stored in a folder named
+//! `CLUSTER-SLOT-RANDOM`: the cluster's id in 16 hexadecimal digits, the last slot of the base in
+//! at least 12 decimal digits, and a random id in 16 hexadecimal digits.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -11,18 +12,19 @@ use super::objects::{BASE_RESPONSE_NUMBER, ObjectId};
 use super::{Bucket, Head, Tip};
 use crate::types::planted::{Bug, planted};
 
-/// The name of a chain's *marker*: the object that is written once the base was read back, and so
-/// makes the chain complete. It contains the head of the base.
+/// The end of the name of a chain's *completion marker*. The archiver writes this object after it
+/// has stored and verified the chain's full backup (the base). The marker contains the `Head` of
+/// that backup.
 const COMPLETION_MARKER_SUFFIX: &str = "/complete";
 
 /// This many of a cluster's newest complete chains are kept, however old they are.
 const KEPT_CHAINS_MIN: usize = 2;
 
-/// An unfinished base that has received no object for this long counts as abandoned by its
-/// archiver.
+/// An unfinished upload of a full backup counts as abandoned once it has stored no object for this
+/// long.
 const BASE_ABANDONED_AFTER_MS: u64 = 15 * 60 * 1000;
 
-/// A chain in an archive: a folder with a base and its increments.
+/// A folder in an archive with one full backup (the *base*) and the increments that follow it.
 #[derive(Debug, Clone, Default)]
 pub struct Chain {
     /// The name of the folder.
@@ -31,11 +33,12 @@ pub struct Chain {
     pub cluster: u64,
     /// The total size of the chain's objects, in bytes.
     pub bytes: u64,
-    /// When the chain became complete, in milliseconds since 1970. `None` if it is not complete.
+    /// When the chain's full backup was marked as stored and verified, in milliseconds since 1970.
+    /// `None` until then.
     pub completed_ms: Option<u64>,
     /// When the chain's newest object was written, in milliseconds since 1970.
     pub(super) last_written_ms: u64,
-    /// The objects other than the marker, with their sizes in bytes.
+    /// The chain's objects other than its completion marker, with their sizes in bytes.
     pub(super) objects: BTreeMap<ObjectId, u64>,
 }
 
@@ -63,7 +66,8 @@ impl Chain {
         Ok(chains.into_values().collect())
     }
 
-    /// Reads the head of the base from the marker of a complete chain.
+    /// Returns the description of the chain's full backup, which is stored in the completion
+    /// marker.
     ///
     /// # Errors
     /// When the marker cannot be read.
@@ -72,8 +76,8 @@ impl Chain {
     }
 
     /// Returns whether the object names show that a complete chain has lost an object. Only a
-    /// replay can detect the loss of a whole increment, because an interrupted response also leaves
-    /// a gap in the numbers.
+    /// replay can detect the loss of a whole increment, because an interrupted upload also leaves a
+    /// gap in the numbers of the increments.
     #[must_use]
     pub fn lacks_object(&self) -> bool {
         let has_all_objects = |last: ObjectId| {
@@ -90,7 +94,7 @@ impl Chain {
         cluster_of_chain_name(folder).is_some()
     }
 
-    /// Returns the name of the chain's smallest object, other than the marker.
+    /// Returns the name of the chain's smallest object, other than its completion marker.
     #[doc(hidden)]
     #[must_use]
     pub fn smallest_object(&self) -> Option<String> {
@@ -100,8 +104,8 @@ impl Chain {
             .map(|(object_id, _)| object_id.name_in(&self.name))
     }
 
-    /// Returns the last slot of the base. It is taken from the chain's name, so this works without
-    /// the encryption key.
+    /// Returns the last slot in the chain's full backup. The slot is taken from the chain's name,
+    /// so this works without the encryption key.
     pub(super) fn base_slot(&self) -> u64 {
         parse_chain_name(&self.name).map_or(0, |(_, slot, _)| slot)
     }
@@ -116,21 +120,23 @@ impl Chain {
         Some((object_id.name_in(&self.name), *self.objects.get(&object_id)?))
     }
 
-    /// Marks the chain as complete if only its marker is missing. A restore needs no marker,
-    /// because its replay verifies the base.
+    /// Treats the chain as complete if it has all its objects except the completion marker. A
+    /// restore needs no marker, because its replay verifies the full backup anyway.
     pub(super) fn completed_if_only_marker_missing(self) -> Self {
         let marked =
             Self { completed_ms: self.completed_ms.or(Some(self.last_written_ms)), ..self.clone() };
         if marked.lacks_object() { self } else { marked }
     }
 
+    /// Returns whether the chain's full backup was uploaded up to its last object.
     fn has_base(&self) -> bool {
         self.last_object_of_each_response()
             .next()
             .is_some_and(|last| last.response == BASE_RESPONSE_NUMBER)
     }
 
-    /// Returns the last object of each response that was stored to its end, in order.
+    /// Returns the last object of the full backup and of each increment, in order. Interrupted
+    /// uploads have no such object.
     pub(super) fn last_object_of_each_response(&self) -> impl DoubleEndedIterator<Item = ObjectId> {
         self.objects.keys().copied().filter(|object_id| object_id.is_last)
     }
@@ -175,8 +181,8 @@ pub fn expire(bucket: &impl Bucket, own: &str, before_ms: u64) -> io::Result<Vec
     Ok(deleted)
 }
 
-/// Deletes the chain `own`, unless it is complete. Otherwise, repeatedly failing bases would fill
-/// the bucket.
+/// Deletes the chain `own`, unless it is complete. Call this after a failed upload of its full
+/// backup, because repeated failures would otherwise fill the bucket.
 ///
 /// # Errors
 /// When the bucket returns an error.
@@ -188,14 +194,15 @@ pub fn discard(bucket: &impl Bucket, own: &str) -> io::Result<()> {
         .try_for_each(|chain| chain.delete(bucket))
 }
 
-/// Deletes the unfinished bases that killed archivers have left behind, in the cluster of the chain
-/// `own`.
+/// Deletes the unfinished full backups that killed archivers have left behind. Only chains of the
+/// same cluster as the chain `own` are affected.
 ///
 /// # Errors
 /// When the bucket returns an error.
 pub fn expire_broken(bucket: &impl Bucket, own: &str, now_ms: u64) -> io::Result<()> {
     let chains = Chain::all(bucket)?;
-    // The bucket's clock may be behind ours, so measure ages from its newest object at the latest.
+    // The bucket's clock may be behind ours, which would make all objects look old. So use the time
+    // of its newest object as "now", if that is earlier.
     let newest_ms = chains.iter().map(|it| it.last_written_ms).max().unwrap_or(0);
     let before_ms = now_ms.min(newest_ms).saturating_sub(BASE_ABANDONED_AFTER_MS);
     let is_broken = |chain: &&Chain| chain.completed_ms.is_none() && !chain.has_base();
@@ -205,7 +212,8 @@ pub fn expire_broken(bucket: &impl Bucket, own: &str, now_ms: u64) -> io::Result
     chains.iter().filter(is_broken).filter(is_old).try_for_each(|chain| chain.delete(bucket))
 }
 
-/// Returns the name for a chain whose base ends at `tip`. `random` must be unique to the writer.
+/// Returns the name for a new chain whose full backup ends at the log position `tip`. `random` must
+/// be unique to the writer.
 pub(super) fn new_chain_name(tip: Tip, random: u64) -> String {
     format!("{:016x}-{:012}-{random:016x}", tip.cluster, tip.slot.get())
 }
@@ -218,7 +226,8 @@ fn cluster_of_chain_name(chain: &str) -> Option<u64> {
     parse_chain_name(chain).map(|(cluster, ..)| cluster)
 }
 
-/// Parses the name of a chain into the cluster's id, the last slot of the base, and the chain's id.
+/// Parses the name of a chain into the cluster's id, the last slot of the chain's full backup, and
+/// the chain's id.
 fn parse_chain_name(chain: &str) -> Option<(u64, u64, &str)> {
     let [cluster, slot, random] = chain.split('-').collect::<Vec<_>>()[..] else { return None };
     let number = |field: &str| u64::from_str_radix(field, 16).ok().filter(|_| field.len() == 16);

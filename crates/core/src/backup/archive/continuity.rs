@@ -1,8 +1,10 @@
-//! A learner's check that its log continues a chain, before it sends an increment.
+//! Checks that a learner's log continues the archived slots, before the learner sends the archiver
+//! further slots.
 //!
 //! Equal slot numbers prove nothing. If all machines are rolled back to snapshots of their disks,
 //! they are still the same cluster, but choose other commands for the same slots. So the learner
-//! compares the chain's *anchor*, which is its last slot with commands, and its state hash.
+//! compares two things with the archive: the *anchor*, which is the last slot with commands and its
+//! digest, and the state hash.
 
 use std::io;
 use std::ops::RangeInclusive;
@@ -16,7 +18,7 @@ use crate::types::planted::{Bug, planted};
 /// Read access to a learner's log on disk.
 #[expect(clippy::missing_errors_doc, reason = "files can be damaged, or deleted meanwhile")]
 pub trait StoredLog {
-    /// Returns the last deleted slot.
+    /// Returns the last slot that was deleted from the start of the log.
     fn deleted(&self) -> Slot;
     /// Returns the state hash after the last deleted slot. This may take a long time.
     fn hash_at_cut(&self) -> io::Result<u128>;
@@ -25,8 +27,8 @@ pub trait StoredLog {
 }
 
 impl Head {
-    /// Adds the anchor to the head: the last slot with commands, by which any learner can recognise
-    /// this history.
+    /// Sets `tip.anchor` to the last slot in `log` that has commands, and its digest. Any learner
+    /// can compare these with its own log, to check that it has the same history.
     ///
     /// # Errors
     /// When the log cannot be read.
@@ -35,8 +37,9 @@ impl Head {
         Ok(self)
     }
 
-    /// Returns whether `log` continues the chain that ends at `tip`: it had the state of `tip`, and
-    /// still has all slots from there to this head. This head must be [anchored](Self::anchored).
+    /// Returns whether the learner's `log` continues the archived slots, which end at `tip`. That
+    /// requires that the log once had the state of `tip`, and still has all later slots up to
+    /// `self`. Call [`anchored`](Self::anchored) on `self` first.
     ///
     /// # Errors
     /// When the log cannot be read.
@@ -45,25 +48,26 @@ impl Head {
         if own.cluster != tip.cluster || !(log.deleted()..=own.slot).contains(&tip.slot) {
             return Ok(false);
         }
-        // If no slot after the tip has commands, the learner's current hash is also its hash at the
-        // tip.
+        // If this log has no commands after the archived position `tip`, its hash has not changed
+        // since that position.
         let is_idle = own.anchor.is_none_or(|(slot, _)| slot <= tip.slot);
         let anchor =
             if is_idle { own.anchor } else { find_last_slot_with_commands(log, tip.slot)? };
         Ok(match (anchor, tip.anchor) {
             _ if planted(Bug::JoinOtherHistory) => true,
-            // Two histories can end in the same command of a leader, such as a new format version.
-            // So compare the hashes too, where possible.
+            // Two diverging logs can end in an identical command from the leader, such as a raise
+            // of the format version. So compare the state hashes too, where possible.
             (Some(anchor), Some(theirs)) => anchor == theirs && (!is_idle || own.hash == tip.hash),
-            // The chain has commands in a slot in which this log has none.
+            // The archive has commands in a slot in which this log has none, so the two have
+            // diverged.
             (None, Some((slot, _))) if slot > log.deleted() => false,
             _ if is_idle => own.hash == tip.hash,
-            // No slot between the last deleted slot and the tip has commands, so the hash at the
-            // tip equals the hash after the last deleted slot.
+            // This log has no commands between its last deleted slot and `tip`. So its hash at
+            // `tip` equals the hash after the last deleted slot.
             (None, _) => log.hash_at_cut()? == tip.hash,
-            // The chain has no anchor to compare with ours, because the learner that served it had
-            // deleted its last slot with commands. Only a learner that has deleted that slot too
-            // can verify the tip.
+            // The archive does not know its last slot with commands, because the learner that
+            // supplied the data had already deleted that slot. There is nothing to compare our slot
+            // with. Only a learner that has deleted the slot too can verify `tip`, by its hash.
             (Some(_), None) => false,
         })
     }

@@ -1,5 +1,5 @@
-//! The head of a learner's response to an archiver, which describes the state of the cluster at the
-//! end of that response.
+//! The header (*head*) of each full backup or increment that a learner sends to an archiver. It
+//! describes the state of the cluster after the last slot of that response.
 //!
 //! The head is a backup part of kind 7. Its payload is the state hash (16 bytes), eight numbers of
 //! 8 bytes each, and the cluster's name as UTF-8. The numbers are little-endian: the cluster's id,
@@ -17,11 +17,12 @@ use crate::backup::{ARCHIVE_HEAD_PART, encode_part};
 use crate::paxos::state_machine::StateMachine;
 use crate::types::{BatchDigest, Epoch, Index, Revision, Slot};
 
-/// Identifies a history by a slot with commands, and the digest of that slot's batch. Commands have
-/// random ids, so no other history has the same batch.
+/// A slot with commands, and the digest of its batch. It distinguishes logs that have diverged
+/// after a rollback: commands have random ids, so no diverged log has the same batch.
 pub(super) type Anchor = (Slot, BatchDigest);
 
-/// The end of a chain. An archiver sends its text form to request the next increment.
+/// The log position up to which a backup chain is stored. An archiver sends it to a learner, as
+/// text, to request the slots that follow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Tip {
     /// The digest of the cluster's first epoch.
@@ -30,15 +31,16 @@ pub struct Tip {
     pub slot: Slot,
     /// The state hash after the last slot.
     pub(super) hash: u128,
-    /// The last slot with commands. `None` if there is none, or the learner has deleted it.
+    /// The last slot that has commands, with the digest of its batch. `None` if there is none, or
+    /// the learner has deleted it.
     pub(super) anchor: Option<Anchor>,
 }
 
-/// The state that a learner had when it began a response, which is the state at the end of that
-/// response.
+/// The header of a full backup or an increment. It describes the state of the cluster after the
+/// last slot of that data, which is the state that the learner had when it began to send.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Head {
-    /// The position at which the archive's chain ends after this response is stored.
+    /// The log position that the archive reaches once the data after this header is stored.
     pub tip: Tip,
     /// The name of the cluster.
     pub name: String,
@@ -48,14 +50,14 @@ pub struct Head {
     pub revision: Revision,
     /// The learner's time, in milliseconds since 1970.
     pub at_ms: u64,
-    /// The time of the last jump of the revisions, in milliseconds since 1970.
-    /// Revisions jump when a restored cluster forms.
+    /// When a restore last made the revisions of the keys jump far ahead, in milliseconds
+    /// since 1970. That happens when the restored cluster forms.
     pub(super) jumped_ms: u64,
 }
 
 impl Head {
-    /// Returns the head for the state `log`, without an anchor. Call [`anchored`](Self::anchored)
-    /// next.
+    /// Returns the header that describes the state `log`. It leaves `tip.anchor` unset, so call
+    /// [`anchored`](Self::anchored) next.
     #[must_use]
     pub fn of(epoch: &Epoch, log: &StateMachine, at_ms: u64) -> Self {
         let cluster = epoch.id().founded.0;
@@ -69,7 +71,8 @@ impl Head {
         }
     }
 
-    /// Encodes the head as the first part of a response.
+    /// Encodes this header as a part in the backup file format. A learner sends it before the data
+    /// of a full backup or an increment.
     #[must_use]
     pub fn to_part(&self) -> Vec<u8> {
         let mut payload = self.tip.hash.to_le_bytes().to_vec();
@@ -81,6 +84,7 @@ impl Head {
         encode_part(ARCHIVE_HEAD_PART, &payload)
     }
 
+    /// Reads the header at the start of a full backup or an increment.
     pub(super) fn read(response: &mut impl Read) -> io::Result<Self> {
         let (kind, payload) = next_part(response)?;
         let head = Self::decode(payload).filter(|_| kind == ARCHIVE_HEAD_PART);
@@ -102,16 +106,19 @@ impl Head {
 }
 
 impl Tip {
-    /// Returns whether both tips stand for the same state. Their anchors may differ.
+    /// Returns whether both positions have the same cluster, slot and state hash. `anchor` is not
+    /// compared.
     pub(super) fn has_same_state(self, other: Self) -> bool {
         (self.cluster, self.slot, self.hash) == (other.cluster, other.slot, other.hash)
     }
 
+    /// Returns all fields but the hash, for encoding. A missing anchor becomes two zeros.
     fn to_numbers(self) -> [u64; 4] {
         let (anchor, digest) = self.anchor.map_or((0, 0), |(slot, digest)| (slot.get(), digest.0));
         [self.cluster, self.slot.get(), anchor, digest]
     }
 
+    /// The inverse of `to_numbers`. Takes the four numbers from `next`.
     fn of_numbers(hash: u128, mut next: impl FnMut() -> Option<u64>) -> Option<Self> {
         let [cluster, slot, anchor, digest] = [next()?, next()?, next()?, next()?];
         let anchor = (anchor > 0).then_some((Slot::new(anchor), BatchDigest(digest)));

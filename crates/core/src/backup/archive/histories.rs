@@ -1,4 +1,5 @@
-//! Groups the chains of a cluster by history.
+//! Groups the backup chains of a cluster by history, which is the sequence of commands that they
+//! record.
 //!
 //! A cluster that is rolled back to snapshots of its disks, or is cloned, keeps its id but chooses
 //! other commands for the same slots. A restore must not mix up such histories. Where two chains
@@ -18,8 +19,9 @@ use crate::types::{BatchDigest, Slot};
 /// The clocks of two learners are assumed to differ by less than this.
 const CLOCK_SKEW_MS_MAX: u64 = 60_000;
 
-/// Groups `chains` into histories. Each history begins with the chain that reaches furthest. A
-/// chain from before a fork belongs to both histories.
+/// Groups `chains` so that no two chains in a group (a history) have diverged. Each group begins
+/// with the chain that reaches the highest slot. A chain that ends before a fork belongs to the
+/// groups of both branches.
 pub(super) fn group_into_histories<'a>(
     bucket: &impl Bucket,
     mut chains: Vec<ChainWithEnds<'a>>,
@@ -55,8 +57,8 @@ fn have_diverged(
     if last.tip.hash == end.tip.hash || planted(Bug::MixHistories) {
         return Ok(false);
     }
-    // The shorter chain ends at a later time, so the cluster was rolled back, even if it has not
-    // chosen a different command yet.
+    // The shorter chain ends at a lower slot but at a later time. So the cluster was rolled back,
+    // even if it has not chosen a different command yet.
     if end.at_ms > last.at_ms + CLOCK_SKEW_MS_MAX {
         return Ok(true);
     }
@@ -76,8 +78,9 @@ fn have_diverged(
         return Ok(true);
     }
     match end.tip.anchor {
-        // The shorter chain has no commands after the base of the longer chain. If both had the
-        // same history, its final hash would equal the hash of that base, but the hashes differ.
+        // The shorter chain has no commands after the slot at which the longer chain begins.
+        // Without a fork, `end` and `first` would therefore have the same hash, but their hashes
+        // differ.
         Some((slot, _)) if slot <= first.tip.slot => Ok(true),
         Some((slot, digest)) => match batch_digest_at(bucket, longer_chain, slot) {
             Err(error) if is_unreachable(&error) => Err(error),

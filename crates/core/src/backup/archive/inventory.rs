@@ -13,38 +13,44 @@ use super::{Bucket, is_unreachable};
 use crate::types::Instant;
 use crate::types::planted::{Bug, planted};
 
-/// The minimum time between two checks.
+/// The minimum time between two checks for lost objects.
 const CHECK_INTERVAL_MIN: Duration = Duration::from_secs(30);
 
-/// The number of objects in one page of a check.
+/// How many objects a partial listing of the bucket (a page) checks at once.
 const OBJECTS_PER_PAGE: usize = 900;
 
-/// One in this many checks lists the whole archive, because a restore must be able to do that too.
+/// Most checks for lost objects list only a part of the archive. One in this many lists all of it,
+/// to prove that the full listing, which a restore needs, still works.
 const CHECKS_PER_FULL_LISTING: u64 = 20;
 
-/// The objects of one chain that a restore needs, and the progress of their checks.
+/// The objects that an archiver has stored in one backup chain, and the state of the periodic check
+/// that the bucket still has them.
 #[derive(Debug, Default)]
 pub(super) struct Inventory {
     /// The names of the objects, each with the minimum size in bytes that it must have.
     min_size_by_name: BTreeMap<String, u64>,
-    /// The number of checks that have passed.
+    /// How many checks have found no lost object. It determines when a full listing is due.
     passed_check_count: u64,
-    /// The index in `min_size_by_name` at which the next page of older objects begins.
+    /// Successive checks take turns through the older objects. This is the index in
+    /// `min_size_by_name` at which the next check continues.
     next_older_page_start: usize,
+    /// When the last check for lost objects began.
     checked_at: Option<Instant>,
     /// The error of the last check, if it has failed.
     last_check_error: Option<String>,
-    /// Whether the listing of a page has failed, so that checks list the whole archive instead. Not
-    /// every store can list pages.
+    /// Whether a partial listing has failed, so that checks list the whole archive instead. Not
+    /// every object store supports partial listings.
     needs_full_listing: bool,
 }
 
 impl Inventory {
-    /// Adds all objects of the response whose last object is `last`.
+    /// Records that all objects of one full backup or increment must exist. `last` is its last
+    /// object.
     pub(super) fn add_response(&mut self, chain: &str, last: ObjectId) {
         last.objects_up_to_this().for_each(|object_id| self.add(object_id.name_in(chain), 1));
     }
 
+    /// Records that the object `name` must exist, with a size of at least `bytes`.
     pub(super) fn add(&mut self, name: String, bytes: usize) {
         self.min_size_by_name.insert(name, u64::try_from(bytes).unwrap_or(0));
     }
@@ -74,6 +80,7 @@ impl Inventory {
         checked
     }
 
+    /// Runs one check, and returns the name of a lost object if it finds one.
     fn find_lost_object(
         &mut self,
         chain: &str,
@@ -116,8 +123,9 @@ impl Inventory {
                     ));
                 }
                 Err(error) if is_unreachable(&error) => return Err(error),
-                // The object is complete, so the listing measures sizes differently. Ignore the
-                // recorded sizes, and check only the names of the other objects.
+                // The download has the full size, so the object is intact and the store's listing
+                // measures sizes differently. Ignore the recorded sizes, and check only that the
+                // other objects exist.
                 Ok(bytes)
                     if u64::try_from(bytes.len()).ok().as_ref()
                         >= self.min_size_by_name.get(&name) =>

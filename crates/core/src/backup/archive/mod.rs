@@ -108,9 +108,9 @@ pub trait Learners {
     /// The byte stream of a response. It may end early.
     type Response: Read;
 
-    /// Requests the increment after `tip`. Returns `None` if no learner can continue the chain
-    /// there. For a complete chain, `age_ms` reports to the cluster how many milliseconds ago the
-    /// chain was last up to date.
+    /// Requests the slots after the archived position `tip`. Returns `None` if no learner's log
+    /// continues from there. `age_ms`, if given, reports to the cluster how many milliseconds ago
+    /// the archive was last up to date.
     ///
     /// # Errors
     /// When no learner responds.

@@ -22,15 +22,15 @@ const RUNNING_CLUSTER_SILENCE_MS_MAX: u64 = 120_000;
 #[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct LaterChanges {
-    /// The newest epoch in the chains that reach past the restored moment.
+    /// The newest epoch (cluster membership) that the archive records after the restored moment.
     pub epoch: Option<Epoch>,
     /// The users and roles that have lost or changed a secret or a permission.
     pub users: BTreeSet<String>,
 }
 
 impl Catalog {
-    /// Returns the changes of `cluster` after `slot`, as far as its chains can be read. This only
-    /// scans the commands, and does not apply them.
+    /// Returns the changes of members and users that the archive has for `cluster` after `slot`, as
+    /// far as it can be read. This only scans the commands, and does not apply them.
     #[doc(hidden)]
     pub fn changes_after(&self, bucket: &impl Bucket, cluster: u64, slot: Slot) -> LaterChanges {
         let end = |span: &Span| span.last.as_ref().map(|head| head.tip.slot);
@@ -78,11 +78,12 @@ pub fn is_drill(name: &str) -> bool {
     name.ends_with(DRILL)
 }
 
-/// Returns whether the cluster of `own` is a copy of the cluster of `other`. A drill is recognised
-/// by its name. Any other copy has the same name and was restored later, while the original has
-/// continued to write and is still running.
+/// Returns whether the cluster of `own` is a restored copy of the cluster of `other`. A trial
+/// restore (a drill) is recognised by its name. Any other copy has the same name as the original
+/// and was restored later, while the original has continued to write and is still running.
 fn is_restored_copy(own: &Head, other: &Head) -> bool {
-    // With etcd's flags, the name is derived from the first members, so a restore may change it.
+    // A cluster that runs with etcd's flags derives its name from the names of its first members,
+    // so a restore may change the cluster's name.
     let have_same_name =
         own.name == other.name || [own, other].iter().all(|head| head.name.starts_with("etcd-"));
     let is_original_running =
@@ -91,6 +92,7 @@ fn is_restored_copy(own: &Head, other: &Head) -> bool {
         || have_same_name && own.jumped_ms > other.jumped_ms && is_original_running
 }
 
+/// Reads the cluster's epoch from the start of a full backup. `None` if that fails.
 fn epoch_of_base(base: &mut impl Read) -> Option<Epoch> {
     Head::read(base).ok()?;
     base.read_exact(&mut [0; MAGIC.len()]).ok()?;

@@ -1,8 +1,9 @@
-//! Stores a learner's response as numbered objects of limited size, and reads it back.
+//! Stores a learner's response, which is a full backup or an increment, as numbered objects of
+//! limited size, and reads it back.
 //!
-//! `CHAIN/0000000007-000002-end` is the third and last object of response 7. The base is
-//! response 0. A response without an `-end` object was interrupted, and is ignored. So storing that
-//! object commits the response.
+//! `CHAIN/0000000007-000002-end` is the third and last object of response 7. The full backup (the
+//! base) is response 0. A response without an `-end` object was interrupted, and is ignored. So
+//! storing that object commits the response.
 
 use std::io::{self, Read};
 
@@ -15,20 +16,24 @@ use crate::paxos::log_file::Decoder;
 /// The usual limit for the size of an object.
 pub const OBJECT_BYTES: usize = 8 << 20;
 
-/// The number of the base among the responses of its chain.
+/// The learner responses in a chain are numbered. The full backup (the base) has this number, and
+/// the increments follow.
 pub(super) const BASE_RESPONSE_NUMBER: u64 = 0;
 
 /// The position of an object in its chain, from which its name is formed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ObjectId {
-    /// The number of the response in the chain.
+    /// Which learner response the object belongs to: 0 for the full backup, and higher for
+    /// increments.
     pub(super) response: u64,
     /// The number of the object in the response, from 0.
     pub(super) number: u64,
+    /// Whether this is the last object of its response. Its name then ends with `-end`.
     pub(super) is_last: bool,
 }
 
 impl ObjectId {
+    /// Returns the object's full name in the bucket, inside the folder `chain`.
     pub(super) fn name_in(self, chain: &str) -> String {
         let end = if self.is_last { "-end" } else { "" };
         format!("{chain}/{:010}-{:06}{end}", self.response, self.number)
@@ -51,29 +56,33 @@ impl ObjectId {
     }
 }
 
-/// A reader of a response that also stores the bytes that it reads, as objects in the bucket.
+/// Reads a learner's response (a full backup or an increment), and uploads the bytes that pass
+/// through as objects to the bucket.
 pub(super) struct UploadingReader<'a, B, R> {
     bucket: &'a B,
     chain: &'a str,
     response: R,
     next_object: ObjectId,
     unstored_bytes: Vec<u8>,
+    /// The size in bytes at which `unstored_bytes` are uploaded as an object.
     object_bytes: usize,
 }
 
-/// A response that was read to its end and verified. All its objects are stored except the last,
-/// which the caller must store to commit the response.
+/// A full backup or increment that was read to its end and verified. All its objects are stored
+/// except the last. Storing that object commits the upload, and is left to the caller.
 #[derive(Debug)]
 pub(super) struct UncommittedUpload {
+    /// The last object, which is not stored yet.
     pub(super) last: ObjectId,
+    /// The contents of the object `last`.
     pub(super) last_bytes: Bytes,
     /// The uncompressed size of the response, in bytes.
     pub(super) size: u64,
 }
 
 impl<'a, B: Bucket, R: Read> UploadingReader<'a, B, R> {
-    /// Verifies the response with this `number` in `chain`, and stores all but its last object.
-    /// `head` was already read from `response`.
+    /// Verifies a learner's `response`, and stores all but its last object in `chain` under the
+    /// sequence number `number`. `head` is the header that was already read from `response`.
     pub(super) fn store_all_but_last_object(
         bucket: &'a B,
         chain: &'a str,
@@ -113,10 +122,12 @@ impl<B: Bucket, R: Read> Read for UploadingReader<'_, B, R> {
     }
 }
 
-/// Reads the objects of one response as one stream, up to and including the object `last`.
+/// Reads the objects of one full backup or increment as one stream, up to and including the object
+/// `last`.
 pub(super) struct ResponseDownload<'a, B> {
     bucket: &'a B,
     chain: &'a str,
+    /// The last object to download.
     last: ObjectId,
     fetched_object_count: u64,
     unread_bytes: Bytes,
@@ -153,8 +164,8 @@ impl<B: Bucket> Read for ResponseDownload<'_, B> {
     }
 }
 
-/// Reads the rest of the response with this `number`, and verifies each part without keeping it.
-/// Returns the uncompressed size, in bytes.
+/// Reads the rest of a learner's `response`, and verifies each part without keeping it. `number`
+/// tells a full backup from an increment. Returns the uncompressed size, in bytes.
 pub(super) fn verify_remaining_parts(response: &mut impl Read, number: u64) -> io::Result<u64> {
     if number == BASE_RESPONSE_NUMBER {
         let mut magic = [0; MAGIC.len()];
@@ -189,8 +200,8 @@ pub(super) fn next_part(response: &mut impl Read) -> io::Result<(u8, Bytes)> {
     read_part(response, &mut 0).map(|part| (part.kind, part.payload)).map_err(to_io_error)
 }
 
-/// Converts `error` into an I/O error. Its byte offset is dropped, because it is not an offset in
-/// an object.
+/// Converts `error` into an I/O error. The error's byte offset is dropped, because it would
+/// mislead: it does not count from the start of a stored object.
 pub(super) fn to_io_error(error: BackupError) -> io::Error {
     match error {
         BackupError::Io(error) => error,

@@ -1,6 +1,7 @@
-//! Replays one chain up to a target, and turns that state into an ordinary backup.
+//! Rebuilds the state at a target moment from one chain (a full backup and its increments), and
+//! turns that state into an ordinary backup.
 //!
-//! The state hash is known only at the end of each response. If the target lies inside an
+//! The archive has the state hash only for the end of each increment. If the target lies inside an
 //! increment, a copy of the state is therefore replayed to the end of that increment, so that the
 //! slots before the target are verified too.
 
@@ -22,7 +23,8 @@ use crate::types::{Batch, Command, Epoch, Revision};
 pub struct Extract<W> {
     /// The state, without the values of the list.
     pub log: StateMachine,
-    /// The time of the last replayed slot, or else of the base, in milliseconds since 1970.
+    /// The time of the last replayed slot, or of the full backup if none was replayed, in
+    /// milliseconds since 1970.
     pub at_ms: u64,
     /// The temporary file with the values of the list, encoded as parts of a backup. Rewind it
     /// before you make a backup.
@@ -79,7 +81,7 @@ impl<W: Read> Extract<W> {
 enum ReplayError {
     /// An object cannot be read. The slots before it are intact.
     Object(io::Error),
-    /// The slots do not lead to the state that their learner had.
+    /// The replayed slots lead to another state hash than the learner recorded in the archive.
     HashMismatch,
     /// The temporary file for the values cannot be written.
     Write(io::Error),
@@ -93,9 +95,11 @@ impl From<io::Error> for ReplayError {
 
 /// A replay in progress.
 struct Replay<W> {
+    /// The moment at which the replay stops.
     target: Target,
+    /// The state that was rebuilt so far.
     extract: Extract<W>,
-    /// The head of the last response whose state hash was verified.
+    /// The header of the last full backup or increment whose state hash was verified.
     last_verified: Head,
     /// Once the target is passed: a copy of the state that continues to the end of the increment,
     /// so that the increment's hash can be verified.
@@ -134,8 +138,8 @@ pub(super) fn replay<W: Write>(
         let has_revision = target == Target::Revision(replay.last_verified.revision);
         match replay.replay_increment(&mut download) {
             Ok(()) => {}
-            // The target revision was already reached. This increment could at most have added
-            // values to the list, so its damage is only reported.
+            // The target revision was already reached. The unreadable increment could at most have
+            // added values to the list at that revision, so succeed and only report the damage.
             Err(ReplayError::Object(error))
                 if has_revision && !is_unreachable(&error) || planted(Bug::SkipHole) =>
             {
@@ -149,7 +153,8 @@ pub(super) fn replay<W: Write>(
 }
 
 impl<W: Write> Replay<W> {
-    /// Loads the base of a chain, and verifies it against its head.
+    /// Starts a replay by loading the full backup `base`, and verifies the result against the hash
+    /// in its header.
     fn from_base(base: &mut impl Read, target: Target, mut values: W) -> Result<Self, ReplayError> {
         let last_verified = Head::read(base)?;
         let mut backup = Backup::open(base).map_err(to_io_error)?;
@@ -180,8 +185,8 @@ impl<W: Write> Replay<W> {
                 self.apply_and_write_values(&entries)?;
                 continue;
             }
-            // The target may lie in these entries. Apply them to a copy, to find the first entry
-            // that passes the target.
+            // The target may lie in these entries. Apply them to a copy of the state, to find the
+            // first entry that lies beyond the target.
             let is_reached = self.state_past_target.is_some();
             let mut ahead =
                 self.state_past_target.take().unwrap_or_else(|| self.extract.log.clone());
@@ -219,8 +224,8 @@ impl<W: Write> Replay<W> {
         write_values(&mut self.extract.values, &delivered).and(result)
     }
 
-    /// Returns `entry`, the next slot, with only its leading commands that do not pass the target.
-    /// `None` if even its first command passes the target.
+    /// Returns the next slot `entry` without its commands that lie beyond the target. `None` if
+    /// even its first command lies beyond the target.
     fn truncated_at_target(&self, entry: &StoredEntry) -> Option<StoredEntry> {
         let commands: Vec<Command> = entry.batch.commands().map_while(Result::ok).collect();
         let first = |count| StoredEntry {
@@ -238,7 +243,7 @@ impl<W: Write> Replay<W> {
 }
 
 impl Target {
-    /// Returns whether this target lies before the end of the response with this head.
+    /// Returns whether this target lies before the state that `head` describes.
     fn lies_before(self, head: &Head) -> bool {
         match self {
             Self::Newest => false,
@@ -258,8 +263,8 @@ impl Target {
 }
 
 impl ReplayError {
-    /// Converts the fault into an error that names the object that `download` was reading.
-    /// `furthest_intact` is the last verified point.
+    /// Converts `self` into an error that names the object that `download` was reading.
+    /// `furthest_intact` describes the last state that was verified.
     fn into_error<B>(
         self,
         download: &ResponseDownload<'_, B>,
@@ -292,6 +297,7 @@ pub(super) fn read_next_entries(increment: &mut impl Read) -> io::Result<Option<
     }
 }
 
+/// Applies `entry` to `log`. Fails unless the entry is for the next slot.
 fn deliver(log: &mut StateMachine, entry: &StoredEntry) -> io::Result<Entry> {
     if entry.slot != log.slot().next() {
         let why = format!("an earlier object, with the slot {}, is missing", log.slot().next());
