@@ -34,8 +34,8 @@ pub struct Client {
     pub(crate) timeout: Duration,
     /// Whether reads may return stale data. See [`Client::with_stale_reads`].
     pub(crate) allows_stale_reads: bool,
-    /// Whether the nodes are proposers or learners rather than gateways. Those roles serve the list
-    /// under different HTTP paths.
+    /// Whether the nodes are proposers or learners rather than client nodes (gateways). Those roles
+    /// serve the list of values under different HTTP paths.
     pub(crate) skips_gateways: bool,
     pub(crate) notice_listener: Option<NoticeListener>,
 }
@@ -44,7 +44,8 @@ pub struct Client {
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub enum Notice<'a> {
-    /// No node can serve a watch, a lease renewal or a reader of the list. The client keeps trying.
+    /// No node can serve a watch, a lease renewal or a reader of the list of values. The client
+    /// keeps trying.
     Disconnected(&'a Error),
     /// A node serves the call again, after a `Disconnected` notice.
     Reconnected,
@@ -97,8 +98,8 @@ impl Client {
         Self { notice_listener: Some(Arc::new(listener)), ..self.clone() }
     }
 
-    /// Sets whether the nodes are proposers or learners, which serve the list under different HTTP
-    /// paths than gateways.
+    /// Sets whether the nodes are proposers or learners. Those serve the list of values under
+    /// different HTTP paths than client nodes (gateways) do.
     #[doc(hidden)]
     #[must_use]
     pub fn without_gateways(self, skips_gateways: bool) -> Self {

@@ -12,10 +12,12 @@ use crate::{Client, Condition, Error, ErrorKind, Event, Events, Op, Result, Txn}
 /// each event.
 const BATCH_EVENTS_MAX: usize = 100;
 
-/// A consumer that sees only values with other names still stores its position after skipping this
-/// many values. Otherwise retention could delete the values at the stored position.
+/// A consumer stores its position after skipping this many values, even if none of them was a
+/// matching event. Otherwise the stored position could fall so far behind that the cluster deletes
+/// the values there.
 const STORE_POSITION_AFTER_SKIPPED_VALUES: u64 = 100;
-/// A consumer that has skipped fewer values stores its position after this time.
+/// A consumer that has skipped at least one value, and found no matching event, stores its position
+/// after this time.
 const STORE_POSITION_AFTER_TIME: Duration = Duration::from_secs(10);
 
 impl Client {
@@ -50,8 +52,8 @@ pub struct Consumer {
     client: Client,
     position_key: Bytes,
     prefix: Bytes,
-    /// The reader of a `next` call that has not found an event yet. `None` makes the next call load
-    /// the stored position again.
+    /// The reader that `next` is using while it has not found an event yet. If it is `None`, `next`
+    /// loads the stored position again.
     reader: Option<PositionedReader>,
 }
 
@@ -61,7 +63,7 @@ struct PositionedReader {
     events: Events,
     /// The revision of the consumer's key when it was loaded, or 0 if the key did not exist.
     position_key_revision: u64,
-    /// The list index of the stored position.
+    /// The index in the list of values to which the stored position refers.
     stored_index: u64,
     /// When the stored position was loaded.
     loaded_at: Instant,
@@ -73,7 +75,8 @@ struct PositionedReader {
 pub struct EventBatch {
     /// Between 1 and 100 events, in the order of the list.
     pub events: Vec<Event>,
-    /// The revision of the consumer's key that a commit requires.
+    /// The revision of the key that stores the consumer's position. A commit fails if that key has
+    /// changed since.
     position_key_revision: u64,
     /// The position after the events, which a commit writes into the consumer's key.
     next_cursor: String,

@@ -68,7 +68,8 @@ pub enum ErrorKind {
     LockUnconfirmed,
     /// The lock's lease or key is gone, so another caller may already hold the lock.
     LockLost,
-    /// The list no longer has values that the client has read. The cluster was wiped or restored.
+    /// The list of values no longer has some that the client has read, because the cluster was
+    /// wiped or restored.
     ListReplaced,
     /// An argument cannot be used. Nothing was sent.
     InvalidInput,
@@ -147,9 +148,9 @@ impl Error {
         self.0.idempotency_key.as_deref()
     }
 
-    /// Applies to a call that was refused because a different transaction had already used its
-    /// idempotency key. Returns whether the conditions of that first transaction held, or `None`
-    /// for any other error. Retry the same work under a new key only after `Some(false)`.
+    /// Returns whether the conditions held in an earlier, different transaction that had already
+    /// used this call's idempotency key. Returns `None` if the call failed for any other reason.
+    /// Retry the same work under a new key only after `Some(false)`.
     #[must_use]
     pub fn first_succeeded(&self) -> Option<bool> {
         Some(self.problem()?.first?.succeeded)

@@ -28,22 +28,29 @@ impl Client {
 #[must_use = "it reads nothing until you call `next_page`"]
 pub struct Events {
     client: Client,
-    /// The request for a page, without the position.
+    /// The request for a page, without the `from` or `cursor` parameter that says where to start.
     page_request: Call,
+    /// The index in the list of values at which the first page starts, if the caller has set one.
     start_index: Option<u64>,
+    /// The position after the previous page, at which the next page starts.
     cursor: Option<String>,
+    /// Whether the reader waits for new events at the end of the list, instead of ending.
     follows_list_end: bool,
-    /// The highest index that was delivered when the reader began.
+    /// The newest index of the list when the first page was read. The reader ends there, unless it
+    /// waits for new events.
     last_index_at_start: Option<u64>,
+    /// Whether the reader has passed `last_index_at_start`.
     has_ended: bool,
     /// Whether the previous `next_page` call completed, so that the next request may be a long
     /// poll.
     may_long_poll: bool,
+    /// Tracks whether the nodes are currently failing to respond.
     outage: Outage,
 }
 
 impl Events {
-    /// `option` is the query parameter that selects the events: `prefix` or `key`.
+    /// Creates a reader of the events that match `name`. `option` is the query parameter that says
+    /// how they match: `prefix` or `key`.
     fn new(client: &Client, option: &str, name: &[u8]) -> Self {
         let call = client
             .get_request_with_consistency("/events")
@@ -61,7 +68,7 @@ impl Events {
         }
     }
 
-    /// Starts at this index of the list.
+    /// Makes the reader start at this index of the list of values.
     pub fn from(self, index: u64) -> Self {
         Self { start_index: Some(index), cursor: None, ..self }
     }
@@ -77,8 +84,8 @@ impl Events {
         let client = self
             .client
             .with_timeout(self.client.timeout.clamp(LONG_POLL_TIMEOUT_MIN, LONG_POLL_TIMEOUT_MAX));
-        // A long poll looks like a hanging node, and must not make the client's other calls switch
-        // nodes.
+        // A long poll looks like a hanging node, and so makes the client prefer another node. Give
+        // this reader its own preference, so that the client's other calls are not affected.
         Self { client: client.with_separate_preferred_node(), follows_list_end: true, ..self }
     }
 
@@ -99,8 +106,9 @@ impl Events {
         if self.has_ended && !self.follows_list_end {
             return Ok(None);
         }
-        // After a dropped call, request a page without waiting. Otherwise a caller that always
-        // drops the long poll would never advance the cursor.
+        // If the caller cancelled the previous `next_page` future, ask the node to respond at once
+        // instead of waiting for new events. Otherwise a caller that always cancels the long poll
+        // would never advance the cursor.
         let waits = self.follows_list_end && std::mem::take(&mut self.may_long_poll);
         let wait_ms = waits.then_some(self.client.timeout.as_millis() / 2);
         let call = self

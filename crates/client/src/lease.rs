@@ -16,7 +16,8 @@ use crate::{Client, Error, ErrorKind, Granted, LeaseStatus, Response, Result, Wr
 /// long timer could fire far too late.
 const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The holder of a lock must stop working when only its lease's TTL divided by this number is left.
+/// The safety margin of a lock is its lease's TTL divided by this number. The holder must stop
+/// working when only that margin is left.
 const SAFETY_MARGIN_DIVISOR: u32 = 5;
 
 /// One attempt to renew a lock's lease may take the lease's TTL divided by this number. After that,
@@ -134,7 +135,8 @@ impl Lease {
     /// [`Lease::time_left`] before you rely on the lease.
     pub async fn keep_alive(&self) -> Error {
         loop {
-            // Other refusals may be transient, for example while tokens are being rotated.
+            // Give up only if the lease is gone or has run out. Other refusals may be transient,
+            // for example while tokens are being rotated.
             if let Err(error) = self.next_renewal().await
                 && (error.kind() == ErrorKind::NotFound || self.time_left().is_zero())
             {

@@ -1,4 +1,4 @@
-//! Appends values to the list, each exactly once.
+//! Appends values to the cluster's replicated list, each exactly once.
 
 use std::collections::BTreeMap;
 

@@ -43,6 +43,7 @@ impl Client {
 pub struct LockRequest {
     client: Client,
     name: String,
+    /// A description of the holder, which other callers can see.
     holder: String,
     ttl: Duration,
     wait_timeout: Duration,
@@ -78,8 +79,8 @@ impl LockRequest {
     /// becomes free when its lease expires.
     pub async fn run<F: Future>(self, work: impl FnOnce(Lock) -> F) -> Result<F::Output> {
         let lease = self.grant().await?;
-        // Declared before the work, so that a cancelled call drops the work before it releases the
-        // lock.
+        // Declare this guard before the future of `work`. If `run` is cancelled, that future is
+        // then dropped first, and the guard releases the lock afterwards.
         let mut revoke_guard = RevokeOnDrop(Some(lease.clone()));
         let output = match Box::pin(self.acquire(&lease)).await {
             Ok(lock) => {
@@ -194,6 +195,7 @@ impl Drop for RevokeOnDrop {
 #[derive(Debug, Clone)]
 pub struct Lock {
     client: Client,
+    /// The holder's key in the store.
     key: String,
     /// The revision that created `key`, which is its position in the queue.
     created_revision: u64,
@@ -225,7 +227,7 @@ impl Lock {
     #[doc(hidden)]
     pub async fn until_removed(&self) -> Error {
         loop {
-            // Read the key as the first key with its own prefix, because only a range read returns
+            // Read the holder's key with a prefix read instead of `get`. Only a prefix read returns
             // the store's revision, from which the watch must start.
             let own = self.client.keys(&self.key).with_values(false).limit(1);
             // While no node responds, keep trying. The lease limits how long the holder may

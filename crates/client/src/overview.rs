@@ -9,7 +9,7 @@ use crate::wire::store::{LockStatus, Raised, Usage};
 use crate::wire::{AFTER_PARAMETER_BYTES_MAX, PAGE_ITEMS_MAX, url_encode};
 use crate::{Client, ErrorKind, LeaseStatus, Response, Result};
 
-/// The maximum number of leases in one prune request.
+/// The maximum number of leases in one request to revoke unused leases.
 const PRUNE_LEASES_MAX: usize = 1000;
 
 #[doc(hidden)]
@@ -92,6 +92,7 @@ struct Page<T> {
 #[derive(Debug)]
 pub struct Overview {
     client: Client,
+    /// The key prefix, already URL-encoded.
     prefix: String,
     limit: u64,
 }
@@ -115,8 +116,8 @@ impl Overview {
         loop {
             let call = self.page_request(T::PATH, left).with_query_parameter("after", after);
             let Page { items, has_more } = self.client.call::<Page<T>>(call).await?.into_inner();
-            // Stop at a cursor that is too long for a URL, or empty, which would request the first
-            // page again.
+            // Stop paging if the cursor is too long for a URL. Also stop if it is empty, because
+            // that would request the first page again.
             after = items
                 .last()
                 .map(T::cursor)

@@ -34,6 +34,7 @@ pub struct Keys {
     client: Client,
     prefix: Vec<u8>,
     with_values: bool,
+    /// The revision at which all pages are read. If the caller sets none, the first page sets it.
     revision: Option<u64>,
     /// How many more keys the caller's limit allows.
     remaining_key_limit: u64,
@@ -94,7 +95,7 @@ impl Keys {
         Ok(all)
     }
 
-    /// Reads one page with a single request that asks for the entire limit.
+    /// Reads only the first page, with a single request for as many keys as `limit` allows.
     #[doc(hidden)]
     pub async fn first_page(&self) -> Result<Response<KeysPage>> {
         self.client.call(self.page_request(b"", self.remaining_key_limit)).await
@@ -146,8 +147,8 @@ impl Keys {
             let RangeResponse { kvs, more } = found?.into_inner();
             let is_last = !more || kvs.is_empty();
             let mut keys = kvs.into_iter().map(KeyValue::into_entry).collect::<Result<Vec<_>>>()?;
-            // A range that starts at a shortened key also returns `after`, and possibly earlier
-            // keys.
+            // If the start key was shortened above, the response also has `after`, and possibly
+            // earlier keys. Remove them.
             keys.retain(|entry| entry.key > after);
             if is_last || !keys.is_empty() {
                 let wanted = usize::try_from(wanted).unwrap_or(usize::MAX);

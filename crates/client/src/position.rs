@@ -10,7 +10,8 @@ use crate::{Client, Error, ErrorKind, Response, Result, ValuesPage};
 pub(crate) struct LastReadValue {
     index: u64,
     request_id: String,
-    /// The id of the most recent history that is known to contain the value.
+    /// The id of the most recent history of the list that is known to contain the value. Each
+    /// restore starts a new history.
     verified_history: Option<String>,
 }
 
@@ -31,8 +32,9 @@ impl LastReadValue {
         self.index + 1 == index
     }
 
-    /// Checks that `history` also contains this value, and fails with `ListReplaced` if it does
-    /// not. If the history has changed, returns the index after the value.
+    /// Checks that this value survived a restore, and fails with `ListReplaced` if it did not.
+    /// `history` is the id from the latest response, which changes with each restore. If that id
+    /// has changed, returns the index after the value.
     pub(crate) async fn verify_in_history(
         &mut self,
         client: &Client,
@@ -62,7 +64,8 @@ impl LastReadValue {
             }
             Ok(page) if page.last_request_id.as_ref() == Some(&self.request_id) => {}
             Err(error) if error.kind() != ErrorKind::Gone => return Err(error),
-            // Retention has deleted the value, and there is no evidence of a restore.
+            // The value was deleted because of its age or the size of the list. Nothing points to a
+            // restore.
             Err(error)
                 if self.verified_history.is_none()
                     && index == self.index

@@ -96,7 +96,7 @@ impl From<TxnBody> for Txn {
     }
 }
 
-/// A condition of a transaction, on one key or on the list.
+/// A condition of a transaction, on one key or on the replicated list of values.
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct Condition(ConditionBody);
@@ -175,7 +175,7 @@ impl Op {
         Self(Action::Delete(Selection { prefix: Some(prefix.into()), ..Selection::default() }))
     }
 
-    /// Appends `value` to the list, as JSON. Fails if it cannot be encoded.
+    /// Appends `value` to the replicated list of values, as JSON. Fails if it cannot be encoded.
     pub fn append(value: &(impl Serialize + ?Sized)) -> Result<Self> {
         Self::append_with_optional_name(None, None, value)
     }

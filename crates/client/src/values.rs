@@ -28,7 +28,8 @@ const PAGE_VALUES_MAX: u64 = 1000;
 /// factor after a page was too large.
 const PAGE_SIZE_FACTOR: u64 = 8;
 
-/// How long a reader that does not follow the list keeps retrying when no node responds.
+/// How long a reader keeps retrying when no node responds. After `Values::follow`, there is no such
+/// limit.
 const RETRY_DURING_OUTAGE_MAX: Duration = Duration::from_secs(30);
 
 /// The bounds for the timeout of a long poll, whatever the client's timeout is. Shorter polls would
@@ -37,8 +38,8 @@ pub(crate) const LONG_POLL_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 pub(crate) const LONG_POLL_TIMEOUT_MAX: Duration = Duration::from_secs(10);
 
 impl Client {
-    /// Returns a reader of the list that starts at the index `from`. The first value has the index
-    /// 1.
+    /// Returns a reader of the replicated list of values that starts at the index `from`. The first
+    /// value has the index 1.
     pub fn values(&self, from: u64) -> Values {
         Values {
             client: self.clone(),
@@ -92,16 +93,19 @@ pub struct Values {
     next_index: u64,
     /// The index at which to stop, exclusive.
     end_index: u64,
+    /// Whether the reader waits for new values at the end of the list, instead of ending.
     follows_list_end: bool,
     /// How many values to ask for next.
     next_page_length: u64,
     /// The upper bound for `next_page_length`. Lowered when the nodes refuse a page with more
     /// values.
     page_length_max: u64,
-    /// The highest index that was delivered when the reader began.
+    /// The newest index of the list when the first page was read. The reader ends there, unless it
+    /// waits for new values.
     last_index_at_start: Option<u64>,
     /// The last value read, for detecting a restore that has removed it.
     last_read_value: Option<LastReadValue>,
+    /// Tracks whether the nodes are currently failing to respond.
     outage: Outage,
 }
 
@@ -118,8 +122,8 @@ impl Values {
         let client = self
             .client
             .with_timeout(self.client.timeout.clamp(LONG_POLL_TIMEOUT_MIN, LONG_POLL_TIMEOUT_MAX));
-        // A long poll looks like a hanging node, and must not make the client's other calls switch
-        // nodes.
+        // A long poll looks like a hanging node, and so makes the client prefer another node. Give
+        // this reader its own preference, so that the client's other calls are not affected.
         Self { client: client.with_separate_preferred_node(), follows_list_end: true, ..self }
     }
 
@@ -151,8 +155,9 @@ impl Values {
             && self.last_index_at_start.is_none()
             && self.next_index > 1
         {
-            // Record the position now, to detect a restore that happens before the first value
-            // arrives. Errors can be ignored here, because the request below meets them again.
+            // Remember the value before the start index now, to detect a restore that happens
+            // before the first new value arrives. Errors can be ignored here, because the request
+            // below meets them again.
             self.last_index().await.ok();
         }
         let Some(page) = self.fetch_page().await? else { return Ok(None) };
@@ -177,7 +182,8 @@ impl Values {
     pub fn skip_gap(&mut self, error: &Error) -> Option<Range<u64>> {
         let gap = self.next_index
             ..error.problem()?.oldest_index.filter(|oldest| *oldest > self.next_index)?;
-        // Before the first page, shift the limit, so that it counts from the oldest existing value.
+        // If no page was read yet, move the end by the size of the gap, so that the caller's limit
+        // counts from the oldest existing value.
         if self.last_index_at_start.is_none() {
             self.end_index = self.end_index.saturating_add(gap.end - gap.start);
         }
@@ -259,16 +265,17 @@ impl Values {
         }
     }
 
-    /// Returns whether the reader may skip `gap`: it has read all values before the gap, and none
-    /// after them. The reader can be inside the gap, because a second restore widens a gap that the
-    /// reader had already skipped.
+    /// Returns whether the reader may skip `gap`, a range of indices that a restore has left
+    /// without values. It may if it has read all values before the gap, and none after it. The
+    /// reader can already be inside the gap, if it had skipped a smaller gap that a second restore
+    /// has widened.
     fn can_skip_gap(&self, gap: &Range<u64>) -> bool {
         let has_stepped_in =
             self.last_read_value.as_ref().is_some_and(|position| position.precedes(gap.start));
         gap.contains(&self.next_index) && (gap.start == self.next_index || has_stepped_in)
     }
 
-    /// Returns `page` only if the history that it comes from contains the values read so far.
+    /// Returns `page`, after checking that no restore has removed the values that were read so far.
     async fn verify_history(
         &mut self,
         page: Result<Response<ValuesPage>>,
@@ -281,8 +288,9 @@ impl Values {
             && let Some(next) = position.verify_in_history(&self.client, history).await?
             && next < self.next_index
         {
-            // The reader has skipped a gap, but the new history may have values there. Go back, and
-            // fail with a temporary error so that the page is requested again.
+            // The reader has skipped indices that had no values, but after the new restore they may
+            // have some. Go back, and fail with a temporary error so that the page is requested
+            // again.
             self.end_index -= self.next_index - next;
             self.next_index = next;
             return Err(Error::new(ErrorKind::Unavailable, "the list has another history"));
@@ -290,8 +298,8 @@ impl Values {
         page
     }
 
-    /// Returns the newest index of the list. If the reader is waiting directly after the newest
-    /// value, records that value as its position.
+    /// Returns the newest index of the list. If the reader starts directly after the newest value,
+    /// also remembers that value, to detect a restore that removes it.
     async fn last_index(&mut self) -> Result<u64> {
         let page = self.client.read(None, Some(1)).await;
         let page = self.verify_history(page).await?;
@@ -302,8 +310,8 @@ impl Values {
     }
 
     fn page_request(&self, count: u64) -> Call {
-        // The next value is delivered or will be, and never changes. So any learner may return it
-        // as soon as it has the value, without a quorum round.
+        // The value at `next_index` never changes once it is chosen. So a stale read is safe: any
+        // learner may return the value as soon as it has it, without asking a quorum.
         let after = (self.follows_list_end || self.last_index_at_start.is_some())
             .then_some(self.next_index);
         let call =
@@ -328,7 +336,7 @@ impl Values {
             return if keeps_waiting { Ok(()) } else { Err(error) };
         }
         // Usually the long poll has only timed out because there is no new value. Read the newest
-        // index to tell that from an outage or a replaced list.
+        // index to distinguish that from an outage, or from a list that was wiped or restored.
         match self.last_index().await {
             Ok(newest) if newest + 1 < self.next_index && !self.client.allows_stale_reads => {
                 let seen = self.next_index - 1;

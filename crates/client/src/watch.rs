@@ -18,7 +18,8 @@ const PROGRESS_EVENT_INTERVAL_MS: u64 = 500;
 /// A node sets this response header to promise that it will send progress events.
 const PROGRESS_HEADER: &str = "paxos-progress-ms";
 
-/// How long a node that has promised progress events may be silent before the watch leaves it.
+/// If a node has promised progress events, the watch switches to another node after this much
+/// silence.
 const SILENCE_WITH_PROGRESS_MAX: Duration = Duration::from_millis(2500);
 
 /// How long a stream without progress events may be silent. Nodes of older versions send a
@@ -28,6 +29,7 @@ const SILENCE_WITHOUT_PROGRESS_MAX: Duration = Duration::from_secs(45);
 /// While the watch waits for up to `SILENCE_WITHOUT_PROGRESS_MAX`, it probes the node at this
 /// interval, to notice a failure sooner.
 const NODE_PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a node may take to answer a health probe.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
 
 impl Client {
@@ -66,7 +68,8 @@ impl Client {
 pub struct Watch(BoxFuture<'static, (Cursor, Result<Response<Changes>>)>);
 
 impl Watch {
-    /// `option` is the query parameter that selects the keys: `prefix` or `key`.
+    /// Creates a watch on `keys` that starts at the revision `from`. `option` is the query
+    /// parameter that says how `keys` is matched: `prefix` or `key`.
     pub(crate) fn new(client: &Client, option: &str, keys: &[u8], from: u64) -> Self {
         Self::from_cursor(Cursor::new(client, option, keys, from))
     }
@@ -82,8 +85,8 @@ impl Watch {
         changes
     }
 
-    /// Creates a watch that owns the future for its next revision. The timeouts in that future then
-    /// keep running even if the caller drops and repeats `next` frequently.
+    /// Creates a watch that stores the future for its next revision. The timeouts in that future
+    /// then keep running, even if the caller frequently cancels `next` and calls it again.
     fn from_cursor(mut cursor: Cursor) -> Self {
         Self(Box::pin(async move {
             let changes = cursor.next().await;
@@ -101,6 +104,7 @@ impl std::fmt::Debug for Watch {
 /// The position of a watch, and its current connection.
 struct Cursor {
     client: Client,
+    /// The path and query of the watch request, without the start revision.
     path: String,
     /// The first revision that the caller has not seen.
     next_revision: u64,
@@ -110,6 +114,7 @@ struct Cursor {
     /// The watched key or prefix.
     watched_key_or_prefix: Vec<u8>,
     event_stream: Option<EventStream>,
+    /// Tracks whether the nodes are currently failing to respond.
     outage: Outage,
 }
 

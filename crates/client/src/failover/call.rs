@@ -29,13 +29,16 @@ pub enum Effect {
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct Call {
+    /// Whether the request changes data, which determines how it may be retried.
     pub(crate) effect: Effect,
     method: Method,
+    /// The path of the URL, with its query.
     pub(crate) path: String,
     headers: HeaderMap,
     body: Bytes,
     /// Whether to add `timeout_ms` to the query, which tells the node how much time is left.
     adds_timeout_parameter: bool,
+    /// Whether only the leader serves this request. See `for_leader`.
     pub(crate) is_for_leader: bool,
     pub(crate) response_bytes_max: usize,
 }
@@ -109,8 +112,9 @@ impl Call {
         Ok(Self { effect: Effect::Idempotent, ..call })
     }
 
-    /// Adds the idempotency `key` to a write of keys, and moves its path below `/once`. A node that
-    /// would ignore the header does not have that path, so it cannot apply the write.
+    /// Adds the idempotency `key` to a put, delete or transaction, and prefixes its path with
+    /// `/once`. An older node would ignore the key. It does not serve that path, so it cannot apply
+    /// the write.
     pub(super) fn with_once_path_and_key(self, key: &str) -> Result<Self> {
         Self { path: format!("/once{}", self.path), ..self }.with_idempotency_key(key)
     }

@@ -36,8 +36,8 @@ impl AttemptErrors {
         may_try_next
     }
 
-    /// Adds the errors of failed `probes`, which explain why the write was not sent to another
-    /// node.
+    /// Adds the errors of failed health `probes`, which explain why the write was not sent to
+    /// another node.
     pub(super) fn add_probe_errors(&mut self, probes: Self) {
         self.transport_errors.extend(probes.transport_errors);
         self.best_error_response = self.best_error_response.take().or(probes.best_error_response);

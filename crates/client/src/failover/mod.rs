@@ -34,7 +34,8 @@ use crate::{Client, Error, ErrorKind, Outcome, Response, Result};
 /// also allowed to callers whose permissions cover only some prefixes.
 const QUORUM_PROBE_PATH: &str = "/leases/1";
 
-/// For this long after a node has applied a write, the next write needs no probe.
+/// For this long after a node has applied a write, the next write is sent to it without a health
+/// probe.
 const SKIP_PROBE_AFTER_WRITE_FOR: Duration = Duration::from_millis(100);
 
 /// The node to try first, which is the node that responded last. Shared by the clones of a client.
@@ -74,7 +75,8 @@ impl PreferredNode {
         }
     }
 
-    /// Returns the preferred node if it has applied a write so recently that it needs no probe.
+    /// Returns the preferred node if it has applied a write so recently that it needs no health
+    /// probe.
     fn recently_proven_node(&self) -> Option<usize> {
         let PreferredNodeState { node, last_write_at: wrote_at, .. } = *self.state();
         wrote_at.filter(|at| at.elapsed() < SKIP_PROBE_AFTER_WRITE_FOR).map(|_| node)
@@ -100,7 +102,8 @@ impl Client {
         response.inspect(|response| self.preferred.on_response(response.node, call.effect))
     }
 
-    /// Returns the hedged attempts on all nodes, for a caller that evaluates each response itself.
+    /// Returns a driver that sends a request to one node after another, for a caller that evaluates
+    /// each response itself.
     pub fn turns(&self) -> HedgedAttempts<'_> {
         HedgedAttempts::new(self, self.nodes_in_order(), self.timeout)
     }
@@ -111,8 +114,8 @@ impl Client {
         self.preferred.state().node
     }
 
-    /// Returns a clone with a separate preferred node, so that it and the other clones do not make
-    /// each other switch nodes.
+    /// Returns a clone that keeps its own record of which node to try first. A failover of the
+    /// clone then does not affect the original, and the reverse holds too.
     pub(crate) fn with_separate_preferred_node(&self) -> Self {
         let preferred = PreferredNode(Mutex::new(*self.preferred.state()));
         Self { preferred: preferred.into(), ..self.clone() }
@@ -120,8 +123,9 @@ impl Client {
 
     /// Returns whether a long-running reader should retry after `error` instead of failing.
     ///
-    /// A certificate error counts as permanent if no node has ever responded and there is no
-    /// listener: the CA is probably wrong, and the reader would otherwise wait forever in silence.
+    /// A certificate error counts as permanent if no node has ever responded and no `on_notice`
+    /// listener is set. The CA is then probably wrong, and the reader would otherwise wait forever
+    /// in silence.
     pub(crate) fn should_retry_after(&self, error: &Error) -> bool {
         let is_unnoticed =
             self.notice_listener.is_none() && !self.preferred.state().has_any_response;
@@ -221,17 +225,18 @@ impl Client {
             first_responder = first_responder.or(error.problem().map(|_| node));
             failures.add(error);
         }
-        // No probe succeeded. A node that responded but cannot read yet, for example just after its
-        // start, may still apply the write if enough time is left.
+        // No health probe succeeded. Fall back to a node that at least responded, if enough time is
+        // left. It may be unable to read yet, for example just after its start, and still apply the
+        // write.
         first_responder
             .filter(|_| left.saturating_sub(began.elapsed()) > self.timeout / 2)
             .ok_or(failures)
     }
 }
 
-/// Returns the error of a probe if it shows that the node is unhealthy. A 4xx response does not:
-/// the lease need not exist, the token may have no permission to read, and a proposer serves no
-/// leases.
+/// Returns the error of a health probe if it shows that the node is unhealthy. The probe reads an
+/// arbitrary lease, so a 4xx response is healthy: the lease need not exist, the token may have no
+/// permission to read, and a proposer serves no leases.
 fn probe_failure(response: Result<RawResponse>) -> Option<Error> {
     response.err().filter(|error| error.problem().is_none_or(|it| it.http_status.is_server_error()))
 }

@@ -18,7 +18,7 @@ use crate::client::RETRY_PAUSE;
 use crate::wire::problem::Problem;
 use crate::{Client, Error, ErrorKind, Outcome, Response, Result};
 
-/// For this long after a cluster has refused idempotency keys, writes do not try them.
+/// After a cluster has refused idempotency keys, writes are sent without them for this long.
 const SKIP_UNSUPPORTED_IDEMPOTENCY_FOR: Duration = Duration::from_secs(10);
 
 /// The largest body that is sent below `/once` without first probing whether the cluster serves
@@ -26,7 +26,7 @@ const SKIP_UNSUPPORTED_IDEMPOTENCY_FOR: Duration = Duration::from_secs(10);
 /// body is still being sent. The outcome of the write would then be unknown.
 const UNPROBED_BODY_BYTES_MAX: usize = 4 << 10;
 
-/// Whether the cluster supports idempotency keys on writes of keys.
+/// Whether the cluster supports idempotency keys on puts, deletes and transactions.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(super) enum IdempotencySupport {
     #[default]
@@ -36,7 +36,7 @@ pub(super) enum IdempotencySupport {
     RefusedAt(Instant),
 }
 
-/// How a round of attempts has failed.
+/// Why a write has failed after each node was tried once.
 enum RoundError {
     /// The cluster has stored this error as the outcome for the idempotency key. Every other
     /// attempt gets the same error, however late it arrives.
@@ -88,8 +88,8 @@ impl Client {
         }
         let plain =
             self.with_timeout(self.timeout.saturating_sub(began.elapsed())).call(call).await;
-        // If both forms of the write are denied, a proxy may be the cause. That does not show that
-        // the cluster is too old.
+        // If the write is denied both with and without an idempotency key, a proxy may be the
+        // cause. That does not show that the cluster is too old for such keys.
         if !plain.as_ref().is_err_and(|error| error.kind() == ErrorKind::Denied) {
             self.preferred.state().idempotency_support =
                 IdempotencySupport::RefusedAt(Instant::now());
@@ -120,9 +120,9 @@ impl Client {
         }
         let mut nodes = self.nodes_in_order();
         if !is_supported && nodes.len() > 1 {
-            // Start at a node that passes a probe. If the cluster turns out to be too old for
-            // idempotency keys, the client could never find out whether a hanging node has applied
-            // the write.
+            // Start at a node that passes a health probe. The cluster may turn out to be too old
+            // for idempotency keys. If the write had gone to a hanging node, the client could then
+            // never find out whether it was applied.
             let chosen = self.find_healthy_node(nodes.clone(), left()).await;
             let node = chosen.map_err(|probes| RoundError::Temporary(probes.into_error()))?;
             nodes.rotate_left(nodes.iter().take_while(|slower| **slower != node).count());

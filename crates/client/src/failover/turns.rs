@@ -22,7 +22,9 @@ pub struct HedgedAttempts<'c> {
     client: &'c Client,
     /// The nodes that have not been tried yet.
     untried_nodes: VecDeque<usize>,
+    /// The running attempts. Each yields the index of its node, and its result.
     in_flight: FuturesUnordered<BoxFuture<'c, (usize, Result<RawResponse>)>>,
+    /// The time limit for all attempts together. Without hedging, it applies to each attempt.
     timeout: Duration,
     first_attempt_at: Option<Instant>,
     /// The delay before the next node is tried as well. `None` disables hedging.
@@ -48,8 +50,8 @@ impl<'c> HedgedAttempts<'c> {
         Self { hedge_delay: hedge.min(self.hedge_delay), ..self }
     }
 
-    /// Returns the index and the result of the next attempt that finishes. `None` if there are no
-    /// more attempts.
+    /// Waits for the next attempt to finish, and returns the index of its node and its result.
+    /// `None` if there are no more attempts.
     pub async fn next(&mut self, call: &Call) -> Option<(usize, Result<RawResponse>)> {
         let first = self.client.preferred_node();
         let mut waiting = CancellationGuard {
@@ -97,9 +99,9 @@ impl<'c> HedgedAttempts<'c> {
     }
 }
 
-/// A drop guard that handles cancelled calls. A caller that always drops its call early, as in
-/// `select!`, would never reach a second node. So the client adds up the waiting times of cancelled
-/// calls, and prefers the next node when they reach `HEDGE_DELAY`.
+/// A drop guard that notices when the caller cancels a call's future. A caller that always cancels
+/// early, as in `select!`, would never get past a hanging node. So the client adds up the waiting
+/// times of cancelled calls, and prefers the next node when they reach `HEDGE_DELAY`.
 struct CancellationGuard<'c> {
     client: &'c Client,
     /// The node that was preferred when the wait began.

@@ -1,4 +1,4 @@
-//! Values of the list with their names.
+//! The JSON forms of events, which are values of the replicated list that have a name.
 
 use base64::DecodeError;
 use bytes::Bytes;
@@ -7,7 +7,7 @@ use serde_json::value::RawValue;
 
 use super::from_text_or_base64;
 
-/// A value of the list that has a name.
+/// An event: a value that was appended to the replicated list together with a name.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(try_from = "EventFields")]
 #[non_exhaustive]
@@ -23,6 +23,7 @@ pub struct Event {
     pub value: Box<RawValue>,
 }
 
+/// The JSON form of an `Event`.
 #[derive(Deserialize)]
 struct EventFields {
     index: u64,

@@ -16,7 +16,7 @@ const ETCD_ERRORS: [(&str, ErrorKind); 4] = [
     ("etcdserver: mvcc: required revision has been compacted", ErrorKind::Gone),
 ];
 
-/// The format version that introduced idempotency keys for writes of keys.
+/// The cluster format version that introduced idempotency keys for puts, deletes and transactions.
 const IDEMPOTENT_KEY_WRITES_FORMAT: u32 = 9;
 
 /// Indices that a restore has left without values.
@@ -26,9 +26,10 @@ pub(crate) struct SkippedIndices {
     pub(crate) last_index: u64,
 }
 
-/// The outcome of the first write with a reused idempotency key.
+/// The outcome of the earlier write that had already used the request's idempotency key.
 #[derive(Debug, Clone, Copy, Deserialize)]
 pub(crate) struct FirstOutcome {
+    /// Whether the conditions of that earlier transaction held.
     pub(crate) succeeded: bool,
 }
 
@@ -50,22 +51,25 @@ pub struct Problem {
     pub status: Option<u16>,
     pub detail: Option<String>,
     pub hint: Option<String>,
-    /// The first index of the list that still exists. Only set if the request tried to read deleted
-    /// values.
+    /// The lowest index that the list of values still has. Only set if the request tried to read
+    /// deleted values.
     pub(crate) oldest_index: Option<u64>,
-    /// The id of the list's history on the responding node.
+    /// The id of the list's history on the responding node. It changes with each restore.
     pub(crate) history: Option<String>,
-    /// The range of skipped indices that contains the requested index.
+    /// If a restore has left the requested index without a value, the whole range of such indices.
     pub(crate) skipped: Option<SkippedIndices>,
     /// Whether a restore has removed values that the reader had already read, according to the
     /// request's cursor.
     replaced: bool,
     /// Present if the cluster has stored this outcome under the request's idempotency key.
     pub(crate) repeated: Option<bool>,
+    /// Present if a different write had already used the request's idempotency key.
     pub(crate) first: Option<FirstOutcome>,
     /// The format version that the call needs, if the cluster does not use that version yet.
     needs_format: Option<u32>,
+    /// A short error text, which etcd's API uses too. It is shown if `detail` is absent.
     error: Option<String>,
+    /// Whether the request took effect: `applied`, `not_applied` or `unknown`.
     outcome: Option<String>,
     quorum: Quorum,
     /// Whether a 404 means an unknown route, rather than an absent key or lease. Older releases do
@@ -76,12 +80,15 @@ pub struct Problem {
     names_leader: bool,
 }
 
+/// The part of an error response that explains a missing quorum.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
 struct Quorum {
+    /// The names of the nodes that are missing for a quorum.
     missing: Vec<String>,
 }
 
+/// Deserializes any value, even `null`, as `true`.
 fn is_present<'de, D: Deserializer<'de>>(field: D) -> Result<bool, D::Error> {
     IgnoredAny::deserialize(field).map(|_| true)
 }
@@ -98,8 +105,9 @@ impl Problem {
         self.detail.as_deref().or(self.error.as_deref())
     }
 
-    /// Returns whether a request below `/once` was rejected by an older cluster, or by a proxy that
-    /// does not forward that path.
+    /// Returns whether a write with an idempotency key, whose path begins with `/once`, was
+    /// rejected because of that path. An older cluster does that, and so does a proxy that does not
+    /// forward the path.
     pub(crate) fn is_once_path_unsupported(&self) -> bool {
         let is_of_proxy = self.status.is_none() && matches!(self.http_status.as_u16(), 403..=405);
         self.needs_format == Some(IDEMPOTENT_KEY_WRITES_FORMAT)

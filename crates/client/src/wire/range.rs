@@ -14,6 +14,7 @@ pub(crate) struct RangeRequest<'a> {
     pub(crate) prefix: &'a [u8],
     pub(crate) after: &'a [u8],
     pub(crate) limit: u64,
+    /// The revision at which to read, or 0 for the newest.
     pub(crate) revision: u64,
     pub(crate) allows_stale_reads: bool,
     pub(crate) with_values: bool,

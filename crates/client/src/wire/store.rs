@@ -7,7 +7,7 @@ use serde::Deserialize;
 use super::from_text_or_base64;
 use crate::Entry;
 
-/// The name of a lock or a folder.
+/// The name of a lock, or of a folder (a common prefix of keys).
 #[doc(hidden)]
 #[derive(Debug, Deserialize)]
 #[serde(try_from = "NameFields")]
@@ -52,7 +52,7 @@ pub struct Usage {
     pub has_more: bool,
 }
 
-/// The size of one folder or key.
+/// The space that one key, or one folder (a common prefix of keys), uses.
 #[doc(hidden)]
 #[derive(Debug, Deserialize)]
 pub struct Share {

@@ -19,7 +19,7 @@ pub struct TxnBody {
     pub or_else: Vec<Action>,
 }
 
-/// A condition on a key or on the list. It holds if every field that is set matches.
+/// A condition on a key or on the list of values. It holds if every field that is set matches.
 #[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -44,8 +44,9 @@ pub struct ConditionBody {
     pub last_index: Option<u64>,
 }
 
-/// Rejects an explicit `null` in an optional field. A script that failed to compute an index or a
-/// name might send `null`, and must not append as if it had omitted the field.
+/// Rejects an explicit `null` in an optional field. A script might send `null` after it failed to
+/// compute an index or a name. Treating that as an omitted field would append the value without the
+/// intended condition or name.
 fn not_null<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     from: D,
 ) -> Result<Option<T>, D::Error> {
@@ -79,7 +80,7 @@ impl Action {
     }
 }
 
-/// A value for the list, exactly as its caller wrote it.
+/// A value to append to the replicated list, exactly as the caller wrote it.
 #[doc(hidden)]
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "an object with a `value`")]
