@@ -9,7 +9,7 @@ use super::schema::{Callers, Config, TlsMode};
 use super::url::Url;
 
 impl Config {
-    /// The name of the file that `paxosd etcd` writes.
+    /// The name of the configuration file that `paxosd etcd` generates from etcd's flags.
     #[doc(hidden)]
     pub const FROM_FLAGS: &str = "from-flags.yaml";
 

@@ -6,9 +6,9 @@ use super::machines::ROLES;
 use super::schema::Config;
 
 impl Config {
-    /// Returns the presumed name of node `id`, such as `acceptor2` for id 6, on a machine that the
-    /// file does not list. Returns `None` unless the file lists machines and all their nodes follow
-    /// that naming scheme.
+    /// Guesses the name of node `id`, such as `acceptor2` for id 6, when the configuration does not
+    /// list its machine. Returns `None` unless the configuration lists machines, and all their
+    /// nodes follow that naming scheme.
     #[doc(hidden)]
     #[must_use]
     pub fn default_node_name(&self, id: NodeId) -> Option<String> {

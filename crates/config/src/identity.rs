@@ -104,6 +104,7 @@ enum NameSource {
 }
 
 impl NameSource {
+    /// Returns where the user must correct a name that came from this source.
     fn location(self, config: &Config) -> Location {
         match self {
             Self::Flag => Location::CommandLine,

@@ -16,8 +16,8 @@ impl Config {
         format!("{name}.joins")
     }
 
-    /// Returns the path of the join marker for `node` or its machine, if that file exists. Blocks
-    /// on the file system.
+    /// Returns the path of the join marker for `node` or its machine, if it exists. That file tells
+    /// the machine to join a cluster instead of forming one. Blocks on the file system.
     #[doc(hidden)]
     #[must_use]
     pub fn join_marker(&self, node: &str) -> Option<PathBuf> {

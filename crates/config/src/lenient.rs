@@ -49,6 +49,7 @@ pub(super) trait Lenient: Sized {
 pub(super) struct SettingSeed<T>(Option<Unit>, PhantomData<T>);
 
 impl<T> SettingSeed<T> {
+    /// Creates the seed for the setting `name`.
     pub(super) fn named(name: &str) -> Self {
         Self(Unit::of_setting(name), PhantomData)
     }

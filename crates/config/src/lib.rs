@@ -76,7 +76,7 @@ pub use units::Unit;
 #[doc(hidden)]
 pub use url::Url;
 
-// The released names of renamed items.
+// Aliases that keep the names from earlier releases working for renamed items.
 #[doc(hidden)]
 pub use self::NodeEndpoint as Entrance;
 
@@ -84,7 +84,8 @@ pub use self::NodeEndpoint as Entrance;
 const DEV_MONITOR_PORT_BASE: u16 = 8000;
 
 impl Config {
-    /// Returns the ids and roles of the nodes in the file, in the form that the log records.
+    /// Returns the ids and roles of the nodes in the configuration file, in the form that the
+    /// replicated log records.
     #[doc(hidden)]
     #[must_use]
     pub fn listing(&self) -> paxosd_core::types::Listing {
@@ -193,9 +194,9 @@ impl Config {
         self.listen_address.as_deref().or_else(|| is_loopback.then_some(node.host.as_str()))
     }
 
-    /// Returns whether a certificate that names only a machine's host identifies that machine's
-    /// nodes. Other software on the host often has such a certificate too, so this is allowed only
-    /// if callers have a separate CA or a separate port.
+    /// Returns whether a certificate for a machine's host name is enough to authenticate that
+    /// machine's nodes. Other software on the host often has such a certificate too. So this is
+    /// allowed only if callers have a separate CA or a separate port.
     #[must_use]
     pub fn knows_machines_by_host(&self) -> bool {
         let Tls { ca_file, client_ca_file, .. } = &self.tls;

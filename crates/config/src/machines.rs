@@ -155,7 +155,7 @@ impl Config {
         self.machines.iter().find(|machine| machine.name == name)
     }
 
-    /// The machine that runs the node with this name, if the file has machines.
+    /// The machine that runs the node with this name, if the configuration lists machines.
     #[must_use]
     pub fn machine_of(&self, node: &str) -> Option<&MachineConfig> {
         self.machines.iter().find(|machine| machine.node_names().iter().any(|name| name == node))
@@ -224,6 +224,7 @@ impl<'a> MachineChecker<'a> {
         self.errors.extend(message.map(|message| self.source.error(path, message)));
     }
 
+    /// Checks the machine's name and host. `is_a_node` says that a node already has that name.
     fn check_name(&mut self, path: &KeyPath, machine: &'a MachineConfig, is_a_node: bool) {
         let name = &machine.name;
         let is_taken = !self.used_names.insert(name) || is_a_node;
@@ -233,6 +234,7 @@ impl<'a> MachineChecker<'a> {
         self.record_error(&path.key("host"), host_error(&machine.host));
     }
 
+    /// Checks that no earlier machine has the same number, or one of the same node ids.
     fn check_nodes(&mut self, path: &KeyPath, machine: &'a MachineConfig) {
         let number = machine.number();
         if let Some(first) = self.used_numbers.insert(number, &machine.name) {
@@ -257,7 +259,8 @@ impl<'a> MachineChecker<'a> {
         let message = ports.into_iter().find_map(|port| {
             let first =
                 self.used_ports.insert((machine.host.to_ascii_lowercase(), port), machine)?;
-            // If both machines have per-node ports, `rules` reports the clash.
+            // If both machines have per-node ports, the module `rules` reports the clash, so do not
+            // repeat it.
             (!first.has_node_ports() || !machine.has_node_ports()).then(|| {
                 let first = &first.name;
                 format!("{first} already uses port {port} on this host; write other ports")

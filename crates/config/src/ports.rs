@@ -41,6 +41,7 @@ impl NodeEndpoint {
         Self { port, prefix: Self::prefix_of(role) }
     }
 
+    /// The endpoint of a node that has `port` to itself, and so needs no path prefix.
     const fn own(port: u16) -> Self {
         Self { port, prefix: "" }
     }
@@ -65,15 +66,16 @@ impl MachineConfig {
         self.api_ports.is_some() || self.monitor_ports.is_some()
     }
 
-    /// The port for callers. It is the API port of the client.
+    /// The machine's port for callers, which is the API port of its client node.
     #[must_use]
     pub fn caller_port(&self) -> u16 {
         let [.., client] = self.node_api_ports();
         client
     }
 
-    /// The port for other machines, or `None` if it is not open. A machine with per-node ports
-    /// opens it only if the file sets `peer_port`, which prepares the switch to shared ports.
+    /// The port on which the machine listens for other machines, or `None` if it has none. If its
+    /// nodes have separate ports, the machine opens this port only if the configuration sets
+    /// `peer_port`. That prepares the switch to shared ports.
     #[must_use]
     pub fn open_peer_port(&self) -> Option<u16> {
         self.peer_port.or((!self.has_node_ports()).then_some(DEFAULT_PEER_PORT))
@@ -95,7 +97,9 @@ impl MachineConfig {
         if needs_offset { self.shared_host_ports() } else { self.node_api_ports() }
     }
 
-    /// Returns the nominal ports for a machine that shares its host with a lower-numbered machine.
+    /// Returns the ports in the node addresses of a machine that shares its host with a
+    /// lower-numbered machine. They are offset from the defaults, so that each node's address stays
+    /// unique.
     fn shared_host_ports(&self) -> [u16; 4] {
         let mut ports = DEFAULT_API_PORTS;
         for (port, id) in ports.iter_mut().zip(self.node_ids()) {
@@ -167,9 +171,10 @@ impl Config {
         self.caller_endpoint(node, node.monitor_port)
     }
 
-    /// Returns the callers' port of the node's machine if `node` shares that port, and otherwise
-    /// `own_port`. With `callers.separate`, returns the peer port instead of the callers' port,
-    /// because a command that reads the file connects as a node does.
+    /// Returns the endpoint at which a command reaches `node`. That is `own_port` if the node has
+    /// its own ports, and otherwise its machine's port for callers. With `callers.separate`, the
+    /// peer port replaces the port for callers, because a command that reads the configuration file
+    /// authenticates as a node.
     fn caller_endpoint(&self, node: &NodeConfig, own_port: u16) -> NodeEndpoint {
         let shared = |machine: &MachineConfig| {
             let peer_port = machine.open_peer_port().filter(|_| self.callers.separate);
@@ -186,11 +191,13 @@ impl Config {
         NodeEndpoint { port: port.unwrap_or(endpoint.port), ..endpoint }
     }
 
-    /// Translates the nominal node address `host`:`port` into the peer port and prefix to which a
-    /// node on `own_host` must connect. Returns `None` if the address is not behind a peer port.
+    /// Returns where a node on `own_host` must connect to reach the node with the address
+    /// `host`:`port`. If a machine's nodes share their ports, that address only identifies the
+    /// node, and the connection goes to the machine's peer port with a path prefix. Returns `None`
+    /// for any other address.
     ///
-    /// A host that the file does not list may be new or about to leave. It is assumed to have the
-    /// same ports as `own_host`.
+    /// A host that the configuration does not list may be new or about to leave. It is assumed to
+    /// have the same ports as `own_host`.
     #[must_use]
     pub fn peer_entrance(&self, own_host: &str, host: &str, port: u16) -> Option<NodeEndpoint> {
         let machines_on = |host| {
@@ -206,8 +213,8 @@ impl Config {
                 Some(NodeEndpoint::shared(machine.open_peer_port()?, role))
             })
         };
-        // When the first machine of a host is removed, the next machine keeps its offset ports
-        // until it restarts, so try those too.
+        // Also try the offset ports of a shared host. When the first machine of a host is removed,
+        // the next machine keeps using those in its node addresses until it restarts.
         find(&|machine| machine.api_ports_given_all_machines(&self.machines))
             .or_else(|| find(&MachineConfig::shared_host_ports))
     }

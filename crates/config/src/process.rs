@@ -72,7 +72,7 @@ impl Config {
         let is_here = |name: &&String| nodes.iter().any(|node| node.name == **name);
         for machine in &mut self.machines {
             let names = machine.node_names();
-            // Nothing changes for a machine of which the process runs all nodes or none.
+            // Skip a machine if this process runs all of its nodes, or none of them.
             if !(1..names.len()).contains(&names.iter().filter(is_here).count()) {
                 continue;
             }

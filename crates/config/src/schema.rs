@@ -192,9 +192,10 @@ section! {
     Proposer {
         /// Maximum number of slots in flight. At the limit, new writes wait for the next batch.
         window_slots: u64 = 8, [1..=10_000], now;
-        /// Milliseconds by which the leader delays a proposal to the acceptors beyond a quorum, so
-        /// that it can send them several proposals together. The delay is four times as long once
-        /// the slot is chosen, and at most a heartbeat interval. 0 sends to all acceptors at once.
+        /// The leader sends each proposal at once to a quorum of acceptors, and to the other
+        /// acceptors after this many milliseconds, so that those get several proposals together.
+        /// The delay is four times as long once the slot is chosen, and at most a heartbeat
+        /// interval. 0 sends to all acceptors at once.
         spare_delay_ms: u64 = 5, [0..=1_000], now;
         /// Bytes that must be queued before a second slot opens while one is in flight. A third
         /// slot needs twice as many, and so on. 1 opens each slot at once.
@@ -207,7 +208,8 @@ section! {
         queue_commands_max: usize = 65_536, [1..=10_000_000], now;
         /// Maximum bytes of commands that wait for a slot. Further commands get status 429.
         queue_bytes_max: usize = 67_108_864, [1_024..=17_179_869_184], now;
-        /// Milliseconds that a leader waits for its slots in flight before it stops.
+        /// Milliseconds that a leader, when it is asked to stop, waits for its slots in flight to
+        /// be chosen.
         drain_ms: u64 = 2_000, [0..=600_000], now;
     }
 }
@@ -218,7 +220,8 @@ section! {
         /// How far a slot may be above the highest slot that an acceptor has seen. The acceptor
         /// refuses later slots, so that no proposer can create a large gap in the log.
         accept_window_slots: u64 = 10_000, [1..=1_000_000_000], now;
-        /// Maximum size of one page of a promise, in bytes.
+        /// Maximum size in bytes of one message of a phase 1 promise. A longer promise is sent in
+        /// several pages.
         promise_page_bytes: usize = 1_048_576, [1_024..=268_435_456], now;
         /// Maximum number of bytes written with one `fdatasync`. Further requests wait for the next
         /// one.
@@ -236,9 +239,9 @@ section! {
 section! {
     /// How learners deliver values and answer reads.
     Learner {
-        /// How many slots above the last delivered one the learner counts votes for.
+        /// The learner counts votes only for this many slots above the last delivered slot.
         window_slots: u64 = 4_096, [1..=1_000_000], now;
-        /// Milliseconds to wait for a missing slot before fetching it.
+        /// Milliseconds that a learner waits for a missing slot before it requests the slot.
         gap_ms: u64 = 20, [1..=60_000], now;
         /// Milliseconds to wait for a missing slot before asking the leader to decide it.
         fill_after_ms: u64 = 300, [1..=600_000], now;
@@ -349,8 +352,8 @@ section! {
         idempotency_window: u64 = 1_000_000, [1..=1_000_000_000], never;
         /// After how many further values an unused session is forgotten.
         session_window: u64 = 1_000_000, [1..=1_000_000_000], never;
-        /// Maximum number of sessions. Above it, the one that has been unused for longest is
-        /// forgotten.
+        /// Maximum number of client sessions that learners remember in order to detect repeated
+        /// commands. Above it, the session that has been unused for longest is forgotten.
         sessions_max: usize = 100_000, [1..=10_000_000], never;
         /// Maximum number of open connections of one port.
         connections_max: usize = 8_192, [1..=1_000_000], now;
@@ -366,7 +369,7 @@ section! {
 }
 
 section! {
-    /// Additional functions of the API port.
+    /// Optional features of the API port, and who may use them.
     Api {
         /// Whether `/prepare`, `/accept` and `/learn` are allowed. A caller who ignores Paxos's
         /// rule for choosing the value to propose can make the nodes disagree.
@@ -473,8 +476,8 @@ section! {
         /// Whether each use of a login token restarts its `login_s` period.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         prolong_logins: bool = false, [flag], now;
-        /// How many revisions of the keys' history to keep, apart from the reserve that is always
-        /// kept. If unset, the number of revisions is not limited.
+        /// How many revisions of the keys' history to keep. A minimum of recent history is kept
+        /// regardless. If unset, the number of revisions is not limited.
         #[serde(skip_serializing_if = "Option::is_none")]
         history_revisions: Option<u64> = None, [1..=1_000_000_000_000], now;
         /// Whether `/metrics` also exports metrics under etcd's names.
@@ -547,11 +550,11 @@ pub enum LogLevel {
     Off,
     /// Something is broken.
     Error,
-    /// Something to check.
+    /// A possible problem that an operator should check.
     Warn,
     /// Something that an operator wants to know.
     Info,
-    /// A single decision.
+    /// Details, such as each single decision of a node.
     Debug,
     /// Every message.
     Trace,
@@ -576,7 +579,7 @@ impl LogLevel {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
-    /// For people.
+    /// Plain text, for people to read.
     Text,
     /// One JSON object for each line, for programs.
     Json,
@@ -667,7 +670,7 @@ pub struct Config {
     /// Limits for requests, connections and memory.
     #[serde(default)]
     pub limits: Limits,
-    /// Additional functions of the API port.
+    /// Optional features of the API port, and who may use them.
     #[serde(default)]
     pub api: Api,
     /// Encryption.
@@ -700,6 +703,7 @@ pub struct Config {
     pub(super) source: SourceText,
 }
 
+/// The default of `data_dir`.
 fn data_dir() -> PathBuf {
     PathBuf::from("./data")
 }

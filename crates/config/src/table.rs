@@ -13,13 +13,14 @@ use serde_yaml::Mapping;
 use super::{Config, ConfigError, MachineConfig, Url, rules};
 
 impl Config {
-    /// The name of the file in which `paxosd etcd` stores its local member table.
+    /// The name of the file in which `paxosd etcd` stores its local copy of the cluster's table of
+    /// machines.
     #[doc(hidden)]
     pub const MEMBER_TABLE_OF_FLAGS: &str = "member.roster";
 
-    /// The prefix of a YAML comment that records which machine, by number, the file's newest
-    /// entries replace. It is a comment instead of a setting because older binaries would reject a
-    /// new key.
+    /// The prefix of a YAML comment in the configuration file. The comment gives the number of an
+    /// old machine that the newest entries of `machines:` replace. It is a comment instead of a
+    /// setting because older binaries would reject a new key.
     #[doc(hidden)]
     pub const REPLACED: &str = "# paxosd reads this line. Replaced machine: ";
 
@@ -32,7 +33,8 @@ impl Config {
         comments.filter_map(|number| number.parse().ok()).collect()
     }
 
-    /// Returns the path of the file in which the machine `name` stores its local member table.
+    /// Returns the path of the file in which the machine `name` stores its local copy of the
+    /// cluster's table of machines.
     #[doc(hidden)]
     #[must_use]
     pub fn member_table_file(&self, name: &str) -> PathBuf {
@@ -42,16 +44,18 @@ impl Config {
         self.data_dir.join(format!("{name}.roster"))
     }
 
-    /// Returns the file's machines as entries of the table. Returns `None` if the file lists no
-    /// machines, or if any machine has per-node ports.
+    /// Converts the configured machines to entries for the table of machines that the replicated
+    /// log stores. Returns `None` if no machines are configured, or if any machine has per-node
+    /// ports.
     #[doc(hidden)]
     pub fn lines(&self) -> Option<Vec<Machine>> {
         let lines: Option<Vec<_>> = self.machines.iter().map(MachineConfig::line).collect();
         lines.filter(|it| !it.is_empty())
     }
 
-    /// Returns this configuration with its machines replaced by the table entries `lines`. Each
-    /// machine keeps the URLs from the file, because the table does not store them.
+    /// Returns this configuration with its machines replaced by `lines`, which are entries of the
+    /// cluster's table of machines. Each machine keeps its URLs from the configuration file,
+    /// because the table does not store them.
     #[doc(hidden)]
     #[must_use]
     pub fn with_machines(&self, lines: &[Machine]) -> Self {
@@ -67,8 +71,9 @@ impl Config {
         errors.into_iter().chain(rules::check(&config)).next().map(|it| it.message)
     }
 
-    /// Like [`Config::digest`], but ignores the list of machines. Use this if the cluster stores a
-    /// table of machines, because the lists in the files may then lag behind the table and differ.
+    /// Like [`Config::digest`], but leaves `machines:` out of the digest. Use this if the
+    /// replicated log records the machines. Configuration files may then list outdated machines,
+    /// and so differ without being wrong.
     #[doc(hidden)]
     #[must_use]
     pub fn settings_digest(&self) -> u64 {
@@ -113,15 +118,16 @@ impl MachineConfig {
         (1..=Self::NUMBER_MAX).filter_map(|number| to_node_ids(Self::ids_of(number))).collect()
     }
 
-    /// Returns the `ids` that a file must list for the table entry `line`, or `None` if they can be
-    /// derived from the machine's number.
+    /// Returns the `ids` setting that a configuration file needs for the machine `line`, or `None`
+    /// if the ids can be derived from the machine's number.
     #[doc(hidden)]
     #[must_use]
     pub fn ids_for(line: &Machine) -> Option<[u64; 4]> {
         Some(line.nodes.map(|id| id.get().into())).filter(|ids| *ids != Self::ids_of(line.number))
     }
 
-    /// Returns this machine as an entry of the table, or `None` if it has per-node ports.
+    /// Converts this machine to an entry for the table of machines that the replicated log stores.
+    /// Returns `None` if the machine has per-node ports.
     #[doc(hidden)]
     #[must_use]
     pub fn line(&self) -> Option<Machine> {
@@ -137,8 +143,9 @@ impl MachineConfig {
         })
     }
 
-    /// Converts a table entry to a machine, taking the URLs from the same machine `in_file`, if
-    /// any.
+    /// Converts an entry of the cluster's table of machines to a configured machine. The table
+    /// stores no URLs, so they are copied from `in_file`, the same machine in the configuration
+    /// file.
     fn from_table_entry(line: &Machine, in_file: Option<&Self>) -> Self {
         let [listen_urls, peer_listen_urls, monitor_listen_urls] = in_file
             .map(|machine| machine.listen_url_lists().map(|(_, urls)| urls.clone()))

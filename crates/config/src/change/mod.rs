@@ -41,6 +41,7 @@ pub(super) struct Changes<'a> {
     applied_now: Vec<String>,
     /// Descriptions of the changes that need a restart.
     awaiting_restart: Vec<String>,
+    /// An error for each change that a running node does not allow.
     refusals: Vec<ConfigError>,
 }
 
@@ -79,6 +80,7 @@ impl Changes<'_> {
         }
     }
 
+    /// Records that the change of the setting at `path` is not allowed.
     fn refuse(&mut self, path: &KeyPath, message: String) {
         self.refusals.push(self.source.error(path, message));
     }
@@ -114,7 +116,8 @@ impl Config {
             applied_now: taken, awaiting_restart: mut waiting, refusals: refused, ..
         } = changes;
         ConfigErrors::ok_if_empty(refused)?;
-        // Each file satisfies the rules on its own, but a mix of old and new values may not.
+        // The old and the new file are each valid, but `config` mixes their values and may break a
+        // rule.
         let Err(conflict) = ConfigErrors::ok_if_empty(rules::check(&config)) else {
             return Ok(Followed { config, taken, waiting, conflict: None });
         };
@@ -133,7 +136,7 @@ impl Config {
         changes: &mut Changes<'_>,
     ) -> Self {
         let Self {
-            // These two were checked when `new` was parsed and `new_me` was identified.
+            // `name` and `seeds` were checked when `new` was parsed and `new_me` was identified.
             name: _,
             seeds: _,
             data_dir,
@@ -300,9 +303,9 @@ impl Config {
                 return node.clone();
             };
             if node.id == me.id && self.has_same_caller_port(new, me) {
-                // This node's nominal port, which only identifies it, can have changed only because
-                // a lower-numbered machine has left the host. Keep the old port: nothing listens
-                // there, and the other nodes can still resolve it.
+                // On a machine with shared ports, `api_port` only identifies the node, and nothing
+                // listens there. It can have changed only because a lower-numbered machine has left
+                // the host. Keep the old value, which the other nodes can still resolve.
                 let node = NodeConfig { api_port: me.api_port, ..node.clone() };
                 return changes.merge_node(&path, true, old_node, &node);
             }
@@ -311,7 +314,8 @@ impl Config {
         nodes.collect()
     }
 
-    /// Returns whether `me` is behind the same shared port for callers in both files.
+    /// Returns whether the node `me` shares its machine's port for callers, and that port is the
+    /// same in `self` and in `new`.
     fn has_same_caller_port(&self, new: &Self, me: &NodeConfig) -> bool {
         let port = |config: &Self| config.sharing_machine(&me.name).map(MachineConfig::caller_port);
         port(self).is_some() && port(self) == port(new)

@@ -30,7 +30,8 @@ impl Config {
     /// One error for each difference, with what to write. The differing values in the file have no
     /// effect.
     pub fn agrees_with(&self, epoch: &Epoch) -> Result<(), ConfigErrors> {
-        // If the epoch has a table of machines, the file's list is allowed to lag behind it.
+        // If the replicated log records the machines, the configuration file may be out of date
+        // about them, so its nodes are not compared.
         let nodes = self.node_mismatches(epoch).filter(|_| epoch.machines.is_none());
         ConfigErrors::ok_if_empty(nodes.chain(self.limit_mismatches(epoch)).collect())
     }
@@ -64,7 +65,8 @@ impl Config {
             error.key = describe(node);
             errors.push(error);
         }
-        // A missing learner is not an error, because the other nodes may know it from gossip.
+        // Report each voting acceptor that the configuration does not list. A missing learner is
+        // not an error, because the other nodes may know it from gossip.
         for acceptor in
             epoch.acceptors.keys().filter(|acceptor| self.node(acceptor.node()).is_none())
         {
@@ -78,7 +80,8 @@ impl Config {
         errors.into_iter()
     }
 
-    /// Returns an error for each fixed limit whose value in the file differs from that in `epoch`.
+    /// Compares the limits that were fixed when the cluster was formed, and returns an error for
+    /// each one that differs between the configuration file and `epoch`.
     fn limit_mismatches(&self, epoch: &Epoch) -> impl Iterator<Item = ConfigError> {
         let here = self.log_limits();
         let formed = epoch.limits;
