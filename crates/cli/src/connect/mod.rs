@@ -31,7 +31,7 @@ use crate::connect::nodes::{NodeListSource, Nodes};
 use crate::endpoint::Endpoint;
 use crate::output::exit::{Exit, Failure};
 
-/// Returns a client for the gateways that `args` or the environment name.
+/// Returns a client for the client nodes (gateways) that `args` or the environment name.
 pub(crate) async fn connect(args: &GatewayArgs, env: &Env) -> Result<Client, Failure> {
     find_gateways(args, &[Role::Client], env).await?.client(args, env)
 }
@@ -118,6 +118,7 @@ fn client_node_endpoints(
     Ok((clients, Some(config)))
 }
 
+/// Returns the role's name with "a" or "an", for a message.
 fn with_article(role: Role) -> String {
     let article = if role == Role::Acceptor { "an" } else { "a" };
     format!("{article} {}", role.as_str())

@@ -112,8 +112,8 @@ pub(crate) fn printable(text: &str) -> Cow<'_, str> {
 
 /// Returns the JSON `text` as one line that is safe to print. The JSON value is unchanged.
 pub(crate) fn json_line(text: &str) -> String {
-    // Inside JSON strings these characters are always escaped, so any that appear here are white
-    // space.
+    // Newlines and tabs are always escaped inside JSON strings. So any raw ones are white space
+    // between tokens, and can be replaced.
     let line = text.replace(['\n', '\r', '\t'], " ");
     printable(&line).into_owned()
 }

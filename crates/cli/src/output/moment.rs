@@ -78,7 +78,7 @@ fn parse_relative_to_now(
     if let Some(text) = ["z", "utc", "gmt"].iter().find_map(|name| text.strip_suffix(name)) {
         return parse_in_zone(text, &now.to_utc());
     }
-    // A minus before the first colon belongs to the date.
+    // Find the sign of the zone offset. A minus before the first colon belongs to the date.
     let sign = text.rfind(['+', '-']).filter(|at| text.find(':').is_some_and(|colon| colon < *at));
     let Some((text, offset)) = sign.map(|at| text.split_at(at)) else {
         return parse_in_zone(text, now);

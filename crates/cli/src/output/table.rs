@@ -49,6 +49,7 @@ impl<T: Into<String>> From<T> for Cell {
 #[derive(Debug)]
 pub(crate) struct Table<const COLUMNS: usize> {
     rows: Vec<[Cell; COLUMNS]>,
+    /// If the terminal is too narrow, the columns with the highest rank are left out first.
     column_drop_ranks: [u8; COLUMNS],
 }
 

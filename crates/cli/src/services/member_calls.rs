@@ -1,4 +1,4 @@
-//! Sends requests that change the cluster's table of machines.
+//! Sends the requests that add machines to the cluster or remove them.
 
 use std::time::Duration;
 

@@ -37,9 +37,9 @@ pub(crate) fn decide_start_querying_peers(
 /// Prepares a machine of `paxosd run`: joins the cluster if necessary, and stores the table of
 /// machines.
 ///
-/// Two checks of `paxosd etcd` are unnecessary here. The directories carry the machine's number, so
-/// they cannot belong to another machine. And the configuration file lets the machine reach new
-/// machines without querying its peers.
+/// `paxosd etcd` makes two further checks, which are unnecessary here. It checks that the data
+/// belongs to this machine, but here the directory names contain the machine's number. And it asks
+/// its peers about new machines, but here the configuration file lists them.
 pub(crate) fn prepare_machine_start(config: &Config, own: &MachineConfig) -> Result<(), Failure> {
     let file = config.member_table_file(&own.name);
     let directory = if member_table::has_data(&config.data_dir, own.number()) {
@@ -79,8 +79,8 @@ pub(crate) fn prepare_machine_start(config: &Config, own: &MachineConfig) -> Res
         Start::Refuse(why) => Err(Failure::new(Exit::Refused, why.to_string())
             .hint("give it a file with today's machines")
             .append_hint(&format!("for a new, empty cluster, delete {}", file.display()))),
-        // Store the received table of machines, or else delete the old one. The old table must not
-        // be reused, because a restored cluster may be about to form.
+        // Store the table of machines that a peer has sent, or else delete the old local copy. That
+        // copy must not be reused, because a restored cluster may be about to form.
         Start::Ask | Start::Form | Start::Join => {
             member_table::store(&file, received_table.as_ref())
                 .map_err(|error| anyhow::Error::new(error).into())

@@ -15,6 +15,7 @@ use crate::output::exit::{Exit, Failure};
 const RESERVED_DIRS: [&str; 3] = [LOGS_DIR, RUN_DIR, TLS_DIR];
 
 const LOGS_DIR: &str = "logs";
+/// The subdirectory for the process id files and the control socket.
 const RUN_DIR: &str = "run";
 /// The certificates of `paxosd dev --tls`.
 pub(crate) const TLS_DIR: &str = "tls";
@@ -200,7 +201,7 @@ impl DevFolder {
         };
         let mut document = serde_yaml::to_value(config).map_err(unwritable)?;
         if let Value::Mapping(settings) = &mut document {
-            // The nodes would refuse a key without a value as a mistake.
+            // Leave out unset settings, because the nodes reject a key with a null value.
             settings.retain(|_, value| !value.is_null());
         }
         let text = serde_yaml::to_string(&document).map_err(unwritable)?;

@@ -101,9 +101,9 @@ pub(super) async fn nodes_from_report(
 
 /// The facts that determine at which endpoint this process can reach a node.
 struct RouteToNode {
-    /// The node's address in the report.
+    /// The node's address as the cluster's report (`GET /cluster`) lists it.
     listed_endpoint: Endpoint,
-    /// The URL from which the report came.
+    /// The URL from which this process fetched that report.
     report_url: Endpoint,
     /// Whether the report came from this node, or from the client node of its machine.
     sent_the_report: bool,
@@ -114,8 +114,9 @@ struct RouteToNode {
 }
 
 impl RouteToNode {
-    /// Returns the listed address, or an address derived from `report_url` if the listed one works
-    /// only inside the cluster or `report_url` is known to reach this node.
+    /// Returns the endpoint at which this process should reach the node. That is normally
+    /// `listed_endpoint`. It is derived from `report_url` instead if the listed address works only
+    /// inside the cluster, or if `report_url` is known to reach this node.
     async fn reachable_endpoint(self) -> Endpoint {
         let address = &self.listed_endpoint.address;
         let url = self.report_url;
@@ -133,7 +134,8 @@ impl RouteToNode {
             };
             Endpoint { prefix, ..url }
         } else if is_internal && self.has_own_port {
-            // Assume a container that publishes its port on the host of the URL.
+            // The listed host is not reachable from here. Assume that the node runs in a container,
+            // which publishes the same port on the host of `url`.
             Endpoint {
                 address: Address::new(url.address.host, address.port),
                 ..self.listed_endpoint

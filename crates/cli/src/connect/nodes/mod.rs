@@ -41,8 +41,8 @@ pub(crate) enum NodeListSource {
     File(Box<Config>),
     /// The nodes are listed in this report, which the node at a given URL sent.
     Report(Box<Cluster>),
-    /// The node at a URL runs the first release, and has listed the nodes that it knows from
-    /// gossip. The string is the name of its cluster.
+    /// The nodes were discovered from the gossip of one node, because that node runs the first
+    /// release and has no `GET /cluster`. The string is the name of its cluster.
     Gossip(String),
 }
 
@@ -72,9 +72,9 @@ impl Nodes {
         let Some(urls) = given_urls(urls, flag, env)? else {
             return Self::from_config(load_cluster_config(flag, env)?, flag, env);
         };
-        // Prefer a file that lists exactly these addresses, because it describes the same cluster.
-        // It also provides the CA and the key of the nodes, and works while the nodes at the URLs
-        // are down.
+        // Prefer the configuration file if it lists all these URLs, because it then describes the
+        // same cluster. It also provides the CA and the shared node key, and works while the nodes
+        // at the URLs are down.
         let file =
             has_cluster_file(None, env).then(|| load_cluster_config(None, env).ok()).flatten();
         match file.filter(|config| urls.iter().all(|url| is_api_port_in(config, url))) {
@@ -92,8 +92,8 @@ impl Nodes {
         flag: Option<&Path>,
         env: &Env,
     ) -> Option<Self> {
-        // A drill (a trial restore) may run at the address of a former machine. Do not switch to
-        // it.
+        // A cluster that only tests a restore (a drill) may run at the address of a former machine.
+        // Do not switch to that cluster.
         let found = Self::find(urls, flag, env).await.ok();
         let found = found.filter(|nodes| !nodes.is_restore_drill() || self.is_restore_drill());
         let has_same_epoch = |new: &Cluster| match &self.source {
@@ -120,8 +120,9 @@ impl Nodes {
             Some((url, report)) if report.machines_in_log || !is_file => {
                 discover::nodes_from_report(&client, &url, report).await
             }
-            // No known node responds. An outdated file must not replace the current machines during
-            // an outage, so use the file only if its cluster can write.
+            // No known node responds. The configuration file may be outdated, and must not replace
+            // the current machines during an outage. So use the file's nodes only if one of them
+            // reports that it can write.
             None if is_file && matches!(self.source, NodeListSource::Report(_)) => {
                 let listed = found.iter().flat_map(|it| it.with_role(Role::Client));
                 let listed = listed.map(|it| it.api.clone()).collect();
@@ -141,6 +142,7 @@ impl Nodes {
         }
     }
 
+    /// Whether these nodes form a cluster that exists only to test a restore.
     fn is_restore_drill(&self) -> bool {
         is_drill(match &self.source {
             NodeListSource::File(config) => &config.cluster.name,

@@ -1,7 +1,7 @@
 //! Runs the core's `Archiver` for `paxosd archive run`.
 //!
-//! The main thread runs *rounds*, which upload the increments. Each base is uploaded on a thread of
-//! its own, so that it does not delay the rounds.
+//! The main thread runs *rounds*, each of which uploads an increment with the newest slots. Each
+//! full backup (a *base*) is uploaded on a thread of its own, so that it does not delay the rounds.
 
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt as _;
@@ -47,11 +47,12 @@ struct ArchiverDriver<'a> {
     archive: Arc<Archive>,
     cluster: LearnersClient<'a>,
     clock: Clock,
+    /// How long a backup chain is kept after its last upload, in milliseconds.
     retention_ms: u64,
     events: SyncSender<ArchiverEvent>,
     /// The last warning about increments, kept so that it is not logged repeatedly.
     last_increment_warning: Option<String>,
-    /// The last warning about bases, kept so that it is not logged repeatedly.
+    /// The last warning about full backups, kept so that it is not logged repeatedly.
     last_base_warning: Option<String>,
 }
 
@@ -107,8 +108,8 @@ fn warn_if_world_readable(directory: &str) {
 /// would be noticed only during a restore.
 fn check_archive_is_readable(archive: &Archive) -> Result<(), Failure> {
     let chains = Chain::all(archive).map_err(|error| archive.io_failure(&error))?;
-    // If no chain is complete, still test the read permission on any object. Without that
-    // permission, each start would upload another base that it cannot verify.
+    // If the archive has no complete backup yet, test the read permission on any object. Without
+    // that permission, each start would upload another full backup that it cannot verify.
     if chains.iter().all(|it| it.completed_ms.is_none())
         && let Some(Err(error)) =
             chains.iter().find_map(Chain::smallest_object).map(|object| archive.get(&object))
@@ -171,7 +172,7 @@ fn spawn_stop_signal_listener(
 }
 
 impl ArchiverDriver<'_> {
-    /// Starts the upload of a base on a new thread, if the archiver needs a new chain.
+    /// Starts the upload of a full backup on a new thread, if the archiver needs a new chain.
     fn begin_chain_if_due(&mut self) -> Result<(), Failure> {
         let now = self.clock.now();
         if !self.archiver.wants_base(now) {
@@ -201,24 +202,24 @@ impl ArchiverDriver<'_> {
         if self.last_base_warning.is_none() {
             print_to_stderr(&format!("a new chain begins at revision {}", base.head.revision));
         }
-        // Use the earlier of this machine's time and the cluster's time. Otherwise a single clock
-        // that is far ahead would expire all chains.
+        // For expiring old backups, use the earlier of this machine's time and the cluster's time.
+        // Otherwise a single clock that is far ahead would expire all of them.
         let now_ms = self.clock.unix_ms().min(base.head.at_ms);
         let keep_ms = self.retention_ms;
         let archive = self.archive.clone();
         let events = self.events.clone();
         thread::spawn(move || {
             let chain = base.chain.clone();
-            // Delete broken chains before the upload. If the archiver is killed during every base,
-            // a cleanup after the upload would never run.
+            // Delete the leftovers of interrupted full backups before the upload. If the archiver
+            // is killed during every upload, a cleanup afterwards would never run.
             expire_broken(&*archive, &chain, now_ms).ok();
             let stored = with_progress(
                 "storing and checking a base",
                 Some(&archive.bytes_transferred),
                 || base.store(&*archive),
             );
-            // Delete old chains even if the upload has failed: they may occupy the space that it
-            // needed.
+            // Delete expired backup chains even if the upload has failed: they may occupy the space
+            // that it needed.
             if events.send(ArchiverEvent::Base(chain.clone(), stored)).is_ok() {
                 delete_expired_chains(&archive, &chain, now_ms.saturating_sub(keep_ms));
             }
@@ -302,8 +303,8 @@ impl ArchiverDriver<'_> {
         })
     }
 
-    /// Whether `error` must stop the archiver. Refused credentials are fatal only while there is no
-    /// chain yet. Later, an operator may be in the middle of replacing them.
+    /// Whether `error` must stop the archiver. Refused credentials are fatal only until the first
+    /// full backup is stored. Later, an operator may be in the middle of replacing them.
     fn is_fatal(&self, error: &io::Error) -> bool {
         error.kind() == ErrorKind::PermissionDenied && self.archiver.chain().is_none()
     }

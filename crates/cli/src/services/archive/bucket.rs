@@ -48,6 +48,7 @@ pub(crate) struct Archive {
     pub(crate) runtime: Runtime,
 }
 
+/// Where the objects of an archive are stored.
 #[derive(Clone)]
 enum ObjectStorage {
     S3(Arc<S3>),

@@ -21,10 +21,13 @@ const FSTAB: &str = "/etc/fstab";
 /// The suffix of an object's file while it is being written.
 const UNFINISHED_SUFFIX: &str = "#1";
 
+/// A directory that stores the objects of an archive as files.
 pub(super) struct Folder {
     pub(super) path: PathBuf,
-    /// The mount point that must be mounted. Otherwise `path` would silently refer to another disk.
+    /// The mount point that contains `path`, if it must be mounted. Without the mount, `path` would
+    /// silently refer to another disk.
     required_mount_point: Option<PathBuf>,
+    /// Ensures that the warning about a file system that cannot sync directories is printed once.
     directory_sync_warning: Once,
 }
 
@@ -102,6 +105,7 @@ impl Folder {
         Ok(all)
     }
 
+    /// Lists up to `count` objects of `chain` whose names sort after `after`.
     pub(super) fn list_part(&self, chain: &str, after: &str, count: usize) -> io::Result<Listing> {
         let names = sorted_file_names(&self.path.join(chain))?
             .into_iter()
@@ -118,7 +122,8 @@ impl Folder {
         Ok(all)
     }
 
-    /// Deletes objects of one chain, and its folder with the last of them.
+    /// Deletes `objects`, which belong to one backup chain. Also removes the chain's folder once it
+    /// is empty.
     pub(super) fn delete(&self, objects: &[String]) -> io::Result<()> {
         for name in objects {
             none_if_missing(fs::remove_file(self.path.join(name)))?;

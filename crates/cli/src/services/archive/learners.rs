@@ -1,4 +1,5 @@
-//! Fetches bases and increments from the learners. All calls block.
+//! Fetches full backups (bases) and increments from the learners, for the archiver. All calls
+//! block.
 
 use std::io::{self, ErrorKind, Read};
 use std::time::{Duration, Instant};
@@ -19,15 +20,16 @@ use crate::connect::nodes::Nodes;
 use crate::output::exit::Failure;
 use crate::output::{print_to_stderr, printable};
 
-/// How long a learner may take to begin its response, and the longest pause within an increment.
+/// How long a learner may take to begin its response, and the longest pause allowed while it sends
+/// an increment.
 const LEARNER_RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The timeout for each learner in the first attempt. It is short, so that a frozen learner does
 /// not delay the archive.
 const FIRST_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The longest pause within a base. It is long because a learner pauses between the parts of a base
-/// while clients write.
+/// The longest pause allowed while a learner sends a full backup. It is long because the learner
+/// pauses between the parts of the backup while clients write.
 const BASE_DOWNLOAD_IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// How often the members, the token and the certificates are read again.
@@ -41,7 +43,7 @@ pub(super) struct LearnersClient<'a> {
     nodes: Nodes,
     /// When `nodes` was last refreshed.
     nodes_refreshed_at: Instant,
-    /// When the current round began.
+    /// When the archiver began its current round of fetching increments.
     round_started_at: Instant,
     /// The index of the learner to try first, modulo the number of learners.
     preferred_learner_index: usize,
@@ -70,7 +72,7 @@ impl<'a> LearnersClient<'a> {
         })
     }
 
-    /// Requests a base. The error is `PermissionDenied` if the learners refuse the token.
+    /// Requests a full backup. The error is `PermissionDenied` if the learners refuse the token.
     pub(super) fn request_base(&mut self) -> io::Result<Response> {
         self.request_from_any_learner(
             || "/backup/base".to_owned(),
@@ -86,8 +88,9 @@ impl<'a> LearnersClient<'a> {
         self.preferred_learner_index += 1;
     }
 
-    /// Records the start of a round. The archiver computes the age of its chain as of this moment,
-    /// so requests add the time since then to the age that they report.
+    /// Records that the archiver begins a round of fetching increments. Each request tells the
+    /// cluster how far the archive lags behind. The archiver computes that lag at the start of the
+    /// round, so a request adds the time since then.
     pub(super) fn record_round_start(&mut self) {
         self.round_started_at = Instant::now();
     }
@@ -204,6 +207,7 @@ impl Learners for LearnersClient<'_> {
 pub(super) struct Response {
     learner_name: String,
     body: RawResponse,
+    /// The bytes of the last received chunk that `read` has not returned yet.
     unread: Bytes,
     idle_timeout: Duration,
     runtime: Handle,

@@ -42,6 +42,7 @@ const AUTH_ERROR_CODES: [&str; 6] = [
 #[error("{0}")]
 pub(super) struct InColdStorage(String);
 
+/// An archive's objects in S3, below one path prefix of a bucket.
 pub(super) struct S3(PrefixStore<AmazonS3>);
 
 impl S3 {

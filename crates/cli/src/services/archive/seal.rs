@@ -20,6 +20,7 @@ const ENCRYPTED_MAGIC: &[u8] = b"PXA1";
 /// The minimum length of a line in the key file. A shorter key could be guessed.
 const KEY_CHARS_MIN: usize = 32;
 
+/// Identifies the key that encrypted an object: the first bytes of the key's hash.
 type KeyId = [u8; 4];
 
 /// The keys of an archive. The first key encrypts, and any of them can decrypt. With no keys,

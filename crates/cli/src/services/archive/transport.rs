@@ -33,9 +33,11 @@ const SLOWEST_UPLOAD_BYTES_PER_SECOND: usize = 100_000;
 /// The least time between two warnings.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
+/// Creates the `Transport` for the S3 library.
 #[derive(Debug)]
 pub(super) struct Connector;
 
+/// The HTTP client that the S3 library uses. It adds timeouts, warnings and checks of responses.
 #[derive(Debug)]
 struct Transport {
     client: HttpClient,
@@ -79,8 +81,8 @@ impl HttpService for Transport {
                 self.warn_of_retry(&format!("it answers {status}"));
             }
             let has = |text| String::from_utf8_lossy(&body).contains(text);
-            // A proxy may send an XML or HTML page with any status. No object of an archive begins
-            // with `<`.
+            // Detect an error page that a proxy has sent with a success status. Such a page is XML
+            // or HTML, whereas no object of an archive begins with `<`.
             let is_wrong = if is_listing {
                 !has("</ListBucketResult>")
             } else {

@@ -34,7 +34,8 @@ fn hosts_in_most_certificates(dir: &Path, config: &Config) -> Vec<String> {
     let mut all: Vec<Vec<String>> =
         certificate_subjects(config, &[]).iter().filter_map(|subject| of(subject.name)).collect();
     if all.is_empty() {
-        // No machine of `config` has a certificate, as when the only machine is being replaced.
+        // No machine of `config` has a certificate, for example because the only machine is being
+        // replaced. Use all certificates in `dir` instead.
         all = certificate_owners_in(dir).iter().filter_map(|name| of(name)).collect();
     }
     let mut counts = BTreeMap::<&String, usize>::new();

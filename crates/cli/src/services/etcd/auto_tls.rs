@@ -40,8 +40,8 @@ pub(super) fn set_certificate_flags(flags: &mut Flags, dir: &DataDir) {
     }
 }
 
-/// Generates and writes the certificates and keys of the machine `own`. The file with the key of
-/// the nodes must already exist.
+/// Generates and writes the certificates and private keys of the machine `own`. The file with the
+/// shared node key must already exist, because the peer certificates are derived from it.
 pub(super) fn write_auto_certificates(
     flags: &Flags,
     dir: &DataDir,
@@ -63,8 +63,9 @@ pub(super) fn write_auto_certificates(
         for (name, text) in derive_peer_files(&keys, own).map_err(io::Error::other)? {
             write_if_changed(&generated_file_for_flag(dir, name), &text)?;
         }
-        // If the CA derives from a guessable key, mark the CA file as guessable too. The warning
-        // about that key must continue until a restart has replaced the CA.
+        // If the CA derives from a guessable node key, record that beside the CA file too. Even
+        // after the key is replaced, the warning about it must continue until a restart has also
+        // replaced the CA.
         let weak = fs::read_to_string(guessable_key_file(&dir.node_key_file())).ok();
         let note = guessable_key_file(&generated_file_for_flag(dir, "peer-trusted-ca-file"));
         write_if_changed(&note, &weak.filter(|key| keys.contains(key)).unwrap_or_default())?;
@@ -75,7 +76,7 @@ pub(super) fn write_auto_certificates(
 /// Derives the CA certificates, the private key and the certificate for the peer port. Returns the
 /// text of each file with the name of its flag.
 ///
-/// Each line of `keys` is a key of the nodes and yields one CA. The first CA signs. The derivation
+/// Each line of `keys` is a shared node key, and yields one CA. The first CA signs. The derivation
 /// is deterministic, so members with the same key trust each other.
 fn derive_peer_files(
     keys: &str,

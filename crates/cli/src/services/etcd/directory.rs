@@ -23,6 +23,7 @@ const INITIAL_CLUSTER_LINE_PREFIX: &str = "initial-cluster: ";
 /// The environment variable that overrides the data directory. The container image sets it.
 const DATA_DIR_VARIABLE: &str = "PAXOSD__DATA_DIR";
 
+/// The start of the warning for a member whose data is missing. A location follows it.
 const NO_DATA_WARNING: &str =
     "this member has run before, but starts without data; version 0.2.0 kept that in";
 
@@ -160,8 +161,9 @@ impl DataDir {
         !self.path.join(MEMBERS_FILE).exists()
     }
 
-    /// Whether an earlier start has tried to join a cluster. Version 0.3.0 wrote no join marker, so
-    /// its attempt is recognised by a guessable node key without a configuration file.
+    /// Whether an earlier start has tried to join a cluster. Normally a join marker file shows
+    /// that. Version 0.3.0 wrote no such marker, but its attempt leaves a guessable node key and no
+    /// configuration file.
     pub(super) fn has_begun_to_join(&self) -> bool {
         let has_guessed =
             self.node_key_file().exists() && guessable_key_file(&self.node_key_file()).exists();
@@ -186,8 +188,9 @@ impl DataDir {
         write_if_changed(&self.path.join(Config::join_marker_name(own)), &list.unwrap_or_default())
     }
 
-    /// Lists the join markers. A marker is named after the machine, and the cluster may assign the
-    /// machine another name, so there can be several.
+    /// Lists the join markers, the files which record that this machine has begun to join a
+    /// cluster. A marker is named after the machine, and the cluster may assign the machine another
+    /// name, so there can be several.
     fn join_markers(&self) -> impl Iterator<Item = PathBuf> {
         let files = fs::read_dir(&self.path).into_iter().flatten().flatten().map(|it| it.path());
         files.filter(|path| path.to_string_lossy().ends_with(&Config::join_marker_name("")))

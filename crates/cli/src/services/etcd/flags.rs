@@ -52,6 +52,7 @@ impl Flags {
         Ok(flags)
     }
 
+    /// Returns the value of the flag `name`, or `None` if it is absent or empty.
     pub(super) fn text(&self, name: &str) -> Option<&str> {
         self.values.get(name).map(String::as_str).filter(|value| !value.is_empty())
     }
@@ -61,6 +62,7 @@ impl Flags {
         self.values.insert(name, value);
     }
 
+    /// Returns whether the boolean flag `name` is set to `true`.
     pub(crate) fn is_on(&self, name: &str) -> bool {
         self.text(name) == Some("true")
     }

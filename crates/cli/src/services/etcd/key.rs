@@ -13,15 +13,17 @@ use super::{DataDir, Flags, Members};
 /// etcd's default of `--initial-cluster-token`.
 const DEFAULT_CLUSTER_TOKEN: &str = "etcd-cluster";
 
-/// The example tokens in etcd's guides. The stored key is compared with all of them, because a
-/// member may have been given its token only at its first start.
+/// The example values of `--initial-cluster-token` in etcd's guides. A node key that derives from
+/// one of them is guessable. The stored key is compared with all of them, because the flag may have
+/// been given only at the first start.
 const EXAMPLE_TOKENS: [&str; 5] =
     [DEFAULT_CLUSTER_TOKEN, "etcd-cluster-1", "token-01", "tkn", "my-etcd-token"];
 
 /// A token with fewer random-looking characters than this is considered guessable.
 const UNGUESSABLE_TOKEN_CHARS_MIN: usize = 20;
 
-/// Creates the key file if it is missing, and records whether the stored key is guessable.
+/// Creates the file with the shared key by which nodes authenticate each other, if it is missing.
+/// Also records whether the stored key is guessable.
 pub(super) fn ensure_node_key_file(
     dir: &DataDir,
     members: &Members,
@@ -34,9 +36,10 @@ pub(super) fn ensure_node_key_file(
     let random = members.is_single_member().then(|| uuid::Uuid::new_v4().to_string());
     let key =
         key_from_token(random.as_deref().or(token.as_deref()).unwrap_or(DEFAULT_CLUSTER_TOKEN));
-    // Keep an existing key file: it may have been copied to a member with a new disk. The exception
-    // is a key from the default token, left behind by a first start that had no token and was
-    // killed while it tried to join.
+    // Keep an existing key file, because an operator may have copied it to a member with a new
+    // disk. There is one exception. A first start without a token derives the key from the default
+    // token, and may be killed while it tries to join. Replace that leftover key if a token is
+    // given now.
     let is_leftover_default = token.is_some()
         && dir.is_before_first_start()
         && !dir.has_data(members.own_machine_number())
@@ -77,6 +80,7 @@ pub(super) fn is_key_from_default_token(dir: &DataDir, members: &Members, flags:
     }
 }
 
+/// Derives the shared node key from a value of `--initial-cluster-token`.
 fn key_from_token(token: &str) -> String {
     URL_SAFE_NO_PAD.encode(hash(token.as_bytes()))
 }

@@ -27,8 +27,8 @@ pub(super) const DEFAULT_PEER_URL: &str = "http://localhost:2380";
 pub(super) struct Members {
     /// The name of this member.
     pub(super) name: String,
-    /// The peer URL of each member of the first start, by name. The machines are numbered in the
-    /// order of these names.
+    /// The peer URL of each member by name, as listed when this member first started. The machines
+    /// are numbered in the order of these names.
     peer_urls: BTreeMap<String, String>,
     /// The previous value of `--initial-cluster`, to detect which addresses the operator has
     /// changed. Version 0.2.0 did not store it.
@@ -41,8 +41,8 @@ pub(super) struct Members {
     /// is set, `peer_urls` no longer determines the cluster name or the machines.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     joined: Option<JoinedCluster>,
-    /// The local copy of the table of machines in the log. It replaces `peer_urls`, and is stored
-    /// in a separate file.
+    /// The local copy of the table of machines that the replicated log stores. If present, it is
+    /// used instead of `peer_urls`. It is stored in a separate file.
     #[serde(skip)]
     pub(super) member_table: Option<LocalMemberTable>,
     /// The addresses that are new in `--initial-cluster` and belong to no known machine.
@@ -50,7 +50,8 @@ pub(super) struct Members {
     pub(super) unknown_peers: Vec<PeerAddress>,
 }
 
-/// The name of the cluster that this member has joined, and this member's entry in its table.
+/// The name of the cluster that this member has joined, and this member's entry in that cluster's
+/// table of machines.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct JoinedCluster {
     cluster: String,
@@ -65,7 +66,9 @@ pub(super) struct Machine {
     /// The name that etcd's flags and API use.
     pub(super) etcd_member_name: String,
     pub(super) number: u64,
+    /// The ids of the machine's four nodes, or `None` if they are derived from `number`.
     pub(super) ids: Option<[u64; 4]>,
+    /// The member's peer URL.
     pub(super) url: Url,
 }
 
@@ -83,8 +86,8 @@ impl Members {
         stored.member_table = member_table::load(&dir.member_table_file());
         if !dir.has_data(stored.own_machine_number()) {
             stored.member_table = None;
-            // A member without data must join again, and only the flags list the members to
-            // contact.
+            // A member without data must join again. The stored list may not name the members to
+            // contact, so use the list in the flags.
             let lists_more =
                 stored.is_single_member() && given.as_ref().is_ok_and(|it| !it.is_single_member());
             if stored.joined.is_some() || lists_more {
@@ -134,8 +137,8 @@ impl Members {
         self.name == other.name && self.peer_urls.keys().eq(other.peer_urls.keys())
     }
 
-    /// Updates the stored list with the URLs in `given` that differ from the previous flags. This
-    /// is safe because quorums do not depend on addresses.
+    /// Updates `peer_urls` with those URLs in `given` that have changed in the flags since the
+    /// previous start. This is safe because quorums do not depend on addresses.
     fn update_stored_urls(&mut self, given: &BTreeMap<String, String>, flags: &mut Flags) {
         let Some(before) = self.last_given.replace(given.clone()) else { return };
         for (name, url) in given.iter().filter(|(name, url)| before.get(*name) != Some(url)) {
@@ -149,8 +152,8 @@ impl Members {
         }
     }
 
-    /// Applies the changed URLs in `given` to the local member table. The other machines adopt a
-    /// change once a majority of them has it in their flags.
+    /// Applies the changed URLs in `given` to the local copy of the table of machines. The other
+    /// machines adopt a new URL once a majority of them has it in their flags.
     fn update_table_urls(&mut self, given: Self, flags: &mut Flags) {
         let Some(member_table) = &mut self.member_table else { return };
         let last = self.last_given.get_or_insert_with(|| given.peer_urls.clone());
@@ -172,16 +175,16 @@ impl Members {
         }
     }
 
-    /// Records that this member is now at `address`. The table changes only if this member is the
-    /// only one.
+    /// Records that this member is now at `address`. The table of machines changes only if the
+    /// cluster has no other member.
     fn update_own_address(&mut self, address: PeerAddress) {
         if let Some(member_table) = &mut self.member_table {
             member_table.on_own_address(address);
         }
     }
 
-    /// Updates the address of a single-member cluster to `address`, where the member reaches its
-    /// own listener. A loopback address never replaces an address that other hosts can reach.
+    /// Records that the only member of the cluster now listens at `address`. A loopback address
+    /// never replaces an address that other hosts can reach.
     pub(super) fn update_sole_member_address(&mut self, address: PeerAddress) {
         let new = Url::at(&address, false);
         if let [old] = &self.machines(false)[..]
@@ -192,8 +195,8 @@ impl Members {
         }
     }
 
-    /// Finds the members in `given` that are new since the previous flags, and whose addresses
-    /// belong to no known machine.
+    /// Sets `unknown_peers` to the addresses in `given` that are new since the previous start, and
+    /// that belong to no known machine.
     fn record_unknown_peers(&mut self, given: &Self) {
         let known = self.machines(false);
         let last = self.last_given.as_ref().unwrap_or(&self.peer_urls);
@@ -208,8 +211,9 @@ impl Members {
             given.initial_machines().filter(is_new).map(|it| it.url.peer_address()).collect();
     }
 
-    /// Records the table that the cluster returned for a join request. If this member already has a
-    /// local table, that table is updated instead of replaced, so that it keeps its local state.
+    /// Records the table of machines that the cluster returned for a join request. If this member
+    /// already has a local copy, that copy is updated instead of replaced, so that it keeps its
+    /// local state.
     pub(super) fn record_joined_table(&mut self, received: LocalMemberTable) {
         self.joined = Some(JoinedCluster {
             cluster: received.epoch().cluster.clone(),
@@ -254,7 +258,8 @@ impl Members {
     /// them.
     fn from_restored_snapshot(all: &[RestoredMember], flags: &Flags) -> Result<Self, Failure> {
         let own = all.iter().find(|it| it.is_own).map_or("default", |it| &it.name);
-        // A lone member is often restored with the default name and URL.
+        // The snapshot of a single member is often restored with etcd's default name and URL. So
+        // prefer the name and URL in the flags.
         if let ([_], Some(url)) = (all, flags.urls("initial-advertise-peer-urls")?.pop()) {
             let name = flags.text("name").unwrap_or(own);
             return Self::new(name, vec![(name, url)]);
@@ -265,15 +270,16 @@ impl Members {
         Self::new(own, urls.collect::<Result<_, String>>().map_err(usage_error)?)
     }
 
-    /// Combines these members of a restored snapshot with the members `given` by the flags. The
-    /// flags are used only if they list the same names.
+    /// Combines the members of a restored snapshot (`self`) with the members `given` by the flags.
+    /// The flags are used only if they list the same names.
     fn merge_with_flags(self, given: Option<Self>, dir: &DataDir) -> Self {
         let Some(given) = given
             .filter(|members| !members.is_single_member() && self.has_same_member_names(members))
         else {
             return self;
         };
-        // If the stored list was deleted, members may have moved since the restore.
+        // The snapshot was imported before, so the stored member list must have been deleted.
+        // Members may have moved since the restore, so trust the flags.
         if RestoredSnapshot::was_imported_into(dir) {
             given
         } else {
@@ -308,8 +314,8 @@ impl Members {
     /// Returns the current machines. The table of machines stores no URL schemes, so its URLs get
     /// https if `is_https` is set.
     pub(super) fn machines(&self, is_https: bool) -> Vec<Machine> {
-        // If the local member table is lost, list only this machine. Its acceptor and learner still
-        // store the other machines.
+        // If the local copy of the table of machines is lost, list only this machine. Its acceptor
+        // and learner still have the other machines on disk.
         let alone = || Some(vec![self.joined.as_ref()?.own.clone()]);
         let Some(lines) = self.member_table.as_ref().map(LocalMemberTable::machines).or_else(alone)
         else {
@@ -340,18 +346,18 @@ impl Members {
         (own.map(named), all.into_iter().map(named).chain(added).collect())
     }
 
-    /// Returns the names and addresses in the list of the first start.
+    /// Returns the names and addresses of the members, as listed when this member first started.
     pub(super) fn initial_addresses(&self) -> Vec<NamedAddress> {
         parse_addresses(&self.peer_urls)
     }
 
-    /// Returns the URL of this member in the list of the first start.
+    /// Returns this member's peer URL, as listed when it first started.
     pub(super) fn initial_own_peer_url(&self) -> &str {
         self.peer_urls.get(&self.name).map_or("", String::as_str)
     }
 
-    /// Returns the members of the first start as machines. If any member's name is not a valid
-    /// label or looks like a node's name, all machines are named `machineN`.
+    /// Converts the members that were listed at the first start to machines. If any member's name
+    /// is not a valid DNS label or looks like a node's name, all machines are named `machineN`.
     fn initial_machines(&self) -> impl Iterator<Item = Machine> {
         let is_a_node =
             |name: &str| name.trim_end_matches(char::is_numeric).parse::<Role>().is_ok();

@@ -165,8 +165,9 @@ fn request_join(
     };
     let has_failed = !has_data && !matches!(peers, Ok(Peers::Listed | Peers::NoTable));
     if has_failed && fs::read(dir.node_key_file()).is_ok_and(|stored| Some(stored) == derived_key) {
-        // Remove the key that this start has derived: the token may have been wrong, and the next
-        // start may have the right one.
+        // The join has failed, so remove the node key that this start has derived from
+        // `--initial-cluster-token`. The token may have been wrong, and the next start may have the
+        // right one.
         fs::remove_file(dir.node_key_file()).ok();
     }
     if let Some(table) = received_table {
@@ -205,8 +206,8 @@ fn flags_to_config_yaml(
         let marker = Config::join_marker_name(&members.own_machine_name());
         flags.add_warning(format!("for the state `existing`, create {marker} beside this file"));
     } else if flags.joins_existing_cluster()? {
-        // An operator who sets the state `existing` confirms that the directory is empty on
-        // purpose.
+        // With `--initial-cluster-state existing`, the operator confirms that the directory is
+        // empty on purpose, and not because a mount has failed. So the acceptor may vote again.
         document.set("acceptor", "replace_on_root_disk", true);
     }
     let run = format!("# paxosd run --config FILE --name {}", members.own_machine_name());

@@ -202,7 +202,8 @@ fn cipher_suites(flags: &Flags) -> Result<Option<Vec<String>>, Failure> {
         flags.comma_separated_values("cipher-suites").into_iter().map(str::to_owned).collect();
     let of = |key| TLS12_CIPHERS.map(|cipher| format!("TLS_ECDHE_{key}_WITH_{cipher}"));
     let offered = [of("ECDSA"), of("RSA")].concat();
-    // The list may contain only TLS 1.3 suites, whose names have no key exchange and no `_WITH_`.
+    // Also accept TLS 1.3 suites, because the flag may list no others. Their names have no
+    // `_WITH_`.
     let is_usable = |suite: &String| {
         offered.iter().any(|name| suite.starts_with(name))
             || suite.starts_with("TLS_") && !suite.contains("_WITH_")

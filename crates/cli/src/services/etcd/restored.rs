@@ -19,8 +19,8 @@ use crate::args::FounderArgs;
 use crate::output::exit::{Exit, Failure};
 use crate::services::restore::{FoundingLearner, restore_snapshot_quietly};
 
-/// The file that stores the `database_fingerprint` of the restore that was imported into this
-/// directory.
+/// The file that records which restored etcd snapshot was imported into this data directory. It
+/// contains the snapshot's `database_fingerprint`.
 const IMPORTED_FINGERPRINT_FILE: &str = "imported";
 
 /// How much of etcd's write-ahead log is read. A restore writes far less, and the rest of the file

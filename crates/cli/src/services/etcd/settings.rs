@@ -11,8 +11,8 @@ use crate::output::exit::Failure;
 
 const MIB: u64 = 1 << 20;
 
-/// The maximum of `keys.history_minutes`: ten years. In practice only its size then limits the
-/// history.
+/// The maximum of `keys.history_minutes`: ten years. With this value, the history of the keys is in
+/// practice limited only by its size.
 const HISTORY_MINUTES_MAX: u64 = 5_256_000;
 
 /// The highest `etcd.history_revisions`.
@@ -51,10 +51,11 @@ pub(super) fn translate_setting_flags(
     dir: &DataDir,
     document: &mut ConfigDocument,
 ) -> Result<(), Failure> {
-    // Until `auth enable`, etcd lets every caller do everything.
+    // Enable etcd's users, and allow administration calls: until `auth enable`, etcd lets every
+    // caller do everything.
     document.set("api", "users", true);
     document.set("api", "admin_calls", true);
-    // etcdctl lists the members before it logs in.
+    // Allow listing the members without a login, because etcdctl lists them before it logs in.
     document.set("api", "open_member_list", true);
     document.set("etcd", "metrics", true);
     document.set("etcd", "quorum_health", true);
@@ -158,8 +159,8 @@ fn translate_history(flags: &mut Flags, document: &mut ConfigDocument) -> Result
             );
             HISTORY_MINUTES_MAX
         }
-        // In this mode etcd reads a duration's nanoseconds as a number of revisions, and so never
-        // compacts.
+        // The retention is a duration, but the mode is `revision`. etcd then reads the duration's
+        // nanoseconds as a number of revisions, and so never compacts.
         "revision" => {
             flags.add_warning(format!(
                 "--{RETENTION} is ignored: the mode `revision` needs a number"

@@ -16,6 +16,7 @@ pub(super) enum Handling {
     Refused(&'static str),
 }
 
+/// One flag of etcd, and how paxosd handles it.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Flag {
     /// The name without the leading dashes and without the prefix `experimental-`.
@@ -28,8 +29,8 @@ pub(super) struct Flag {
     pub(super) handling: Handling,
 }
 
-/// The names of all flags, separated by spaces. `name?` marks a boolean flag, and `name=value`
-/// gives the flag's neutral value.
+/// The names of etcd's flags, separated by spaces and grouped by how paxosd handles them. `name?`
+/// marks a boolean flag, and `name=value` gives the flag's `no_op_value`.
 const FLAG_TABLE: &[(Handling, &str)] = &[
     (
         Translated,

@@ -35,12 +35,13 @@ use crate::services::token;
 /// The pause between two rounds of join requests, and between the requests to two peers.
 const JOIN_REQUEST_INTERVAL: Duration = Duration::from_millis(300);
 
-/// Once one peer has responded, how long a round waits for each further response.
+/// Once one peer has responded to a join request, how long to wait for each further peer.
 const FURTHER_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long refusals are retried. The peers may not have learned yet that this machine was added.
 const RETRY_REFUSALS_FOR: Duration = Duration::from_secs(5);
 
+// The reasons that health checks report while this machine waits to join.
 const WAIT_REASON_ASKING_PEERS: &str = "it asks the other members";
 
 const WAIT_REASON_NO_MACHINE_TABLE: &str = "the members have no table of machines, as after a \
@@ -48,6 +49,7 @@ const WAIT_REASON_NO_MACHINE_TABLE: &str = "the members have no table of machine
 
 const WAIT_REASON_NOT_ADDED: &str = "the members do not know this machine yet";
 
+/// The hint for a join request that has failed with a certificate error.
 const AUTO_TLS_HINT: &str = "with --peer-auto-tls, copy node.key from the data directory of a \
     member, and start again";
 
@@ -55,9 +57,10 @@ const AUTO_TLS_HINT: &str = "with --peer-auto-tls, copy node.key from the data d
 pub(crate) struct JoiningMachine<'a> {
     pub(crate) config: &'a Config,
     pub(crate) own_machine: &'a MachineConfig,
-    /// Whether this machine must get the entry with the number of `own_machine`. If false, the
+    /// Whether this machine must join under the machine number of `own_machine`. If false, the
     /// cluster assigns the number.
     pub(crate) has_fixed_machine_number: bool,
+    /// The addresses to which join requests are sent.
     pub(crate) peers: Vec<PeerAddress>,
 }
 
@@ -68,13 +71,15 @@ enum JoinOutcome {
     Silent(String),
     /// The peer belongs to another cluster, or its entry for this machine does not match.
     OtherCluster,
-    /// The peer has no table of machines.
+    /// The peer's cluster does not record its machines in the replicated log (the table of
+    /// machines).
     NoTable,
-    /// The peer's table does not list this machine.
+    /// The peer's table of machines does not list this machine.
     NotAdded,
     /// The peer cannot admit this machine at the moment, for this reason.
     NotNow(String),
-    /// The peer at this address has admitted this machine, and sent this table.
+    /// The peer at this address has admitted this machine, and sent the cluster's table of
+    /// machines.
     Welcome(Box<LocalMemberTable>, Address),
 }
 
@@ -103,8 +108,8 @@ impl JoiningMachine<'_> {
         })
     }
 
-    /// Sends a single round of join requests. This is for a machine with data, which must start
-    /// regardless of the result, because the quorum may need it.
+    /// Asks each peer once, without retrying. This is for a machine that already has data. Such a
+    /// machine must start regardless of the result, because the quorum may need it.
     pub(crate) fn try_join_once(self, received_table: &mut Option<LocalMemberTable>) -> Peers {
         let asked = block_on(async {
             let request = self
@@ -140,8 +145,9 @@ impl JoiningMachine<'_> {
                 JoinOutcome::Welcome(_, ref peer) => {
                     return self.check_peer_accepts_node_key(peer).await.map(|()| verdict);
                 }
-                // A machine with a number was added to a table of machines. If the peer has no
-                // table, it lags behind or the cluster was restored, so retry for a while.
+                // This machine has a fixed number, so it was added to the cluster's table of
+                // machines. A peer without such a table lags behind, or the cluster was restored.
+                // Retry for a while.
                 JoinOutcome::NoTable if self.has_fixed_machine_number && may_lag() => {
                     WAIT_REASON_NO_MACHINE_TABLE.to_owned()
                 }
@@ -194,7 +200,7 @@ impl JoiningMachine<'_> {
     }
 
     /// Sends `request` to the other peers, one more after each `JOIN_REQUEST_INTERVAL`, and returns
-    /// the verdict with the highest weight.
+    /// the outcome with the highest `precedence`.
     ///
     /// Unlike a client's failover, this round does not end at the first response: a peer that lags
     /// may refuse a machine that another peer already admits.
@@ -256,15 +262,17 @@ impl JoiningMachine<'_> {
             Ok(JoinResponse::NotAdded) => JoinOutcome::NotAdded,
             Ok(JoinResponse::NotNow(why)) => JoinOutcome::NotNow(format!("{peer} says: {why}")),
             Err(_) => JoinOutcome::Silent(match reason(&reply.body) {
-                // Do not quote the peer's reason: it may in turn quote the reason of this machine.
+                // The peer is waiting to join too. Do not quote its reason, which may in turn quote
+                // the reason of this machine.
                 Some(why) if why.contains(WAITING_TO_JOIN_PREFIX) => format!("{peer} waits too"),
                 why => format!("{peer} says: {}", why.unwrap_or(reply.status.to_string())),
             }),
         }
     }
 
-    /// Builds the local member table from a peer's response, which assigns this machine `number`.
-    /// Returns `None` if that entry does not match this machine.
+    /// Builds this machine's copy of the table of machines from a peer's response, which assigns
+    /// this machine `number`. Returns `None` if the table's entry with that number does not match
+    /// this machine.
     fn member_table_if_entry_matches(
         &self,
         epoch: &TableEpoch,
@@ -281,8 +289,9 @@ impl JoiningMachine<'_> {
         LocalMemberTable::new(epoch.epoch().clone(), own, &self.config.lines()?).filter(|_| fits)
     }
 
-    /// Fails if `peer` refuses this machine's key of the nodes. The cluster sends the key only
-    /// once, so a member that has lost its disk does not get it again.
+    /// Fails if `peer` refuses this machine's node key, the shared secret with which nodes
+    /// authenticate each other. The cluster sends that key only once, so a member that has lost its
+    /// disk does not get it again.
     async fn check_peer_accepts_node_key(&self, peer: &Address) -> Result<(), Failure> {
         if self.has_fixed_machine_number || !self.config.tls.ca_file.is_empty() {
             return Ok(());
@@ -329,6 +338,7 @@ impl JoinOutcome {
         }
     }
 
+    /// Ranks the outcomes. If the peers disagree, the highest rank wins.
     const fn precedence(&self) -> u8 {
         match self {
             Self::Silent(_) => 0,

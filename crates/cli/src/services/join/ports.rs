@@ -35,19 +35,23 @@ const SERVER_LIMITS: ServerLimits = ServerLimits {
     drain_timeout: Duration::ZERO,
 };
 
-/// Handles the call with which a member verifies that the join request came from this address.
+/// Handles the callback from a cluster member, which verifies that the join request really came
+/// from this machine's address.
 pub(super) struct AddressCheckHandler {
     /// The random secret in this machine's join request.
     pub(super) join_secret: String,
-    /// Where to store the nodes' key, if the cluster sends it.
+    /// Where to store the shared key with which nodes authenticate each other, if the cluster sends
+    /// it.
     pub(super) node_key_file: Option<PathBuf>,
 }
 
+/// Serves one port of a machine that is waiting to join, before its nodes run.
 struct WaitingPortService {
     tls: Tls,
     /// Why the machine still waits.
     wait_reason: watch::Receiver<String>,
-    /// The handler for the member's call back. It is set only on the peer port.
+    /// Handles the callback with which a cluster member verifies this machine's address. It is set
+    /// only on the peer port.
     address_check: Option<Arc<AddressCheckHandler>>,
 }
 
@@ -142,7 +146,7 @@ impl WaitingPortService {
 impl Service for WaitingPortService {
     async fn call(self: Arc<Self>, mut request: Request<Incoming>) -> Response<Body> {
         let result = match (request.uri().path(), &self.address_check) {
-            // A probe may name a role, as in `/learner/livez`.
+            // The path of a liveness probe may begin with a role, as in `/learner/livez`.
             (path, _) if path.ends_with("/livez") => Ok(json_response(StatusCode::OK, &json!({}))),
             ("/health" | "/readyz", _) => Ok(self.health_response(Query::of(request.uri()))),
             // No node runs yet, so there are no metrics.
@@ -169,8 +173,8 @@ impl AddressCheckHandler {
         Ok(json_response(StatusCode::OK, &proof(&self.join_secret)))
     }
 
-    /// Stores the key of the nodes that the member delivers. The key must be on disk before the
-    /// response is sent, because the cluster sends it only once.
+    /// Stores the shared node key that a cluster member delivers. The key must be on disk before
+    /// the response is sent, because the cluster sends it only once.
     async fn store_delivered_key(&self, request: &mut Request<Incoming>) -> Result<(), Problem> {
         let limit = BodyLimit {
             name: "the limit of this call",

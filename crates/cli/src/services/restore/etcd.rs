@@ -167,6 +167,7 @@ fn check_entry_fits_request(file: &Path, key: &KeyValue, bytes_max: usize) -> Re
         .hint(format!("raise limits.request_bytes, which is {bytes_max}")))
 }
 
+/// Returns the failure for a snapshot whose keys cannot be imported with their revisions.
 fn adoption_failure(file: &Path, error: &AdoptionError) -> Failure {
     let failure = cannot_restore_failure(file, error);
     if let AdoptionError::NoSpace { enough_bytes, .. } = error {

@@ -7,8 +7,9 @@ use paxosd_core::types::{AcceptorId, Epoch, Role};
 
 use crate::output::printable;
 
-/// The note for every restore with etcd's flags. These conditions cannot be checked: each member
-/// has its own flags, and the data does not show whether the token is new.
+/// The note that is printed after every restore with etcd's flags. paxosd cannot check its two
+/// requirements: each member sees only its own flags, and the data does not show whether the token
+/// is new.
 pub(crate) const ETCD_FLAGS_NOTE: &str =
     "note: all members need the same --initial-cluster, and a new
   --initial-cluster-token. The old token brings back the nodes' first key.
@@ -77,8 +78,8 @@ fn describe_machine_differences(saved: &[&Machine], listed: &[Machine]) -> Optio
     (!parts.is_empty()).then(|| parts.join("; it "))
 }
 
-/// Returns a warning if the acceptors of `config` and `epoch` differ. This is the fallback for data
-/// without a table of machines, which has only the ids of its members.
+/// Returns a warning if the acceptors of `config` and `epoch` differ. This is the fallback if the
+/// saved data records only the ids of the members, and not their machines.
 fn acceptor_mismatch_warning(config: &Config, epoch: &Epoch) -> Option<String> {
     let listed = || config.nodes.iter().filter(|node| node.role == Role::Acceptor);
     let more = listed().filter(|node| !epoch.acceptors.contains_key(&AcceptorId(node.id)));

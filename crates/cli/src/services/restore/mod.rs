@@ -36,6 +36,7 @@ pub(crate) struct FoundingLearner {
     pub(crate) identity: Identity,
     /// The segment size in bytes, and the current Unix time in milliseconds.
     pub(crate) segment_bytes_and_now_ms: (u64, u64),
+    /// With which list indices and key revisions the new cluster continues after the saved data.
     pub(crate) continuation: Continuation,
     /// The highest revision that callers have seen, if the operator has named it.
     highest_revision_seen: Option<Revision>,
@@ -200,8 +201,8 @@ impl FoundingLearner {
             )
         });
         let keys = restored.map_err(|error| restore_failure(error, broken))?;
-        // Delete the local member table, because the new cluster takes its machines from its
-        // configuration file.
+        // Delete the local copy of the old table of machines, because the new cluster takes its
+        // machines from its configuration file.
         if let Some(machine) = self.config.machine_of(&self.name) {
             let file = self.config.member_table_file(&machine.name);
             if member_table::load(&file).is_some() {

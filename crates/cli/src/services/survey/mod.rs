@@ -29,8 +29,8 @@ pub(crate) const UNRESPONSIVE_STATES: [&str; 2] = ["down", "no answer"];
 /// Fails if the nodes refuse the caller, because then nothing is known about the cluster.
 pub(crate) async fn fetch_cluster_state(nodes: &Nodes, env: &Env) -> Result<Cluster, Failure> {
     let mut cluster = node_report_or_own_survey(nodes, env).await?;
-    // Nodes with established links do no DNS lookups, so add the slow lookups that this process has
-    // seen.
+    // Add a warning about slow DNS lookups that this process has seen. The nodes may not notice
+    // them, because they do no lookups while their connections stay open.
     if !has_finding(&cluster, Kind::HostUnresolved) {
         cluster.findings.extend(paxosd_survey::own_slow_lookups());
         cluster.findings.sort_by_key(|finding| finding.severity);
@@ -45,8 +45,8 @@ async fn node_report_or_own_survey(nodes: &Nodes, env: &Env) -> Result<Cluster, 
             let reported = request_report(nodes, config, env).await?;
             let mut plan = survey_plan_from_config(config, env);
             match reported {
-                // The table of machines in the log is authoritative, and the file may be out of
-                // date.
+                // The replicated log records the machines, and the configuration file may be out of
+                // date. So query only the nodes that the report lists.
                 Some(reported) if reported.machines_in_log => {
                     plan.nodes.retain(|target| {
                         reported.nodes.iter().any(|node| node.name == target.name)
@@ -89,8 +89,8 @@ async fn node_report_or_own_survey(nodes: &Nodes, env: &Env) -> Result<Cluster, 
     if !is_own_survey_more_accurate(&observed, &reported, is_old) {
         return Ok(reported);
     }
-    // Keep these findings from the report: only a node knows the events of the last minutes, and
-    // the size limit of the journals.
+    // Keep these kinds of warnings from the node's report: only a node knows the events of the last
+    // minutes, and the size limit of the journals.
     for kind in [Kind::Restarts, Kind::LeaderChanges, Kind::JournalsFilling] {
         if !has_finding(&observed, kind) {
             observed.findings.extend(
@@ -109,8 +109,8 @@ fn is_own_survey_more_accurate(observed: &Cluster, reported: &Cluster, is_old: b
         cluster.nodes.iter().filter(|node| !UNRESPONSIVE_STATES.contains(&&*node.state)).count()
     };
     let rank = |cluster: &Cluster| (cluster.can_choose(), cluster.healthy());
-    // If the cluster cannot reach a node that responds to this process, a result without warnings
-    // would hide that problem.
+    // More nodes may respond to this process than to the reporting node, which means a network
+    // partition. If `observed` has no warning, using it would hide that problem.
     let hides_partition = reported.can_write
         && responding(observed) > responding(reported)
         && observed.findings.iter().all(|finding| finding.severity == Severity::Info);
@@ -126,7 +126,8 @@ fn has_finding(cluster: &Cluster, kind: Kind) -> bool {
     cluster.findings.iter().any(|finding| finding.kind == kind.word())
 }
 
-/// Adds to `plan` the nodes that only `reported` lists, such as those that joined by gossip.
+/// Adds to `plan`, the list of nodes to query, those nodes that only `reported` lists, such as
+/// nodes that joined by gossip.
 fn add_reported_nodes_to_plan(plan: &mut Plan, reported: &Cluster) {
     for node in &reported.nodes {
         let (Ok(id), Ok(api)) = (NodeId::new(node.id.into()), node.api.parse()) else { continue };
@@ -137,7 +138,7 @@ fn add_reported_nodes_to_plan(plan: &mut Plan, reported: &Cluster) {
     }
 }
 
-/// Returns the survey target for a node of which only the API port is known.
+/// Describes how to query the state of a node of which only the API port is known.
 fn survey_target(id: NodeId, name: &str, role: Role, api: &Endpoint) -> Target {
     Target {
         id,
@@ -166,7 +167,7 @@ fn survey_plan_from_config(config: &Config, env: &Env) -> Plan {
     plan
 }
 
-/// Returns the survey plan for nodes that were discovered from a URL.
+/// Returns the list of nodes to query for their state, when the nodes were discovered from a URL.
 fn survey_plan_from_discovery(nodes: &Nodes, cluster: &str) -> Plan {
     let nodes = nodes
         .all
@@ -202,7 +203,8 @@ async fn request_report(
         return answers.refusal.map_or(Ok(None), Err);
     };
     for node in &mut cluster.nodes {
-        // The nodes may use addresses that do not work from here.
+        // The report has the addresses that the nodes use among themselves, which may not work from
+        // here. Prefer the addresses in the configuration file.
         if let Some(known) = config.nodes.iter().find(|known| {
             known.id.get() == node.id && (known.name == node.name || !cluster.machines_in_log)
         }) {
@@ -300,10 +302,11 @@ pub(crate) fn describe_foreign_nodes(cluster: &Cluster) -> Option<String> {
     (!lines.is_empty()).then(|| format!("{lines}{advice}"))
 }
 
-/// Returns a line with advice for each finding that the table does not already show.
+/// Returns a line with advice for each detected problem (finding) that the status table does not
+/// already show.
 pub(crate) fn finding_lines(cluster: &Cluster) -> impl Iterator<Item = String> {
     let shown = [Kind::NodeUnhealthy, Kind::OtherCluster].map(Kind::word);
-    // If writes are impossible, omit the advice for the worst finding here:
+    // If writes are impossible, omit the advice for the most severe problem here:
     // `check_cluster_accepts_writes` prints it last.
     let is_hint = |at: usize| at == 0 && !cluster.can_choose();
     let findings = cluster.findings.iter().enumerate();
