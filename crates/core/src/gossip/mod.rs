@@ -58,9 +58,10 @@ pub use view::{NodeBody, NodeStatus, NodesBody, View};
 use record::{MetadataValue, Record, is_valid_metadata};
 use table::NodeTable;
 
-/// The incarnation of a node that starts at the wall-clock time `unix_ms`. A later start gets a
-/// larger one, and `random` decides between two starts in one millisecond. If the clock was set
-/// back, the node hears its earlier incarnation from others and chooses a larger one.
+/// Returns the incarnation, a number that identifies one run of a node, for a start at the
+/// wall-clock time `unix_ms`. A later start gets a larger number, and `random` decides between two
+/// starts in one millisecond. If the clock was set back, the node hears its earlier incarnation
+/// from others and chooses a larger one.
 #[must_use]
 pub fn incarnation_at(unix_ms: u64, random: u8) -> u64 {
     // 45 bits of milliseconds are enough until the year 3084.
@@ -77,20 +78,24 @@ pub fn incarnation_at(unix_ms: u64, random: u8) -> u64 {
 pub struct Gossip {
     config: GossipConfig,
     table: NodeTable,
+    /// The configured addresses through which this node finds the other nodes.
     seeds: BTreeSet<Address>,
     /// The other nodes of this process.
     nodes_in_same_process: BTreeSet<NodeId>,
-    /// Limits how often this node gossips for itself because heartbeats are late, instead of
-    /// leaving that to the one node that gossips for the whole process. Each such round adds
-    /// `EXTRA_ROUND_COST`, and each round without late heartbeats subtracts one.
+    /// Limits the extra gossip that late heartbeats cause. Normally one node gossips for its whole
+    /// process, but while a heartbeat is late, this node also sends its own requests. Each such
+    /// extra round adds `EXTRA_ROUND_COST`, and each round without late heartbeats subtracts one.
     extra_round_debt: u32,
-    /// Whether the configuration must list all machines.
+    /// Whether gossip rejects unknown nodes, so that a removed machine cannot rejoin. A node is
+    /// then admitted only if the configuration file lists it, or its machine has a voting member.
     admits_only_listed_nodes: bool,
+    /// The leader with the highest ballot that this node has heard of.
     leader: Option<LeaderHint>,
     /// The start time of each exchange that has no reply yet. There is at most one for each
     /// address, so that requests do not pile up at a slow node.
     exchanges_in_flight: BTreeMap<Address, Instant>,
-    /// The faults that have been reported already, so that each is reported only once.
+    /// The reasons for which gossip about a node was refused, and which were reported already. Each
+    /// is reported only once.
     reported_faults: BTreeSet<(NodeId, Fault)>,
     next_round_at: Instant,
     rng: ChaCha8Rng,
@@ -117,7 +122,7 @@ impl Gossip {
         for member in seeds.iter().filter_map(Seed::member) {
             let id = member.id;
             let is_me = id == table.me().member.id;
-            // A seed may use another name for this node, but the role must be the same.
+            // A seed may give another address for this node itself, but never another role.
             if table.get(id).is_some_and(|known| {
                 known.member.role != member.role
                     || (!is_me && known.member.address != member.address)
@@ -156,7 +161,7 @@ impl Gossip {
         }
     }
 
-    /// Starts a round if one is due, and checks which nodes have become silent.
+    /// Starts a gossip round if one is due, and checks which nodes have become silent.
     pub fn tick(&mut self, now: Instant, out: &mut Vec<Effect>) {
         if now < self.next_round_at {
             return;
@@ -166,8 +171,8 @@ impl Gossip {
         let jitter = self.rng.random_range(900..=1100);
         self.next_round_at = now + self.config.interval * jitter / 1000;
         self.table.increment_heartbeat();
-        // In a process with several nodes, the one node that gossips for all (the speaker)
-        // deliberately skips rounds. Those gaps say nothing about the network.
+        // In a process with several nodes, one node gossips for all, and it deliberately skips some
+        // rounds. The failure detector must not blame the resulting heartbeat gaps on the network.
         let deliberate_gap = self.config.interval
             * if self.nodes_in_same_process.is_empty() {
                 0
@@ -238,7 +243,8 @@ impl Gossip {
             return Err(GossipError::Metadata(key.chars().take(METADATA_KEY_BYTES_MAX).collect()));
         }
         if me.metadata.get(key).is_none_or(|datum| datum.value != value) {
-            // Use a new version, so that no earlier digest covers the new value.
+            // Raise this node's version. Other nodes only fetch metadata that is newer than the
+            // version that they already have.
             me.version = (me.version + 1).min(NUMBER_MAX);
             let datum = MetadataValue { value: value.to_owned(), version: me.version };
             me.metadata.insert(key.to_owned(), datum);
@@ -287,8 +293,8 @@ impl Gossip {
         View { leader: self.leader(), nodes: nodes.collect() }
     }
 
-    /// Handles another node's request: merges its news, and replies with what its digest is
-    /// missing.
+    /// Handles another node's gossip request: merges the records in it, and replies with the
+    /// records that the sender is missing.
     fn on_message(
         &mut self,
         now: Instant,
@@ -314,8 +320,9 @@ impl Gossip {
             }
         }
         if self.nodes_in_same_process.contains(&sender) {
-            // The node that gossips for this process may send two requests between two rounds of
-            // this node. Raise the version, so that each request sees a new heartbeat.
+            // The sender runs in this process, and gossips for all its nodes. It may ask twice
+            // between two rounds of this node, so raise the heartbeat to let each request see a new
+            // one.
             self.table.increment_heartbeat();
         }
         let updates =
@@ -339,19 +346,20 @@ impl Gossip {
         Ok(reply)
     }
 
-    /// Handles the reply to this node's request: merges its news, and sends what its digest is
-    /// missing.
+    /// Handles the reply to this node's gossip request: merges the records in it, and sends back
+    /// the records that the other node is missing.
     fn on_reply(&mut self, now: Instant, to: Address, reply: &GossipReply, out: &mut Vec<Effect>) {
         self.exchanges_in_flight.remove(&to);
         if reply.cluster.as_ref().is_some_and(|cluster| *cluster != self.config.cluster) {
-            // The address now leads to another cluster, whose nodes must not enter the table.
+            // The address now leads to another cluster, whose nodes must not become known here.
             return;
         }
         self.merge_received_records(now, reply.digest.as_ref(), &reply.delta, out);
         if let Some(hint) = reply.leader {
             self.on_leader_hint(hint, out);
         }
-        // The reply to the second request of an exchange has no digest, which ends the exchange.
+        // An exchange has at most two requests. Only the first reply has a digest (the versions
+        // that the other node knows), so a reply without one ends the exchange.
         let Some(digest) = &reply.digest else { return };
         let delta = self.table.records_missing_from(digest, now, self.config.records_bytes_max);
         if !delta.is_empty() {
@@ -493,7 +501,8 @@ impl Gossip {
         out.push(Effect::Exchange { to, request });
     }
 
-    /// Emits `events`. A node that has joined or restarted may have its faults reported again.
+    /// Appends `events` to `out`. If a node has joined or restarted, also forgets which faults were
+    /// reported about it, so that they can be reported again.
     fn emit_events(&mut self, events: Vec<Event>, out: &mut Vec<Effect>) {
         for event in events {
             if let Event::Joined { member } | Event::Restarted { member, .. } = &event {

@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use crate::types::Instant;
 
-/// How many gaps are remembered.
+/// How many gaps between heartbeats the failure detector remembers for each node.
 const REMEMBERED_GAPS_MAX: usize = 64;
-/// The mean starts with this many imaginary gaps of the expected length, so that the first few real
-/// gaps cannot skew it.
+/// The mean gap between heartbeats starts with this many imaginary gaps of the expected length, so
+/// that the first few real gaps cannot skew it.
 const ASSUMED_INITIAL_GAPS: u32 = 8;
 
-/// The gaps between news from one node, by the local clock.
+/// The failure detector for one node. It remembers the gaps between that node's heartbeats, as
+/// measured by the local clock.
 #[derive(Debug, Clone)]
 pub(super) struct PhiAccrualDetector {
     last_heartbeat_at: Instant,
@@ -23,7 +24,7 @@ pub(super) struct PhiAccrualDetector {
 }
 
 impl PhiAccrualDetector {
-    /// A detector whose last news arrived at `last`.
+    /// Creates a detector as if the last heartbeat had arrived at `last`.
     pub(super) fn new(last: Instant) -> Self {
         Self {
             last_heartbeat_at: last,
@@ -32,8 +33,8 @@ impl PhiAccrualDetector {
         }
     }
 
-    /// Records news at `now`. The gap is capped at `cap`, so that one outage does not make the
-    /// detector slow afterwards.
+    /// Records a heartbeat at `now`. The gap since the previous one is capped at `cap`, so that one
+    /// outage does not make the detector slow afterwards.
     pub(super) fn record_heartbeat(&mut self, now: Instant, cap: Duration) {
         let gap = now.since(self.last_heartbeat_at).min(cap);
         self.last_heartbeat_at = self.last_heartbeat_at.max(now);
@@ -46,7 +47,7 @@ impl PhiAccrualDetector {
         self.gaps_sum += gap;
     }
 
-    /// The time since the last news.
+    /// Returns the time since the last heartbeat.
     pub(super) fn silence(&self, now: Instant) -> Duration {
         now.since(self.last_heartbeat_at)
     }
@@ -54,9 +55,10 @@ impl PhiAccrualDetector {
     /// Returns phi: the negative decimal logarithm of the probability that a live node is silent
     /// for this long.
     ///
-    /// `expected` is the gap to assume while few gaps are known. `deliberate_gap` is the time for
-    /// which the speaker skips rounds on purpose. It is subtracted from the mean gap, but does not
-    /// lower the mean below `expected`.
+    /// `expected` is the gap between heartbeats to assume while few gaps are known.
+    /// `deliberate_gap` is the time for which gossip skips rounds on purpose when several nodes
+    /// share a process. It is subtracted from the mean gap, but does not lower the mean below
+    /// `expected`.
     pub(super) fn phi(&self, now: Instant, expected: Duration, deliberate_gap: Duration) -> f64 {
         let seen = u32::try_from(self.heartbeat_gaps.len()).expect("the window is small");
         let mean =

@@ -61,7 +61,7 @@ pub enum Effect {
 /// A change in what is known about the nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// The first news from a node has arrived.
+    /// The first heartbeat of a node has arrived.
     Joined {
         /// The node and its address.
         member: Member,
@@ -83,7 +83,7 @@ pub enum Event {
         /// The node.
         id: NodeId,
     },
-    /// News from a suspected or dead node has arrived.
+    /// A heartbeat of a suspected or dead node has arrived.
     Revived {
         /// The node.
         id: NodeId,
@@ -99,7 +99,7 @@ pub enum Event {
     Leader(LeaderHint),
     /// Another process uses this node's id, or this node's clock was set back before it started.
     Contested {
-        /// The incarnation that the others know.
+        /// The incarnation (run number) under this node's id that other nodes have reported.
         heard: u64,
         /// The larger incarnation that this node now uses.
         now: u64,

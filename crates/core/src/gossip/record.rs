@@ -24,9 +24,12 @@ pub(super) struct MetadataValue {
 #[derive(Debug, Clone)]
 pub(super) struct Record {
     pub(super) member: Member,
+    /// Identifies the node's current run. It increases at each start of the node.
     pub(super) incarnation: u64,
+    /// The node's heartbeat counter, which increases within one incarnation.
     pub(super) version: u64,
     pub(super) metadata: BTreeMap<String, MetadataValue>,
+    /// How old the node's last heartbeat was when the record was sent.
     pub(super) age: Duration,
 }
 

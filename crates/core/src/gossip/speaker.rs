@@ -22,22 +22,26 @@ use super::{Address, Gossip, State};
 use crate::types::planted::{Bug, planted};
 use crate::types::{Instant, NodeId};
 
-/// On average once in this many rounds, a node sends its own gossip requests even if no heartbeat
-/// is late. Only a node's own request reveals that an address leads to another cluster.
+/// Normally one node gossips for its whole process. But on average once in this many rounds, each
+/// node sends its own requests anyway. Only its own request can show a node that an address leads
+/// to another cluster.
 const ROUNDS_BETWEEN_OWN_REQUESTS: u32 = 120;
 
-/// When news is late, a node gossips for itself in at most this many rounds in a row.
+/// Normally one node gossips for its whole process. While a heartbeat is late, each node sends its
+/// own requests instead, but in at most this many gossip rounds in a row.
 const CONSECUTIVE_EXTRA_ROUNDS_MAX: u32 = 3;
 
-/// It takes this many rounds without late heartbeats to earn back one round in which a node may
-/// gossip for itself because of a late heartbeat.
+/// Rate-limits the extra gossip rounds in which a node sends its own requests because a heartbeat
+/// is late. In the long run, a node may have one extra round for this many rounds without late
+/// heartbeats.
 const EXTRA_ROUND_COST: u32 = 20;
 
 /// The metadata key under which a node publishes the id of its speaker, the node that gossips for
 /// its whole process.
 const SPEAKER_METADATA_KEY: &str = "speaker";
 
-/// The speaker skips a process from which it has had news within this many rounds.
+/// The node that gossips for this process does not contact a remote process whose heartbeat has
+/// arrived within this many gossip rounds.
 pub(super) const ROUNDS_SKIPPED_AFTER_HEARTBEAT: u32 = 2;
 
 impl Gossip {
@@ -50,9 +54,9 @@ impl Gossip {
         Self { nodes_in_same_process: neighbours, ..self }
     }
 
-    /// Returns the addresses to ask in this round if the process shares its gossip. That is usually
-    /// empty for a node that is not the speaker. `None` means that the node must choose its own
-    /// targets, as a node without neighbours does.
+    /// Returns the addresses to contact in this gossip round, if several nodes share this process.
+    /// One of them gossips for all, so the others usually get an empty list. `None` means that this
+    /// node must choose its own targets, as if it were alone in its process.
     pub(super) fn choose_targets_for_shared_process(
         &mut self,
         now: Instant,
@@ -77,8 +81,8 @@ impl Gossip {
         } else {
             Vec::new()
         };
-        // The nodes take turns to ask the dead and unknown addresses, so that each node finds out
-        // if another cluster is there.
+        // The nodes of this process take turns to contact the dead and unknown addresses, so that
+        // each node finds out if another cluster is there.
         if !is_calm && self.rng.random_range(0..=self.nodes_in_same_process.len()) == 0 {
             let lost = self
                 .live_and_unreachable_addresses()
@@ -91,7 +95,8 @@ impl Gossip {
         Some(targets)
     }
 
-    /// Whether this node is the speaker: no neighbour with a lower id has recent news.
+    /// Whether this node gossips for all nodes of its process. It does unless one of them with a
+    /// lower id has a recent heartbeat.
     fn gossips_for_whole_process(&self, now: Instant) -> bool {
         let lower = self.nodes_in_same_process.range(..self.table.me().member.id);
         !lower
@@ -99,8 +104,11 @@ impl Gossip {
             .any(|entry| self.has_recent_heartbeat(entry, now))
     }
 
-    /// Returns the speaker's targets: its neighbours, the remote processes whose news is oldest but
-    /// not yet late, and one remote process whose news is late.
+    /// Returns the addresses to contact when this node gossips for its whole process:
+    ///
+    /// - the other nodes of this process;
+    /// - the remote processes whose heartbeats are oldest, but not yet late;
+    /// - one remote process whose heartbeat is late.
     fn choose_targets_as_speaker(&mut self, now: Instant, is_calm: bool) -> Vec<Address> {
         let me = self.table.me().member.id;
         let is_free = |entry: &Entry| !self.exchanges_in_flight.contains_key(&entry.member.address);
@@ -114,7 +122,7 @@ impl Gossip {
             entry.state != State::Dead
                 && self.table.time_since_heartbeat(entry, now) >= Some(skip_below_age)
         });
-        // Skip a process whose speaker has not replied to the previous request yet.
+        // Skip a remote process that has not replied to the previous request yet.
         remote.retain(|entry| is_free(self.speaker_of(entry)));
         remote.sort_by_key(|entry| {
             (Reverse(self.table.time_since_heartbeat(entry, now)), entry.member.id)
@@ -129,8 +137,9 @@ impl Gossip {
         neighbours.into_iter().map(|entry| &entry.member.address).chain(remote).cloned().collect()
     }
 
-    /// Returns a sample of the nodes that are about to be suspected, or `None` if there are none.
-    /// They are asked directly, because perhaps only their speaker is silent.
+    /// Returns a sample of the nodes that will soon be suspected of being down, or `None` if there
+    /// are none. These nodes are contacted directly: they may be up, and only the node that gossips
+    /// for their process may be silent.
     fn choose_targets_with_late_heartbeat(&mut self, now: Instant) -> Option<Vec<Address>> {
         let late = self.late_heartbeat_age()..self.config.suspect_after;
         let is_late = |entry: &&Entry| {
@@ -143,8 +152,9 @@ impl Gossip {
             .filter(|targets| !targets.is_empty())
     }
 
-    /// Returns the speaker of `node`, which has the newest news of that process. Returns `node`
-    /// itself if it publishes no speaker, or if the speaker seems less alive than `node`.
+    /// Returns the node that gossips for the whole process of `node`, and so has the newest
+    /// heartbeats of that process. Returns `node` itself if it names no such node, or if that node
+    /// seems less alive than `node`.
     fn speaker_of<'a>(&'a self, node: &'a Entry) -> &'a Entry {
         let id = || NodeId::new(node.metadata.get(SPEAKER_METADATA_KEY)?.value.parse().ok()?).ok();
         id().and_then(|id| self.table.get(id))
@@ -152,7 +162,7 @@ impl Gossip {
             .unwrap_or(node)
     }
 
-    /// Whether `node` is alive, and its news is not late.
+    /// Whether `node` is alive, and its heartbeat is not late.
     fn has_recent_heartbeat(&self, node: &Entry, now: Instant) -> bool {
         node.state == State::Alive
             && self
@@ -161,14 +171,13 @@ impl Gossip {
                 .is_some_and(|age| age < self.late_heartbeat_age())
     }
 
-    /// The age at which news counts as late: just over one round before the node could be
-    /// suspected.
+    /// Returns the age at which a heartbeat counts as late: just over one gossip round before its
+    /// node could be suspected of being down.
     fn late_heartbeat_age(&self) -> Duration {
         self.config.suspect_after.saturating_sub(self.config.interval * 5 / 4)
     }
 
-    /// Whether there is recent news of every node, and every seed's address belongs to a known
-    /// node.
+    /// Whether every node has a recent heartbeat, and every seed's address belongs to a known node.
     fn are_all_heartbeats_recent(&self, now: Instant) -> bool {
         let is_known =
             |seed: &Address| self.table.entries().any(|entry| entry.member.address == *seed);

@@ -1,4 +1,5 @@
-//! The table of known nodes: what is known about each, and when the last news arrived.
+//! The table of the nodes that gossip knows: the state of each, and when its last heartbeat
+//! arrived.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -17,11 +18,11 @@ use super::message::{Digest, DigestLine, NodeRecord};
 use super::phi::PhiAccrualDetector;
 use super::record::{MetadataValue, Record};
 
-/// Whether a node seems to be up, according to the news from it.
+/// Whether a node seems to be up, according to its heartbeats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum State {
-    /// News arrives regularly.
+    /// The node's heartbeats arrive regularly.
     Alive,
     /// The node has been silent for longer than usual.
     Suspect,
@@ -34,12 +35,12 @@ pub enum State {
 pub enum Fault {
     /// The information is not valid.
     Unsound,
-    /// The node has another role here.
+    /// The information gives the node another role than the one that is known here.
     Role,
-    /// The node is configured with another address. The configured one stays, and everything else
-    /// was accepted.
+    /// The information gives the node another address than the configuration does. The configured
+    /// address is kept, and the rest of the information was accepted.
     Address,
-    /// The table is full.
+    /// The table of known nodes is full.
     TableFull,
 }
 
@@ -54,7 +55,9 @@ pub(super) struct Entry {
     /// before that.
     pub(super) was_ever_heard: bool,
     pub(super) state: State,
+    /// Identifies the node's current run. It increases at each start of the node.
     pub(super) incarnation: u64,
+    /// The node's heartbeat counter, which increases within one incarnation.
     pub(super) version: u64,
     pub(super) metadata: BTreeMap<String, MetadataValue>,
     detector: PhiAccrualDetector,
@@ -74,11 +77,12 @@ impl Entry {
         }
     }
 
+    /// Returns the version at which the node last changed its metadata, or 0 if it has none.
     fn metadata_version(&self) -> u64 {
         self.metadata.values().map(|datum| datum.version).max().unwrap_or(0)
     }
 
-    /// Records news from the node. Returns an event if that revives a suspected or dead node.
+    /// Records a heartbeat of the node. Returns an event if that revives a suspected or dead node.
     fn on_heartbeat(&mut self, now: Instant, config: &GossipConfig) -> Option<Event> {
         self.detector.record_heartbeat(now, config.suspect_after);
         if self.state == State::Alive {
@@ -98,7 +102,7 @@ impl Entry {
         } else if silence >= config.suspect_after && phi >= config.suspect_phi {
             State::Suspect
         } else {
-            // Only news can improve the state.
+            // Silence can only make the state worse. Only a heartbeat improves it.
             self.state
         }
     }
@@ -249,7 +253,8 @@ impl NodeTable {
         self.entries.len()
     }
 
-    /// The time since the last news from `entry`. `None` if there was none, and zero for this node.
+    /// Returns the time since the last heartbeat of `entry`. `None` if there was none, and zero for
+    /// this node.
     pub(super) fn time_since_heartbeat(&self, entry: &Entry, now: Instant) -> Option<Duration> {
         if entry.member.id == self.me {
             return Some(Duration::ZERO);
@@ -353,8 +358,9 @@ impl NodeTable {
         delta
     }
 
-    /// Handles one line of a digest. A higher version shows that the node is alive. Returns whether
-    /// the line was news, and the resulting events.
+    /// Handles one line of a gossip digest: the version of the node `id` that the sender knows. A
+    /// higher version shows that the node is alive. Returns whether the version was new here, and
+    /// the resulting events.
     pub(super) fn on_digest_line(
         &mut self,
         now: Instant,
@@ -377,8 +383,8 @@ impl NodeTable {
             }
             return (false, Vec::new());
         }
-        // A digest line cannot introduce a node or a new incarnation, because it has no address.
-        // The full record follows in a delta.
+        // A digest line has no address, so it cannot introduce a node or a restarted node. The
+        // sender transmits the full record separately.
         let Some(entry) = self.entries.get_mut(&id) else { return (false, Vec::new()) };
         if !entry.was_ever_heard
             || entry.incarnation != line.incarnation
@@ -387,7 +393,8 @@ impl NodeTable {
             return (false, Vec::new());
         }
         entry.version = line.version;
-        // If the news was already old when it was sent, it does not show that the node is alive.
+        // A heartbeat that was already old when it was forwarded does not show that the node is
+        // alive.
         let event = if age < config.dead_after { entry.on_heartbeat(now, config) } else { None };
         (true, event.into_iter().collect())
     }
@@ -409,8 +416,8 @@ impl NodeTable {
         if let Some(known) = self.tombstones.get(&id)
             && record.incarnation <= known.0
         {
-            // The other node has sent only a part of the record, because our digest contained the
-            // tombstone. Without the tombstone, the next digest asks for the whole record.
+            // Our digest still listed this forgotten node, so the sender has left out a part of its
+            // record. Drop the tombstone, so that the next digest asks for the whole record.
             if (record.incarnation, record.version) > *known && record.age < config.forget_after {
                 self.tombstones.remove(&id);
             }
@@ -482,7 +489,8 @@ impl NodeTable {
         }
         me.incarnation = (incarnation + 1).min(NUMBER_MAX);
         if me.incarnation == incarnation {
-            // There is no larger incarnation, so use a larger version instead.
+            // The incarnation is already at its maximum, so outbid the gossip with a larger version
+            // instead.
             me.version = (version + 1).min(NUMBER_MAX);
         }
         vec![Event::Contested { heard: incarnation, now: me.incarnation }]

@@ -30,9 +30,9 @@ pub struct NodeStatus {
     pub state: State,
     /// Changes at each start of the node.
     pub incarnation: u64,
-    /// The node's heartbeat.
+    /// The node's heartbeat counter.
     pub version: u64,
-    /// The time since the last news. `None` if there was none, and zero for this node.
+    /// The time since the node's last heartbeat. `None` if there was none, and zero for this node.
     pub age: Option<Duration>,
     /// The metadata that the node has published.
     pub metadata: BTreeMap<String, String>,
@@ -60,12 +60,12 @@ pub struct NodeBody {
     pub address: String,
     /// The node's API port.
     pub port: u16,
-    /// When the last news arrived, in Unix seconds of the responding node's clock. Null if there
-    /// was none.
+    /// When the node's last heartbeat arrived, in Unix seconds of the responding node's clock. Null
+    /// if there was none.
     pub last_seen: Option<f64>,
     /// The metadata that the node has published.
     pub metadata: BTreeMap<String, String>,
-    /// The node's heartbeat.
+    /// The node's heartbeat counter.
     pub version: u64,
     /// "alive", "suspect" or "dead".
     pub state: State,
@@ -88,7 +88,7 @@ impl View {
         alive.map(|node| node.member.id).collect()
     }
 
-    /// The JSON body. `unix` is the wall-clock time since 1970.
+    /// Returns the JSON body of `GET /gossip/nodes`. `unix` is the wall-clock time since 1970.
     #[must_use]
     pub fn render(&self, unix: Duration) -> NodesBody {
         let body = |node: &NodeStatus| NodeBody {

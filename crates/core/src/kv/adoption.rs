@@ -53,8 +53,8 @@ pub struct Adoption {
 }
 
 impl Adoption {
-    /// Begins to import a store at `revision`, with the leases in `grants`. The leases start to run
-    /// down only once the cluster runs.
+    /// Begins to import a store at `revision`, with the leases in `grants`. The leases' countdowns
+    /// start only when the new cluster runs.
     ///
     /// # Errors
     /// When the revision or the time to live of a lease is too high.
@@ -92,8 +92,8 @@ impl Adoption {
     }
 
     /// Adds the current version of a key. The keys of the newest revision must be added last. If
-    /// the key's lease does not exist, the key gets no lease, because nothing would ever have
-    /// deleted it in the other store either.
+    /// the key's lease does not exist, the key is imported without a lease: it would never have
+    /// expired in the source store either.
     ///
     /// # Errors
     /// When the key or its metadata is invalid. The import cannot be continued then.

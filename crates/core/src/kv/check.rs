@@ -9,7 +9,9 @@ use super::{Delete, KeyRange, Op, Put, RAISE_MAX, Refusal, Request, SKIP_REVISIO
 /// limits through the log, so all learners decide alike, whatever their own settings are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TxnLimits {
+    /// The maximum number of compares, and of operations in each branch.
     pub(crate) operations: u64,
+    /// The maximum bytes of keys and values in the result.
     pub(crate) answer_bytes: u64,
 }
 
@@ -25,7 +27,8 @@ impl TxnLimits {
         Self { operations, answer_bytes }
     }
 
-    /// Whether a transaction that got `refusal` under the usual limits might succeed under these.
+    /// Whether a transaction that got `refusal` under the default limits might succeed under the
+    /// limits in `self`.
     #[must_use]
     pub fn may_lift(self, refusal: Refusal) -> bool {
         refusal == Refusal::TooManyOperations && self.operations > Self::USUAL.operations
@@ -147,7 +150,8 @@ impl<'a> PossibleWrites<'a> {
                     Self { puts: BTreeSet::new(), deletes: vec![keys] }
                 }
                 Op::Txn(txn) => {
-                    // Only one of the branches is applied, but etcd refuses this too.
+                    // Refuse a key that one branch puts and the other deletes. Only one branch
+                    // would be applied, but etcd refuses such a transaction too.
                     let mut then = Self::of(&txn.then)?;
                     let or_else = Self::of(&txn.or_else)?;
                     if then.deletes_key_put_by(&or_else) || or_else.deletes_key_put_by(&then) {

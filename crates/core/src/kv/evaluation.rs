@@ -62,9 +62,9 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    /// Counts only keys and values towards the size limit of the result. Only for a transaction
-    /// that does not go through the log: transactions in the log must keep counting the overhead
-    /// too, or learners of different releases would diverge.
+    /// Makes the size limit of the result count only keys and values, and not the overhead of each
+    /// entry. Use this only for a transaction that bypasses the replicated log. Transactions in the
+    /// log must keep counting the overhead, or learners of different releases would diverge.
     pub(super) fn ignoring_entry_overhead(self) -> Self {
         Self { ignores_entry_overhead: true, ..self }
     }
@@ -81,7 +81,8 @@ impl<'a> Evaluation<'a> {
         Ok(TxnResult { succeeded, answers })
     }
 
-    /// Returns the changes in order, and the size in bytes that a store of `bytes` has after them.
+    /// Returns the transaction's changes in order, and the store's size after them. `bytes` is the
+    /// store's size before them.
     pub(super) fn into_changes(self, bytes: u64) -> (Vec<Entry>, u64) {
         (self.changes, (bytes + self.added_bytes).saturating_sub(self.freed_bytes))
     }

@@ -1,5 +1,6 @@
-//! The *extras* of a transaction: values to append to the list, a condition on the list, and an
-//! idempotency key. The state machine handles these, and the store never sees them (ADR 0063).
+//! The *extras* of a transaction: values to append to the replicated list of values, a condition on
+//! that list, and an idempotency key. The state machine handles these, and the key-value store
+//! never sees them (ADR 0063).
 
 use bytes::Bytes;
 
@@ -7,15 +8,17 @@ use super::{Named, Request, Txn};
 use crate::types::xxh3::Hash64;
 use crate::types::{IdempotencyKey, Index, Revision};
 
-/// The extras of one transaction.
+/// The parts of a transaction that go beyond the key-value store: values to append to the
+/// replicated list of values, a condition on that list, and an idempotency key.
 #[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Extras {
-    /// The values to append to the list if all conditions hold. Each is a JSON text, or [`Named`].
+    /// The values to append to the list of values if all conditions hold. Each is a JSON text, or
+    /// [`Named`].
     pub then: Vec<Bytes>,
     /// The values to append if a condition fails.
     pub or_else: Vec<Bytes>,
-    /// An additional condition of the transaction: the list's last index must equal this index.
+    /// An additional condition of the transaction: the list of values must end at this index.
     pub last_index: Option<Index>,
     /// The idempotency key. Of all transactions with the same key, only the first is applied.
     pub once: Option<Once>,
@@ -27,10 +30,12 @@ pub struct Extras {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Once {
     pub(crate) key: IdempotencyKey,
+    /// A hash of the transaction, including the values that it appends.
     pub(crate) digest: u64,
 }
 
-/// The outcome of a transaction with extras, without any keys or values.
+/// The outcome of a transaction that appends list values, depends on the list, or has an
+/// idempotency key. It contains no keys or values.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Receipt {
@@ -40,16 +45,17 @@ pub struct Receipt {
     pub before: Revision,
     /// The revision after the transaction.
     pub after: Revision,
-    /// The last index of the list after the transaction. The appended values end at this index.
+    /// The last index of the list of values after the transaction. The appended values end at this
+    /// index.
     pub last_index: Index,
     /// Whether this is the outcome of an earlier transaction with the same idempotency key.
     pub is_repeat: bool,
 }
 
 impl Extras {
-    /// Adds an idempotency key for `txn`. Call this last, because the digest covers the other
-    /// extras. The digest does not cover limits and prefixes, which may differ between the nodes
-    /// that receive a retry.
+    /// Adds an idempotency key, together with a digest of `txn` and of `self`. Call this last, so
+    /// that the digest covers all other fields. The digest leaves out size limits and the caller's
+    /// key prefixes, which may differ between the nodes that receive a retry.
     #[must_use]
     pub fn once(self, key: IdempotencyKey, txn: &Txn) -> Self {
         let mut digest = Hash64::default();
@@ -58,13 +64,14 @@ impl Extras {
         Self { once: Some(Once { key, digest: digest.digest() }), ..self }
     }
 
-    /// The values of the branch that runs.
+    /// Returns the values to append: `then` if the transaction's conditions held, and otherwise
+    /// `or_else`.
     #[must_use]
     pub fn values(&self, succeeded: bool) -> &[Bytes] {
         if succeeded { &self.then } else { &self.or_else }
     }
 
-    /// Whether either branch has a value.
+    /// Whether either branch of the transaction appends a value to the list of values.
     #[must_use]
     pub const fn appends(&self) -> bool {
         !self.then.is_empty() || !self.or_else.is_empty()
@@ -81,7 +88,7 @@ impl Extras {
         self.names().any(|it| it.is_some())
     }
 
-    /// Whether the transaction changes the list, or depends on it.
+    /// Whether the transaction changes the list of values, or has a condition on it.
     #[must_use]
     pub const fn uses_list(&self) -> bool {
         self.appends() || self.last_index.is_some()
@@ -110,7 +117,8 @@ impl Request {
         }
     }
 
-    /// The request that runs one branch of this transaction, without conditions and extras.
+    /// Returns a request that runs only one branch of this transaction. It has no conditions, list
+    /// values or idempotency key.
     #[doc(hidden)]
     #[must_use]
     #[expect(clippy::wildcard_enum_match_arm, reason = "only transactions have branches")]

@@ -15,6 +15,7 @@ pub(super) const CHANGE_OVERHEAD_BYTES: u64 = 128;
 #[derive(Debug, Clone)]
 pub(super) struct RevisionChanges {
     pub(super) revision: Revision,
+    /// The versions and deletions that the revision wrote.
     pub(super) entries: Arc<[Entry]>,
     /// The value that [`History::added_bytes`] had before this revision.
     added_bytes_before: u64,

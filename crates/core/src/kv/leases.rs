@@ -17,8 +17,8 @@ use imbl::{OrdMap, OrdSet};
 use super::{Key, KeyRange, LeaseId};
 use crate::types::planted::{Bug, planted};
 
-/// The most that one tick advances the log time, in microseconds. The cap keeps an outage of the
-/// cluster from expiring every lease at once.
+/// The most that one tick advances the replicated lease clock, in microseconds. The cap keeps an
+/// outage of the cluster from expiring every lease at once.
 const TICK_ADVANCE_US_MAX: u64 = 1_000_000;
 
 /// How much longer a lease lasts than the TTL that its holder was told, in microseconds. The margin
@@ -32,8 +32,8 @@ const CLOCK_DRIFT_DIVISOR: u64 = 1_000;
 /// If a grant or renewal takes longer than this, the holder is told a shorter time to live.
 const RESPONSE_DELAY_ALLOWANCE: Duration = Duration::from_millis(300);
 
-/// A learner's proposal to advance the log time. Of all ticks with the same `after`, only the first
-/// in the log is accepted.
+/// A learner's proposal to advance the replicated clock by which leases expire. Of all ticks with
+/// the same `after`, only the first in the log is accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Tick {
     /// The number of the last tick that the proposing learner had applied.
@@ -49,9 +49,10 @@ pub struct Tick {
 /// every `Time`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum LeaseDeadline {
-    /// The lease's countdown has not started yet. It starts at the tick with this number.
+    /// The lease's countdown has not started yet. It starts when the lease clock makes the tick
+    /// with this number.
     Tick(u64),
-    /// The lease expires at this log time, in microseconds.
+    /// The lease expires at this time of the replicated lease clock, in microseconds.
     Time(u64),
 }
 
@@ -63,14 +64,15 @@ pub(super) struct Lease {
     pub(super) deadline: LeaseDeadline,
 }
 
-/// All leases with their keys, and the log time by which they expire.
+/// All leases with their keys, and the replicated clock by which they expire. Only *ticks*, which
+/// learners propose through the log, advance that clock.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Leases {
-    /// The log time, in microseconds.
+    /// The current time of the replicated lease clock (the *log time*), in microseconds.
     pub(super) time_us: u64,
-    /// The last tick that was accepted. Its number is `ticks`.
+    /// The last tick of the lease clock that was accepted. Its number is `ticks`.
     pub(super) last_tick: Option<Tick>,
-    /// How many ticks have been accepted.
+    /// How many ticks of the lease clock have been accepted.
     pub(super) ticks: u64,
     by_id: OrdMap<LeaseId, Lease>,
     /// The leases of `by_id` in the order in which they are due: first those that wait for their
@@ -81,7 +83,7 @@ pub(super) struct Leases {
 }
 
 impl Leases {
-    /// Returns an empty set of leases with this log time and tick state.
+    /// Returns an empty set of leases, with the lease clock in the given state.
     pub(super) fn with_time(time_us: u64, ticks: u64, last_tick: Option<Tick>) -> Self {
         Self { time_us, last_tick, ticks, ..Self::default() }
     }
@@ -111,10 +113,10 @@ impl Leases {
 
     /// Creates a lease, or restarts its countdown.
     ///
-    /// The countdown starts at the *second* tick from now. The next tick may have been proposed
-    /// long ago, so its reading may be older than this request. But the tick after that is proposed
-    /// by a learner that has applied the next tick, and with it this request, so its reading is
-    /// later than the request.
+    /// The countdown starts at the *second* tick of the lease clock from now. The next tick may
+    /// have been proposed long ago, so its clock reading may be older than this request. But a
+    /// learner proposes the second tick only after it has applied the first, and with it this
+    /// request. So the reading of the second tick is later than the request.
     pub(super) fn start_or_renew(&mut self, id: LeaseId, ttl: u64) {
         let due = if planted(Bug::LeaseFromGrant) {
             self.expiry_from_now(ttl)
@@ -124,7 +126,8 @@ impl Leases {
             LeaseDeadline::Tick(self.ticks + 2)
         };
         let lease = Lease { ttl, deadline: due };
-        // All renewals between two ticks have the same effect.
+        // All renewals between two ticks of the lease clock give the same deadline, so only the
+        // first one needs to be stored.
         if self.by_id.get(&id) != Some(&lease) {
             self.insert_or_replace(id, lease);
         }
@@ -201,7 +204,8 @@ impl Leases {
         }
     }
 
-    /// Advances the log time, and returns the leases that have expired. The caller removes them.
+    /// Advances the replicated lease clock by `tick`, and returns the leases that have expired. The
+    /// caller removes them.
     pub(super) fn tick(&mut self, tick: Tick) -> Vec<LeaseId> {
         if tick.after != self.ticks {
             // Another tick got in first, so this tick's reading may be older than requests that
@@ -227,19 +231,20 @@ impl Leases {
         self.expiring_by(self.time_us).collect()
     }
 
-    /// Returns the leases that the next tick could expire.
+    /// Returns the leases that the next tick of the lease clock could expire.
     pub(super) fn expiring_by_next_tick(&self) -> impl Iterator<Item = LeaseId> {
         self.expiring_by(self.time_us + TICK_ADVANCE_US_MAX)
     }
 
-    /// Whether no lease waits for its countdown to start, and none can expire at the next tick.
+    /// Whether no lease waits for its countdown to start, and none can expire at the next tick of
+    /// the lease clock.
     pub(super) fn are_all_far_from_deadline(&self) -> bool {
         self.by_deadline
             .get_min()
             .is_none_or(|(due, _)| *due > LeaseDeadline::Time(self.time_us + TICK_ADVANCE_US_MAX))
     }
 
-    /// Returns the leases that expire at or before the log time `time_us`.
+    /// Returns the leases that expire at or before `time_us` on the lease clock.
     fn expiring_by(&self, time_us: u64) -> impl Iterator<Item = LeaseId> {
         let first = (LeaseDeadline::Time(0), LeaseId::MIN);
         self.by_deadline.range(first..).map_while(move |&(due, id)| match due {
@@ -248,7 +253,8 @@ impl Leases {
         })
     }
 
-    /// Returns the log time since the lease's countdown last started, in seconds, rounded down.
+    /// Returns how far the lease clock has advanced since the lease's countdown last started, in
+    /// seconds, rounded down.
     pub(super) fn idle_seconds(&self, lease: &Lease) -> u64 {
         let LeaseDeadline::Time(expiry_us) = lease.deadline else { return 0 };
         lifetime_us(lease.ttl).saturating_sub(expiry_us.saturating_sub(self.time_us)) / 1_000_000

@@ -9,18 +9,21 @@ use crate::types::Revision;
 /// A request is slow if it visits more keys and leases than this, which takes a few milliseconds.
 const QUICK_REQUEST_VISITS_MAX: usize = 4096;
 
-/// A budget for the keys and leases that the requests of one slot may visit. The check stops when
-/// the budget is used up, so the check itself is never slow.
+/// Estimates whether the requests of one slot are slow to apply, by counting down the keys and
+/// leases that they would visit. The estimate stops when the budget is used up, so it is never slow
+/// itself.
 #[derive(Debug)]
 pub(crate) struct WorkBudget<'a> {
     store: &'a Store,
+    /// How many more keys and leases may be visited before the work counts as slow.
     visits_left: usize,
     /// Whether the request was applied before. Its result is then rebuilt from the history.
     pub(crate) is_repeat: bool,
 }
 
 impl Store {
-    /// Returns a fresh budget, or `None` if the store is so small that no request can be slow.
+    /// Returns a fresh budget for estimating whether requests are slow to apply, or `None` if the
+    /// store is so small that no request can be slow.
     pub(crate) fn work_budget(&self) -> Option<WorkBudget<'_>> {
         let is_large = self.len() + self.leases.len() > QUICK_REQUEST_VISITS_MAX
             || self.history_bytes() > CHANGE_OVERHEAD_BYTES * to_u64(QUICK_REQUEST_VISITS_MAX);
@@ -41,6 +44,7 @@ impl Store {
 
 /// Each method charges the budget, and returns `None` if the work turns out to be slow.
 impl WorkBudget<'_> {
+    /// Subtracts the keys and leases that `request` would visit. `None` means that it is slow.
     pub(crate) fn request(&mut self, request: &Request) -> Option<()> {
         match request {
             Request::Txn(txn) | Request::LargeTxn(_, txn) => self.charge_txn(txn),
@@ -61,7 +65,8 @@ impl WorkBudget<'_> {
         }
     }
 
-    /// Charges for both branches, so that no condition needs to be evaluated.
+    /// Subtracts the work of `txn` from the budget. Both branches count, so that no condition needs
+    /// to be evaluated.
     fn charge_txn(&mut self, txn: &Txn) -> Option<()> {
         txn.compares.iter().try_for_each(|compare| self.charge_range(&compare.keys, None))?;
         txn.then.iter().chain(&txn.or_else).try_for_each(|op| match op {
@@ -72,9 +77,11 @@ impl WorkBudget<'_> {
         })
     }
 
+    /// Subtracts one visit for each key in `keys`. `None` means that the work is slow.
     fn charge_range(&mut self, keys: &KeyRange, at: Option<Revision>) -> Option<()> {
         if let KeyRange::One(_) = keys {
-            // Single keys are free, because the size of a batch already limits their number.
+            // A single key costs no budget, because the size of a batch already limits their
+            // number.
             return Some(());
         }
         if at.is_some() || self.is_repeat {
@@ -85,6 +92,7 @@ impl WorkBudget<'_> {
         self.store.entries(keys, None).ok()?.try_for_each(|_| self.charge_visit())
     }
 
+    /// Subtracts one visit for the lease, and one for each of its keys.
     fn charge_lease(&mut self, id: LeaseId) -> Option<()> {
         self.charge_visit()?;
         self.store.leases.keys(id).try_for_each(|_| self.charge_visit())

@@ -71,7 +71,8 @@ pub enum LookupContent {
 }
 
 impl Lookup {
-    /// Wraps the lookup in [`Lookup::WithPass`], unless `pass` is `None`.
+    /// Attaches `pass`, the proof of the caller's permissions, by wrapping the lookup in
+    /// [`Lookup::WithPass`]. With `None`, the lookup is returned unchanged.
     #[must_use]
     pub fn with_pass(self, pass: Option<Pass>) -> Self {
         match pass {
@@ -80,7 +81,8 @@ impl Lookup {
         }
     }
 
-    /// Undoes [`Lookup::with_pass`]: returns the pass, if there is one, and the inner lookup.
+    /// Undoes [`Lookup::with_pass`]: returns the proof of the caller's permissions, if there is
+    /// one, and the inner lookup.
     #[must_use]
     pub fn split(&self) -> (Option<Pass>, &Self) {
         if let Self::WithPass(pass, lookup) = self { (Some(*pass), lookup) } else { (None, self) }
@@ -110,7 +112,8 @@ impl Store {
     pub fn look_up(&self, lookup: &Lookup) -> LookupResult {
         let (pass, lookup) = lookup.split();
         self.lookup_result(match lookup {
-            // Nodes make these two lookups on their own behalf, so they need no pass.
+            // Nodes make these two lookups on their own behalf, so no caller's permissions are
+            // checked.
             Lookup::Size => Ok(LookupContent::Size(self.bytes(), self.history_bytes())),
             Lookup::Users(known_digest, tokens) => {
                 Ok(LookupContent::Users(self.users.fetch(*known_digest, tokens)))
@@ -133,7 +136,7 @@ impl Store {
             Lookup::Hash(at) => {
                 self.checksum_of_keys_at(*at).map(|hash| LookupContent::Hash(hash.into()))
             }
-            // `split` has removed one pass, and passes cannot be nested.
+            // `split` has already removed one `WithPass` wrapper, and a second one is not allowed.
             Lookup::WithPass(..) => Err(Refusal::Malformed),
         })
     }

@@ -72,7 +72,7 @@ use crate::types::planted::{Bug, planted};
 use crate::types::xxh3::{Hash128, xxh3_64};
 use crate::types::{Epoch, Revision};
 
-// The released names of renamed items.
+// Hidden aliases, so that code that uses the former names of these types still compiles.
 #[doc(hidden)]
 pub use self::DeleteResult as DeleteAnswer;
 #[doc(hidden)]
@@ -91,8 +91,9 @@ const TTL_SECONDS_MAX: u64 = 9_000_000_000;
 /// a store will ever use.
 const SKIP_REVISION_MAX: u64 = u64::MAX / 4;
 
-/// The highest revision that [`Request::Raise`] may name. Even with all later jumps, the revision
-/// then stays below 2^53, up to which JSON parsers represent every integer exactly.
+/// The highest revision that [`Request::Raise`] may name. Later restores skip further revisions,
+/// but the revision still stays below 2^53. Up to there, JSON parsers represent every integer
+/// exactly.
 pub const RAISE_MAX: u64 = 1 << 52;
 
 /// How many revisions a restore or an import skips. The old cluster is unlikely to have written
@@ -103,16 +104,18 @@ pub(super) const REVISIONS_SKIPPED: u64 = 1_000_000_000;
 #[doc(hidden)]
 pub const LEASE_BYTES: u64 = 256;
 
-/// Each applied request runs this many steps of freeing compacted versions, plus one step for each
-/// [`ADDED_BYTES_PER_FREEING_STEP`] that the request adds. Two steps free at least 128 bytes, so
-/// freeing keeps up with the writes.
+/// How much garbage collection each applied request does. Compaction only hides old versions of
+/// keys, and their memory is freed in *steps* of at most one version each. A request runs this many
+/// steps, plus one for each [`ADDED_BYTES_PER_FREEING_STEP`] that it adds. Two steps free at least
+/// 128 bytes, so freeing keeps up with the writes.
 const FREEING_STEPS_PER_REQUEST: u64 = 4;
-/// A request runs one extra step of freeing each time it adds this many bytes.
+/// For each this many bytes that a request adds, it runs one extra step of the garbage collection
+/// that frees compacted versions.
 const ADDED_BYTES_PER_FREEING_STEP: u64 = 32;
 
-/// The size limits of the store. The log sets them, because all learners must refuse the same
-/// requests. From format version 7 on, these limits follow from the [`Quota`], and the history may
-/// temporarily exceed its two limits.
+/// The size limits of the store. They are set through the replicated log, because all learners must
+/// refuse the same requests. From format version 7 on, these limits follow from the [`Quota`], and
+/// the history may temporarily exceed its two limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
     /// The maximum memory of keys, values and leases without their history, in bytes.
@@ -239,6 +242,7 @@ impl Store {
         if self.has_own_id { epoch.id().founded.0 } else { xxh3_64(epoch.cluster.as_bytes()) }
     }
 
+    /// Whether the cluster id derives from the first epoch, and not from the cluster's name.
     pub(crate) const fn has_own_id(&self) -> bool {
         self.has_own_id
     }
@@ -249,13 +253,14 @@ impl Store {
         self.has_own_id = true;
     }
 
-    /// How many ticks have been accepted. The next tick must have this number in [`Tick::after`].
+    /// How many ticks of the lease clock have been accepted. The next tick must have this number in
+    /// [`Tick::after`].
     #[must_use]
     pub const fn ticks(&self) -> u64 {
         self.leases.ticks
     }
 
-    /// The last tick that was accepted.
+    /// The last tick of the lease clock that was accepted.
     #[must_use]
     pub const fn last_tick(&self) -> Option<Tick> {
         self.leases.last_tick
@@ -318,8 +323,8 @@ impl Store {
                 RequestResult::Done
             }
             Request::Expire(to) => {
-                // However old it is, the newest history that fits into the space reserved for
-                // history is kept.
+                // Keep the newest revisions that fit into the space reserved for history, however
+                // old they are.
                 self.versions.compact(self.reserved_from().min(*to));
                 RequestResult::Done
             }
@@ -336,7 +341,8 @@ impl Store {
                 }
                 return self.apply_recording(request, recorded);
             }
-            // The state machine unwraps the extras, and passes only the inner transaction on.
+            // The state machine handles the extras (list values and idempotency key) itself, and
+            // passes only the inner transaction to the store.
             Request::WithExtras(..) => return Err(Refusal::Malformed),
         };
         self.trim_history();
@@ -351,8 +357,9 @@ impl Store {
         self.versions.has_unfreed()
     }
 
-    /// Frees the memory of compacted versions, for at most `steps` steps. A step takes about as
-    /// long as a lookup. How much has been freed affects no request, read or snapshot.
+    /// Frees the memory of compacted versions, in at most `steps` steps. Each step frees at most
+    /// one version, and takes about as long as a lookup. How much has been freed affects no
+    /// request, read or snapshot.
     pub fn free(&mut self, steps: u64) {
         self.versions.free(steps);
     }
@@ -481,12 +488,13 @@ impl Store {
         Some(LeaseStatus { ttl: lease.ttl, left: self.leases.remaining_seconds(lease), keys })
     }
 
-    /// Whether the next tick can be late without delaying the expiry of any lease.
+    /// Whether the next tick of the lease clock can be late without delaying the expiry of any
+    /// lease.
     pub(crate) fn has_quiet_leases(&self) -> bool {
         self.leases.are_all_far_from_deadline()
     }
 
-    /// Whether any lease exists. Learners propose ticks only while one does.
+    /// Whether any lease exists. Learners propose ticks of the lease clock only while one does.
     #[must_use]
     pub fn has_leases(&self) -> bool {
         self.leases.len() > 0

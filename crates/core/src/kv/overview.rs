@@ -51,7 +51,7 @@ pub struct LockSummary<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Share<'a> {
-    /// The prefix, or the key if the share is that of a single key.
+    /// The prefix that was measured, or the key if only a single key was measured.
     pub name: &'a [u8],
     /// How many keys there are.
     pub count: usize,
@@ -60,8 +60,8 @@ pub struct Share<'a> {
 }
 
 impl Store {
-    /// Returns the share of `prefix` as a whole, and the shares of the `limit` largest keys and
-    /// folders directly below it, largest first. Visits each key with the prefix once.
+    /// Returns the number and size of all keys with `prefix`, and the same for the `limit` largest
+    /// keys and folders directly below it, largest first. Visits each key with the prefix once.
     #[must_use]
     pub fn shares<'a>(&'a self, prefix: &'a [u8], limit: usize) -> (Share<'a>, Vec<Share<'a>>) {
         let mut total = Share { name: prefix, count: 0, bytes: 0 };

@@ -20,11 +20,13 @@ const HISTORY_RESERVE_DIVISOR: u64 = 8;
 /// longer fit.
 const FULL_BELOW_FREE_BYTES: u64 = 2 << 20;
 
-/// A small store counts as full only when less than its limit divided by this number is free.
+/// A small store counts as full only when its free bytes are below
+/// `limit / FULL_BELOW_FREE_FRACTION_DIVISOR`.
 const FULL_BELOW_FREE_FRACTION_DIVISOR: u64 = 20;
 
-/// The settings of the store that are in force, from format version 7 on. The log sets them,
-/// because all learners must refuse the same requests and keep the same history.
+/// How large the store may become and how long it keeps its history, from format version 7 on. The
+/// quota is set through the replicated log, because all learners must refuse the same requests and
+/// keep the same history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Quota {
     /// The maximum bytes of keys, values, leases and history together.
@@ -42,8 +44,9 @@ impl Quota {
     /// limits of format version 6, for which that store's machines were sized.
     pub const UPGRADED: Self = Self { max_bytes: 576 << 20, ..Self::NEW };
 
-    /// Splits the quota into the limit for the keys and the reserve for the history. Without the
-    /// reserve, a full store could not serve a repeated request or the second page of a range.
+    /// Splits the quota into a limit for the keys and a part that is reserved for the history.
+    /// Without any history, a full store could not serve a repeated request or the second page of a
+    /// range.
     pub(super) fn limits(self) -> Limits {
         let history_bytes =
             (self.max_bytes / HISTORY_RESERVE_DIVISOR).min(HISTORY_RESERVE_BYTES_MAX);
@@ -55,15 +58,15 @@ impl Quota {
 /// The quota settings of a configuration file, each of which may be left out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct NamedQuota {
-    /// [`Quota::max_bytes`], if the file sets it.
+    /// [`Quota::max_bytes`], if the configuration file sets it.
     pub max_bytes: Option<u64>,
-    /// [`Quota::history_ms`], if the file sets it.
+    /// [`Quota::history_ms`], if the configuration file sets it.
     pub history_ms: Option<u64>,
 }
 
 impl NamedQuota {
-    /// Returns the quota that the file asks for. A setting that the file leaves out keeps its value
-    /// from `in_force`.
+    /// Returns the quota that the configuration file asks for. A setting that the file leaves out
+    /// keeps its value from the current quota, `in_force`.
     #[must_use]
     pub fn over(self, in_force: Quota) -> Quota {
         Quota {
@@ -102,7 +105,7 @@ impl Usage {
 }
 
 impl Store {
-    /// The quota in force. `None` before format version 7.
+    /// The store's current quota. `None` before format version 7.
     #[must_use]
     pub const fn quota(&self) -> Option<Quota> {
         self.quota
@@ -122,7 +125,8 @@ impl Store {
         }
     }
 
-    /// Gives the store its first quota. Called in the slot that puts format version 7 in force.
+    /// Gives the store its first quota. Called in the slot that raises the cluster's format version
+    /// to 7.
     pub(crate) fn begin_quota(&mut self) {
         let is_new = self.revision() == Revision::FIRST;
         self.set_quota(if is_new { Quota::NEW } else { Quota::UPGRADED });
@@ -136,8 +140,9 @@ impl Store {
         }
     }
 
-    /// Returns the first revision that is kept regardless of its age: the history from there on
-    /// fits into the reserve, and has at most [`Limits::history_revisions`] revisions.
+    /// Returns the first revision that is kept regardless of its age. The history from there on
+    /// fits into the space reserved for history, and has at most [`Limits::history_revisions`]
+    /// revisions.
     #[must_use]
     pub fn reserved_from(&self) -> Revision {
         let Limits { history_revisions, history_bytes, .. } = self.limits;
@@ -158,7 +163,8 @@ impl Store {
                 let free_bytes = max_bytes.saturating_sub(self.bytes());
                 self.versions.first_revision_within(free_bytes.max(self.limits.history_bytes))
             }
-            // Without a quota, or with a retention time of zero, only the reserve is kept.
+            // Without a quota, or with a retention time of zero, keep only what fits into the space
+            // reserved for history.
             Some(_) | None => self.reserved_from(),
         };
         self.versions.compact(first_kept);

@@ -21,20 +21,21 @@ pub enum Request {
     Renew(LeaseId),
     /// Removes a lease, and deletes its keys.
     Revoke(LeaseId),
-    /// Advances the time by which leases expire.
+    /// Advances the replicated clock by which leases expire.
     Tick(Tick),
     /// Sets how large the store may become.
     Limit(Limits),
     /// Raises the revision to at least this one, and discards all history. Only a restored cluster
     /// begins with this request.
     Skip(Revision),
-    /// Skips far beyond this revision of an imported store, unless the store's revision is already
-    /// higher. Needs format version 7.
+    /// Raises the store's revision far beyond this one, which an imported store had, so that no
+    /// revision is used twice. Does nothing if the store's revision is already higher. Needs format
+    /// version 7.
     Raise(Revision),
     /// Replaces the quota, unless it has changed meanwhile. The leader proposes this from format
     /// version 7 on.
     Resize {
-        /// The quota that the leader believes to be in force.
+        /// The quota that the leader believes the store to have now.
         from: Quota,
         /// The new quota.
         to: Quota,
@@ -50,8 +51,9 @@ pub enum Request {
     Users(Box<Edit>),
     /// A transaction with limits of its own. It needs format version 8.
     LargeTxn(TxnLimits, Txn),
-    /// A transaction that uses the list, or has an idempotency key. Only the state machine applies
-    /// it, and not a store alone. It needs format version 9.
+    /// A transaction that also uses the replicated list of values, or has an idempotency key. The
+    /// list is outside the store, so only the learner's state machine can apply this request. It
+    /// needs format version 9.
     #[doc(hidden)]
     WithExtras(Box<Extras>, Box<Request>),
 }
@@ -124,9 +126,9 @@ pub enum Op {
 pub struct Compare {
     /// The keys. All of them must fulfil the condition.
     pub keys: KeyRange,
-    /// How the key relates to the target.
+    /// How the key's property must compare with the operand in `target`.
     pub relation: Relation,
-    /// The property, and what to compare it with.
+    /// Which property of the key to compare, and the operand to compare it with.
     pub target: Target,
 }
 
@@ -349,7 +351,7 @@ impl KeyRange {
 }
 
 impl Window {
-    /// Whether `revision` lies in the window.
+    /// Whether `revision` lies in this range of revisions.
     pub(super) fn contains(self, revision: Revision) -> bool {
         self.first.is_none_or(|first| revision >= first)
             && self.last.is_none_or(|last| revision <= last)

@@ -12,9 +12,9 @@ pub enum RequestResult {
     Txn(TxnResult),
     /// The lease's time to live from now on, in seconds. 0 if the lease no longer exists.
     Lease(u64),
-    /// The result of a transaction that uses the list or has an idempotency key. The results of its
-    /// operations are `None` if the history no longer has them, or if they are too long for a
-    /// message.
+    /// The result of a transaction that uses the list of values or has an idempotency key. The
+    /// `Receipt` has its overall outcome. The results of its operations are `None` if the history
+    /// no longer has them, or if they are too long for a message.
     #[doc(hidden)]
     WithReceipt(Box<Receipt>, Option<TxnResult>),
 }
@@ -195,14 +195,14 @@ impl Refusal {
 }
 
 impl RequestResult {
-    /// Whether the result exceeds the usual size limit, which only that of a `LargeTxn` can.
+    /// Whether the result exceeds the default size limit. Only the result of a `LargeTxn` can.
     pub(crate) fn is_large(&self) -> bool {
         let (Self::Txn(txn) | Self::WithReceipt(_, Some(txn))) = self else { return false };
         to_u64(txn.entry_bytes()) > TxnLimits::USUAL.answer_bytes
     }
 
-    /// Returns the receipt without the results of the operations, which fits into any message.
-    /// Returns `None` if there is no receipt.
+    /// Returns a copy of a `WithReceipt` result that has only the transaction's overall outcome,
+    /// and so fits into any message. Returns `None` for all other results.
     #[doc(hidden)]
     #[must_use]
     pub fn shortened(&self) -> Option<Self> {

@@ -12,27 +12,30 @@ use super::versions::{FreedMemory, to_u64};
 use super::{Content, Entry, KeyRange, Range, Refusal, Sort, SortBy, Store};
 use crate::types::Revision;
 
-/// The maximum number of keys that one part visits. This bounds the work even if a filter rejects
-/// all of them.
+/// A scan returns its keys in parts, and visits at most this many keys for one part. This bounds
+/// the work even if a filter rejects all of them.
 const KEYS_VISITED_PER_PART_MAX: usize = 4096;
 
-/// The largest page, in keys, whose first pass counts as quick.
+/// A range read with a limit of at most this many keys can be measured directly, without handing it
+/// to another thread.
 const QUICK_PAGE_KEYS_MAX: u64 = 1024;
 
-/// The maximum number of pages whose counts [`PageCounts`] caches.
+/// For how many pages of range reads [`PageCounts`] caches the number of keys that follow the page.
 const CACHED_PAGE_COUNTS_MAX: usize = 256;
 
-/// A page's count is not cached if the two bounds of its range together have more bytes than this.
+/// The key count of a range is not cached if the range's start key and end key together have more
+/// bytes than this.
 const CACHED_RANGE_BOUNDS_BYTES_MAX: usize = 4096;
 
 /// How many bytes the live store may free during a scan before the scan is aborted. The scan's copy
 /// of the store keeps those bytes in memory.
 const BYTES_RETAINED_BY_SCAN_MAX: u64 = 128 << 20;
 
-/// A read of a range in progress. [`Scan::begin`] makes the first pass. Then call
+/// A read of a range in progress. [`Scan::begin`] counts and measures the result. Then call
 /// [`Scan::next_part`] until it returns `None`, and abort if [`CopyAge::keeps_too_much`].
 #[derive(Debug)]
 pub struct Scan {
+    /// A copy of the store, which later writes do not affect.
     store: Store,
     /// The request. In a scan by key, `keys` shrinks to the part that has not been read yet.
     range: Range,
@@ -42,8 +45,7 @@ pub struct Scan {
     presorted_entries: Option<vec::IntoIter<Entry>>,
 }
 
-/// The counts and size of a range's result, which the first pass computes before any key is
-/// returned.
+/// The counts and size of a range's result, which a scan computes before it returns any key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Extent {
     /// The newest revision of the store.
@@ -56,16 +58,20 @@ pub struct Extent {
     pub bytes: u64,
 }
 
-/// A cache of how many keys follow the most recently read pages. Every page must report the number
-/// of remaining keys, so paging would otherwise take quadratic time.
+/// Caches how many keys remain after each recently read page of a range. Every page must report
+/// that number, so paging would otherwise take quadratic time.
 #[derive(Debug, Default)]
 pub struct PageCounts(VecDeque<NextPage>);
 
-/// The number of keys in a range at one revision. The range begins right after a page.
+/// How many keys remain after one page of a range read. Caching this saves the read of the next
+/// page from counting them again.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NextPage {
+    /// The revision that was read.
     at: Revision,
+    /// The rest of the range, after the page.
     keys: KeyRange,
+    /// How many keys `keys` has at the revision `at`.
     count: u64,
 }
 
@@ -80,8 +86,8 @@ pub struct CopyAge {
 }
 
 impl CopyAge {
-    /// Whether the copy keeps too much memory alive that the live store `now` has freed. The caller
-    /// then aborts the scan.
+    /// Whether the scan must be aborted because it wastes too much memory. The scan's copy of the
+    /// store keeps alive all versions that the live store `now` has freed since the copy was taken.
     #[must_use]
     pub fn keeps_too_much(self, now: &Store) -> bool {
         let now = now.versions.freed_memory();
@@ -112,7 +118,7 @@ impl PageCounts {
 }
 
 impl Scan {
-    /// Whether the first pass visits only one small page of keys. Running it directly is then
+    /// Whether [`Scan::begin`] would visit only one small page of keys. Running it directly is then
     /// cheaper than handing it to another thread.
     #[must_use]
     pub fn begins_quickly(range: &Range, known_count: Option<u64>) -> bool {
@@ -122,8 +128,9 @@ impl Scan {
             && *range == Range { content: range.content, ..plain }
     }
 
-    /// Makes the first pass. Take `known_count` from [`PageCounts`], and insert the returned
-    /// [`NextPage`] there. `measure` returns the size of an entry in the response.
+    /// Begins a scan: counts the keys of `range` and measures the response, without returning keys
+    /// yet. Take `known_count` from [`PageCounts`], and insert the returned [`NextPage`] there.
+    /// `measure` returns the size of an entry in the response.
     ///
     /// # Errors
     /// As [`Store::range`].
@@ -223,8 +230,8 @@ impl Scan {
     }
 }
 
-/// Makes the first pass for a result in key order. Returns the extent, the number of keys in the
-/// result, and the count for the next page.
+/// Counts and measures a result that is in key order. Returns those totals, the number of keys in
+/// the result, and how many keys remain for the next page.
 fn measure_in_key_order(
     store: &Store,
     range: &Range,

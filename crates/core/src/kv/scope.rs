@@ -19,8 +19,8 @@ use crate::types::planted::{Bug, planted};
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Scope(Option<Arc<AllowedRanges>>);
 
-/// The ranges that a limited caller may read and write. For a user with roles, they need not be
-/// prefixes.
+/// The key ranges that a restricted caller may read and write. They are usually prefixes, but a
+/// user's roles can grant any range.
 #[derive(Debug, PartialEq, Eq)]
 struct AllowedRanges {
     readable: Vec<KeyRange>,
@@ -58,8 +58,8 @@ impl Scope {
         Self(Some(Arc::new(AllowedRanges { readable, writable })))
     }
 
-    /// Returns the scope for the ranges of a user's roles. A request may span ranges that overlap
-    /// or are adjacent.
+    /// Returns the scope for the key ranges that a user's roles grant. Overlapping or adjacent
+    /// ranges are merged, so that one request may span them.
     pub(super) fn of_ranges(readable: Vec<KeyRange>, writable: Vec<KeyRange>) -> Self {
         let [readable, writable] = [readable, writable].map(with_merged_ranges);
         let is_limited = !covers_all_keys(&readable) || !covers_all_keys(&writable);
@@ -140,8 +140,8 @@ impl Scope {
             Lookup::Range(range) => prefixes.check_read(&range.keys),
             Lookup::Txn(txn) | Lookup::LargeTxn(_, txn) => prefixes.check_txn(txn),
             Lookup::Lease(_) | Lookup::Size => Ok(()),
-            // A lease without keys is protected only by its id, so limited callers may not list the
-            // leases.
+            // Only a caller that may read all keys may list the leases. Anyone who knows the id of
+            // a lease without keys could use that lease.
             Lookup::Leases | Lookup::Hash(_) if covers_all_keys(&prefixes.readable) => Ok(()),
             Lookup::Leases | Lookup::Hash(_) | Lookup::Users(..) | Lookup::WithPass(..) => {
                 Err(OutOfScope::Everybody)

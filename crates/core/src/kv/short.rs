@@ -2,7 +2,8 @@
 
 use super::{Content, KeyRange, Lookup, Op, Range, SortBy, Store, Txn};
 
-/// The maximum number of keys or leases that a short lookup visits.
+/// A lookup counts as short, and so may run within the learner's own task, only if it visits at
+/// most this many keys or leases.
 const SHORT_LOOKUP_VISITS_MAX: usize = 256;
 
 /// How many more keys a short lookup may visit, and how many more bytes it may return.
@@ -55,7 +56,8 @@ impl LookupBudget {
         })
     }
 
-    /// Charges for both branches, so that no condition needs to be evaluated.
+    /// Subtracts the work of `txn` from the budget. Both branches count, so that no condition needs
+    /// to be evaluated.
     fn charge_txn(&mut self, store: &Store, txn: &Txn) -> Option<()> {
         for compare in &txn.compares {
             store.entries(&compare.keys, None).ok()?.try_for_each(|_| self.charge_key(0))?;

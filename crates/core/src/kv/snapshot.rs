@@ -11,10 +11,10 @@ use super::{Entry, LeaseId, Limits, Quota, Store, TTL_SECONDS_MAX, Tick};
 use crate::types::Revision;
 use crate::types::planted::{Bug, planted};
 
-/// A piece of entries is closed once its entries take this many bytes.
+/// A snapshot is written in pieces. A piece with key entries ends once they take this many bytes.
 const TARGET_PIECE_BYTES: usize = 256 << 10;
 
-/// The maximum number of leases in a piece.
+/// The maximum number of leases in one piece of a snapshot.
 const LEASES_PER_PIECE_MAX: usize = 4096;
 
 /// One part of a store's snapshot. The first piece is a `Beginning`, and the others must be
@@ -39,9 +39,12 @@ pub(crate) enum Piece {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Beginning {
     pub(crate) revision: Revision,
+    /// The first revision that can be read.
     pub(crate) compacted: Revision,
     pub(crate) limits: Limits,
+    /// The time of the replicated lease clock, in microseconds.
     pub(crate) time_us: u64,
+    /// How many ticks of the lease clock have been accepted.
     pub(crate) ticks: u64,
     pub(crate) last_tick: Option<Tick>,
 }
@@ -50,11 +53,13 @@ pub(crate) struct Beginning {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct LeaseState {
     pub(crate) id: LeaseId,
+    /// The time to live that the lease was granted with, in seconds.
     pub(crate) ttl: u64,
-    /// The log time at which the lease expires, in microseconds. `None` if its countdown has not
-    /// started yet.
+    /// When the lease expires on the replicated lease clock, in microseconds. `None` if its
+    /// countdown has not started yet.
     pub(crate) ends_us: Option<u64>,
-    /// The number of the tick at which the lease's countdown starts. 0 if it has started.
+    /// The number of the lease clock's tick at which the lease's countdown starts. 0 if it has
+    /// started.
     pub(crate) begins: u64,
 }
 
@@ -144,6 +149,7 @@ pub(crate) struct Restoring {
     limits: Limits,
     quota: Option<Quota>,
     users: Users,
+    /// Whether the cluster id derives from the first epoch, and not from the cluster's name.
     has_own_id: bool,
     leases: Leases,
     versions: versions::Restoring,

@@ -20,7 +20,7 @@ use crate::types::planted::{Bug, planted};
 #[derive(Debug, Clone)]
 pub(super) struct Versions {
     revision: Revision,
-    /// Earlier revisions cannot be read any more.
+    /// The first revision that can be read. Earlier revisions are compacted.
     compacted: Revision,
     /// The newest version of each key that exists.
     newest: OrdMap<Key, Entry>,
@@ -28,7 +28,8 @@ pub(super) struct Versions {
     superseded: OrdMap<(Key, Revision), Entry>,
     /// The changes of each revision, in order.
     changes: History,
-    /// How many steps [`Versions::free`] has already spent on the oldest revision in `changes`.
+    /// How far [`Versions::free`] has got in freeing the oldest revision in `changes`. Each change
+    /// of that revision takes two steps.
     freeing_steps_in_oldest_revision: usize,
     /// Memory that `newest` takes, in bytes.
     bytes: u64,
@@ -55,6 +56,7 @@ impl Eq for Versions {}
 pub(super) struct FreedMemory {
     /// The revision at which the store was loaded.
     pub(super) loaded_at_revision: Revision,
+    /// How many bytes were released since the store was loaded.
     pub(super) bytes: u64,
 }
 
@@ -101,8 +103,8 @@ impl Versions {
         self.changes.bytes_from(oldest.map_or(self.compacted, |it| it.revision))
     }
 
-    /// Returns a counter whose increase across a request is the number of bytes that the request
-    /// added to the keys and the history together.
+    /// Returns a byte counter for measuring growth. Read it before and after a request: the
+    /// difference is what the request added to the keys and the history together.
     pub(super) const fn growth_counter_bytes(&self) -> u64 {
         self.bytes + self.changes.added_bytes()
     }
@@ -283,7 +285,8 @@ impl Versions {
                 }
             }
             if change.is_deletion() {
-                // In `superseded`, a deletion only serves to hide the versions before it.
+                // Store a deletion in `superseded` only if that map has an older version of the
+                // key, which the deletion must hide.
                 let position = (change.key().clone(), revision);
                 if fits_history && replaced.is_some()
                     || self.superseded_version_at(&position).is_some()
@@ -343,8 +346,9 @@ impl Versions {
         })
     }
 
-    /// Frees compacted versions, oldest first. Each change takes two `steps`: one for the version
-    /// that it has replaced, and a later one for itself.
+    /// Frees compacted versions, oldest first, in at most `steps` steps. Each change of a key takes
+    /// two steps: one frees the version that the change replaced, and a later one frees the change
+    /// itself.
     pub(super) fn free(&mut self, steps: u64) {
         for _ in 0..steps {
             let Some(oldest) = self.changes.oldest().filter(|_| self.has_unfreed()) else { return };

@@ -12,11 +12,11 @@ const REVISIONS_PER_READ_MAX: usize = 10_000;
 /// A filter that selects the events of a watch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Watch {
-    /// The keys.
+    /// The keys to watch.
     pub keys: KeyRange,
-    /// Whether writes are events.
+    /// Whether the watch reports puts.
     pub puts: bool,
-    /// Whether deletions are events.
+    /// Whether the watch reports deletions.
     pub deletions: bool,
     /// Whether each event contains the previous version of its key, unless that is compacted.
     pub with_previous: bool,
@@ -47,7 +47,8 @@ pub struct Events {
     pub events: Vec<Event>,
     /// The revision from which the next read continues.
     pub next: Revision,
-    /// Every event through this revision is delivered. `None` if the watch begins in the future.
+    /// The watch has now received all its events up to and including this revision. `None` if the
+    /// watch begins at a future revision.
     pub through: Option<Revision>,
 }
 

@@ -48,6 +48,7 @@ pub struct Durable<S> {
     damaged_segments: BTreeSet<FileId>,
     /// Whether the disk was short of space at the last call of [`Durable::space`].
     is_short_of_space: bool,
+    /// The learners' requests for trimmed votes, which must be read back from the journal.
     trimmed_vote_fetches: TrimmedVoteFetches,
 }
 
@@ -125,8 +126,8 @@ impl<S: Storage> Durable<S> {
         Ok((Self { journal, ..self }, epoch_replies))
     }
 
-    /// Changes the size of a page of votes, and how many slots ahead the acceptor accepts. The next
-    /// [`Durable::turn`] uses the new limits.
+    /// Changes the maximum size of one page of votes in a reply, and how many slots ahead the
+    /// acceptor accepts. The next [`Durable::turn`] uses the new limits.
     pub fn set_limits(&mut self, page_bytes: usize, accept_window_slots: u64) {
         self.acceptor.set_limits(page_bytes, accept_window_slots);
     }
@@ -195,7 +196,8 @@ impl<S: Storage> Durable<S> {
     }
 
     /// Returns which commands the acceptor can still store, given the `free_bytes` on its disk and
-    /// the size limit of its journal. While space is short, later turns trim as early as possible.
+    /// the size limit of its journal. While space is short, the acceptor also trims its votes as
+    /// early as possible.
     pub fn space(&mut self, free_bytes: u64, journal_bytes_max: u64) -> Space {
         self.is_short_of_space = free_bytes < FREE_SEGMENTS_MIN * self.journal.segment_bytes();
         if self.journal_bytes() >= journal_bytes_max + journal_bytes_max / JOURNAL_OVERFLOW_DIVISOR

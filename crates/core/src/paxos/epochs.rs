@@ -51,14 +51,14 @@ impl EpochDiscovery {
         &self.hinted_acceptors
     }
 
-    /// Returns the newest epoch of `cluster` that any acceptor reports as in force. No quorum may
-    /// have confirmed it yet.
+    /// Returns the newest epoch of `cluster` that any acceptor reports as having begun. It may not
+    /// be confirmed by a quorum yet.
     pub(super) fn newest_reported_epoch(&self, cluster: &str) -> Option<&Epoch> {
         self.epochs_in_force(cluster).max_by_key(|epoch| epoch.number())
     }
 
-    /// Returns the newest epoch of `cluster` that is in force, and that a phase-1 quorum of its own
-    /// acceptors reports being in. The node may adopt this epoch.
+    /// Returns the newest epoch of `cluster` that the node may adopt. Such an epoch has begun, and
+    /// a phase-1 quorum of its own acceptors reports being in it.
     pub(super) fn confirmed_membership(&self, cluster: &str) -> Option<Membership> {
         let confirmed = |epoch: &&Epoch| {
             let has_joined = |(id, storage): (&AcceptorId, &StorageId)| {
@@ -97,7 +97,7 @@ impl EpochDiscovery {
             .collect()
     }
 
-    /// Returns the epochs of `cluster` that acceptors report as in force, with duplicates.
+    /// Returns the epochs of `cluster` that acceptors report as having begun, with duplicates.
     fn epochs_in_force(&self, cluster: &str) -> impl Iterator<Item = &Epoch> {
         let active = self.identities.values().filter(|identity| identity.active);
         active
@@ -115,8 +115,9 @@ impl EpochDiscovery {
 pub(super) struct EpochAnnouncer(BTreeMap<NodeId, Instant>);
 
 impl EpochAnnouncer {
-    /// Returns the reaction to a message from `node`, whose epoch has this `relation` to
-    /// `membership`. Returns `None` if the node needs none, or got one less than `pause` ago.
+    /// Handles a message from a `node` whose epoch has this `relation` to ours. Returns a message
+    /// that sends our epoch if the node is behind, or requests its epoch if it is ahead. Returns
+    /// `None` if the node needs neither, or got such a message less than `pause` ago.
     pub(super) fn react_to_other_epoch(
         &mut self,
         now: Instant,

@@ -18,12 +18,13 @@ pub enum Event {
         /// The nodes that have not replied.
         missing: Vec<NodeId>,
     },
-    /// No empty cluster is formed, because a learner was set up to join an existing one.
+    /// The proposer does not form a new, empty cluster, because a learner was set up to join an
+    /// existing one.
     LearnerJoins {
         /// The learner.
         learner: LearnerId,
     },
-    /// The acceptors have joined different epochs before any was in force.
+    /// While the cluster was being formed, its acceptors joined different first epochs.
     FormationConflict {
         /// An acceptor that has joined another epoch than this node.
         acceptor: AcceptorId,
@@ -137,7 +138,7 @@ pub enum Event {
         slot: Slot,
         /// The ballot at which it was chosen.
         ballot: Ballot,
-        /// The highest index after this slot.
+        /// The highest index in the list of values after this slot.
         index: Index,
     },
     /// This learner is missing slots, and fetches them.
@@ -147,7 +148,8 @@ pub enum Event {
         /// The node that is asked for the slots. `None` if all acceptors are asked.
         peer: Option<NodeId>,
     },
-    /// This learner installs another learner's snapshot, because the slots before it were deleted.
+    /// This learner installs another learner's snapshot, because the slots that it was missing have
+    /// been deleted there.
     Restores {
         /// The last slot that the snapshot covers.
         slot: Slot,
@@ -163,7 +165,7 @@ pub enum Event {
     Diverged {
         /// The other learner.
         learner: LearnerId,
-        /// The index at which they compared their states.
+        /// The index in the list of values at which the two learners compared their states.
         index: Index,
     },
     /// This gateway opened a session.

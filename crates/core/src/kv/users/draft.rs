@@ -70,8 +70,8 @@ impl<'a> TableDraft<'a> {
         self.original_roles.adjust_encoded_len(bytes, &self.table.roles, Role::encoded_len)
     }
 
-    /// Keeps the changes, and updates the index. Returns the generations that no user has any more,
-    /// whose logins the caller must drop.
+    /// Keeps the changes, and updates the index. Returns the old `generation` numbers of the users
+    /// that were deleted or got a new password. The caller must drop the logins with those numbers.
     pub(super) fn commit(mut self) -> Vec<u64> {
         self.index.encoded_table_bytes = self.encoded_table_bytes();
         let mut ended = Vec::new();

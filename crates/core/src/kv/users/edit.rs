@@ -18,7 +18,8 @@ pub enum Edit {
     Enable(bool),
     /// Adds a user without roles.
     AddUser(String, Credential),
-    /// Adds a user together with a dedicated role. Repeating the edit changes nothing.
+    /// Adds a user together with a role that only this user has. Repeating the edit changes
+    /// nothing.
     AddCaller(String, Credential, Role),
     /// Deletes a user, and its dedicated role if it has one.
     DeleteUser(String),
@@ -96,8 +97,8 @@ impl Edit {
 type EditResult<T = ()> = Result<T, Refusal>;
 
 impl Table {
-    /// Prepares an imported table: assigns a generation and a pass to each user, and validates the
-    /// users.
+    /// Prepares an imported user table: validates the users, and assigns their `generation` and
+    /// `pass` numbers.
     pub(super) fn prepare_import(&mut self) -> EditResult {
         self.version = 1;
         let users = std::mem::take(&mut self.users);
@@ -166,8 +167,9 @@ impl TableDraft<'_> {
 
     fn set_auth_enabled(&mut self, is_enabled: bool) -> EditResult {
         if std::mem::replace(&mut self.table.is_enabled, is_enabled) && !is_enabled {
-            // With authentication off, open streams can access all keys. New passes ensure that
-            // those streams end when it is enabled again.
+            // While authentication is off, the users' open streams can access all keys. Invalidate
+            // the proof of permissions (the pass) that each stream carries, so that it ends when
+            // authentication is enabled again.
             self.invalidate_passes_of_users(|_| true)?;
         }
         self.table.check_root_user()
@@ -276,7 +278,8 @@ impl TableDraft<'_> {
         let role = self.role_mut(name)?;
         role.widen(permission.clone());
         // `widen` only adds permissions. If the role now allows more on this range than requested,
-        // the edit is a restriction, and the role's users need new passes.
+        // the edit is a restriction. Requests that were authorized under the old permissions must
+        // then be refused.
         let is_wider = |existing: &&mut Permission| {
             existing.keys == permission.keys && **existing != *permission
         };
@@ -287,8 +290,9 @@ impl TableDraft<'_> {
         Ok(())
     }
 
-    /// Gives a new pass to each user for which `may_lose` returns true, which invalidates the
-    /// requests in flight. Returns the names of these users.
+    /// Invalidates the requests in flight of each user for which `may_lose` returns true. It does
+    /// so by replacing the user's `pass`, the number that those requests carry. Returns the names
+    /// of these users.
     fn invalidate_passes_of_users(
         &mut self,
         may_lose: impl Fn(&User) -> bool,
@@ -301,7 +305,7 @@ impl TableDraft<'_> {
         Ok(names)
     }
 
-    /// Returns a fresh number for a generation or a pass.
+    /// Returns an unused number for a user's `generation` or `pass` field.
     fn next_generation_or_pass(&mut self) -> u64 {
         self.table.last_number += 1;
         self.table.last_number

@@ -1,5 +1,5 @@
-//! An index of the user table, so that learners can check passes, logins and credentials without
-//! visiting every user.
+//! An index of the user table, so that learners can find out whether a request, login or credential
+//! belongs to a current user without visiting every user.
 
 use imbl::OrdSet;
 
@@ -35,10 +35,12 @@ impl UserIndex {
         Self { encoded_table_bytes: table.encoded_len(), identifiers }
     }
 
+    /// Whether `pass`, the number that a request carries, is still that of some user.
     pub(super) fn has_pass(&self, pass: u64) -> bool {
         self.identifiers.contains(&Identifier::Pass(pass))
     }
 
+    /// Whether `generation`, the number that a login stores, is still that of some user.
     pub(super) fn has_generation(&self, generation: u64) -> bool {
         self.identifiers.contains(&Identifier::Generation(generation))
     }

@@ -18,8 +18,9 @@ const CACHED_LOGINS_MAX: usize = 100_000;
 /// allowed message size.
 const LOGINS_PROLONGED_PER_COMMAND_MAX: usize = 1024;
 
-/// The maximum margin that is added to a login's lifetime, in milliseconds. A login in use is
-/// prolonged at least this often, so a flood of new logins evicts idle logins first.
+/// The upper limit for the margin by which a login outlasts its idle timeout, in milliseconds. A
+/// login in use is prolonged at least this often, so a flood of new logins evicts idle logins
+/// first.
 const LIFETIME_MARGIN_MS_MAX: u64 = 30_000;
 
 /// How long a login lasts.
@@ -49,12 +50,14 @@ impl Lifetime {
         now_ms + self.lasts_ms + 2 * self.lifetime_margin_ms()
     }
 
-    /// How long a node may collect uses before it writes them to the log, in milliseconds.
+    /// How long a node may collect used logins before it prolongs them all through the log, in
+    /// milliseconds.
     #[must_use]
     pub fn pause_ms(self) -> u64 {
         self.lifetime_margin_ms() / 2
     }
 
+    /// Returns how long after a prolongation a login can be used without being prolonged again.
     fn lifetime_margin_ms(self) -> u64 {
         if self.is_prolonged { (self.lasts_ms / 10).min(LIFETIME_MARGIN_MS_MAX) } else { 0 }
     }
@@ -73,9 +76,9 @@ impl KnownLogins {
         }
     }
 
-    /// Records a use of `token`, and returns the generation of its user. `None` means that the
-    /// login is not cached or has expired. The caller must then ask a learner before it refuses the
-    /// request, because another node may have prolonged the login.
+    /// Records a use of the login `token`, and returns the `generation` that identifies its user.
+    /// `None` means that the login is not cached or has expired. The caller must then ask a learner
+    /// before it refuses the request, because another node may have prolonged the login.
     pub fn on_use(&mut self, token: &TokenHash, now_ms: u64) -> Option<u64> {
         let login = self.logins.get_mut(token).filter(|login| now_ms < login.expires_ms)?;
         let end = self.lifetime.end_after(now_ms);
@@ -90,7 +93,7 @@ impl KnownLogins {
         Some(login.generation)
     }
 
-    /// Whether [`Self::take_uses`] has something to return.
+    /// Whether any used login waits to be prolonged with [`Self::take_uses`].
     #[must_use]
     pub fn has_uses(&self) -> bool {
         !self.tokens_to_prolong.is_empty()

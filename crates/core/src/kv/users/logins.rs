@@ -19,7 +19,8 @@ const TOTAL_LOGINS_MAX: usize = 65_536;
 pub struct Login {
     /// The hash of the token.
     pub token: TokenHash,
-    /// The [generation](super::User::generation) of the user.
+    /// The [generation](super::User::generation) of the user: a number that identifies the user
+    /// with the password that it logged in with.
     pub generation: u64,
     /// When the login expires, in milliseconds since 1970.
     pub expires_ms: u64,
@@ -37,7 +38,8 @@ impl Login {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Logins {
     by_token: OrdMap<TokenHash, Login>,
-    /// The logins of each generation, in the order in which they were added or prolonged.
+    /// The logins of each user, keyed by `User::generation`, in the order in which they were added
+    /// or prolonged.
     by_generation: OrdMap<u64, Vector<Login>>,
 }
 
@@ -54,8 +56,9 @@ impl Logins {
         self.by_generation.values().flatten().copied()
     }
 
-    /// Adds `login`. Then drops the same user's oldest logins while they have expired, or one of
-    /// them if there are too many. The new login always stays.
+    /// Adds `login`, and drops the same user's oldest logins as far as they have expired. If there
+    /// are too many logins, that user's oldest one is dropped even if it is still valid. The new
+    /// login always stays.
     pub(super) fn add(&mut self, login: Login, now_ms: u64) {
         self.insert(login);
         let Some(user_logins) = self.by_generation.get_mut(&login.generation) else { return };
@@ -105,7 +108,7 @@ impl Logins {
         is_new
     }
 
-    /// Drops all logins of a generation.
+    /// Drops all logins of the user that had this `generation` number.
     pub(super) fn remove_generation(&mut self, generation: u64) {
         for login in self.by_generation.remove(&generation).unwrap_or_default() {
             self.by_token.remove(&login.token);

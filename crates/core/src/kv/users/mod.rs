@@ -66,8 +66,8 @@ impl Store {
         &self.users.table
     }
 
-    /// Whether a request with this pass is allowed now. A request without a pass is allowed only
-    /// while authentication is disabled.
+    /// Whether a request that carries `pass`, the proof of its caller's permissions, is still
+    /// allowed. A request without such a proof is allowed only while authentication is disabled.
     #[must_use]
     pub fn admits(&self, pass: Option<Pass>) -> bool {
         match pass {
@@ -93,7 +93,7 @@ impl Store {
 }
 
 impl Users {
-    /// Applies an edit of the table or the logins. A refused edit changes nothing.
+    /// Applies an edit of the user table or the logins. A refused edit changes nothing.
     pub(super) fn apply(&mut self, edit: &Edit) -> Result<(), Refusal> {
         if let Edit::LogIn { login, now_ms } = edit {
             // The password may have changed while the node checked it.
@@ -129,8 +129,8 @@ impl Users {
         }
     }
 
-    /// Returns the snapshot pieces for the table and the logins. There are none before the first
-    /// change, because older binaries cannot read them.
+    /// Returns the snapshot pieces for the user table and the logins. Older binaries cannot read
+    /// such pieces, so there are none until the table is first changed.
     pub(super) fn pieces(&self) -> Vec<Piece> {
         if !self.table.is_used() || planted(Bug::SnapshotWithoutUsers) {
             return Vec::new();
@@ -140,8 +140,8 @@ impl Users {
         [Piece::Users(self.table.clone())].into_iter().chain(logins).collect()
     }
 
-    /// Restores the table from a snapshot. Returns `None` if the table is invalid, or is the second
-    /// one.
+    /// Restores the user table from a snapshot. Returns `None` if the table is invalid, or if a
+    /// table was already restored.
     pub(super) fn restore_table(&mut self, table: &Table) -> Option<()> {
         let is_far_from_overflow = table.version.max(table.last_number) < u64::MAX / 2;
         (table.is_used() && !self.table.is_used() && is_far_from_overflow).then_some(())?;

@@ -40,9 +40,9 @@ impl Replica {
         self.table().map_or(planted(Bug::NoTableIsOpen), |table| !table.is_enabled)
     }
 
-    /// Returns the pass (the proof of permissions) for a node, or for a caller from the token file.
-    /// Older binaries cannot read passes, so this is `None` until the table proves that format
-    /// version 8 is in force.
+    /// Returns the proof of permissions for requests of the node itself, or of a caller from the
+    /// token file. Older binaries cannot read such a proof. So this is `None` until the user table
+    /// has been changed once, which shows that the cluster has format version 8.
     #[must_use]
     pub fn file_pass(&self) -> Option<Pass> {
         self.table().is_some_and(Table::is_used).then_some(Pass::File)
@@ -74,7 +74,8 @@ impl Replica {
 pub enum Setback {
     /// The node refused the request, based on its copy of the table.
     Denied,
-    /// A learner refused the request, because the pass is no longer valid.
+    /// A learner refused the request, because the caller's permissions may have changed since the
+    /// node checked them.
     NotAdmitted,
 }
 

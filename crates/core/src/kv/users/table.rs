@@ -8,7 +8,8 @@ use bytes::Bytes;
 use crate::kv::{KeyRange, Scope};
 use crate::types::Pass;
 
-/// The role that allows everything, and the user that must have it while the table is enabled.
+/// The name of the role that allows everything. It is also the name of the user that must have this
+/// role while authentication is enabled.
 pub const ROOT: &str = "root";
 
 /// The SHA-256 of a token.
@@ -26,7 +27,8 @@ pub struct Table {
     pub users: BTreeMap<String, User>,
     /// The roles, by name.
     pub roles: BTreeMap<String, Role>,
-    /// The last number that was assigned as a generation or a pass. No number is used twice.
+    /// The last number that was assigned to a user's `generation` or `pass` field. No number is
+    /// used twice.
     pub(crate) last_number: u64,
 }
 
@@ -38,15 +40,16 @@ pub struct User {
     pub credential: Credential,
     /// The names of the user's roles.
     pub roles: BTreeSet<String>,
-    /// Identifies this user with its current password. Logins refer to the generation, so a new
-    /// password invalidates them.
+    /// A unique number for this user with its current password. Each login stores the number, so a
+    /// new password invalidates the user's logins.
     pub generation: u64,
-    /// The number that the user's requests carry. It is replaced whenever a password or token of
-    /// the user becomes invalid, or the user may have lost a permission.
+    /// A unique number that the user's requests carry, as proof of the permissions that a node has
+    /// checked. It is replaced whenever a password or token of the user becomes invalid, or the
+    /// user may have lost a permission. Learners then refuse requests with the old number.
     pub(crate) pass: u64,
 }
 
-/// How a user authenticates. As in etcd, users of the first two kinds may also present a
+/// How a user authenticates. As in etcd, a `Password` or `NoPassword` user may also present a
 /// certificate whose common name is the user's name.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -98,8 +101,8 @@ pub struct Powers {
 }
 
 impl Table {
-    /// Whether the table has ever changed. If so, format version 8 is in force, and the log may
-    /// contain hashes of passwords and tokens.
+    /// Whether the user table has ever changed. If so, the cluster has at least format version 8,
+    /// and the log may contain hashes of passwords and tokens.
     #[must_use]
     pub const fn is_used(&self) -> bool {
         self.version > 0
@@ -135,14 +138,15 @@ impl Table {
 }
 
 impl User {
-    /// Returns a user without roles. The table assigns the generation and the pass when it adds the
-    /// user.
+    /// Returns a user without roles. Its `generation` and `pass` numbers are assigned when it is
+    /// added to the user table.
     #[must_use]
     pub const fn new(credential: Credential) -> Self {
         Self { credential, roles: BTreeSet::new(), generation: 0, pass: 0 }
     }
 
-    /// The pass that this user's requests carry.
+    /// Returns the proof of permissions that this user's requests carry. Learners refuse it once
+    /// the user may have lost a permission.
     #[must_use]
     pub const fn pass(&self) -> Pass {
         Pass::User(self.pass)

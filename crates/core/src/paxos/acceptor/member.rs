@@ -21,8 +21,8 @@ pub enum Standing {
     Unformed,
     /// The acceptor votes in this epoch.
     Member(EpochId),
-    /// The acceptor does not vote: this epoch names another directory for it, or does not name it
-    /// at all.
+    /// The acceptor does not vote, because this epoch lists it with another data directory, or does
+    /// not list it at all.
     Stranger(EpochId),
     /// The acceptor does not vote in this epoch, because it has forgotten votes or promises: its
     /// directory is an old copy.
@@ -46,8 +46,8 @@ impl Acceptor {
         }
     }
 
-    /// Returns the reply to `Identify`. An acceptor that asks to be readmitted reports no epoch,
-    /// but sets `active`.
+    /// Returns the reply to `Identify`. An acceptor that has lost its votes asks to be readmitted
+    /// by setting `active` without an epoch.
     pub(super) fn identity(&self, nonce: u64) -> Identity {
         Identity {
             nonce,
@@ -62,8 +62,8 @@ impl Acceptor {
         }
     }
 
-    /// Returns whether the acceptor has no data although its cluster exists, and asks to be
-    /// readmitted.
+    /// Returns whether the acceptor asks to become a voting member again, because it has lost its
+    /// data while its cluster still exists.
     pub(super) fn asks_to_be_readmitted(&self) -> bool {
         self.config.asks_to_vote && self.membership.is_none() && self.excluded_from_epoch.is_some()
     }
@@ -90,15 +90,17 @@ impl Acceptor {
         epoch: Option<EpochId>,
     ) -> Reply {
         let Some(membership) = &self.membership else {
-            // A new member may have missed that its epoch has begun.
+            // This acceptor has joined no epoch. If the sender is past the first epoch, a
+            // membership change may have added this acceptor without its knowing, so ask for that
+            // epoch.
             let is_later = epoch.is_some_and(|epoch| epoch.number > 1);
             return if is_later { Reply::AskEpoch } else { Reply::OtherEpoch };
         };
         match membership.relation(epoch) {
             Relation::Older => Reply::Begun(membership.epoch().clone()),
             Relation::Newer => Reply::AskEpoch,
-            // The leader must learn that this acceptor asks to be readmitted. Once for each node is
-            // enough.
+            // This acceptor runs on an old copy of its directory. Send its identity, which tells
+            // the leader whether it asks to be readmitted. Once for each node is enough.
             Relation::Same
                 if self
                     .nodes_told_of_old_copy
@@ -145,7 +147,8 @@ impl Acceptor {
             self.excluded_from_epoch = Some(epoch.id());
             return Pending::in_order(Reply::Identity(self.identity(0)));
         }
-        // Joining only once ensures that two first epochs cannot both come into force.
+        // A first epoch begins only when all its acceptors have joined it. Each acceptor joins only
+        // once, so two competing first epochs cannot both begin.
         if self.membership.is_none()
             && epoch.number() == 1
             && let Ok(membership) = Membership::new(epoch.clone())

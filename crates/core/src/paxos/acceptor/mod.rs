@@ -51,8 +51,8 @@ pub struct AcceptorConfig {
     pub accept_window_slots: u64,
     /// How many slots must be ready for trimming before the acceptor trims again.
     pub trim_slots: u64,
-    /// Whether the acceptor asks to be readmitted if it has lost its votes: the epoch names another
-    /// directory for it, or its directory is an old copy.
+    /// Whether the acceptor asks to be readmitted after it has lost its votes. It has lost them if
+    /// the epoch names another data directory for it, or if its directory is an old copy.
     pub asks_to_vote: bool,
 }
 
@@ -84,7 +84,8 @@ pub enum Reply {
         next_slot: Option<Slot>,
         /// Every slot through this one is chosen and trimmed.
         trimmed_slot: Slot,
-        /// The ballots of leaders whose votes were replaced by votes for manual ballots.
+        /// For each slot in which a manual proposal (`POST /accept`) has overwritten a vote for a
+        /// leader, the ballot of that leader.
         led: Vec<(Slot, Ballot)>,
     },
     /// Phase 2b, for the proposer and for the learners.
@@ -105,7 +106,7 @@ pub enum Reply {
     },
     /// The reply to `HighestVote`.
     HighestVote {
-        /// The nonce of the request.
+        /// The nonce of the request, which matches this reply with it.
         nonce: u64,
         /// The highest slot that the acceptor has voted in or trimmed.
         slot: Slot,
@@ -121,7 +122,7 @@ pub enum Reply {
         /// Every slot through this one is chosen and trimmed.
         trimmed_slot: Slot,
     },
-    /// The acceptor has processed `Durable` or `Remembered`. No message is sent back.
+    /// The acceptor has processed a `Durable` or `Remembered` message, which needs no reply.
     Noted {
         /// The last trimmed slot, if the request made the acceptor trim.
         trimmed: Option<Slot>,
@@ -149,7 +150,7 @@ pub struct Acceptor {
     config: AcceptorConfig,
     /// The epoch that the acceptor has joined.
     membership: Option<Membership>,
-    /// Whether the epoch is in force. The first epoch is in force once all its acceptors have
+    /// Whether the joined epoch has begun. The first epoch begins only once all its acceptors have
     /// joined it.
     is_epoch_in_force: bool,
     /// An epoch that the acceptor was offered but did not join, usually because the epoch names
@@ -162,16 +163,16 @@ pub struct Acceptor {
     promised: Option<Ballot>,
     /// The latest vote in each slot above `trimmed_through`.
     votes: BTreeMap<Slot, Accepted>,
-    /// For each slot whose vote is for a manual ballot (`POST /accept`), the last leader's ballot
-    /// that was accepted there before. A new leader needs it to tell whether an earlier proposal to
-    /// end the epoch can no longer be chosen.
+    /// For each slot in which a manual proposal (`POST /accept`) has overwritten a vote for a
+    /// leader, the ballot of that leader. A new leader needs the ballot to tell whether an earlier
+    /// proposal to end the epoch can still be chosen.
     replaced_leader_ballots: BTreeMap<Slot, Ballot>,
     highest_voted: Slot,
     /// The last trimmed slot. Every slot through it is chosen.
     trimmed_through: Slot,
     /// Each learner's latest report: its storage identity, and the last slot on its disk.
     learner_reports: BTreeMap<LearnerId, (StorageId, Slot)>,
-    /// The format version in force, as reported by the learners.
+    /// The cluster's current format version, as reported by the learners.
     format: FormatVersion,
     /// Whether the journal is so long that trimming can free whole segments.
     is_journal_long: bool,
@@ -227,7 +228,7 @@ impl Acceptor {
         self.highest_voted
     }
 
-    /// Returns the format version in force, as reported by the learners.
+    /// Returns the cluster's current format version, as reported by the learners.
     #[must_use]
     pub fn format(&self) -> FormatVersion {
         self.format
@@ -325,13 +326,14 @@ impl Acceptor {
             }
             ToAcceptor::Form { epoch } => self.on_form(epoch),
             ToAcceptor::Begun { epoch } => self.on_epoch_begun(epoch),
-            // Do not ask for the sender's epoch here. The sender would send another `Remembered`
-            // after its epoch, so an acceptor that cannot join would loop forever.
+            // Do not ask for the sender's epoch here. The sender would follow its reply with
+            // another `Remembered` message, so an acceptor that cannot join that epoch would loop
+            // forever.
             ToAcceptor::Remembered { .. } if !self.is_voter_in(request.epoch) => {
                 Pending::in_order(Reply::OtherEpoch)
             }
-            // Quorums are defined per epoch, so these requests are valid only in the acceptor's
-            // own.
+            // Quorums are defined per epoch, so ignore these requests unless the acceptor votes in
+            // the sender's epoch.
             ToAcceptor::Prepare { .. }
             | ToAcceptor::Accept { .. }
             | ToAcceptor::HighestVote { .. }
@@ -362,7 +364,8 @@ impl Acceptor {
             }
             ToAcceptor::Durable { learner, storage, slot, format } => {
                 if *format > self.format {
-                    // A reply carries only one record, so trimming waits for the next report.
+                    // A reply can wait for only one journal record. This one stores the new format
+                    // version, so trimming waits for the learner's next report.
                     self.format = *format;
                     let record = Record::Format { version: self.format };
                     return Pending::after(record, Reply::Noted { trimmed: None });
@@ -527,9 +530,9 @@ impl Acceptor {
         if slot <= self.trimmed_through {
             return Some(Refusal::Trimmed(self.trimmed_through));
         }
-        // Limit the gap that one request can create. An acceptor that has been offline can still
-        // vote at once, because it trusts the leader about what is chosen. A manual request is not
-        // trusted.
+        // Limit the gap in the log that one request can create. The limit starts from the leader's
+        // `first_unchosen`, so that an acceptor that has been offline can vote at once. For a
+        // manual proposal (`POST /accept`), that field is not trusted.
         let trusted_slot = if ballot.is_manual() { Slot::ZERO } else { first_unchosen };
         let limit = self.highest_voted.max(self.trimmed_through).max(trusted_slot);
         let limit = limit.plus(self.config.accept_window_slots);
@@ -580,7 +583,7 @@ impl Acceptor {
         assert!(Some(ballot) >= self.promised, "promises only rise");
         self.promised = Some(ballot);
         // Proposers send a prepare request only if every acceptor has joined the epoch. So the
-        // first promise proves that the epoch is in force.
+        // first promise proves that the epoch has begun.
         self.is_epoch_in_force = self.membership.is_some();
     }
 
@@ -593,8 +596,8 @@ impl Acceptor {
         self.store_vote(accepted);
     }
 
-    /// Stores a vote in place of the earlier vote in its slot. If a manual ballot replaces a
-    /// leader's ballot, the leader's ballot is remembered.
+    /// Stores a vote in place of the earlier vote in its slot. If a manual proposal
+    /// (`POST /accept`) overwrites a vote for a leader, that leader's ballot is remembered.
     fn store_vote(&mut self, accepted: Accepted) {
         let slot = accepted.slot;
         let is_manual = accepted.ballot.is_manual();

@@ -1,9 +1,9 @@
 //! How an acceptor deals with a damaged journal.
 //!
 //! A running acceptor has its whole state in memory, and writes a new journal from that. If the
-//! damage is found at a start, the acceptor may have forgotten a promise. Its host then starts it
-//! with a standby identity, which votes only after a new epoch has admitted it. `paxos/standby.rs`
-//! has the rules.
+//! damage is found at a start, the acceptor may have forgotten a promise. The daemon then starts it
+//! under a replacement (*standby*) identity, which votes only after a new epoch has admitted it.
+//! `paxos/standby.rs` has the rules.
 
 use super::{Accepted, Acceptor, AcceptorConfig, Record};
 use crate::types::planted::{Bug, planted};
@@ -41,8 +41,8 @@ impl Acceptor {
         let epoch = self.epoch().map_or(1, |epoch| epoch.number);
         let mut records = vec![Record::Trim { slot: self.trimmed_through }];
         for Accepted { slot, ballot, batch } in self.votes.values() {
-            // If a manual ballot has replaced a leader's vote, write that vote first. Only its
-            // ballot matters, so it can reuse the batch.
+            // If a manual proposal has overwritten a vote for a leader, write the overwritten vote
+            // first. Only its ballot matters, so it can reuse the batch of the current vote.
             let ballots = self.replaced_leader_ballots.get(slot).into_iter().chain([ballot]);
             let vote = |&ballot| Record::Vote { epoch, ballot, slot: *slot, batch: batch.clone() };
             records.extend(ballots.map(vote).filter(|_| !planted(Bug::RewriteWithoutVotes)));

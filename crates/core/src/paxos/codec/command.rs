@@ -56,10 +56,10 @@ pub enum DecodeError {
     /// A `RaiseFormat` names version 0, which does not exist.
     #[error("there is no format version 0")]
     NoFormat,
-    /// The epoch of a seal, or the record of a configuration file, is malformed.
+    /// The next epoch in a membership change, or the record of a configuration file, is malformed.
     #[error("the next epoch is malformed: {0}")]
     Epoch(RecordError),
-    /// A request to the keys is malformed.
+    /// A request to the key-value store is malformed.
     #[error("a request to the keys is malformed")]
     Keys,
     /// There are more bytes than the encoding needs.
@@ -67,8 +67,8 @@ pub enum DecodeError {
     Trailing(usize),
 }
 
-/// The size of a command before its pass and operation: its id, the lowest open sequence number,
-/// and the origin.
+/// The size of the fields with which each command begins: its id, the lowest open sequence number
+/// of its session, and the id of the sending node.
 pub(super) const COMMAND_HEADER_BYTES: usize = 24 + 8 + 1;
 
 /// A typical upper bound for the size of a command without its values. A buffer of this size rarely
@@ -76,37 +76,50 @@ pub(super) const COMMAND_HEADER_BYTES: usize = 24 + 8 + 1;
 const TYPICAL_COMMAND_BYTES: usize = 64;
 
 // Operation codes. The module's documentation describes their fields.
+/// Opens a session.
 pub(super) const OPEN: u8 = 1;
+/// Appends values to the list of values.
 const WRITE: u8 = 2;
+/// Appends values to the list of values, with an idempotency key.
 const WRITE_WITH_KEY: u8 = 3;
+/// Cancels a command whose outcome is unknown.
 const CANCEL: u8 = 4;
+/// Raises the cluster's format version.
 const RAISE_FORMAT: u8 = 5;
+/// Ends the current epoch, and begins the next one with other members.
 const SEAL: u8 = 6;
+/// Skips unused indices of the list of values, after a restore.
 const SKIP: u8 = 7;
+/// Carries a request to the key-value store.
 pub(super) const KEYS: u8 = 8;
+/// Ends the current epoch, and records the configuration file that caused the change.
 const SEAL_WITH_CONFIG_FILE: u8 = 9;
+/// Records that a configuration file was applied which changes no member.
 const RECORD_FILE: u8 = 10;
+/// Not an operation: announces the proof of the caller's permissions, which precedes one.
 pub(super) const PASS_PREFIX_CODE: u8 = 11;
+/// Ends the current epoch, and includes the next epoch's table of machines and addresses.
 const SEAL_WITH_MACHINES: u8 = 12;
 
 /// The size of an encoded [`Pass`], which identifies the authenticated caller before an operation:
 /// the code [`PASS_PREFIX_CODE`], and the user's number or 0.
 pub(super) const PASS_BYTES: usize = 1 + 8;
 
-/// The code of `Request::Tick`, which follows the operation code [`KEYS`].
+/// The code of `Request::Tick`, which advances the lease clock. It follows the operation code
+/// [`KEYS`].
 pub(super) const TICK_REQUEST_CODE: u8 = 6;
 /// The code of `Request::WithExtras`, which follows the operation code [`KEYS`].
 pub(super) const WITH_EXTRAS_REQUEST_CODE: u8 = 20;
 
-/// The offset in a batch of its first operation code: after the command's length, its id, the
-/// lowest open sequence number and the origin.
+/// The offset of the first operation code in a batch. It follows the first command's length and id,
+/// the lowest open sequence number, and the id of the sending node.
 const FIRST_OPERATION_OFFSET: usize = 4 + 24 + 8 + 1;
 
-/// The size of the stamp at the end of a batch. No command is this short, so exactly this many
-/// remaining bytes identify a stamp.
+/// The size of the leader's timestamp at the end of a batch. No command is this short, so exactly
+/// this many remaining bytes identify a timestamp.
 const TIMESTAMP_BYTES: usize = 6;
 
-/// Returns whether an encoded command can add values to the list.
+/// Returns whether an encoded command can append to the list of values.
 pub(in crate::paxos) fn may_append(command: &[u8]) -> bool {
     matches!(
         operation_of(command),
@@ -203,7 +216,7 @@ impl Command {
         Ok(Self { id, lowest_open, origin, operation: operation.with_pass(pass) })
     }
 
-    /// Returns the encoded size of the command's values, or of its request to the keys, in bytes.
+    /// Returns the encoded size of the command's values, or of its key-value request, in bytes.
     #[must_use]
     pub fn value_bytes(&self) -> usize {
         let length_bytes = if let Operation::Keys { .. } = self.operation { 0 } else { 4 };
@@ -218,7 +231,8 @@ impl Batch {
         Self::stamped(commands, None)
     }
 
-    /// Encodes `commands` as a batch, followed by a [stamp](Self::stamp_ms) if one is given.
+    /// Encodes `commands` as a batch, followed by the leader's [timestamp](Self::stamp_ms) if one
+    /// is given.
     #[doc(hidden)]
     #[must_use]
     pub fn stamped(commands: &[Command], stamp_ms: Option<u64>) -> Self {
@@ -239,9 +253,9 @@ impl Batch {
         )
     }
 
-    /// Returns the seal that begins `epoch`: a batch with a single command, chosen in the last slot
-    /// of the previous epoch. Every node encodes the same bytes, so a learner that is told of the
-    /// epoch also knows the value of that slot.
+    /// Returns the *seal* for `epoch`: the batch that ends the previous epoch, in whose last slot
+    /// it is chosen. It has a single command. Every node encodes the same bytes, so a learner that
+    /// is told of the epoch also knows the value of that slot.
     ///
     /// # Panics
     /// When `epoch` is a first epoch, which no seal begins, or has no acceptor.
@@ -260,7 +274,7 @@ impl Batch {
         }])
     }
 
-    /// Returns the epoch that this batch begins, if the batch is a seal.
+    /// If this batch ends an epoch (it is a *seal*), returns the next epoch.
     #[must_use]
     pub fn sealed(&self) -> Option<Epoch> {
         if !matches!(
@@ -402,7 +416,8 @@ impl BatchBuilder {
         self.0.is_empty()
     }
 
-    /// Returns the finished batch, followed by a [stamp](Batch::stamp_ms) if one is given.
+    /// Returns the finished batch, followed by the leader's [timestamp](Batch::stamp_ms) if one is
+    /// given.
     pub(crate) fn finish_at(mut self, stamp_ms: Option<u64>) -> Batch {
         if let Some(ms) = stamp_ms {
             self.0.put_uint_le(ms, TIMESTAMP_BYTES);

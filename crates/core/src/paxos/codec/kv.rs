@@ -31,7 +31,7 @@ const NESTING_DEPTH_MAX: u32 = 128;
 
 /// The byte that follows the list values in an encoded [`Extras`] if any value has a name. A binary
 /// of format version 9 expects 0 or 1 at that position, and so refuses the request. This binary
-/// refuses it too while version 9 is in force, so all learners agree.
+/// refuses it too while the cluster is at version 9, so all learners agree.
 const NAMED_VALUES_MARKER: u8 = 2;
 
 /// The state of the decoder: the remaining bytes, and the current nesting depth.
@@ -175,9 +175,12 @@ impl Store {
 
 /// A key-value store as binaries of format version 5 encoded it: in one piece.
 struct LegacyStore {
+    /// The store's revisions, limits and lease clock.
     beginning: Beginning,
     leases: Vec<LeaseState>,
+    /// The version that each key had before the first revision of the history.
     oldest: Vec<Entry>,
+    /// The versions and deletions that each revision of the history wrote, in order.
     changes: Vec<Vec<Entry>>,
 }
 

@@ -54,7 +54,7 @@ pub enum Record {
     Epoch {
         /// The voting members.
         epoch: Epoch,
-        /// Whether the epoch is in force, which means that every acceptor has joined it.
+        /// Whether the epoch has begun, which means that every acceptor has joined it.
         active: bool,
     },
     /// The acceptor has promised to accept no lower ballot (Paxos Made Simple §2.2, P1a).
@@ -96,7 +96,7 @@ pub enum Record {
         /// The chosen value.
         batch: Batch,
     },
-    /// This format version is in force, and later records may need it.
+    /// The cluster has switched to this format version, and later records may need it.
     Format {
         /// The version.
         version: FormatVersion,
@@ -120,9 +120,9 @@ pub enum Summary {
         trimmed_slot: Slot,
         /// The highest slot that the acceptor has ever voted in.
         highest_voted: Slot,
-        /// The epoch, and whether it is in force.
+        /// The epoch that the acceptor has joined, and whether that epoch has begun.
         epoch: Option<(Epoch, bool)>,
-        /// The highest format version that the acceptor knows to be in force.
+        /// The cluster's format version, as far as the acceptor knows.
         format: FormatVersion,
     },
     /// The state of a learner.
@@ -135,7 +135,7 @@ pub enum Summary {
         slot: Slot,
         /// The index of the last delivered value.
         index: Index,
-        /// The format version in force.
+        /// The cluster's current format version.
         format: FormatVersion,
     },
 }
@@ -189,15 +189,15 @@ const FIRST_LAYOUT: u8 = 1;
 /// The layout of a summary that names its format version.
 const LAYOUT_WITH_FORMAT: u8 = 2;
 
-/// The layout of a record that belongs to a later epoch than the first one.
+/// The layout of a record that belongs to the second or a later epoch.
 pub(super) const LAYOUT_LATER_EPOCH: u8 = 3;
 
 /// The layout of a record whose epoch began by applying a configuration file. The record includes
-/// the listing of that file.
+/// the nodes that the file lists.
 pub(super) const LAYOUT_WITH_CONFIG_FILE: u8 = 4;
 
-/// The layout of a record with an epoch that has a table of machines. The table replaces the
-/// listing of the configuration file.
+/// The layout of a record whose epoch has a table of the machines and their addresses. The record
+/// includes that table instead of the nodes of a configuration file.
 pub(super) const LAYOUT_WITH_MACHINES: u8 = 5;
 
 // The kinds of records.
@@ -206,8 +206,11 @@ const LEARNER_SUMMARY: u8 = 2;
 const EPOCH: u8 = 3;
 const PROMISE: u8 = 4;
 const VOTE: u8 = 5;
+/// The acceptor has deleted its votes through some slot.
 const TRIM: u8 = 6;
+/// A learner has delivered a slot.
 const ENTRY: u8 = 7;
+/// The cluster has switched to a new format version.
 const FORMAT: u8 = 8;
 
 impl Record {
@@ -350,7 +353,7 @@ impl Record {
 }
 
 impl Summary {
-    /// Returns the format version in force.
+    /// Returns the cluster's format version according to this summary.
     #[must_use]
     pub const fn format(&self) -> FormatVersion {
         match self {
@@ -543,7 +546,8 @@ fn take_succession(bytes: &mut Bytes, layout: u8) -> Result<Succession, RecordEr
     })
 }
 
-/// Encodes the record of a configuration file, for commands, messages and snapshots.
+/// Encodes the log's record of the last applied configuration file, for commands, messages and
+/// snapshots.
 pub(in crate::paxos) fn file_record_bytes(record: FileRecord) -> Bytes {
     let FileRecord { founded, number, listing } = record;
     [&founded.0.to_le_bytes()[..], &number.to_le_bytes(), listing.bytes()].concat().into()

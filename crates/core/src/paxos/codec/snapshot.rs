@@ -21,7 +21,7 @@ use crate::paxos::state_machine::{Gap, Gaps, IdempotencyKeyUse, LastUse, Outcome
 /// those two fields.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(in crate::paxos) struct CheckpointBytes {
-    /// The segment from which a restart replays.
+    /// The number of the log segment from which a restart replays the records.
     #[prost(uint64, tag = "1")]
     pub(in crate::paxos) generation: u64,
     /// An encoded learner's summary record, which has the epoch and the directory's identity.
@@ -32,10 +32,10 @@ pub(in crate::paxos) struct CheckpointBytes {
     /// The last slot that the learner has deleted; 0 if it has all slots.
     #[prost(uint64, tag = "4")]
     pub(in crate::paxos) deleted_slot: u64,
-    /// The highest index in the deleted slots.
+    /// The highest index that a list value in the deleted slots has.
     #[prost(uint64, tag = "5")]
     pub(in crate::paxos) deleted_index: u64,
-    /// The value files with the values of deleted slots. From format version 7 on.
+    /// The files that keep the list values of deleted slots. From format version 7 on.
     #[prost(message, repeated, tag = "8")]
     pub(in crate::paxos) volumes: Vec<ValueFileBytes>,
     /// A checksum of the key-value store: the sum of the digests of its keys. Older binaries
@@ -94,13 +94,14 @@ pub(in crate::paxos) struct StateMachineBytes {
     pub(in crate::paxos) hash: Bytes,
     #[prost(message, repeated, tag = "4")]
     pub(in crate::paxos) sessions: Vec<SessionBytes>,
-    /// The idempotency keys of recent writes to the list.
+    /// The idempotency keys of recent writes to the list of values.
     #[prost(message, repeated, tag = "5")]
     pub(in crate::paxos) keys: Vec<IdempotencyKeyBytes>,
-    /// The total number of uses of all sessions, by which sessions are ordered for eviction.
+    /// Counts the uses of all sessions. Each session stores the count at its last use, so that the
+    /// least recently used one can be evicted.
     #[prost(uint64, tag = "6")]
     pub(in crate::paxos) total_use_count: u64,
-    /// The format version in force; 0 stands for the first version.
+    /// The cluster's format version; 0 stands for the first version.
     #[prost(uint32, tag = "7")]
     pub(in crate::paxos) format: u32,
     #[prost(message, repeated, tag = "8")]
@@ -108,20 +109,21 @@ pub(in crate::paxos) struct StateMachineBytes {
     /// Absent if the key-value store was never used.
     #[prost(message, optional, tag = "9")]
     pub(in crate::paxos) store: Option<StoreBytes>,
-    /// How many requests to the keys were delivered.
+    /// How many requests to the key-value store were delivered.
     #[prost(uint64, tag = "10")]
     pub(in crate::paxos) requests: u64,
     /// The hash over all changes of the keys. Empty if there was none.
     #[prost(bytes = "bytes", tag = "11")]
     pub(in crate::paxos) keys_hash: Bytes,
-    /// The time of the last jump of the revisions, in milliseconds since 1970. An older binary
-    /// drops this field, which only makes the next jump longer than necessary.
+    /// A restored cluster skips revisions in proportion to the time since the last such skip. This
+    /// is the time of that skip, in milliseconds since 1970. An older binary drops this field,
+    /// which only makes the next skip longer than necessary.
     #[prost(uint64, tag = "12")]
     pub(in crate::paxos) jumped_ms: u64,
-    /// The encoded record of the configuration file. From format version 8 on.
+    /// The encoded record of the last applied configuration file. From format version 8 on.
     #[prost(bytes = "bytes", optional, tag = "13")]
     pub(in crate::paxos) file: Option<Bytes>,
-    /// How many values transactions have appended to the list. From format version 9 on.
+    /// How many of the list's values were appended by transactions. From format version 9 on.
     #[prost(uint64, tag = "14")]
     pub(in crate::paxos) txn_values: u64,
     /// The encoded idempotency keys of transactions. From format version 9 on.
@@ -162,7 +164,7 @@ impl Snapshot {
         Gaps::restore(self.log.gaps.iter().map(decode_gap)).unwrap_or_default()
     }
 
-    /// Returns the format version in force after the snapshot's last slot.
+    /// Returns the cluster's format version after the snapshot's last slot.
     #[must_use]
     pub const fn format(&self) -> FormatVersion {
         FormatVersion::new(self.log.format)
@@ -188,20 +190,26 @@ pub(in crate::paxos) struct SessionBytes {
     last_use_number: u64,
     #[prost(bool, tag = "8")]
     is_used: bool,
-    /// The receipts of the session's transactions. From format version 9 on.
+    /// The outcomes of the session's transactions that use the list of values or an idempotency
+    /// key. From format version 9 on.
     #[prost(message, repeated, tag = "9")]
     receipts: Vec<ReceiptBytes>,
 }
 
-/// The fields of a transaction's receipt that are not already in the stored outcome of its command.
+/// The stored outcome of a transaction that uses the list of values or an idempotency key. Its
+/// revisions are not repeated here, because the stored outcome of its command has them.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 struct ReceiptBytes {
+    /// The sequence number of the transaction's command in its session.
     #[prost(uint64, tag = "1")]
     sequence: u64,
+    /// Whether all conditions of the transaction held.
     #[prost(bool, tag = "2")]
     succeeded: bool,
+    /// The last index of the list of values after the transaction.
     #[prost(uint64, tag = "3")]
     last_index: u64,
+    /// Whether this is the outcome of an earlier transaction with the same idempotency key.
     #[prost(bool, tag = "4")]
     is_repeat: bool,
 }
@@ -235,7 +243,8 @@ pub(in crate::paxos) struct IdempotencyKeyBytes {
     first: u64,
     #[prost(uint64, tag = "4")]
     last: u64,
-    /// How many values transactions had appended when the key was used. From format version 9 on.
+    /// How many list values had been appended by transactions when this idempotency key was used.
+    /// From format version 9 on.
     #[prost(uint64, tag = "5")]
     pub(in crate::paxos) txn_values: u64,
 }
@@ -250,16 +259,26 @@ pub(in crate::paxos) struct GapBytes {
 
 // The values of `CommandOutcomeBytes::kind`, one for each stored variant of `Outcome`.
 const OUTCOME_APPLIED: u32 = 1;
+/// An earlier command with the same idempotency key has written the same values.
 const OUTCOME_REPEATED: u32 = 2;
+/// An earlier command with the same idempotency key has written other values.
 const OUTCOME_KEY_REUSED: u32 = 3;
 const OUTCOME_NOT_APPLIED: u32 = 4;
+/// The command's session was not open.
 const OUTCOME_REFUSED: u32 = 5;
+/// The command opened its session.
 const OUTCOME_OPENED: u32 = 6;
+/// The command tried to cancel a write, but that write was already applied.
 const OUTCOME_TARGET_APPLIED: u32 = 7;
+/// The command cancelled another command, which will never be applied.
 const OUTCOME_TARGET_NOT_APPLIED: u32 = 8;
+/// The command tried to cancel another command, whose outcome is no longer known.
 const OUTCOME_TARGET_FORGOTTEN: u32 = 9;
+/// The key-value store applied the command's request.
 const OUTCOME_KEYS: u32 = 10;
+/// The key-value store refused the command's request.
 const OUTCOME_KEYS_REFUSED: u32 = 11;
+/// The command tried to cancel a key-value request, but that request was already applied.
 const OUTCOME_TARGET_KEYS: u32 = 12;
 
 pub(in crate::paxos) fn encode_session(id: SessionId, session: &Session) -> SessionBytes {

@@ -49,8 +49,8 @@ pub(in crate::paxos) fn tick_after(command: &Bytes) -> Option<u64> {
 }
 
 /// Returns whether the encoded `request`, which must be a slice of `bytes`, renews a lease. A
-/// `Within` request is decoded only if it ends like a renewal: with that code and a lease id of 8
-/// bytes.
+/// renewal can be wrapped in a `Within` request. To save work, such a wrapper is decoded only if it
+/// ends with the renewal's code and a lease id of 8 bytes.
 fn is_renewal(bytes: &Bytes, request: &[u8]) -> bool {
     match request {
         _ if planted(Bug::RenewBehindWrites) => false,

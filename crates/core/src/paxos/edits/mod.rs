@@ -25,20 +25,21 @@ use crate::types::{AcceptorId, Epoch, LearnerId, NodeId};
 /// The key under which a proposer publishes [`Edits::report`] by gossip.
 pub const REPORT_KEY: &str = "file_members";
 
-/// The maximum number of nodes in a report, which must fit into one gossip value. Any further nodes
-/// are applied in a second change.
+/// The maximum number of added or removed nodes that a proposer reports by gossip, because the
+/// report must fit into one gossip value. Any further nodes are applied in a second membership
+/// change.
 const REPORTED_NODES_MAX: usize = 20;
 
-/// Tracks the edits of one proposer's file that the cluster has not applied yet.
+/// Tracks the edits of one proposer's configuration file that the cluster has not applied yet.
 ///
 /// The host calls [`Edits::follow`] when the file changes and [`Edits::settle`] for each new epoch,
 /// and publishes [`Edits::report`] by gossip. [`Edits::pending`] then returns the change that the
 /// leader should make.
 #[derive(Debug, Clone)]
 pub struct Edits {
-    /// The members that the file listed before the pending edit.
+    /// The members that the configuration file listed before the pending edit.
     listed_before_edit: Members,
-    /// The members that the file lists now.
+    /// The members that the configuration file lists now.
     listed_now: Members,
     /// The newest epoch that this proposer has been in.
     epoch: u64,
@@ -53,42 +54,44 @@ struct MembersDifference {
     removed: BTreeSet<NodeId>,
 }
 
-/// What a proposer publishes about its file by gossip.
+/// What a proposer publishes about its configuration file by gossip.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct GossipReport {
-    /// A digest of the members that the file lists.
+    /// A digest of the members that the configuration file lists.
     listed_members_digest: u64,
     /// The number of the epoch in which `difference` is still pending.
     epoch: u64,
     difference: MembersDifference,
 }
 
-/// An edit that the cluster has not applied yet.
+/// A change of the members that an edit of the configuration file asks for, and that the cluster
+/// has not applied yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Edit {
     /// The members after the edit.
     pub next: Members,
-    /// The nodes that delay the edit: proposers that run with another file, new members that are
-    /// not up, and a leader that the file does not list.
+    /// The nodes that delay the edit: proposers that run with another configuration file, new
+    /// members that are not up, and a leader that the file does not list.
     pub waits_for: BTreeSet<NodeId>,
 }
 
-/// What a proposer knows of the other nodes, from its file and from gossip.
+/// What a proposer knows of the other nodes, from its configuration file and from gossip.
 #[derive(Debug, Clone, Default)]
 pub struct OtherNodes<'a> {
-    /// The proposers that the file lists, except this one.
+    /// The other proposers that this proposer's configuration file lists.
     pub proposers: BTreeSet<NodeId>,
-    /// What the nodes have published under [`REPORT_KEY`].
+    /// Each node's report on its configuration file, as published by gossip under [`REPORT_KEY`].
     pub reports: BTreeMap<NodeId, &'a str>,
     /// The nodes that seem to be up.
     pub up: BTreeSet<NodeId>,
-    /// The leader, if the file does not list it. Such a leader runs with another file, and does not
-    /// see the edit.
+    /// The leader, if this proposer's configuration file does not list it. Such a leader runs with
+    /// another file, and does not see the edit.
     pub unlisted_leader: Option<NodeId>,
 }
 
 impl Edits {
-    /// Creates the state of a proposer whose file lists the members `now` at its start.
+    /// Creates the state of a proposer that has just started. `now` holds the members that its
+    /// configuration file lists.
     #[must_use]
     pub fn new(now: Members) -> Self {
         Self {
@@ -99,8 +102,8 @@ impl Edits {
         }
     }
 
-    /// Records that the file now lists the members `listed`. `epoch` is the proposer's epoch, if it
-    /// knows one.
+    /// Records that the configuration file now lists the members `listed`. `epoch` is the
+    /// proposer's epoch, if it knows one.
     pub fn follow(&mut self, listed: Members, epoch: Option<&Epoch>) {
         self.listed_now = listed;
         if let Some(epoch) = epoch {
@@ -132,15 +135,15 @@ impl Edits {
         self.acceptors_ever_seen.contains(&AcceptorId(acceptor))
     }
 
-    /// Returns what this proposer publishes about its file by gossip, while the cluster is in
-    /// `epoch`.
+    /// Returns what this proposer publishes about its configuration file by gossip, while the
+    /// cluster is in `epoch`.
     #[must_use]
     pub fn report(&self, epoch: &Epoch) -> String {
         self.own_report(epoch.number()).to_string()
     }
 
-    /// Returns the change of the members that the file asks for, or `None` if `epoch` already
-    /// reflects it.
+    /// Returns the change of the members that the configuration file asks for, or `None` if `epoch`
+    /// already reflects it.
     #[must_use]
     pub fn pending(&self, epoch: &Epoch, others: &OtherNodes<'_>) -> Option<Edit> {
         let mine = self.own_report(epoch.number());
@@ -165,7 +168,8 @@ impl Edits {
         Some(Edit { waits_for: waits_for.copied().chain(others.unlisted_leader).collect(), next })
     }
 
-    /// Returns the pending edit of this proposer's own file.
+    /// Returns the nodes that the pending edit of this proposer's configuration file adds and
+    /// removes.
     fn pending_difference(&self) -> MembersDifference {
         let before = member_node_ids(&self.listed_before_edit);
         let now = member_node_ids(&self.listed_now);
@@ -175,8 +179,8 @@ impl Edits {
         }
     }
 
-    /// Returns the `present` members with `difference` applied. Ignores additions that this
-    /// proposer's file does not list, and removals that it still lists.
+    /// Returns the `present` members with `difference` applied. A node is added only if this
+    /// proposer's configuration file lists it, and removed only if the file does not.
     fn apply_difference(&self, difference: &MembersDifference, present: &Members) -> Members {
         let mut next = present.clone();
         for &node in &difference.added {
@@ -240,7 +244,8 @@ fn member_node_ids(members: &Members) -> BTreeSet<NodeId> {
 }
 
 impl fmt::Display for GossipReport {
-    /// For example `83b1c20f5a6d7e94 1 +11 -4`.
+    /// Writes the digest, the epoch number, and the ids of the added and removed nodes. For
+    /// example: `83b1c20f5a6d7e94 1 +11 -4`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { listed_members_digest: listed, epoch, difference } = self;
         write!(f, "{listed:016x} {epoch}")?;

@@ -1,4 +1,5 @@
-//! Compares a proposer's file with the file that the log has recorded, and plans the change.
+//! Compares a proposer's configuration file with the version of that file that the log has
+//! recorded, and plans the change of the members.
 //!
 //! A proposer remembers an edit only while it runs, so an edit that comes with a restart would be
 //! lost. The record in the log preserves the previous file. But a proposer that starts with an old
@@ -16,70 +17,73 @@ use crate::types::{AcceptorId, Epoch, FileRecord, LearnerId, Listing, NodeId, Ro
 /// The key under which a proposer publishes [`KnownFile::report`] by gossip.
 pub const RECORD_KEY: &str = "file_listing";
 
-/// A proposer's configuration file, and the last record of the file that it has seen in the log.
+/// What a proposer knows about the configuration file: the nodes that its own copy lists, and the
+/// version that the replicated log last recorded as applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KnownFile {
     pub(in crate::paxos) me: NodeId,
-    /// The proposers, acceptors and learners that the file lists.
+    /// The proposers, acceptors and learners that the configuration file lists.
     pub(in crate::paxos) listed: Listing,
     pub(in crate::paxos) record: Option<FileRecord>,
-    /// The file at the proposer's start, if its proposers differ from those of the current file.
-    /// Until the log has recorded a file, these earlier proposers are the ones that must confirm an
-    /// edit.
+    /// The nodes that the configuration file listed when this proposer started, if the listed
+    /// proposers have changed since. Until the log has recorded a file, those earlier proposers
+    /// must confirm an edit.
     pub(in crate::paxos) listing_at_start: Option<Listing>,
 }
 
-/// The change that the leader must make so that the cluster follows its file.
+/// The change that the leader must make so that the cluster's members match its configuration file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FilePlan {
     /// The next members, which may equal the current ones, and the nodes that delay the change.
     pub edit: Edit,
-    /// The proposers of the recorded file that do not report the new file. Empty if they are a
-    /// minority.
+    /// The proposers that have not confirmed the edit: the previous configuration file lists them,
+    /// but they do not report the new one. Empty if they are a minority, which cannot block the
+    /// edit.
     pub unconfirmed_by: BTreeSet<NodeId>,
-    /// The listing that the log records with the change.
+    /// The configured nodes to record in the log with the change, as the last applied
+    /// configuration.
     pub(in crate::paxos) record: Option<Listing>,
     /// The number of the epoch for which the plan was made.
     pub(in crate::paxos) epoch: u64,
-    /// The file and the record from which the plan was made.
+    /// The proposer's configuration file, and the log's record of it, when the plan was made.
     pub(in crate::paxos) based_on: KnownFile,
 }
 
 impl KnownFile {
-    /// Creates the state of the proposer `me`, whose file lists `listed` and which has seen
-    /// `record`.
+    /// Creates the state of the proposer `me`. Its configuration file lists the nodes in `listed`,
+    /// and `record` is the last applied file according to the log.
     #[must_use]
     pub const fn new(me: NodeId, listed: Listing, record: Option<FileRecord>) -> Self {
         Self { me, listed, record, listing_at_start: None }
     }
 
-    /// The nodes that the file lists.
+    /// The nodes that the configuration file lists.
     #[must_use]
     pub const fn listed(&self) -> Listing {
         self.listed
     }
 
-    /// Returns a copy with another file. A proposer cannot run with a file that removes it, but it
-    /// still reports that file, to confirm the edit.
+    /// Returns a copy for a configuration file that lists the nodes in `listed`. A proposer cannot
+    /// run with a file that removes it, but it still reports that file, to confirm the edit.
     #[doc(hidden)]
     #[must_use]
     pub const fn with_listing(self, listed: Listing) -> Self {
         Self { listed, ..self }
     }
 
-    /// Returns what this proposer publishes by gossip: a digest of its file, and the number of the
-    /// record. The number is included because gossip can be late, and a report from before the last
-    /// edit must not look like the next edit.
+    /// Returns what this proposer publishes by gossip: a digest of its configuration file, and the
+    /// number of the last file that the log has recorded. Gossip can be late, and the number keeps
+    /// a report from before the last edit from looking like the next edit.
     #[must_use]
     pub fn report(&self) -> String {
         let number = self.record.filter(|_| !planted(Bug::CountOldFile)).map_or(0, |it| it.number);
         format!("{:016x} {number}", xxh3_64(self.listed.bytes()))
     }
 
-    /// Returns the change that the file asks for in `epoch`, if any. `seen` is the edit that
-    /// running proposers have observed, and `reports` is what the nodes have published under
-    /// [`RECORD_KEY`].
+    /// Returns the change that the configuration file asks for in `epoch`, if any. `seen` is the
+    /// edit that running proposers have observed, and `reports` is what the nodes have published
+    /// under [`RECORD_KEY`].
     #[must_use]
     pub fn plan(
         &self,
@@ -94,13 +98,13 @@ impl KnownFile {
         let own_report = self.report();
         let disagrees =
             |node: &NodeId| *node != self.me && reports.get(node) != Some(&own_report.as_str());
-        // If the log has recorded no file, or the same file, only an edit that a running proposer
-        // has observed can apply.
+        // If the log has recorded no configuration file, or one that equals ours, the comparison
+        // shows no edit. Then only an edit that a running proposer has observed can apply.
         let Some(recorded) =
             self.recorded_listing(&present).filter(|listing| *listing != self.listed)
         else {
-            // Skip the listed proposers: the edit waits for them anyway, and older binaries publish
-            // no such report.
+            // Ignore the proposers that the current file lists. The edit waits for them anyway, and
+            // those with an older binary would never publish this report.
             let disagrees = |node: &NodeId| disagrees(node) && !others.proposers.contains(node);
             let first = self.listing_at_start.filter(|_| self.record.is_none());
             let unconfirmed_by = first
@@ -113,8 +117,9 @@ impl KnownFile {
         let waits_for = others.proposers.iter().copied().filter(disagrees);
         let waits_for = waits_for.chain(added.filter(|node| !others.up.contains(node)));
         let waits_for = waits_for.chain(others.unlisted_leader).collect();
-        // A minority of proposers with an old or wrong file must change nothing, not even the
-        // recorded proposers. Otherwise they alone could confirm their next edit.
+        // A minority of proposers with an old or wrong configuration file must not even change
+        // which proposers the log records. Otherwise that minority could confirm its next edit
+        // alone.
         let mut unconfirmed_by = proposers_blocking_majority(recorded, &present, disagrees);
         let is_trusted = next == after_seen && planted(Bug::TrustSeenEdit);
         if is_trusted || planted(Bug::FollowWithoutMajority) {
@@ -125,14 +130,15 @@ impl KnownFile {
         let record = Some(self.listed);
         let epoch = epoch.number();
         let full_plan = FilePlan { edit, unconfirmed_by, record, epoch, based_on: *self };
-        // An older difference from the record may be blocked for long, and must not delay a new
-        // edit.
+        // The full plan may contain an older edit that stays blocked for long. If only the newly
+        // observed edit is ready, apply that one first.
         Some(seen_plan.filter(|plan| plan.is_ready() && !full_plan.is_ready()).unwrap_or(full_plan))
     }
 
-    /// Returns the listing to record if an operator's command, which changes the members from
-    /// `present` to `next`, contradicts a pending edit of the file. The command is newer and wins,
-    /// so that part of the edit is recorded as applied.
+    /// Handles an operator's command that changes the members from `present` to `next`. If the
+    /// command contradicts a pending edit of the configuration file, the command wins because it is
+    /// newer. Returns the nodes to record in the log, so that the contradicted part of the edit
+    /// counts as applied. Returns `None` if there is no contradiction.
     pub(in crate::paxos) fn listing_if_edit_overruled(
         &self,
         present: &Members,
@@ -150,8 +156,8 @@ impl KnownFile {
         (listing != recorded).then_some(listing)
     }
 
-    /// Returns the plan for the observed `edit` alone. Its record changes only for the nodes that
-    /// `edit` adds or removes.
+    /// Returns a plan for only the `edit` that running proposers have observed. The log's record of
+    /// the configuration file changes only for the nodes that `edit` adds or removes.
     fn plan_for_seen_edit(&self, epoch: &Epoch, edit: Edit) -> FilePlan {
         let (added, removed) = edit.against(epoch);
         let record = self.record.map(|FileRecord { mut listing, .. }| {
@@ -169,7 +175,7 @@ impl KnownFile {
         }
     }
 
-    /// Returns the listing of the last record, if there is one.
+    /// Returns the nodes of the configuration file that the log last recorded, if there is one.
     fn recorded_listing(&self, present: &Members) -> Option<Listing> {
         let mut listing = self.record?.listing;
         if planted(Bug::UndoCommand) {
@@ -180,8 +186,8 @@ impl KnownFile {
         Some(listing)
     }
 
-    /// Returns `members` with the difference between the `recorded` file and the current one
-    /// applied.
+    /// Applies to `members` the difference between the `recorded` configuration file and the
+    /// current one, and returns the result.
     fn apply_difference(&self, recorded: Listing, members: &Members) -> Members {
         let mut next = members.clone();
         for node in recorded.differences(self.listed).filter(|_| !planted(Bug::ForgetEdit)) {
@@ -202,8 +208,9 @@ impl FilePlan {
         self.edit.waits_for.is_empty() && self.unconfirmed_by.is_empty()
     }
 
-    /// Returns whether the plan waits only for `leader`, which the file removes. That leader must
-    /// then hand over to this proposer. Returns `false` if the file removes this proposer too.
+    /// Returns whether `leader` must hand over to this proposer, because the edited configuration
+    /// file removes that leader and nothing else delays the plan. Returns `false` if the file
+    /// removes this proposer too.
     #[must_use]
     pub fn needs_successor_of(&self, leader: NodeId) -> bool {
         let is_listed = |node| self.based_on.listed.role_of(node).is_some();
@@ -213,16 +220,17 @@ impl FilePlan {
             && self.unconfirmed_by.is_empty()
     }
 
-    /// Returns the plan after an operator has confirmed it, which replaces the confirmation by the
-    /// recorded proposers.
+    /// Returns the plan as confirmed by an operator. It then no longer waits for a majority of the
+    /// proposers to report the same configuration file.
     #[must_use]
     pub fn confirmed(self) -> Self {
         Self { unconfirmed_by: BTreeSet::new(), ..self }
     }
 }
 
-/// Returns the proposers of the file `before` for which `disagrees` holds. Returns an empty set if
-/// they are a minority, which means that a majority has confirmed the edit.
+/// Returns the proposers that block an edit: those of the previous configuration, `before`, for
+/// which `disagrees` holds. Returns an empty set if they are a minority, because a majority has
+/// then confirmed the edit.
 fn proposers_blocking_majority(
     before: Listing,
     present: &Members,
@@ -233,9 +241,9 @@ fn proposers_blocking_majority(
     if 2 * disagreeing.len() < proposers.len() { BTreeSet::new() } else { disagreeing }
 }
 
-/// Returns the proposers of which a majority must confirm an edit: those in the `recorded` file,
-/// running or not. A proposer is excluded once an operator's command has removed its machine's
-/// acceptor and learner.
+/// Returns the proposers that may confirm an edit of the configuration file; a majority of them is
+/// needed. They are the proposers in the `recorded` file, running or not. A proposer is excluded
+/// once an operator's command has removed the acceptor and the learner on its machine.
 fn confirming_proposers(recorded: Listing, present: &Members) -> BTreeSet<NodeId> {
     let is_removed = |id: u8, role| {
         NodeId::new(id.into())

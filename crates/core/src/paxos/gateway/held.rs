@@ -1,4 +1,4 @@
-//! Holds writes back while the gateway's window is full.
+//! Flow control: holds new writes back while too many bytes are in flight (the *window* is full).
 //!
 //! This keeps the backlog on a slow link short. Lease renewals and cancellations overtake the held
 //! writes. A held write was never sent, so it can still fail with a certain "not applied".
@@ -9,15 +9,18 @@ use super::{CommandPurpose, Effect, Gateway, Outcome, RejectReason, SessionState
 use crate::types::planted::{Bug, planted};
 use crate::types::{Instant, Sequence};
 
-/// With a backlog of this duration, calls with the default timeout begin to fail.
+/// The gateway counts as overloaded once the writes in flight take this long. With such a backlog,
+/// callers with the default timeout begin to fail.
 const OVERLOAD_BACKLOG_TIME_MIN: Duration = Duration::from_secs(2);
 
-/// How long an overload is still reported after a held write has failed.
+/// The gateway reports an overload for this long after a write has failed while flow control held
+/// it back.
 const OVERLOAD_REPORT_TIME: Duration = Duration::from_secs(10);
 
 impl Gateway {
-    /// Returns a lower bound for the duration of the writes in flight, if the gateway is
-    /// overloaded: writes are held behind a long backlog, or a held write has failed recently.
+    /// If the gateway is overloaded, returns a lower bound for how long the writes in flight take.
+    /// It is overloaded if flow control holds writes back behind a long backlog, or if such a write
+    /// has failed recently.
     #[doc(hidden)]
     #[must_use]
     pub fn backlog(&self, now: Instant) -> Option<Duration> {
@@ -26,8 +29,9 @@ impl Gateway {
         present.filter(|time| *time >= OVERLOAD_BACKLOG_TIME_MIN).or(recent.map(|(_, time)| time))
     }
 
-    /// Records an overload if the write `sequence`, which is about to fail, is held back. Failed
-    /// writes leave the queue, so the length of the queue alone would hide the overload.
+    /// Records an overload if the write `sequence` is about to fail while flow control still holds
+    /// it back. Failed writes leave the queue, so the length of the queue alone would hide the
+    /// overload.
     pub(super) fn record_overload_if_held(&mut self, now: Instant, sequence: Sequence) {
         if self.held_writes.contains(&sequence) && !self.is_cut_off() {
             self.last_overload = Some((now, self.backlog_time(now)));
@@ -40,13 +44,14 @@ impl Gateway {
         self.window.estimated_transfer_time(0).max(self.window.time_without_reply(now))
     }
 
-    /// Returns whether it is too late for a first attempt. Its outcome would hardly arrive before
-    /// `deadline`, and the gateway could then no longer report a certain "not applied".
+    /// Returns whether it is too late to send a command for the first time. Its outcome would
+    /// hardly arrive before `deadline`. As long as the command is unsent, the gateway can report
+    /// "not applied" instead of "unknown".
     pub(super) fn is_too_late_for_first_attempt(&self, now: Instant, deadline: Instant) -> bool {
         deadline.since(now) < self.config.settings.retry / 4
     }
 
-    /// Returns the first held write, if the window has capacity for it now.
+    /// Returns the oldest write that flow control holds back, if it can be sent now.
     ///
     /// Held writes that could not finish before their deadline fail here. Otherwise an overloaded
     /// link would carry only writes whose callers time out.
@@ -83,12 +88,13 @@ impl Gateway {
         }
     }
 
-    /// Returns whether the command may be sent now, and reserves its share of the window at the
-    /// first attempt. Otherwise the command is held back. Held writes are admitted in the order of
-    /// their arrival.
+    /// Returns whether flow control lets the command be sent now. At the first attempt, this
+    /// reserves the command's bytes in the flow-control window, or holds the command back if they
+    /// do not fit. Held writes are admitted in the order of their arrival.
     pub(super) fn reserve_window_or_hold(&mut self, now: Instant, sequence: Sequence) -> bool {
         let Some(request) = self.open_commands.get_mut(&sequence) else { return false };
-        // A retry already has its share, and a command without payload needs none.
+        // A retry has already reserved its bytes in the flow-control window, and a command without
+        // payload needs none.
         if request.payload_bytes > 0 && request.window_share.is_none() {
             let is_next = self.held_writes.first().is_none_or(|&first| sequence <= first);
             if !is_next || !self.window.has_capacity_for(request.payload_bytes) {

@@ -1,4 +1,4 @@
-//! The types that a gateway exchanges with its host: settings, inputs, effects and results.
+//! The types that a gateway exchanges with the I/O layer: settings, inputs, effects and results.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -51,10 +51,11 @@ pub enum Input {
     Proposers(BTreeSet<ProposerId>),
     /// The settings have changed.
     Settings(GatewaySettings),
-    /// The election timeout of the cluster. Until the gateway has this input, it never considers
-    /// itself cut off.
+    /// The election timeout of the cluster. The gateway derives from it how long to wait for a
+    /// leader before it refuses writes. Until it has this input, it never refuses them for that
+    /// reason.
     ElectionTimeout(Duration),
-    /// The leader that this node reaches through a relay, if any.
+    /// The leader, if this node cannot reach it directly and a third node relays the messages.
     Detour(Option<NodeId>),
 }
 

@@ -74,10 +74,10 @@ struct OpenCommand {
     /// have been proposed, so the command is certainly not applied only while this set is empty. At
     /// [`TRACKED_ATTEMPTS_MAX`] the set is frozen, because further attempts are no longer tracked.
     outstanding_attempts: BTreeSet<(ProposerId, u64)>,
-    /// The size of the payload, in bytes. It is 0 for a lease renewal, so that a renewal never
-    /// waits for the window.
+    /// The size of the payload in bytes, for flow control. It is 0 for a lease renewal, so that
+    /// flow control never delays a renewal.
     payload_bytes: usize,
-    /// The command's share of the window, from its first attempt on.
+    /// The bytes that the command takes in the flow-control window, from its first attempt on.
     window_share: Option<WindowShare>,
     /// When to send the command again.
     retry_at: Instant,
@@ -86,16 +86,16 @@ struct OpenCommand {
     may_be_in_transit_until: Instant,
 }
 
-/// The state of the current session. Other commands of the session wait until it is open.
+/// The state of the current session. Commands are sent in a session only once it is open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum SessionState {
     Opening,
     Open,
 }
 
-/// The gateway of a client node or a proposer.
+/// The part of a client node or a proposer that sends the callers' commands to the leader.
 ///
-/// The host drives it in rounds:
+/// The I/O layer drives the gateway in rounds:
 ///
 /// 1. Pass new commands to [`Gateway::accept`], or to its shorthands `submit`, `request` and
 ///    `cancel`. Pass all other inputs to [`Gateway::step`].
@@ -112,7 +112,8 @@ pub struct Gateway {
     session_state: SessionState,
     /// The lowest sequence number that the next command can get. It continues across sessions.
     next_sequence: Sequence,
-    /// Whether sequence numbers are taken from the clock; see `rollback`.
+    /// Whether sequence numbers come from the clock, so that a virtual machine that is reverted to
+    /// a snapshot does not reuse them.
     takes_sequences_from_clock: bool,
     /// The number of the next `Submit`. A proposer takes each number at most once, so a refusal
     /// proves that the attempt will never be proposed.
@@ -128,11 +129,11 @@ pub struct Gateway {
     open_commands: BTreeMap<Sequence, OpenCommand>,
     /// Commands to send at the next flush.
     unsent_commands: BTreeSet<Sequence>,
-    /// Writes that were never sent, and wait for capacity in the window.
+    /// Writes that were never sent, and wait for capacity in the flow-control window.
     held_writes: BTreeSet<Sequence>,
     /// Flow control for the writes that were sent and have no outcome yet.
     window: Window,
-    /// When a write last failed while it waited for the window, and how long the writes in flight
+    /// When a write last failed while flow control held it back, and how long the writes in flight
     /// were taking at that time.
     last_overload: Option<(Instant, Duration)>,
     /// The next timeout of each command.
@@ -142,6 +143,7 @@ pub struct Gateway {
     /// The backoff for opening a session. It grows each time an attempt gets no reply and a new
     /// session id is tried.
     session_open_backoff: Backoff<5>,
+    /// How long the gateway has not heard from a leader.
     silence: LeaderSilence,
 }
 
@@ -254,8 +256,8 @@ impl Gateway {
         }
         let open = self.open_commands.len();
         let limit = self.config.settings.in_flight_max;
-        // Lease renewals may use twice the limit, so that waiting writes cannot make a lease
-        // expire.
+        // Lease renewals may use twice the limit of open commands, so that waiting writes cannot
+        // make a lease expire.
         let may_exceed_limit = || operation.is_renewal() && !planted(Bug::CrowdOutRenewals);
         if open >= limit && (open / 2 >= limit || !may_exceed_limit()) {
             return Err(InFlightError(limit));
@@ -382,7 +384,7 @@ impl Gateway {
     }
 
     /// Encodes a command for sending. Returns `None` if the command must wait for its session to
-    /// open, or for capacity in the window.
+    /// open, or for capacity in the flow-control window.
     fn command_to_send(
         &mut self,
         now: Instant,
@@ -489,7 +491,8 @@ impl Gateway {
             ToGateway::Abandoned { number, ids, .. } if ids == [self.session.probe()] => {
                 self.on_message_dropped_as_outdated(now, number, out);
             }
-            // Abandoned commands may still be chosen, so their attempts stay outstanding.
+            // A former leader has proposed these commands. They may still be chosen, so their
+            // attempts stay outstanding.
             ToGateway::Abandoned { proposer, ids, reason, .. } => {
                 self.on_commands_returned(now, proposer, reason);
                 for id in ids {
@@ -497,7 +500,7 @@ impl Gateway {
                 }
             }
             ToGateway::Leading { ballot } => {
-                // Only the leader itself is believed.
+                // Accept the announcement only from the proposer that owns the ballot.
                 if ballot.proposer.node() == from {
                     self.epoch = epoch;
                     self.on_heartbeat(now, from);
@@ -525,7 +528,7 @@ impl Gateway {
     /// that it no longer leads.
     fn on_commands_returned(&mut self, now: Instant, proposer: ProposerId, reason: RejectReason) {
         let was_leader = self.leader.is_some_and(|ballot| ballot.proposer == proposer);
-        // Only a leader gives these reasons.
+        // Only a leader gives these reasons, so they show that the proposer still leads.
         let is_leader = is_permanent_refusal(&reason)
             || matches!(reason, RejectReason::Busy | RejectReason::JournalFull { .. });
         if was_leader && !is_leader {
@@ -568,9 +571,9 @@ impl Gateway {
         let Some(request) = request.filter(|request| request.session == id.session) else {
             return false;
         };
-        // The command keeps its share of the window, because it will soon be sent again. Once the
-        // set has `TRACKED_ATTEMPTS_MAX` attempts, later ones are not tracked, so it must never
-        // become empty.
+        // The command will soon be sent again, so it stays in the flow-control window. Attempts
+        // beyond `TRACKED_ATTEMPTS_MAX` are not recorded but may be chosen, so a full set must
+        // never become empty.
         if request.outstanding_attempts.len() < TRACKED_ATTEMPTS_MAX {
             request.outstanding_attempts.remove(&(proposer, number));
         }
@@ -633,7 +636,8 @@ impl Gateway {
         if let CommandPurpose::Resolve { unknown } = request.purpose
             && notice.outcome.is_of_target()
         {
-            // This is the gateway's own cancellation, which has settled the outcome of `unknown`.
+            // The gateway sent this cancellation itself. It has settled the outcome of the command
+            // `unknown`.
             self.remove_command(sequence);
             self.finish_with_result(
                 unknown,
@@ -682,7 +686,7 @@ impl Gateway {
     /// outstanding. Otherwise the result is "unknown", and a cancellation is submitted to settle
     /// it.
     fn give_up(&mut self, now: Instant, sequence: Sequence, out: &mut Vec<Effect>) {
-        // A write that is still held back was never sent, so no proposer has given a reason for it.
+        // A write that flow control still holds back was never sent, so no proposer has refused it.
         let is_held = self.leader.is_some() && self.held_writes.contains(&sequence);
         let reason =
             if is_held { Some(RejectReason::Busy) } else { self.last_reject_reason.clone() };
@@ -707,7 +711,7 @@ impl Gateway {
         }
         request.purpose = CommandPurpose::Unknown;
         // The command's bytes may still be in flight, and the cancellation queues behind them. So
-        // the cancellation inherits the share of the window.
+        // the cancellation takes over those bytes in the flow-control window.
         let share = request.window_share.take();
         let purpose = CommandPurpose::Resolve { unknown: sequence };
         self.unsent_commands.remove(&sequence);
@@ -805,7 +809,7 @@ impl Gateway {
         }
     }
 
-    /// Forgets an open command without informing its caller, and frees its share of the window.
+    /// Forgets an open command without informing its caller, and removes it from flow control.
     fn remove_command(&mut self, sequence: Sequence) -> Option<OpenCommand> {
         self.unsent_commands.remove(&sequence);
         self.held_writes.remove(&sequence);
@@ -837,8 +841,8 @@ impl Gateway {
         reachable.get(self.proposer_round_robin % reachable.len().max(1)).copied()
     }
 
-    /// Queues all open commands for the next flush, except those with an unknown outcome. Call this
-    /// when the leader, the route to it, or the state of the session has changed.
+    /// Queues all open commands for the next flush, except those whose caller was already told
+    /// "unknown". Call this when the leader, the route to it, or the session's state has changed.
     fn resend_all(&mut self) {
         self.window.exclude_from_measurement(
             self.open_commands.values_mut().flat_map(|request| &mut request.window_share),

@@ -32,8 +32,8 @@ impl Gateway {
     }
 
     /// Handles a proposer's report that it has dropped a message as outdated, because it has
-    /// already seen the message `number`. If this gateway has not sent that number yet, it was
-    /// reverted.
+    /// already seen the message `number`. If this gateway has not sent that number yet, its virtual
+    /// machine must have been reverted to a snapshot.
     pub(super) fn on_message_dropped_as_outdated(
         &mut self,
         now: Instant,
@@ -45,9 +45,10 @@ impl Gateway {
         }
     }
 
-    /// Recovers from a revert, which shows when the cluster remembers more of this gateway than the
-    /// gateway itself. Any open command may have been applied before the revert, so none is sent
-    /// again. The gateway continues with new session ids, as after a restart.
+    /// Recovers after the gateway's virtual machine was reverted to a snapshot. The gateway notices
+    /// this when other nodes know of messages that it does not remember sending. Any open command
+    /// may have been applied before the revert, so none is sent again. The gateway continues with
+    /// new session ids, as after a restart.
     pub(super) fn recover_from_vm_rollback(&mut self, now: Instant, out: &mut Vec<Effect>) {
         while let Some((&sequence, request)) = self.open_commands.first_key_value() {
             match request.purpose {
@@ -59,7 +60,8 @@ impl Gateway {
                 }
             }
         }
-        // Mix in the clock, because any random generator was reverted too.
+        // Mix the clock into the new session id. The revert of the virtual machine has also reset
+        // any random generator, which would repeat an old id.
         let run_id = XxHash3_128::oneshot_with_seed(now.as_nanos(), self.session.0.as_bytes());
         self.session = SessionId::first_of(run_id.to_le_bytes());
         self.session_state = SessionState::Opening;

@@ -12,29 +12,31 @@ use crate::paxos::message::{Outbound, RejectReason, ToProposer};
 use crate::types::planted::{Bug, planted};
 use crate::types::{CommandId, Instant, NodeId};
 
-/// A gateway is cut off after this many election timeouts without a leader. A failover takes less.
+/// After this many election timeouts without a leader, a gateway considers itself cut off, and
+/// refuses new writes. A failover takes less.
 const CUT_OFF_AFTER_ELECTION_TIMEOUTS: u32 = 3;
 
-/// The minimum time without a leader after which a gateway is cut off.
+/// The minimum time without a leader before a gateway considers itself cut off, and refuses new
+/// writes.
 const LEADERLESS_TIME_BEFORE_CUT_OFF_MIN: Duration = Duration::from_millis(1_500);
 
-/// After this long without a leader, calls fail instead of waiting. Clients of etcd expect their
-/// calls to wait through a shorter outage.
+/// After this long without a leader, clients' requests fail instead of waiting. Clients of etcd
+/// expect their requests to wait through a shorter outage.
 const LEADERLESS_TIME_BEFORE_CALLS_FAIL: Duration = Duration::from_secs(5);
 
-/// A gateway is cut off after this many periodic checks without a leader. Counting checks instead
-/// of time makes a pause of the process count only once: the heartbeats may already be waiting in
-/// its sockets.
+/// After this many periodic checks without a leader, a gateway considers itself cut off, and
+/// refuses new writes. It counts checks instead of time, so that a long pause of its own process
+/// counts only once. The leader's heartbeats may already be waiting in its sockets then.
 const LEADERLESS_CHECKS_BEFORE_CUT_OFF: u32 = 6;
 
-/// A gateway that has never seen a leader accepts writes for this many checks, because its cluster
-/// may still be starting.
+/// A gateway that has never seen a leader still accepts writes during this many periodic checks for
+/// one, because its cluster may still be starting.
 const STARTUP_CHECKS_BEFORE_REFUSING: u32 = 20;
 
 /// How long the gateway has been without a leader.
 #[derive(Debug, Clone, Default)]
 pub(super) struct LeaderSilence {
-    /// The time between two checks.
+    /// The time between two checks of whether a leader has been heard.
     check_interval: Duration,
     /// When the next check is due. `None` until the election timeout is known.
     pub(super) check_at: Option<Instant>,
@@ -60,7 +62,7 @@ impl LeaderSilence {
         self.check_at = Some(self.check_at.map_or(next, |at| at.min(next)));
     }
 
-    /// Resets the count, because a working leader was seen.
+    /// Resets the count of checks without a leader, because a working leader was seen.
     pub(super) fn reset(&mut self, now: Instant) {
         self.check_at = self.check_at.map(|_| now + self.check_interval);
         self.checks_without_leader = 0;
@@ -77,8 +79,8 @@ impl Gateway {
         self.silence.checks_without_leader >= LEADERLESS_CHECKS_BEFORE_CUT_OFF
     }
 
-    /// Returns whether the gateway has been cut off for so long that calls should fail instead of
-    /// waiting.
+    /// Returns whether the gateway has been without a leader for so long that clients' requests
+    /// should fail instead of waiting.
     #[doc(hidden)]
     #[must_use]
     pub fn is_break_long(&self) -> bool {
@@ -156,7 +158,8 @@ impl Gateway {
         id
     }
 
-    /// Reports "not applied" to the callers of the writes that were refused while cut off.
+    /// Reports "not applied" to the callers whose writes were refused because no leader was
+    /// reachable.
     pub(super) fn report_refused_writes(&mut self, out: &mut Vec<Effect>) {
         for id in self.silence.refused_writes.drain(..) {
             let reason = self.silence.no_leader_reason.clone();

@@ -42,11 +42,12 @@ pub(super) const MAGIC: [u8; 4] = [0xFF, b'P', b'X', 0xFE];
 /// The size of each read when a whole segment is scanned, in bytes.
 pub(super) const SCAN_READ_BYTES: usize = 1 << 20;
 
-/// The version of the frame layout in a header without a salt. This is not the cluster's format
-/// version.
+/// The version of the frame layout. From format version 8 on, the journal's random salt takes its
+/// place in the header. This is not the cluster's format version.
 const LAYOUT_VERSION: u32 = 1;
-/// The bit that is set in every salt. The salt shares a header field with the layout version, and
-/// this bit shows which of the two the field holds.
+/// The bit that is set in every salt, the random number that marks a journal's own headers. The
+/// salt shares a header field with the layout version, and this bit shows which of the two the
+/// field holds.
 const SALT_MARKER_BIT: u64 = 1 << 63;
 /// The mask for the lower 32 bits of a number.
 const LOWER_32_BITS_MASK: u64 = 0xffff_ffff;
@@ -57,11 +58,13 @@ const CHECKSUM_START_OFFSET: usize = 8;
 /// of batches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct FrameStamp {
+    /// The number of the segment.
     pub(super) generation: Generation,
     /// The number of the batch in the journal, counted from 1 across all segments.
     pub(super) sequence: u64,
     /// The oldest segment that is still needed.
     pub(super) retention_floor: Generation,
+    /// The journal's random number, which proves that the header is not part of a client's value.
     pub(super) salt: Option<Salt>,
 }
 
@@ -82,6 +85,7 @@ impl Salt {
 pub(super) struct ExpectedBatch {
     pub(super) generation: Generation,
     pub(super) sequence: Option<u64>,
+    /// The random number that the journal writes into each header.
     pub(super) salt: Option<Salt>,
 }
 
@@ -262,6 +266,7 @@ impl ValidFrame {
 /// file.
 #[derive(Debug)]
 pub(super) struct FrameReader<F> {
+    /// Reads from the file: `read(offset, length)`.
     read: F,
     /// The minimum size of a read from the file, in bytes.
     read_bytes_min: usize,

@@ -10,7 +10,9 @@ use super::{Extent, Generation, Storage, StorageError};
 /// A segment: its synced bytes, and the writes since then.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Segment {
+    /// The bytes that survive a crash.
     pub(crate) durable: Vec<u8>,
+    /// The writes since the last sync, each as offset and bytes.
     pub(crate) unsynced: Vec<(usize, Vec<u8>)>,
 }
 
@@ -31,9 +33,13 @@ pub(crate) struct MemoryStorage {
     pub(crate) segments: BTreeMap<Generation, Segment>,
     /// The contents of retired segments, which new segments reuse.
     pub(crate) spares: Vec<Vec<u8>>,
+    /// How many writes were made.
     pub(crate) writes: usize,
+    /// The segment, offset and bytes of the last write.
     pub(crate) last_write: Option<(Generation, usize, Vec<u8>)>,
+    /// How many syncs were made.
     pub(crate) syncs: usize,
+    /// The segments that recovery has announced with `on_replay`, in order.
     pub(crate) replayed: Vec<Generation>,
     /// How many more syncs succeed before one fails.
     pub(crate) syncs_left: Option<usize>,

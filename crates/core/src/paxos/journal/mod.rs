@@ -99,10 +99,12 @@ impl fmt::Display for Position {
     }
 }
 
-/// The `act` of a [`JournalError::Storage`] when recovery fails to read a segment. Only this act
-/// and `ACT_GET_SEGMENT_SIZE` can indicate damage; see [`JournalError::is_damage`].
+/// Names the failed operation in a [`JournalError::Storage`] when recovery cannot read a segment.
+/// Only this operation and `ACT_GET_SEGMENT_SIZE` can indicate damage; see
+/// [`JournalError::is_damage`].
 const ACT_READ_SEGMENT: &str = "read a segment";
-/// The `act` of a [`JournalError::Storage`] when recovery fails to get the size of a segment.
+/// Names the failed operation in a [`JournalError::Storage`] when recovery cannot get the size of a
+/// segment.
 const ACT_GET_SEGMENT_SIZE: &str = "measure a segment";
 
 /// The reason why a journal cannot continue. The disk has everything up to the last successful
@@ -305,7 +307,8 @@ pub struct Journal<S> {
     retention_floor: Generation,
     /// The highest durable promise.
     promised: Option<Ballot>,
-    /// The salt that is written into each batch header. `None` before format version 8.
+    /// The random number in each batch header, which keeps a client's value from being mistaken for
+    /// a batch. `None` before format version 8.
     salt: Option<Salt>,
     /// The sequence number of the first batch in each segment.
     first_sequence_by_segment: BTreeMap<Generation, u64>,
@@ -543,9 +546,9 @@ impl<S: Storage> Journal<S> {
         summary: &LazySummary<F>,
     ) -> Result<(), JournalError> {
         let Position { generation, offset } = position;
-        // Only the last batch of a commit may release segments. The record that makes a segment
-        // unnecessary may be in that batch, so a crash after an earlier batch must find every
-        // segment.
+        // Only the last batch of a commit may mark old segments as deletable. The record that makes
+        // a segment unnecessary may be in that last batch. So after a crash that follows an earlier
+        // batch, recovery still needs every segment.
         if until == self.staged.len() || planted(Bug::ReleaseWithFirstPart) {
             self.retention_floor = self.oldest_needed_segment;
         }
@@ -613,16 +616,16 @@ impl<S: Storage> Journal<S> {
         Ok(end)
     }
 
-    /// Hands the segments before the durable `retention_floor` back to the storage, the oldest
-    /// first.
+    /// Returns the segments that are no longer needed to the storage, the oldest first. They are
+    /// the segments before `retention_floor`.
     fn retire_released_segments(&mut self) -> Result<(), JournalError> {
         let released =
             self.segments.partition_point(|(generation, _)| *generation < self.retention_floor);
         for (generation, _) in self.segments.drain(..released) {
             let position = Position { generation, offset: 0 };
             self.first_sequence_by_segment.remove(&generation);
-            // Reuse a file only if the journal has a salt. Without one, the bytes of an old value
-            // in the file could be mistaken for a batch.
+            // Reuse a file only if batch headers carry the journal's random salt. Otherwise the
+            // bytes of an old value in the file could be mistaken for a batch.
             let may_reuse = self.salt.is_some() && Some(generation) > self.newest_damaged_segment;
             let release = if may_reuse { S::retire } else { S::discard };
             release(&mut self.storage, generation)
@@ -710,8 +713,9 @@ impl<F: FnOnce() -> Summary> LazySummary<F> {
     }
 }
 
-/// Encodes `records` as one batch of a value file. Such a file is written at once and read like a
-/// segment, so its batches need neither a sequence number nor a salt.
+/// Encodes `records` as one batch of a value file, in which a learner keeps the list values of
+/// deleted slots. Such a file is read like a segment, but written all at once, so its batch headers
+/// need neither a sequence number nor a random salt.
 pub(crate) fn batch_of(generation: Generation, records: &[Record]) -> BytesMut {
     let mut batch = BytesMut::new();
     frame::reserve_header(&mut batch);

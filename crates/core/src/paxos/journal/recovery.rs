@@ -232,6 +232,7 @@ struct ReplayState {
     has_skipped_batches: bool,
     /// The oldest needed segment, according to the last batch that was read.
     retention_floor: Option<Generation>,
+    /// The random number that the journal writes into each batch header, if one was read.
     salt: Option<Salt>,
     /// The sequence number of the first batch in each segment.
     first_sequence_by_segment: BTreeMap<Generation, u64>,
@@ -284,8 +285,9 @@ impl ReplayState {
         Ok(())
     }
 
-    /// Returns whether a valid frame has the wrong generation or salt, and so must be part of a
-    /// client's value. No value is stored at offset 0, so a mismatch there is damage instead.
+    /// Returns whether a frame with a valid checksum is really part of a client's value. That is so
+    /// if it has the wrong segment number, or not the journal's random salt. No value is stored at
+    /// offset 0, so a mismatch there is damage instead.
     fn is_frame_inside_value(
         &self,
         Position { generation, offset }: Position,
@@ -355,6 +357,7 @@ struct EndOfBatches {
 
 /// Reads the segments of one journal in order, and passes their records to `visit`.
 struct Replay<V> {
+    /// The callback that receives each replayed record.
     visit: V,
     state: ReplayState,
     recovery: Recovery,

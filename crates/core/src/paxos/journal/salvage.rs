@@ -1,5 +1,5 @@
-//! Verifies segments and value files for the scrubber, and extracts the intact records of a damaged
-//! file for a repair.
+//! Verifies segments and value files for the background check for damage. Also *salvages* a damaged
+//! file for a repair, which means extracting its intact records.
 //!
 //! Unlike recovery, salvage continues after damage. It must then find the next frame without
 //! mistaking a client's value for one, which is what the salt is for.
@@ -22,6 +22,7 @@ pub(crate) struct SegmentEnd {
     pub(super) last_batch_sequence: u64,
     /// Whether a later segment exists. If not, more batches may have been appended since.
     pub(super) is_closed: bool,
+    /// The random number that the journal writes into each batch header, if any.
     pub(super) salt: Option<Salt>,
 }
 
@@ -61,14 +62,14 @@ pub(crate) struct Salvaged {
     pub(crate) is_newer: bool,
     /// Whether damage was found before, between or directly after the records.
     pub(crate) has_gaps: bool,
-    /// The salt of the journal that wrote the file, if it is known.
+    /// The random number in the batch headers of the journal that wrote the file, if it is known.
     pub(crate) salt: Option<Salt>,
 }
 
 impl Salvaged {
-    /// Salvages a segment. `salt` is the salt of the neighbouring segments, in case the first
-    /// header of this segment is lost. If `salt` yields no record, the salt in that header is
-    /// tried.
+    /// Extracts the intact records of a segment that may be damaged. `salt` is the random number in
+    /// the batch headers of the neighbouring segments, in case the first header of this segment is
+    /// lost. If `salt` yields no record, the salt in that first header is tried.
     ///
     /// Without any salt, a frame after a damaged header could be part of a client's value, so
     /// salvage stops at such a header.
@@ -86,13 +87,14 @@ impl Salvaged {
         }
     }
 
-    /// Returns the salt in the first batch of a segment, if that batch is intact and has a salt.
+    /// Returns the journal's random salt from the first batch header of a segment. `None` if that
+    /// batch is damaged or has no salt.
     pub(crate) fn salt_in(file: &Bytes, generation: Generation) -> Option<Salt> {
         leading_intact_batches(file, generation).next()?.stamp.salt
     }
 
-    /// Salvages a value file. Its values are JSON, which cannot look like a frame, so no salt is
-    /// needed.
+    /// Extracts the intact records of a value file that may be damaged. Its values are JSON, which
+    /// cannot look like a batch header. So no random salt is needed to recognize the real headers.
     pub(crate) fn of_value_file(file: &Bytes, generation: Generation) -> Self {
         Self::read(file, generation, None, true)
     }
@@ -122,8 +124,9 @@ impl Salvaged {
                 offset = next;
                 continue;
             }
-            // Only a search can find the next frame. Without a salt, the search could hit a forged
-            // frame inside a value, so give up the rest of the file.
+            // Only a search can find the next frame. Unless the headers carry the journal's random
+            // salt, the search could hit a forged frame inside a value, so give up the rest of the
+            // file.
             if found.salt.is_none() && !has_only_json {
                 return found;
             }

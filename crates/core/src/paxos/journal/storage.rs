@@ -173,8 +173,9 @@ pub trait Storage: fmt::Debug {
         None
     }
 
-    /// Returns a random number that no client can know, for the salt of the journal. With `None`,
-    /// the journal has no salt.
+    /// Returns a random number that no client can know. The journal writes it into each batch
+    /// header as its *salt*, so that no value can be mistaken for a header. With `None`, the
+    /// journal has no salt.
     fn draw_salt(&mut self) -> Option<u64> {
         None
     }

@@ -11,13 +11,13 @@ use crate::paxos::message::Space;
 use crate::types::FormatVersion;
 use crate::types::planted::{Bug, planted};
 
-/// Client commands must leave one sixteenth of a segment free. On a full disk, the journal can then
-/// still record promises and epochs, and that old segments may be deleted.
+/// Client commands must leave one sixteenth of a segment free. On a full disk, that space still
+/// takes promises, epochs, and the records that allow old segments to be deleted.
 const CONTROL_RECORD_SPACE_DIVISOR: u64 = 16;
 
 impl<S: Storage> Journal<S> {
-    /// Reports the cluster's current format version. From version 8 on, all further batches are
-    /// salted.
+    /// Informs the journal of the cluster's current format version. From version 8 on, the header
+    /// of each further batch carries a random number, the salt.
     pub(crate) fn use_format(&mut self, in_force: FormatVersion) {
         if self.salt.is_none() && in_force >= FormatVersion::REPAIRS {
             self.salt = self.storage.draw_salt().map(Salt::new);
@@ -68,8 +68,8 @@ impl<S: Storage> Journal<S> {
         self.has_space(u64::try_from(bytes.len()).unwrap_or(u64::MAX))
     }
 
-    /// Returns whether the disk has space for `bytes` of commands, in addition to the space that is
-    /// kept free for promises, epochs and releases.
+    /// Returns whether the disk has space for `bytes` of commands. Some space must stay free
+    /// besides, for promises, epochs, and the records that allow old segments to be deleted.
     pub(crate) fn has_space_for_commands(&mut self, bytes: u64) -> bool {
         self.has_space(bytes + self.segment_bytes() / CONTROL_RECORD_SPACE_DIVISOR)
     }
@@ -81,18 +81,20 @@ impl<S: Storage> Journal<S> {
     }
 
     /// Returns the state to report when the disk is low on free space: `Short` as long as half a
-    /// segment can still be written, and `Exhausted` after that. The spare segment is preallocated,
-    /// so no other process can use it up.
+    /// segment can still be written, and `Exhausted` after that. The next segment's file is
+    /// allocated in advance, so no other process can take that space.
     pub(crate) fn space_in_reserve(&mut self) -> Space {
         if self.has_space(self.segment_bytes() / 2) { Space::Short } else { Space::Exhausted }
     }
 
-    /// Returns whether segments were released since the last commit. The next commit deletes them.
+    /// Returns whether segments were marked as unneeded since the last commit. The next commit
+    /// deletes them.
     pub(crate) fn has_pending_release(&self) -> bool {
         self.oldest_needed_segment > self.retention_floor
     }
 
-    /// Returns the current end of each needed segment, for the scrubber to verify.
+    /// Returns the current end of each needed segment, for the background check for damage to
+    /// verify.
     pub(crate) fn ends(&self) -> impl Iterator<Item = SegmentEnd> {
         self.first_sequence_by_segment.range(self.oldest_needed_segment..).map(
             |(&generation, _)| {

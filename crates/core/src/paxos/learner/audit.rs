@@ -21,16 +21,17 @@ use crate::paxos::state_machine::StateMachine;
 use crate::types::planted::{Bug, planted};
 use crate::types::{Epoch, Index, Instant, LearnerId, Slot};
 
-/// A round lasts this many report intervals.
+/// Learners compare their state hashes once in this many report intervals.
 const REPORT_INTERVALS_PER_AUDIT_ROUND: u32 = 10;
 
-/// The learner's own audit, and the requests of other learners for theirs.
+/// Periodically compares this learner's state hash with those of the other learners, and serves
+/// their requests for its hash.
 #[derive(Debug, Default)]
 pub(super) struct StateAudit {
-    /// The slot for which each other learner has requested the hash. A request waits here until
-    /// that slot is delivered.
+    /// For each other learner, the slot after which it wants this learner's state hash. A request
+    /// waits here until that slot is delivered.
     hash_requests: BTreeMap<LearnerId, Slot>,
-    /// The current round, until it has been judged.
+    /// The current comparison of state hashes, until its result is known.
     round: Option<AuditRound>,
     next_round_at: Instant,
     /// A learner whose state differs from this learner's, while no majority agrees with this
@@ -42,7 +43,7 @@ pub(super) struct StateAudit {
 #[derive(Debug)]
 struct AuditRound {
     slot: Slot,
-    /// The highest index of the list at `slot`, for reporting a mismatch.
+    /// The highest index in the list of values at `slot`, for reporting a mismatch.
     index: Index,
     own_hash: u128,
     /// The hashes that have arrived, including this learner's own if the epoch lists it.
@@ -55,27 +56,29 @@ struct AuditRound {
 struct Dispute {
     /// A learner whose hash differs.
     learner: LearnerId,
+    /// The highest index in the list of values when the states were compared.
     index: Index,
-    /// Whether the state was undisputed before this round.
+    /// Whether the dispute has only begun with this comparison of the hashes.
     is_new: bool,
     /// Whether a majority agrees on another hash.
     is_outvoted: bool,
 }
 
 impl StateAudit {
-    /// Queues a request for the hash after `slot`. This replaces any earlier request from the same
-    /// learner.
+    /// Queues another learner's request for this learner's state hash after `slot`. This replaces
+    /// any earlier request from the same learner.
     pub(super) fn on_hash_request(&mut self, from: LearnerId, slot: Slot) {
         self.hash_requests.insert(from, slot);
     }
 
+    /// Whether another learner's state differs, and no majority agrees with this learner.
     pub(super) const fn is_disputed(&self) -> bool {
         self.disagreeing_learner.is_some()
     }
 
-    /// Whether `learner` may get a copy of the state. In a dispute, a copy would create a majority
-    /// for a state that may be wrong. So only the opponent may get one: if it asks for a copy, its
-    /// own state is gone anyway.
+    /// Whether `learner` may get a copy of this learner's state. While the state is disputed, it
+    /// may be wrong, and a copy would give it a majority. So only the disagreeing learner may get a
+    /// copy: if that learner asks for one, it has lost its own state anyway.
     pub(super) fn may_send_state_to(&self, learner: LearnerId) -> bool {
         self.disagreeing_learner.is_none_or(|disagreeing_learner| disagreeing_learner == learner)
     }
@@ -98,7 +101,8 @@ impl StateAudit {
         now >= self.next_round_at
     }
 
-    /// Judges the current round by the replies that have arrived, and begins the next round.
+    /// Ends the current comparison of state hashes with the replies that have arrived, and begins
+    /// the next one.
     pub(super) fn start_next_round(
         &mut self,
         now: Instant,
@@ -139,8 +143,9 @@ impl StateAudit {
         }
     }
 
-    /// Ends the round if the replies allow a verdict. With `is_timed_out`, no more replies are
-    /// awaited. Returns `None` if the learner is healthy, or if nothing can be concluded yet.
+    /// Ends the current comparison of state hashes, if the replies allow a verdict. With
+    /// `is_timed_out`, no more replies are awaited. Returns `None` if the learner is healthy, or if
+    /// nothing can be concluded yet.
     fn conclude_round(&mut self, epoch: &Epoch, is_timed_out: bool) -> Option<Dispute> {
         let AuditRound { index, own_hash, hashes, .. } = self.round.as_ref()?;
         // Learners that the epoch does not list may audit themselves, but their hashes do not
@@ -157,7 +162,8 @@ impl StateAudit {
             self.round = None;
             return None;
         }
-        // Unless the learner is outvoted, a missing reply may still give it a majority.
+        // Unless a majority already has another hash, a missing reply may still give this learner's
+        // hash a majority.
         let is_complete = is_timed_out || counted().count() == epoch.learners.len();
         let differing = counted().find(|(_, hash)| *hash != own_hash);
         let (&learner, _) = differing.filter(|_| is_outvoted || is_complete)?;

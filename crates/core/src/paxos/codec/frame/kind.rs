@@ -7,67 +7,118 @@
 /// The bits of a kind that name the receiver's role.
 pub(super) const RECEIVER_ROLE_MASK: u8 = 0xf0;
 
+/// The role bits of the messages to an acceptor.
 pub(super) const ACCEPTOR: u8 = 0x10;
+/// Asks an acceptor for its id, its storage identity and its epoch.
 pub(super) const IDENTIFY: u8 = 0x11;
+/// Tells an acceptor to join the first epoch of a new cluster.
 pub(super) const FORM: u8 = 0x12;
 pub(super) const PREPARE: u8 = 0x13;
 pub(super) const ACCEPT: u8 = 0x14;
+/// Asks for the highest slot that the acceptor has voted in, for a linearizable read.
 pub(super) const HIGHEST_VOTE: u8 = 0x15;
+/// A learner asks for the acceptor's votes in the slots that it is missing.
 pub(super) const FETCH: u8 = 0x16;
+/// A learner reports the last slot on its disk, so that the acceptor can trim its votes.
 pub(super) const DURABLE: u8 = 0x17;
+/// Announces that a new epoch has begun.
 pub(super) const BEGUN: u8 = 0x18;
+/// Reminds an acceptor of its earlier replies, so that it notices if it has lost them.
 pub(super) const REMEMBERED: u8 = 0x19;
 
+/// The role bits of the messages to an acceptor's pre-vote responder.
 pub(super) const PRE_VOTE: u8 = 0x20;
+/// The leader's heartbeat for a pre-vote responder.
 pub(super) const PRE_VOTE_HEARTBEAT: u8 = 0x21;
+/// The pre-vote: asks whether the responder receives a leader's heartbeats.
 pub(super) const IS_LEADER_ALIVE: u8 = 0x22;
+/// Informs a pre-vote responder that the leader stops leading.
 pub(super) const PRE_VOTE_RESIGN: u8 = 0x23;
 
+/// The role bits of the messages to a proposer.
 pub(super) const PROPOSER: u8 = 0x30;
+/// A learner reports that it waits to join an existing cluster, so no new one may be formed.
 pub(super) const JOINS: u8 = 0x30;
+/// An acceptor's identity, sent to a proposer.
 pub(super) const PROPOSER_IDENTITY: u8 = 0x31;
 pub(super) const PROMISE: u8 = 0x32;
+/// An acceptor's vote (phase 2b), sent to a proposer.
 pub(super) const PROPOSER_VOTE: u8 = 0x33;
 pub(super) const NACK: u8 = 0x34;
+/// The reply to a pre-vote.
 pub(super) const LEADER_ALIVE: u8 = 0x35;
 pub(super) const HEARTBEAT_ACK: u8 = 0x36;
 pub(super) const PROPOSER_HEARTBEAT: u8 = 0x37;
+/// The leader stops leading, and asks the receiving proposer to take over.
 pub(super) const PROPOSER_RESIGN: u8 = 0x38;
+/// Submits commands to the leader.
 pub(super) const SUBMIT: u8 = 0x39;
+/// A learner asks the leader to propose slots again whose outcome it cannot find out.
 pub(super) const RESOLVE_SLOTS: u8 = 0x3a;
+/// A learner reports its last delivered slot.
 pub(super) const DELIVERED: u8 = 0x3b;
+/// A learner confirms that it has the slots on disk that `AWAIT_STORED` named.
 pub(super) const STORED: u8 = 0x3c;
+/// Asks a proposer for its current epoch.
 pub(super) const PROPOSER_ASK_EPOCH: u8 = 0x3d;
+/// The sender's current epoch, sent to a proposer.
 pub(super) const PROPOSER_EPOCH: u8 = 0x3e;
+/// Reports which commands the sender's disk still has space for.
 pub(super) const SPACE: u8 = 0x3f;
 
+/// The role bits of the messages to a learner.
 pub(super) const LEARNER: u8 = 0x40;
+/// Any message with which learners find and repair damage.
 pub(super) const REPAIR: u8 = 0x40;
+/// An acceptor's vote (phase 2b), sent to a learner.
 pub(super) const LEARNER_VOTE: u8 = 0x41;
+/// The value that the leader has proposed for a slot. Votes contain only its digest.
 pub(super) const PROPOSED: u8 = 0x42;
 pub(super) const LEARNER_HEARTBEAT: u8 = 0x43;
+/// An acceptor's reply to `FETCH`: one page of its votes.
 pub(super) const VOTES: u8 = 0x44;
 pub(super) const HIGHEST_VOTE_REPLY: u8 = 0x45;
+/// An acceptor's identity, sent to a learner.
 pub(super) const LEARNER_IDENTITY: u8 = 0x46;
+/// Asks another learner for delivered slots.
 pub(super) const FETCH_ENTRIES: u8 = 0x47;
+/// The reply to `FETCH_ENTRIES`: delivered slots.
 pub(super) const ENTRIES: u8 = 0x48;
+/// A hash of the sender's state, for the receiving learner to compare with its own.
 pub(super) const CHECKPOINT: u8 = 0x49;
+/// Read requests that a gateway forwards to a learner.
 pub(super) const QUESTIONS: u8 = 0x4a;
+/// The leader announces a chosen value.
 pub(super) const CHOSEN: u8 = 0x4b;
+/// Asks a learner to reply with `STORED` once it has a given slot on disk.
 pub(super) const AWAIT_STORED: u8 = 0x4c;
+/// Asks a learner for its current epoch.
 pub(super) const LEARNER_ASK_EPOCH: u8 = 0x4d;
+/// The sender's current epoch, sent to a learner.
 pub(super) const LEARNER_EPOCH: u8 = 0x4e;
+/// A part of another learner's snapshot.
 pub(super) const SNAPSHOT: u8 = 0x4f;
 
+/// The role bits of the messages to a gateway, which submits the callers' commands.
 pub(super) const GATEWAY: u8 = 0x50;
+/// A learner reports the outcomes of delivered commands.
 pub(super) const NOTICES: u8 = 0x51;
+/// A proposer returns commands that it never proposed.
 pub(super) const REFUSED: u8 = 0x52;
+/// A former leader returns commands that it proposed, and that may still be chosen.
 pub(super) const ABANDONED: u8 = 0x53;
+/// The sender announces that it is the leader.
 pub(super) const LEADING: u8 = 0x54;
+/// A learner's replies to forwarded read requests.
 pub(super) const PAGES: u8 = 0x55;
 
+/// The role bits of the messages with which a node reaches the leader through a third node.
 pub(super) const RELAY: u8 = 0x60;
+/// The sender cannot reach a leader, and looks for a node that can relay its messages.
 pub(super) const SEEK: u8 = 0x61;
+/// The reply to `SEEK`: the sender can relay messages to the leader.
 pub(super) const OFFER: u8 = 0x62;
+/// Asks the leader to send its messages for one node through a relay.
 pub(super) const ROUTE: u8 = 0x63;
+/// Wraps a frame that a relay must forward.
 pub(super) const CARRY: u8 = 0x64;

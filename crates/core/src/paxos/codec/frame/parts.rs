@@ -85,8 +85,9 @@ impl From<Bytes> for Parts {
 /// Returns the one batch or command in `message`, if the message proposes, submits or announces a
 /// write. Its buffer can be sent without a copy.
 ///
-/// The payloads of other messages are never shared. They may hold a permit of a memory budget, and
-/// a link that remembers its recent payloads would keep that permit in use.
+/// The payloads of other messages are never shared, because their buffers may count against a
+/// memory budget. A link remembers its recent payloads, and would keep that part of the budget in
+/// use.
 fn shareable_value(message: &Message) -> Option<&Bytes> {
     if let Message::Acceptor(ToAcceptor::Accept { batch, .. }) = message {
         Some(batch.bytes())

@@ -9,18 +9,22 @@ use crate::paxos::log_file::StoredEntry;
 use crate::paxos::message::{Repair, Space};
 use crate::types::{Index, Slot};
 
+/// Reports which commands the sender's disk still has space for.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct SpaceBody {
+    /// The variant of `Space`, from 0 for enough space to 3 for a full disk.
     #[prost(uint32, tag = "1")]
     level: u32,
 }
 
+/// A message with which learners find and repair damage.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct RepairBody {
     #[prost(oneof = "Subject", tags = "1, 2, 3, 4, 5")]
     subject: Option<Subject>,
 }
 
+/// The kinds of repair messages, with their fields.
 #[derive(Clone, PartialEq, Oneof)]
 enum Subject {
     #[prost(uint64, tag = "1")]
@@ -35,14 +39,17 @@ enum Subject {
     BadSnapshot(()),
 }
 
+/// A learner's hash of its state after `slot`.
 #[derive(Clone, PartialEq, Message)]
 struct Hash {
     #[prost(uint64, tag = "1")]
     slot: u64,
+    /// The 128-bit hash, little-endian.
     #[prost(bytes = "vec", tag = "2")]
     bytes: Vec<u8>,
 }
 
+/// Asks another learner for the list values with the indices `from` through `last`.
 #[derive(Clone, Copy, PartialEq, Message)]
 struct FetchValues {
     #[prost(uint64, tag = "1")]
@@ -51,10 +58,13 @@ struct FetchValues {
     last: u64,
 }
 
+/// The reply to `FetchValues`, with the first of the requested list values.
 #[derive(Clone, PartialEq, Message)]
 struct Values {
+    /// The first index that was requested.
     #[prost(uint64, tag = "1")]
     from: u64,
+    /// The sender has deleted its values through this index.
     #[prost(uint64, tag = "2")]
     deleted: u64,
     /// Each item is an encoded entry record, as in a value file.

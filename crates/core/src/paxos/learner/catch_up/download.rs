@@ -25,8 +25,9 @@ use crate::types::{Instant, LearnerId, Slot};
 /// How many times a part is requested before the learner turns to another sender.
 const REQUESTS_PER_PART_MAX: u32 = 5;
 
-/// A part may be requested once more for each MiB that has already arrived, up to this many extra
-/// times. Another sender would have to start from the beginning.
+/// A download that is far along gets extra retries, because another sender would have to start from
+/// the beginning. Each MiB that has arrived allows one more request for a missing part, up to this
+/// many.
 const EXTRA_REQUESTS_PER_PART_MAX: u64 = 40;
 
 /// After a snapshot that was damaged or unusable, its sender's snapshots are ignored for this many
@@ -54,7 +55,9 @@ pub(crate) struct SnapshotDownload {
 /// A snapshot of which some parts have arrived.
 #[derive(Debug)]
 struct PartialSnapshot {
+    /// The learner that sends the snapshot.
     from: LearnerId,
+    /// The last slot that the snapshot covers.
     slot: Slot,
     /// The size of the complete snapshot in bytes.
     total_bytes: u64,
@@ -113,7 +116,8 @@ impl SnapshotDownload {
         assert!(is_newer, "a learner takes no old snapshot");
     }
 
-    /// Whether snapshots from `learner` are ignored now. A paused learner ignores all snapshots.
+    /// Whether snapshots from `learner` are ignored now. While this learner is paused for lack of
+    /// disk space, it ignores all snapshots.
     pub(super) fn is_ignoring_sender(
         &self,
         now: Instant,
@@ -202,6 +206,7 @@ impl SnapshotDownload {
         Some(SnapshotPart { slot: partial.slot, offset: partial.received_bytes })
     }
 
+    /// Drops the partial download if `condition` holds for it, and has its parts on disk deleted.
     fn drop_if(
         &mut self,
         context: &Context,

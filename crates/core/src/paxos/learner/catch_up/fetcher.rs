@@ -1,4 +1,5 @@
-//! Sends the requests for missing slots, as the plan and the current snapshot download dictate.
+//! Sends the requests with which a lagging learner fetches missing slots, or the next part of a
+//! snapshot.
 
 use super::plan::SlotSource;
 use super::{CatchUp, PageProgress, SnapshotDownload, SnapshotReply};
@@ -14,6 +15,7 @@ use crate::types::{Epoch, Instant, LearnerId, Slot};
 /// one call, and has no state of its own.
 #[derive(Debug)]
 pub(crate) struct Fetcher<'a> {
+    /// Decides which node to ask for the missing slots, and when.
     plan: &'a mut CatchUp,
     download: &'a mut SnapshotDownload,
     context: &'a Context,
@@ -47,8 +49,8 @@ impl<'a> Fetcher<'a> {
         if let Some(learner) = self.plan.learner_after_pause(now) {
             self.request_entries(now, learner, out);
         }
-        // If the leader is still waiting for the votes too, a fetch would only bring the same value
-        // again from each acceptor.
+        // If only the votes for the next slot are missing, and the leader is still waiting for them
+        // too, do not fetch. Each acceptor would only send a value that this learner already has.
         let awaits_only_votes = has_next_value
             && self.plan.is_unchosen(self.delivered.next())
             && !planted(Bug::FetchOwnValue);
@@ -159,8 +161,8 @@ impl<'a> Fetcher<'a> {
         begins
     }
 
-    /// Records that `learner` offers a snapshot. Returns whether to ask the other learners for
-    /// entries before accepting it.
+    /// Records that `learner` offers a snapshot in place of the missing slots. Returns `true` if
+    /// the other learners must first be asked whether they still have those slots.
     fn record_offer_and_defer(&mut self, now: Instant, learner: LearnerId) -> bool {
         let learners = &self.context.peers.learners;
         let is_any_sender_ignored = learners
@@ -169,7 +171,8 @@ impl<'a> Fetcher<'a> {
         self.plan.on_snapshot_offer(now, learner, learners, self.delivered, is_any_sender_ignored)
     }
 
-    /// Continues the current download, or else asks the supplier whose turn it is.
+    /// Requests the next part of the current snapshot download. If there is none, requests the
+    /// missing slots from the next source: the acceptors or another learner.
     fn request_from_next_source(&mut self, now: Instant, epoch: &Epoch, out: &mut Vec<Effect>) {
         if let Some(learner) = self.download.active_sender(self.delivered) {
             self.request_entries(now, learner, out);

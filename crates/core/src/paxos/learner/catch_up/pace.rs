@@ -9,21 +9,23 @@ use std::time::Duration;
 use crate::paxos::learner::LearnerSettings;
 use crate::types::Instant;
 
-/// While much is missing, the learner pauses after each page for this many times as long as the
-/// page took. This leaves both learners most of their time for new writes.
+/// A learner that is far behind pauses after each page of slots that it fetches from another
+/// learner. The pause is up to this many times as long as the fetch took, which leaves both
+/// learners most of their time for new writes.
 const PAUSE_PER_PAGE_TIME_FACTOR: u32 = 15;
 
 /// Maximum total length of all pauses while catching up.
 const TOTAL_PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// Measures the fetched pages and the concurrent writes since the learner fell behind.
+/// Decides how long a lagging learner pauses between the pages of slots that it fetches. For that,
+/// it measures the fetched pages and the concurrent writes since the learner fell behind.
 #[derive(Debug)]
 pub(super) struct FetchThrottle {
     /// Bytes fetched from other learners.
     fetched_bytes: usize,
-    /// When the last page was requested.
+    /// When the last page of slots was requested.
     page_requested_at: Instant,
-    /// When the previous page arrived.
+    /// When the previous page of slots arrived.
     previous_page_at: Instant,
     /// Bytes of new values from the leader since `previous_page_at`.
     recent_write_bytes: usize,
@@ -94,7 +96,8 @@ impl FetchThrottle {
             / self.new_slots_during_lag.max(1);
         let held_bytes = usize::try_from(held_bytes).unwrap_or(usize::MAX);
         let free_bytes = settings.kept_bytes_max.saturating_sub(held_bytes);
-        // This page's share of the time until the journals are full.
+        // Estimate when the acceptors' journals will be full. This page may use the same fraction
+        // of that time as it covers of the remaining lag.
         let until_full = scaled(
             scaled(recent_span, free_bytes, recent_write_bytes),
             lag_covered,
@@ -112,13 +115,14 @@ impl FetchThrottle {
 /// The measurements of a page of entries from another learner.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct PageMeasurement {
+    /// The size of the page, in bytes.
     pub(super) bytes: usize,
-    /// How much of the lag this page has covered. Counts values of the list if their number is
-    /// known, and slots otherwise.
+    /// How far this page has advanced the lagging learner: in list values if their number is known,
+    /// and otherwise in slots.
     pub(super) lag_covered: u64,
     /// How much of the lag remains, in the same unit as `lag_covered`.
     pub(super) lag_remaining: u64,
-    /// How many slots the acceptors are known to hold for this learner.
+    /// How many slots the acceptors are known to keep untrimmed until this learner has caught up.
     pub(super) slots_held_by_acceptors: u64,
 }
 

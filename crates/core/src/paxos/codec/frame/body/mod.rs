@@ -31,6 +31,7 @@ pub(super) struct Ballot {
     round: u64,
     #[prost(uint32, tag = "2")]
     proposer: u32,
+    /// Distinguishes the runs of one proposer, so that it never reuses a ballot after a restart.
     #[prost(fixed64, tag = "3")]
     incarnation: u64,
 }
@@ -43,6 +44,7 @@ pub(super) struct CommandId {
     sequence: u64,
 }
 
+/// The voting members of the cluster, and the limits that all learners must share.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Epoch {
     #[prost(string, tag = "1")]
@@ -51,15 +53,19 @@ pub(super) struct Epoch {
     acceptors: Vec<Member>,
     #[prost(uint32, repeated, tag = "3")]
     learners: Vec<u32>,
+    /// Learners remember an idempotency key until this many more values are in the list.
     #[prost(uint64, tag = "4")]
     idempotency_window: u64,
+    /// Learners evict a session that stays idle while this many values are added to the list.
     #[prost(uint64, tag = "5")]
     session_window: u64,
     #[prost(uint64, tag = "6")]
     sessions_max: u64,
-    /// Absent in the first epoch.
+    /// How the previous epoch ended. Absent in the first epoch, unless the cluster was restored
+    /// from a backup.
     #[prost(message, optional, tag = "7")]
     succession: Option<Succession>,
+    /// The encoded table of the machines and their addresses, if the epoch has one.
     #[prost(bytes = "bytes", optional, tag = "8")]
     machines: Option<Bytes>,
 }
@@ -67,14 +73,19 @@ pub(super) struct Epoch {
 /// Describes how an epoch follows the previous epoch.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Succession {
+    /// The number of the new epoch.
     #[prost(uint64, tag = "1")]
     number: u64,
+    /// The digest of the cluster's first epoch.
     #[prost(fixed64, tag = "2")]
     founded: u64,
+    /// The slot of the command that ended the previous epoch.
     #[prost(uint64, tag = "3")]
     seal: u64,
+    /// The ballot at which the slot `seal` was first proposed.
     #[prost(message, optional, tag = "4")]
     ballot: Option<Ballot>,
+    /// The encoded nodes of the configuration file that caused the change, if a file did.
     #[prost(bytes = "bytes", optional, tag = "5")]
     file: Option<Bytes>,
 }
@@ -102,6 +113,7 @@ pub(super) struct Accepted {
 /// A submitted command. Its encoding is the next `length` bytes of the payload.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Submission {
+    /// The command's id.
     #[prost(message, optional, tag = "1")]
     pub(super) name: Option<CommandId>,
     #[prost(uint32, tag = "2")]
@@ -123,6 +135,8 @@ pub(super) struct Prepare {
     pub(super) from_slot: u64,
 }
 
+/// Reminds an acceptor of the highest ballot and slot in its earlier replies. If it has no record
+/// of them, it runs on an old copy of its directory.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Remembered {
     #[prost(message, optional, tag = "1")]
@@ -137,8 +151,10 @@ pub(super) struct Accept {
     pub(super) ballot: Option<Ballot>,
     #[prost(uint64, tag = "2")]
     pub(super) slot: u64,
+    /// The lowest slot that the leader does not know to be chosen.
     #[prost(uint64, tag = "3")]
     pub(super) first_unchosen: u64,
+    /// The only learner that must get the vote. If absent, all learners get it.
     #[prost(uint32, optional, tag = "4")]
     pub(super) learner: Option<u32>,
 }
@@ -150,20 +166,24 @@ pub(super) struct NonceRequest {
     pub(super) nonce: u64,
 }
 
+/// A learner's request for an acceptor's votes, from `from_slot` on.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Fetch {
     #[prost(uint64, tag = "1")]
     pub(super) from_slot: u64,
 }
 
+/// A learner reports that it has all slots through `slot` on disk, so acceptors may trim them.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Durable {
     #[prost(uint32, tag = "1")]
     pub(super) learner: u32,
+    /// The identity of the learner's data directory.
     #[prost(message, optional, tag = "2")]
     pub(super) storage: Option<Uint128>,
     #[prost(uint64, tag = "3")]
     pub(super) slot: u64,
+    /// The cluster's format version at `slot`.
     #[prost(uint32, tag = "4")]
     pub(super) format: u32,
 }
@@ -176,16 +196,21 @@ pub(super) struct Leader {
     ballot: Option<Ballot>,
 }
 
+/// An acceptor reports its id, its data directory, and the epoch that it has joined.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Identity {
     #[prost(uint32, tag = "1")]
     acceptor: u32,
+    /// The identity of the acceptor's data directory.
     #[prost(message, optional, tag = "2")]
     storage: Option<Uint128>,
     #[prost(message, optional, tag = "3")]
     epoch: Option<Epoch>,
+    /// Whether `epoch` has begun. Without an epoch, `true` means that the acceptor has lost its
+    /// votes, and asks to be readmitted.
     #[prost(bool, tag = "4")]
     active: bool,
+    /// The nonce of the `Identify` request, or 0 in a reply to another message.
     #[prost(fixed64, tag = "5")]
     nonce: u64,
 }
@@ -196,14 +221,18 @@ pub(super) struct Promise {
     pub(super) acceptor: u32,
     #[prost(message, optional, tag = "2")]
     pub(super) ballot: Option<Ballot>,
+    /// The first slot of this page of accepted proposals.
     #[prost(uint64, tag = "3")]
     pub(super) from_slot: u64,
     #[prost(message, repeated, tag = "4")]
     pub(super) accepted: Vec<Accepted>,
+    /// The first slot of the next page. Absent on the last page.
     #[prost(uint64, optional, tag = "5")]
     pub(super) next_slot: Option<u64>,
+    /// The acceptor has deleted its votes through this slot. All those slots are chosen.
     #[prost(uint64, tag = "6")]
     pub(super) trimmed_slot: u64,
+    /// The leaders' ballots whose votes a manual proposal (`POST /accept`) has overwritten.
     #[prost(message, repeated, tag = "7")]
     pub(super) led: Vec<LeaderBallotInSlot>,
 }
@@ -217,6 +246,7 @@ pub(super) struct LeaderBallotInSlot {
     ballot: Option<Ballot>,
 }
 
+/// Phase 2b: an acceptor has accepted a proposal.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Vote {
     #[prost(uint32, tag = "1")]
@@ -225,6 +255,7 @@ pub(super) struct Vote {
     slot: u64,
     #[prost(message, optional, tag = "3")]
     ballot: Option<Ballot>,
+    /// The digest of the accepted batch.
     #[prost(fixed64, tag = "4")]
     digest: u64,
 }
@@ -235,6 +266,7 @@ pub(super) struct Nack {
     pub(super) acceptor: u32,
     #[prost(message, optional, tag = "2")]
     pub(super) ballot: Option<Ballot>,
+    /// The refused slot, for an accept request. Absent for a prepare request.
     #[prost(uint64, optional, tag = "3")]
     pub(super) slot: Option<u64>,
     #[prost(oneof = "Refusal", tags = "4, 5, 6, 7, 8")]
@@ -255,12 +287,14 @@ pub(super) enum Refusal {
     NotPromised(()),
 }
 
+/// The reply to a pre-vote, which asks whether there is a leader.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct LeaderAlive {
     #[prost(uint32, tag = "1")]
     pub(super) acceptor: u32,
     #[prost(fixed64, tag = "2")]
     pub(super) nonce: u64,
+    /// Whether the responder believes that a leader is alive.
     #[prost(bool, tag = "3")]
     pub(super) leader_heard: bool,
     #[prost(message, optional, tag = "4")]
@@ -277,46 +311,58 @@ pub(super) struct HeartbeatAck {
     pub(super) pressure: Option<JournalPressure>,
 }
 
+/// Whether an acceptor's journal is full, and which learners keep it from being trimmed.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct JournalPressure {
     #[prost(bool, tag = "1")]
     full: bool,
+    /// The ids of the voting learners that are far behind.
     #[prost(uint32, repeated, tag = "2")]
     lagging: Vec<u32>,
 }
 
+/// Commands that the sender wants the leader to propose.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Submit {
     #[prost(message, optional, tag = "1")]
     pub(super) session: Option<Uint128>,
+    /// Numbers the sender's messages, so that a proposer takes each at most once.
     #[prost(uint64, tag = "2")]
     pub(super) number: u64,
     #[prost(message, repeated, tag = "3")]
     pub(super) commands: Vec<Submission>,
 }
 
+/// A learner cannot find out what was chosen in these slots, and asks the leader to propose them
+/// again.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct ResolveSlots {
     #[prost(uint64, tag = "1")]
     pub(super) from_slot: u64,
+    /// The last slot of the range.
     #[prost(uint64, tag = "2")]
     pub(super) through: u64,
 }
 
+/// A learner reports that it has delivered every slot through `slot`.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Delivered {
     #[prost(uint32, tag = "1")]
     pub(super) learner: u32,
     #[prost(uint64, tag = "2")]
     pub(super) slot: u64,
+    /// The cluster's format version at `slot`.
     #[prost(uint32, optional, tag = "3")]
     pub(super) format: Option<u32>,
+    /// The quota of the key-value store at `slot`.
     #[prost(message, optional, tag = "4")]
     pub(super) quota: Option<Quota>,
+    /// The encoded record of the configuration file that was last applied.
     #[prost(bytes = "bytes", optional, tag = "5")]
     pub(super) file: Option<Bytes>,
 }
 
+/// The size limit of the key-value store, and how long it keeps its history.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Quota {
     #[prost(uint64, tag = "1")]
@@ -325,6 +371,7 @@ pub(super) struct Quota {
     pub(super) history_ms: u64,
 }
 
+/// The reply to `AwaitStored`: the learner has the requested slots on disk.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Stored {
     #[prost(uint32, tag = "1")]
@@ -333,12 +380,15 @@ pub(super) struct Stored {
     pub(super) nonce: u64,
 }
 
+/// Before a membership change, the leader asks a learner to reply once it has every slot through
+/// `slot` on disk.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct AwaitStored {
     #[prost(fixed64, tag = "1")]
     nonce: u64,
     #[prost(uint64, tag = "2")]
     slot: u64,
+    /// The ids of the reachable learners that the change removes.
     #[prost(uint32, repeated, tag = "3")]
     leaving: Vec<u32>,
 }
@@ -356,10 +406,12 @@ pub(super) struct Proposed {
 pub(super) struct LearnerHeartbeat {
     #[prost(message, optional, tag = "1")]
     pub(super) ballot: Option<Ballot>,
+    /// The lowest slot that the leader does not know to be chosen.
     #[prost(uint64, tag = "2")]
     pub(super) first_unchosen: u64,
 }
 
+/// An acceptor's reply to `Fetch`: one page of its votes.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Votes {
     #[prost(uint32, tag = "1")]
@@ -368,8 +420,10 @@ pub(super) struct Votes {
     pub(super) from_slot: u64,
     #[prost(message, repeated, tag = "3")]
     pub(super) accepted: Vec<Accepted>,
+    /// The first slot of the next page. Absent on the last page.
     #[prost(uint64, optional, tag = "4")]
     pub(super) next_slot: Option<u64>,
+    /// The acceptor has deleted its votes through this slot.
     #[prost(uint64, tag = "5")]
     pub(super) trimmed_slot: u64,
 }
@@ -385,16 +439,19 @@ pub(super) struct HighestVoteReply {
     pub(super) slot: u64,
 }
 
+/// A learner asks another learner for delivered slots, from `from_slot` on.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct FetchEntries {
     #[prost(uint32, tag = "1")]
     pub(super) learner: u32,
     #[prost(uint64, tag = "2")]
     pub(super) from_slot: u64,
+    /// The part to send next, if the learner is receiving a snapshot.
     #[prost(message, optional, tag = "3")]
     pub(super) part: Option<SnapshotPart>,
 }
 
+/// Identifies a part of a snapshot, by the snapshot's last slot and a byte offset.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct SnapshotPart {
     #[prost(uint64, tag = "1")]
@@ -410,32 +467,39 @@ pub(super) struct Snapshot {
     pub(super) learner: u32,
     #[prost(message, optional, tag = "2")]
     pub(super) part: Option<SnapshotPart>,
+    /// The length of the whole snapshot, in bytes.
     #[prost(uint64, tag = "3")]
     pub(super) length: u64,
 }
 
+/// The reply to `FetchEntries`: consecutive slots that the sender has delivered.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Entries {
     #[prost(uint32, tag = "1")]
     pub(super) learner: u32,
     #[prost(message, repeated, tag = "2")]
     pub(super) accepted: Vec<Accepted>,
+    /// The last slot that the sender has delivered.
     #[prost(uint64, tag = "3")]
     pub(super) delivered_slot: u64,
 }
 
+/// A hash of a learner's state, for another learner to compare with its own.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Checkpoint {
     #[prost(uint32, tag = "1")]
     pub(super) learner: u32,
+    /// The last index of the list of values when the hash was taken.
     #[prost(uint64, tag = "2")]
     pub(super) index: u64,
     #[prost(message, optional, tag = "3")]
     pub(super) hash: Option<Uint128>,
+    /// How many key-value requests had been delivered when the hash was taken.
     #[prost(uint64, tag = "4")]
     pub(super) requests: u64,
 }
 
+/// Read requests that a gateway forwards to a learner.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Questions {
     #[prost(uint32, tag = "1")]
@@ -444,17 +508,21 @@ pub(super) struct Questions {
     pub(super) questions: Vec<ForwardedRead>,
 }
 
-/// A read request from a gateway, for values of the list or for keys.
+/// A read request that a gateway forwards, for the list of values or for the key-value store.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct ForwardedRead {
+    /// The gateway's number for this read, which the reply repeats.
     #[prost(uint64, tag = "1")]
     number: u64,
     #[prost(bool, tag = "2")]
     linearizable: bool,
+    /// The read waits until the value with this index is delivered.
     #[prost(uint64, tag = "3")]
     after: u64,
+    /// The first index to read. If absent, the newest values are read.
     #[prost(uint64, optional, tag = "4")]
     from: Option<u64>,
+    /// The maximum number of values.
     #[prost(uint32, tag = "5")]
     limit: u32,
     /// The encoded lookup, if the request reads keys. `after`, `from` and `limit` are then unused.
@@ -495,6 +563,7 @@ impl From<ForwardedRead> for message::ForwardedRead {
     }
 }
 
+/// A learner's replies to forwarded read requests.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Pages {
     #[prost(uint32, tag = "1")]
@@ -519,6 +588,7 @@ impl From<&message::ReadPage> for PageBody {
     }
 }
 
+/// A learner reports the outcomes of delivered commands to their gateway.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Notices {
     #[prost(uint32, tag = "1")]
@@ -527,8 +597,10 @@ pub(super) struct Notices {
     pub(super) notices: Vec<Notice>,
 }
 
+/// The outcome of one command, with the slot that contained it.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Notice {
+    /// The command's id.
     #[prost(message, optional, tag = "1")]
     name: Option<CommandId>,
     #[prost(uint64, tag = "2")]
@@ -575,8 +647,8 @@ pub(super) enum Outcome {
     TargetKeys(Span),
 }
 
-/// An inclusive range of list indices. In outcomes of the key-value store, the two numbers are
-/// instead the revisions before and after the request.
+/// An inclusive range of indices in the list of values. In outcomes of the key-value store, the two
+/// numbers are instead the revisions before and after the request.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Span {
     #[prost(uint64, tag = "1")]
@@ -585,7 +657,8 @@ pub(super) struct Span {
     last: u64,
 }
 
-/// The body of all messages about relays. The frame that a `Carry` forwards is the payload.
+/// The body of all messages with which a node reaches the leader through a third node, its relay.
+/// The frame that a `Carry` message forwards is the payload.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Relay {
     /// The leader for `Offer` and `Route`, or the receiver of the forwarded frame for `Carry`.
@@ -604,8 +677,10 @@ pub(super) struct Relay {
 pub(super) struct ReturnedCommands {
     #[prost(uint32, tag = "1")]
     pub(super) proposer: u32,
+    /// The number of the `Submit` message that contained the commands.
     #[prost(uint64, tag = "2")]
     pub(super) number: u64,
+    /// The ids of the commands.
     #[prost(message, repeated, tag = "3")]
     pub(super) names: Vec<CommandId>,
     #[prost(oneof = "RejectReason", tags = "4, 5, 6, 7, 8")]
@@ -640,18 +715,23 @@ pub(super) struct NotLeader {
     leader: Option<u32>,
 }
 
+/// There is no leader, because too few acceptors can be reached and vote.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct NoQuorum {
+    /// How many acceptors are needed.
     #[prost(uint64, tag = "1")]
     need: u64,
+    /// How many acceptors can be reached.
     #[prost(uint64, tag = "2")]
     have: u64,
+    /// The ids of the acceptors that cannot be reached or do not vote.
     #[prost(uint32, repeated, tag = "3")]
     missing: Vec<u32>,
 }
 
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct JournalFull {
+    /// The ids of the learners that must catch up before the journals can be trimmed.
     #[prost(uint32, repeated, tag = "1")]
     lagging: Vec<u32>,
 }
